@@ -2,8 +2,8 @@
  * Runs the components that manage membership, but not in every iteration. A write takes about five iterations across a
  * cluster, and polling these components in each of them cost a tenth of one writer's throughput.
  *
- * An iteration skips them only if it can bring them no news: the cluster is steady, its input is reads, writes and replication,
- * and no deadline of theirs has come. Whatever else they observe, such as a peer's progress, they see with the next heartbeat.
+ * An iteration skips them only if nothing has changed for them: the cluster is steady, its input is reads, writes and
+ * replication, and no deadline of theirs has come. They see anything else, such as a peer's progress, with the next heartbeat.
  */
 import type { Configuration, MemberId } from "../core/raft/configuration.ts";
 import type { Raft } from "../core/raft/raft.ts";
@@ -32,7 +32,7 @@ export class Housekeeping implements PolledComponent {
   readonly #components: readonly PolledComponent[];
   /** The cluster when the components last ran, if it was steady. */
   #steady: { readonly term: number; readonly leader: MemberId; readonly configuration: Configuration } | undefined;
-  /** When the components run even without news. */
+  /** When the components run even if nothing has changed. */
   #dueAt = 0;
   /** Their earliest deadline. Undefined from when they run until it is next needed. */
   #deadline: number | undefined;

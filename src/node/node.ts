@@ -468,7 +468,8 @@ export class Node {
     const type = bytes[0];
     const raft = this.#raft;
     if (type === undefined || raft === undefined) return;
-    this.#membership.links.onHeard(from, now);
+    const { liveness } = this.#membership;
+    liveness.onFrame(from, now);
     if (type >= FRAME_FORWARD) {
       this.#components.housekeeping.onFrame(type);
       if (this.#components.services.ownsFrame(bytes)) return this.#components.services.onFrame(from, bytes, now);
@@ -477,7 +478,7 @@ export class Node {
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
     if (message === undefined || this.#membership.levels.isTooNew(from, levelOfEntries(message))) return;
     if (this.#components.fullDisk.accepts(message)) raft.step(message);
-    this.#membership.ledger.onMessage(from, raft, now);
+    liveness.onRaftMessage(from, raft, now);
   }
 
   /** Handles an event that occurred between iterations as part of the next one. */

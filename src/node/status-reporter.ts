@@ -33,7 +33,10 @@ class ChangeDetector {
 interface StatusSources {
   readonly quota: Quota;
   readonly spaceAlarms: { readonly fullPeers: readonly MemberId[] };
-  readonly membership: Pick<Membership, "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger" | "liveness" | "readiness">;
+  readonly membership: Pick<
+    Membership,
+    "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger" | "liveness" | "readiness" | "pairReadiness"
+  >;
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
   readonly reads: { readonly hasCaughtUp: boolean };
@@ -84,7 +87,7 @@ export class StatusReporter {
       raft?.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term && !membership.readiness.isCutOff(raft, now);
     const servesReads = this.#status?.hasCaughtUp === true || reads.hasCaughtUp;
     const isCurrent = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
-    const hasCaughtUp = raft !== undefined && !membership.readiness.awaitsPair(raft, isCurrent, now) && isCurrent;
+    const hasCaughtUp = raft !== undefined && !membership.pairReadiness.isWaiting(raft, isCurrent, now) && isCurrent;
     const isStalled = raft !== undefined && membership.readiness.isStalled(raft, isCurrent, now);
     const isTakingOver = !hasCommittedInTerm && raft !== undefined && membership.liveness.hasPartnerExited(raft);
     const leader = raft?.leader;

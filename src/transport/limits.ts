@@ -67,5 +67,5 @@ export const DIAL_ONLY_BACKOFF_MS_MAX = 250;
 export const PEER_TCP_KEEP_ALIVE_MS = 15_000;
 /** Maximum number of a dialing peer's advertised addresses that are tried. */
 export const PEER_ADVERTISED_ENDPOINTS_MAX = 16;
-/** Maximum number of scouts per dial. With it, they cover all the addresses that a replica advertises by default. */
-export const SCOUTS_MAX = 3;
+/** Maximum number of other addresses probed during a dial. That covers all those that a replica advertises by default. */
+export const ADDRESS_PROBES_MAX = 3;

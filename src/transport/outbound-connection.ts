@@ -23,7 +23,7 @@ import type { FrameLane } from "./frame.ts";
 import { commonProtocol, decodeControl, encodeHello, encodeRejection, type ConnectionPurpose } from "./control-frames.ts";
 import { PEER_ADVERTISED_ENDPOINTS_MAX, type TransportLimits } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
-import { sendScouts } from "./happy-eyeballs.ts";
+import { probeAlternatives } from "./happy-eyeballs.ts";
 import { explainClosed, isHandshakeRejection, wrongMemberRejection, OTHER_PROCESS_REJECTIONS } from "./socket-errors.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
@@ -69,7 +69,7 @@ export interface InboundDial {
 export class OutboundConnection {
   readonly #context: PeerContext;
   readonly #peer: MemberId;
-  /** The peer's addresses, which are tried in sequence, unless a scout finds that a later one responds sooner. */
+  /** The peer's addresses, which are tried in sequence, unless a probe finds that a later one responds sooner. */
   readonly #endpoints: readonly MemberEndpoint[];
   readonly #purpose: ConnectionPurpose;
   /** Undefined for a snapshot connection, which reports only rejections. */
@@ -83,8 +83,8 @@ export class OutboundConnection {
   #attempts = 0;
   #target: DialTarget | undefined;
   #socket: Socket | undefined;
-  #cancelScouts: (() => void) | undefined;
-  /** The targets at which another process has responded since the peer was last heard from. No scout goes there. */
+  #cancelProbes: (() => void) | undefined;
+  /** The targets at which another process has responded since the peer was last heard from. They are not probed. */
   #deadEnds: readonly DialTarget[] = [];
   #connectedTarget: DialTarget | undefined;
   /**
@@ -188,7 +188,7 @@ export class OutboundConnection {
       this.#mayFallBack = false;
       this.#connection?.close("the peer moved to another address");
     }
-    if (this.#state === "dialing") this.#sendScouts();
+    if (this.#state === "dialing") this.#probeAlternatives();
     if (this.#state !== "waiting") return;
     if (called.length > 0 || isSourceKnown) this.#attempts = 0;
     this.#timer?.cancel();
@@ -298,7 +298,7 @@ export class OutboundConnection {
     this.#connection = connection;
     this.#timer = clock.setTimer(timeoutMs, () => connection.close(`handshake timed out after ${timeoutMs} ms`));
     this.#socket = socket;
-    this.#sendScouts();
+    this.#probeAlternatives();
   }
 
   /** Returns the peer's other addresses that may still lead to it. */
@@ -308,9 +308,9 @@ export class OutboundConnection {
     return [...called, ...own].filter((target) => !excluded.some((other) => isSameTarget(target, other)));
   }
 
-  #sendScouts(): void {
-    this.#cancelScouts?.();
-    this.#cancelScouts = sendScouts(this.#context.clock, this.#socket!, this.#alternatives(), (found) => {
+  #probeAlternatives(): void {
+    this.#cancelProbes?.();
+    this.#cancelProbes = probeAlternatives(this.#context.clock, this.#socket!, this.#alternatives(), (found) => {
       const { called, own } = this.#targets();
       const position = [...called, ...own].findIndex((target) => isSameTarget(target, found));
       if (position < 0 || this.#state !== "dialing") return;
@@ -408,7 +408,7 @@ export class OutboundConnection {
       const wasTlsHandshake = !wasUp && !this.#usesPlaintext && this.#context.tls() !== undefined;
       // The peer may be restarting with TLS required, and would log a plaintext attempt.
       this.#usesPlaintext = false;
-      this.#backOff(explainClosed(reason, wasTlsHandshake, usesJoinKey(this.#context.tls())));
+      this.#backOff(explainClosed(reason, { isTlsHandshake: wasTlsHandshake, hasJoinKey: usesJoinKey(this.#context.tls()) }));
       if (!wasUp && isSameTarget(this.#target!, this.#connectedTarget))
         this.#events?.onRedialFailed?.(this.#peer, this.#wasRefused);
     }
@@ -466,5 +466,8 @@ function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolea
 export function checkProtocol(local: Hello, remote: Hello): string | undefined {
   if (commonProtocol(local, remote) !== undefined) return undefined;
   const range = ({ minProtocol, maxProtocol }: Hello): string => `${minProtocol} to ${maxProtocol}`;
-  return `no common protocol version: ${local.name} supports ${range(local)}, ${remote.name} supports ${range(remote)}; run the same version of d-engine on both`;
+  return (
+    `no common protocol version: ${local.name} supports ${range(local)}, ${remote.name} supports ${range(remote)}; ` +
+    `run the same version of d-engine on both`
+  );
 }

@@ -71,7 +71,7 @@ export class PeerConnection {
     this.queue.open();
   }
 
-  /** Sends a final control frame instead of open(). The connection closes once the peer closes it, so the caller must bound that wait. */
+  /** Sends a final control frame instead of open(). It then waits for the peer to close, which the caller must bound. */
   finish(body: Uint8Array): void {
     if (this.#closed || this.#isFinished) return;
     assert(!this.queue.isWriting, "a final frame does not interrupt a queued one");

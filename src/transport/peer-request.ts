@@ -10,8 +10,8 @@ import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import { toDialTargets, type PeerContext } from "./outbound-connection.ts";
 import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-errors.ts";
-import { SCOUTS_MAX } from "./limits.ts";
-import { sendScouts } from "./happy-eyeballs.ts";
+import { ADDRESS_PROBES_MAX } from "./limits.ts";
+import { probeAlternatives } from "./happy-eyeballs.ts";
 
 /**
  * Maximum size of a response to a bootstrap or join request. It may list 64 members, each with a
@@ -41,7 +41,7 @@ export function sendPeerRequest(
         isReplaced = true;
       };
       const onDial = (socket: Socket): void => {
-        sendScouts(context.clock, socket, others, (found) => {
+        probeAlternatives(context.clock, socket, others, (found) => {
           replaceWith(found);
           socket.destroy();
         });
@@ -51,7 +51,7 @@ export function sendPeerRequest(
       };
       sendToTarget(context, { target, hosts, onDial }, request).then(resolve, reject);
     });
-  return send(targets[first]!, [...targets.slice(first + 1), ...targets.slice(0, first)].slice(0, SCOUTS_MAX));
+  return send(targets[first]!, [...targets.slice(first + 1), ...targets.slice(0, first)].slice(0, ADDRESS_PROBES_MAX));
 }
 
 interface Destination {
@@ -90,7 +90,7 @@ function sendOnce(
         timer.cancel();
         for (const host of hosts) resolver.refresh(host);
         // Rejecting has no effect if a response has arrived.
-        reject(unavailable(explainClosed(reason, tls !== undefined, usesJoinKey(tls))));
+        reject(unavailable(explainClosed(reason, { isTlsHandshake: tls !== undefined, hasJoinKey: usesJoinKey(tls) })));
       },
     });
   });

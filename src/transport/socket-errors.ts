@@ -55,7 +55,10 @@ export function describeSocketError(error: NodeJS.ErrnoException & { readonly ho
  * Adds a hint to the reason why a connection closed during its handshake. With TLS, a side that
  * rejects a certificate often closes silently.
  */
-export function explainClosed(reason: string, isTlsHandshake: boolean, hasJoinKey: boolean): string {
+export function explainClosed(
+  reason: string,
+  { isTlsHandshake, hasJoinKey }: { readonly isTlsHandshake: boolean; readonly hasJoinKey: boolean },
+): string {
   if (isTlsHandshake && hasJoinKey && TLS_REJECTION.test(reason)) return `${reason}: ${explainJoinKeyRejection(reason)}`;
   return isTlsHandshake && reason.startsWith(CLOSED_BY_PEER) ? `${reason}: ${CERTIFICATE_REJECTED}` : reason;
 }

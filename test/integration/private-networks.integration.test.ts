@@ -70,7 +70,7 @@ test("neither a dial nor a request waits for an address that hangs", { skip, tim
   context.after(() => router.close());
   const { namespace } = await router.addMachine();
   await router.namespace.run(["ip route add blackhole 192.0.2.1"]);
-  // No dial times out, so without scouts this never ends.
+  // No dial times out, so without probes of the other addresses this never ends.
   const program = `
     import { TestMember } from "${compiledUrl("src/transport/test/test-member.ts").href}";
     const dialer = await new TestMember(1).open({ limits: { handshakeTimeoutMs: 600000 } });

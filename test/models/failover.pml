@@ -28,7 +28,7 @@ byte configuration[2];
 #define IS_JOINT(m) (configuration[m] % 2 == 1)
 
 /* By member, sets of tiebreakers. */
-byte claimed[2], suspect[2];
+byte claimed[2], maybeTaken[2];
 bool accepts[2] = true, isReady[2] = true, isClosing[2];
 /* Whether it has noticed the current fault, and whether the other has reported that it hears nothing. */
 bool hasLostPeer[2], isUnheard[2];
@@ -51,7 +51,7 @@ byte faults;
 #ifdef READY_BEFORE_RENEWAL
 #define AWAITS_RENEWAL false
 #else
-#define AWAITS_RENEWAL (suspect[_pid] & NEEDED(_pid))
+#define AWAITS_RENEWAL (maybeTaken[_pid] & NEEDED(_pid))
 #endif
 
 inline claim() {
@@ -67,7 +67,7 @@ active [2] proctype member() {
       hasLostPeer[_pid] = true;
       isReady[_pid] = false;
 #ifndef CLAIM_IS_FORGOTTEN
-      suspect[_pid] = suspect[_pid] | INCOMING(_pid)
+      maybeTaken[_pid] = maybeTaken[_pid] | INCOMING(_pid)
 #endif
     }
 #ifndef NO_REPORT
@@ -79,13 +79,13 @@ active [2] proctype member() {
   /* The renewal. */
 #ifndef FOLLOWER_KEEPS_QUIET
   :: d_step {
-      _pid == FOLLOWER && IS_CONNECTED && !hasLostPeer[_pid] && (suspect[FOLLOWER] & INCOMING(FOLLOWER) & ~suspect[LEADER]) ->
-      suspect[LEADER] = suspect[LEADER] | INCOMING(FOLLOWER)
+      _pid == FOLLOWER && IS_CONNECTED && !hasLostPeer[_pid] && (maybeTaken[FOLLOWER] & INCOMING(FOLLOWER) & ~maybeTaken[LEADER]) ->
+      maybeTaken[LEADER] = maybeTaken[LEADER] | INCOMING(FOLLOWER)
     }
 #endif
   :: d_step {
       _pid == LEADER && IS_CONNECTED && !hasLostPeer[_pid] && configuration[FOLLOWER] == configuration[LEADER] &&
-      (IS_JOINT(LEADER) || (suspect[LEADER] & INCOMING(LEADER))) -> configuration[LEADER]++
+      (IS_JOINT(LEADER) || (maybeTaken[LEADER] & INCOMING(LEADER))) -> configuration[LEADER]++
     }
   :: d_step { _pid == FOLLOWER && IS_CONNECTED && configuration[FOLLOWER] < configuration[LEADER] -> configuration[FOLLOWER]++ }
   /* A member catches up before it becomes ready. Its peer may not have noticed a short fault, and is then still ready. */
@@ -116,9 +116,9 @@ active proctype environment() {
       /* A restart. */
       :: isReady[m] = false; isClosing[m] = false; hasLostPeer[m] = false;
 #ifdef RESTART_FORGETS
-        suspect[m] = 0
+        maybeTaken[m] = 0
 #else
-        suspect[m] = INCOMING(m)
+        maybeTaken[m] = INCOMING(m)
 #endif
       fi;
       m = 0

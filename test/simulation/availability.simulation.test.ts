@@ -5,6 +5,8 @@ import { testMutants, testScenarios } from "./scenario-tests.ts";
 const AGENT = "discovery/running/ledger-agent.ts";
 const WATCH = "discovery/ledger/leader-watch.ts";
 const AUTOPILOT = "node/membership/changes/autopilot.ts";
+const LIVENESS = "node/membership/liveness/peer-liveness.ts";
+const MONITOR = "discovery/startup/cluster-monitor.ts";
 const PROBATION = "discovery/node/probation.ts";
 const REJOIN = "discovery/running/rejoining-port.ts";
 const SPLIT_BRAIN = /issued twice|was lost/;
@@ -18,12 +20,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     /no progress/,
     [AUTOPILOT, "Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id)", "false"],
   ],
-  [
-    "a slow disk votes again at once",
-    "a replica whose disk stays slow",
-    /writes stalled/,
-    ["node/membership/liveness/member-activity.ts", " || liveness.isBackingOff(id, now)", ""],
-  ],
+  ["a slow disk votes again at once", "a replica whose disk stays slow", /writes stalled/, [LIVENESS, " || isBackingOff", ""]],
   [
     "every loser of a tiebreak counts as a slow disk",
     "a replica that is cut off repeatedly",
@@ -34,17 +31,14 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a new leader counts on peers that have not responded",
     "a new leader does not leave the quorum",
     /no progress/,
-    [AUTOPILOT, " && raft.progressOf(id)?.matchIndex !== 0", ""],
+    [LIVENESS, " && raft.progressOf(id)?.matchIndex !== 0", ""],
   ],
   [
     "zones are balanced with a full disk",
     "a learner in another zone",
     /was promoted/,
-    [
-      "node/membership/changes/failure-domains.ts",
-      ".filter((id) => isPromotable(raft, id, this.#dependencies.liveness, now));",
-      ";",
-    ],
+    ["node/membership/changes/failure-domains.ts", ".filter((id) => liveness.isPromotable(raft, id, now));", ";"],
+    ["discovery/node/release-pairing.ts", ".filter((id) => liveness.isPromotable(raft, id, now));", ";"],
   ],
   ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
   ["a second replica waits for its probation", "either of two replicas", /no progress/, [PROBATION, " || isPair", ""]],
@@ -52,11 +46,11 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a second replica is ready before it votes",
     "either of two replicas",
     /no progress/,
-    ["node/membership/readiness.ts", "(awaitsVote(raft) ||", "("],
+    ["discovery/node/pair-readiness.ts", "(awaitsVote(raft) ||", "("],
   ],
-  ["a replacement waits for its probation", "a replacement skips", /wrong replicas/, [PROBATION, " || fillsVacancy", ""]],
+  ["a replacement waits for its probation", "a replacement skips", /wrong replicas/, [PROBATION, " || replacesLostVoters", ""]],
   [
-    "an unproven voter leaves a vacancy",
+    "an unproven voter is replaced without probation",
     "a replacement skips",
     /wrong replicas/,
     [PROBATION, "return now < (this.#unproven.get(id) ?? 0);", "return false;"],
@@ -71,7 +65,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "peers are no evidence of a leader",
     "abandonCluster has no effect while a peer",
     /started although/,
-    ["discovery/startup/cluster-discovery.ts", "!leaderQuery.isYes(response)", "true"],
+    [MONITOR, "!leaderQuery.isYes(response)", "true"],
   ],
   [
     "a learner vouches for a dead leader",
@@ -130,20 +124,24 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a cluster without the lease is replaced",
     "only a cluster that has enforced",
     /two clusters|was lost/,
-    ["discovery/startup/cluster-discovery.ts", "isLeased && discovery.recoversAutomatically", "discovery.recoversAutomatically"],
+    [MONITOR, "isLeased && discovery.recoversAutomatically", "discovery.recoversAutomatically"],
   ],
   [
     "the lease is dropped while the bucket still promises it",
     "only a cluster that has enforced",
     /two clusters|was lost/,
-    [AGENT, "isLeased: isLeased ?? newest?.isLeased ?? false", "isLeased: isLeased || newest?.isLeased === true"],
+    [
+      "discovery/running/heartbeat-recorder.ts",
+      "isLeased: isLeased ?? newest?.isLeased ?? false",
+      "isLeased: isLeased || newest?.isLeased === true",
+    ],
     ["discovery/node/ledger-link.ts", " && (wantsLease || !isLeased)", ""],
   ],
   [
     "a bucket outage counts as silence",
     "abandonCluster has no effect at the end",
     /started although/,
-    [WATCH, "this.#lookedAt - LEADER_WATCH_GAP_MS_MAX", "this.#lookedAt - Infinity"],
+    [WATCH, "this.#polledAt - LEADER_WATCH_GAP_MS_MAX", "this.#polledAt - Infinity"],
   ],
   ["a survivor closes", "survivors rejoin", /has closed/, ["discovery/running/replica.ts", "rejoin?.();", ""]],
   [

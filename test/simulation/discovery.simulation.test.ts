@@ -3,6 +3,8 @@ import { SCENARIOS } from "./discovery-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
 const DISCOVERY = "discovery/startup/cluster-discovery.ts";
+const ACTION = "discovery/startup/next-action.ts";
+const GENERATION = "discovery/startup/next-generation.ts";
 
 testScenarios(SCENARIOS);
 
@@ -12,11 +14,11 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "replicas that start together bootstrap once",
     /two clusters|issued twice|was lost/,
     [
-      DISCOVERY,
+      ACTION,
       "if (identity.clusterId === newest?.clusterId)",
       "if (newest !== undefined && (isPrepared(identity) || identity.clusterId === newest.clusterId))",
     ],
-    [DISCOVERY, "discovered = { clusterId: generation?.clusterId,", "discovered = { clusterId: undefined,"],
+    ["discovery/startup/node-starter.ts", "clusterId: generation?.clusterId,", "clusterId: undefined,"],
   ],
   [
     "the bucket is not probed",
@@ -28,25 +30,25 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a replica that finds nobody in DNS bootstraps",
     "groups with disjoint DNS answers",
     /started although/,
-    [DISCOVERY, "discovery.dnsAddress !== undefined && !this.#directory.takeBootstrapRequest()", "false"],
+    [GENERATION, "discovery.dnsAddress !== undefined && !directory.takeBootstrapRequest()", "false"],
   ],
   [
     "an unreachable cluster is restored without permission",
     "replicas wait for a cluster that is only partitioned",
     /two clusters|was lost/,
-    [DISCOVERY, "clusterId === discovery.abandonCluster && !this.#hasReplacedLedger", "true"],
+    ["discovery/startup/cluster-monitor.ts", "clusterId === discovery.abandonCluster && !this.hasReplacedLedger", "true"],
   ],
   [
     "an empty ledger is taken for a new deployment",
     "replicas do not start empty next to a backup",
     /issued twice|was lost/,
-    [DISCOVERY, "if (clusterId !== undefined) return this.#claim(ledger, 1, { clusterId, revision: 0 });", ""],
+    [GENERATION, "if (clusterId !== undefined) return this.claimExisting(clusterId);", ""],
   ],
   [
     "a used disk trusts a ledger that lacks its cluster",
     "used disks wait while their bucket is not mounted",
     /two clusters|issued twice|was lost|started although/,
-    [DISCOVERY, "const recorded = this.#readRecordedCluster(identity);", "const recorded = undefined;"],
+    [ACTION, "const expected = expectedCluster(observed);", "const expected = undefined;"],
   ],
   [
     "a cluster that rejects the handshake is reported as vanished",
@@ -104,7 +106,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a half-written directory claims the seal",
     "the claimant of a seal crashes at every step",
     /failed to open|no progress/,
-    [DISCOVERY, "identity.generation !== number + 1", "false"],
+    [ACTION, "identity.generation === (newest?.number ?? 0) + 1", "true"],
   ],
   [
     "leaders that leave together pass the leadership around",
@@ -125,7 +127,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     ["node/membership/formation/join-requests.ts", "identity.joinedIndex ?? 0", "0"],
   ],
   [
-    "a stray member asks about its first admission",
+    "a leaderless member asks about its first admission",
     "a replica that was admitted twice",
     /discarded its disk/,
     ["discovery/node/leader-search.ts", "raft.previousConfigurationIndex", "0"],
@@ -146,7 +148,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a time is restored again after a later seal",
     "replicas restore a time once",
     /was lost|no progress/,
-    [DISCOVERY, "newest.number, this.#unsearched", "newest.number, newest.number"],
+    [DISCOVERY, "newest.number, this.#firstUnsearched", "newest.number, newest.number"],
   ],
   [
     "a restore that vanished is replaced by the newest state",

@@ -241,7 +241,7 @@ const WAITS: Scenarios = {
 
   "a wrong join key is rejected, unless the address may be stale and the cluster may be replaced": async (seed) => {
     const deployment = await deploy(1, lightLoad(seed));
-    deployment.requestProblem = explainClosed("ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR", true, true);
+    deployment.requestProblem = explainClosed("ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR", { isTlsHandshake: true, hasJoinKey: true });
     const replica = deployment.start();
     await deployment.until("it is rejected", () => replica.openError !== undefined, 1_500);
     assert.match(replica.openError!.message, /do not accept peer\.joinKey/);

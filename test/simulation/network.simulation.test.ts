@@ -23,7 +23,7 @@ testMutants("test/simulation/network-scenarios.ts", [
     "a replica that only dials does not read the addresses again",
     "a replica that only dials finds",
     /no progress/,
-    ["discovery/node/leader-search.ts", "...this.published, ", ""],
+    ["discovery/node/leader-search.ts", "...this.publishedAddresses, ", ""],
   ],
   [
     "the last voter waits for a replica that only dials",
@@ -38,10 +38,10 @@ testMutants("test/simulation/network-scenarios.ts", [
     ["discovery/running/ledger-agent.ts", "!isDialOnly &&", ""],
   ],
   [
-    "a replica that only dials replaces a namesake that listens",
+    "a replica that only dials replaces one of the same name that listens",
     "a replica that only dials does not inherit",
     /may vote/,
-    ["node/membership/formation/join-requests.ts", '(applicant.peerAddress === "") === (member.peerAddress === "")', "true"],
+    ["node/membership/formation/join-requests.ts", '(joining.peerAddress === "") === (member.peerAddress === "")', "true"],
   ],
   [
     "a cause becomes a warning only after the cluster has vanished",

@@ -47,13 +47,13 @@ testMutants("test/simulation/orchestrator.ts", [
     "a late claim is forgotten",
     "late claims",
     /no progress/,
-    ["discovery/node/ledger-link.ts", ": this.#suspect.includes(tiebreaker!)", ": false"],
+    ["discovery/node/ledger-link.ts", ": this.#possiblyClaimed.includes(tiebreaker!)", ": false"],
   ],
   [
     "one-way links go unnoticed",
     "one-way partition",
     /no progress|was ready throughout/,
-    ["node/membership/liveness/one-way-links.ts", "transport?.ping(peer);", ""],
+    ["node/membership/liveness/one-way-probe.ts", "transport?.ping(peer);", ""],
   ],
   [
     "a winner does not read the tiebreaker again",

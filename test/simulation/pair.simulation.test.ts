@@ -5,6 +5,8 @@ import { testMutants, testScenarios } from "./scenario-tests.ts";
 const LINK = "discovery/node/ledger-link.ts";
 const DETECTOR = "discovery/node/tiebreak-detector.ts";
 const READINESS = "node/membership/readiness.ts";
+const LIVENESS = "node/membership/liveness/peer-liveness.ts";
+const PAIR_READINESS = "discovery/node/pair-readiness.ts";
 const STOPS = /no progress/;
 const MISLEADS = /was ready throughout/;
 
@@ -15,19 +17,19 @@ testMutants("test/simulation/pair-scenarios.ts", [
     "a takeover makes the survivor unready",
     "the survivor of a crash",
     /no replica is ready/,
-    ["node/membership/liveness/peer-liveness.ts", "tiebreaker !== undefined && incoming", "false && incoming"],
+    [LIVENESS, "tiebreaker !== undefined && incoming", "false && incoming"],
   ],
   [
     "a claim without an outcome is forgotten",
     "a claim that takes effect late",
     STOPS,
-    [LINK, "if (this.#detector.hasLostPeer) this.#addSuspect", "if (false) this.#addSuspect"],
+    [LINK, "if (this.#detector.hasLostPeer) this.#markPossiblyClaimed", "if (false) this.#markPossiblyClaimed"],
   ],
   [
     "a follower keeps its claim to itself",
     "a late claim is harmless if only",
     STOPS,
-    [LINK, "this.#addSuspect(raft, renewTiebreakerFrame.decode(frame)?.tiebreaker);", ""],
+    [LINK, "this.#markPossiblyClaimed(raft, renewTiebreakerFrame.decode(frame)?.tiebreaker);", ""],
   ],
   [
     "a tiebreaker survives a restart",
@@ -39,9 +41,9 @@ testMutants("test/simulation/pair-scenarios.ts", [
     "a restarted pair is ready before it has renewed its tiebreaker",
     "after a restart of both",
     STOPS,
-    [READINESS, "this.#ledger.dependsOnSuspect(raft)", "false"],
+    [PAIR_READINESS, "this.#ledger.dependsOnPossibleClaim(raft)", "false"],
   ],
-  ["a loser is ready before it votes again", "after a partition", STOPS, [READINESS, "(awaitsVote(raft) ||", "("]],
+  ["a loser is ready before it votes again", "after a partition", STOPS, [PAIR_READINESS, "(awaitsVote(raft) ||", "("]],
   [
     "a closing replica claims against a silent peer",
     "a replica that loses its network",
@@ -53,13 +55,13 @@ testMutants("test/simulation/pair-scenarios.ts", [
     "a replica that hears nothing claims first",
     "a replica that accepts no connections",
     STOPS,
-    [DETECTOR, "this.#links.isMute(loser, now)", "false"],
+    [DETECTOR, "this.#liveness.isInboundBlocked(loser, now)", "false"],
   ],
   [
     "a replica ignores that it is not heard",
     "a replica that accepts no connections",
     STOPS,
-    [DETECTOR, "!this.#links.isDeaf(id, now) &&", ""],
+    [LIVENESS, "!this.isOutboundBlocked(peer, now) &&", ""],
   ],
   [
     "a replica that hears nothing yields for ever",
@@ -71,7 +73,7 @@ testMutants("test/simulation/pair-scenarios.ts", [
     "hearing the leader is enough to be ready",
     "a follower that hears its leader",
     MISLEADS,
-    [READINESS, "this.#links.isDeaf(leader, now)", "false"],
+    [READINESS, "this.#liveness.isOutboundBlocked(leader, now)", "false"],
   ],
   [
     "a stalled replica is ready",

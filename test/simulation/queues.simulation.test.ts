@@ -112,6 +112,6 @@ testMutants("test/simulation/queue-scenarios.ts", [
     "only leases age at zero",
     "the time at zero",
     /stood still/,
-    ["discovery/startup/predecessor-reader.ts", "|| state.kv.unversioned.bytes > 0", ""],
+    ["discovery/startup/predecessor-reader.ts", "|| kv.unversioned.bytes > 0", ""],
   ],
 ]);

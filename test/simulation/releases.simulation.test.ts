@@ -2,8 +2,8 @@
 import { SCENARIOS } from "./release-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const DOMAINS = "node/membership/changes/failure-domains.ts";
-const RELEASES = "discovery/node/releases.ts";
+const PAIRING = "discovery/node/release-pairing.ts";
+const RELEASES = "discovery/node/release-overlap.ts";
 
 testScenarios(SCENARIOS);
 
@@ -13,14 +13,14 @@ testMutants("test/simulation/release-scenarios.ts", [
     "a release is ready before it votes",
     "a named release",
     /no progress/,
-    ["node/membership/readiness.ts", "this.#domains.dependsOnOtherRelease(raft)", "false"],
+    ["discovery/node/pair-readiness.ts", "this.#releases.dependsOnOtherRelease(raft)", "false"],
   ],
   ["starting times are ignored", "a release that has no name", /no progress/, [RELEASES, "gapMs === 0", "true"]],
   ["an overlap never ends", "scaling up", /3 voters/, [RELEASES, " || now >= newest.startedAt + overlapMs", ""]],
   ["starting times count within a named release", "scaling up", /3 voters/, [RELEASES, "releases[0] !== undefined || ", ""]],
-  ["the pair ignores zones", "the pair of two releases", /no progress/, [DOMAINS, "4 * new Set", "0 * new Set"]],
-  ["a pair grows while its other voter is disconnected", "a leader makes way", /no progress/, [DOMAINS, "hasLostPartner ||", ""]],
-  ["the leader never makes way", "a leader makes way", /no progress/, [DOMAINS, "nextLeader !== undefined", "false"]],
+  ["the pair ignores zones", "the pair of two releases", /no progress/, [PAIRING, "4 * zones.size", "0"]],
+  ["a pair grows while its other voter is disconnected", "a leader makes way", /no progress/, [PAIRING, "hasLostPartner ||", ""]],
+  ["the leader never makes way", "a leader makes way", /no progress/, [PAIRING, "nextLeader !== undefined", "false"]],
   [
     "a learner leaves a successor",
     "a learner that leaves",

@@ -5,6 +5,8 @@ import { SCENARIOS } from "./sealing-scenarios.ts";
 const TERM = "backup/upload/upload-term.ts";
 const CHECKER = "backup/upload/chain-checker.ts";
 const DISCOVERY = "discovery/startup/cluster-discovery.ts";
+const ACTION = "discovery/startup/next-action.ts";
+const STARTER = "discovery/startup/node-starter.ts";
 const REPLICA = "discovery/running/replica.ts";
 const AGE = "backup/restore/backup-age.ts";
 const LATER_WRITES = "backup/restore/later-writes.ts";
@@ -52,18 +54,19 @@ const MUTANTS = [
     "the disk that sealed",
     /no progress/,
     DISCOVERY,
-    "!(await this.#directory.hasSealed(identity))",
-    "true",
-  ],
-  ["a repair trusts the listing", "the disk that sealed", /no progress/, DISCOVERY, "finishSeal({ needsBase })", "finishSeal()"],
-  [
-    "any old disk attempts a repair",
-    "a repair survives",
-    /lacks its last writes/,
-    DISCOVERY,
-    "!(await this.#directory.hasSealed(identity))",
+    "await this.#context.directory.hasSealed(memberOf(observed))",
     "false",
   ],
+  [
+    "the decision ignores who has sealed",
+    "the disk that sealed",
+    /invariant violated: the member that sealed/,
+    ACTION,
+    "!observed.hasSealed",
+    "true",
+  ],
+  ["a repair trusts the listing", "the disk that sealed", /no progress/, STARTER, "finishSeal({ needsBase })", "finishSeal()"],
+  ["any old disk attempts a repair", "a repair survives", /lacks its last writes/, ACTION, "!observed.hasSealed", "false"],
   ["repairs repeat at once", "repairs that do not help", /pile up/, DISCOVERY, "this.#repairedAt = clock.now();", ""],
   ["uploads are not hedged", "a stalled request", /no progress/, TERM, "() => this.#urgentFlushes > 0)", "() => false)"],
   ["the ledger's seal is not hedged", "a stalled request", /no progress/, REPLICA, "hedge(this.#clock, ", "((send) => send())("],
@@ -112,7 +115,7 @@ const MUTANTS = [
     "a successor serves before its first base",
     "a restore to the time",
     /cannot be restored/,
-    DISCOVERY,
+    STARTER,
     "await replica.waitForFirstBase();",
     ";",
   ],

@@ -3,6 +3,7 @@ import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { SCENARIOS } from "./split-brain-scenarios.ts";
 
 const AGENT = "discovery/running/ledger-agent.ts";
+const HEARTBEATS = "discovery/running/heartbeat-recorder.ts";
 const RUNS = "discovery/ledger/run-claim.ts";
 const TWINS = "discovery/node/twins.ts";
 const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost|a twin is running/;
@@ -39,11 +40,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a copy is set aside although no leader is left",
     "a copy that is older",
     /did not match|only data that is left/,
-    [
-      "discovery/startup/cluster-discovery.ts",
-      "watch.evidenceAt === Number.NEGATIVE_INFINITY",
-      "watch.evidenceAt === Number.NaN",
-    ],
+    ["discovery/startup/next-action.ts", "return hasSeenLeader ?", "return true ?"],
   ],
   [
     "a run does not look for its successor",
@@ -67,13 +64,13 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a new configuration waits for the next heartbeat",
     "an old copy of a member that has left",
     SPLIT_BRAIN,
-    [AGENT, "(configurationIndex ?? last.configurationIndex) === last.configurationIndex", "true"],
+    [HEARTBEATS, "(configurationIndex ?? last.configurationIndex) === last.configurationIndex", "true"],
   ],
   [
     "a new leader forgets the durable indexes",
     "a new leader remembers",
     /a twin is running|no progress/,
-    [AGENT, "earlier?.durableIndexes?.[id] ?? 0", "0"],
+    [HEARTBEATS, "earlier?.durableIndexes?.[id] ?? 0", "0"],
   ],
   [
     "a run is claimed before the peers have answered",
@@ -87,7 +84,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     SPLIT_BRAIN,
     ["discovery/running/replica.ts", "this.#agent?.watchRun(run);", ""],
   ],
-  ["a leader ignores its rival", "of two leaders", SPLIT_BRAIN, [AGENT, "rival.count < RIVAL_HEARTBEATS_MAX", "true"]],
+  ["a leader ignores its rival", "of two leaders", SPLIT_BRAIN, [HEARTBEATS, "rival.count < RIVAL_HEARTBEATS_MAX", "true"]],
   [
     "an old cluster joins whichever has replaced it",
     "a cluster whose emptied bucket",
@@ -98,7 +95,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a replica trusts its own copy of the bucket",
     "a replica with another copy",
     SPLIT_BRAIN,
-    [AGENT, " || this.#problems.has(SHARE)", ""],
+    [AGENT, " || this.#problems.has(CONFIRM_SHARING)", ""],
   ],
   [
     "peers admit any run",
@@ -128,7 +125,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a loser reports too few of its writes",
     "of two winners",
     /was lost/,
-    ["node/membership/membership.ts", "${revision + 1} to", "${revision + 10} to"],
+    ["node/membership/membership.ts", "${common + 1} to", "${common + 10} to"],
   ],
   [
     "the backup keeps both histories",
@@ -150,6 +147,6 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a restarted replica serves before it has checked its wins",
     "a replica that has followed",
     SPLIT_BRAIN,
-    ["discovery/startup/cluster-discovery.ts", "remote(replica.checkWins())", "undefined"],
+    ["discovery/startup/node-starter.ts", "waitOnFailure(replica.checkWins())", "undefined"],
   ],
 ]);

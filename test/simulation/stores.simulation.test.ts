@@ -2,7 +2,6 @@
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { SCENARIOS } from "./store-scenarios.ts";
 
-const DISCOVERY = "discovery/startup/cluster-discovery.ts";
 const PROBE = "discovery/ledger/store-probe.ts";
 const VERIFIER = "discovery/ledger/store-verifier.ts";
 const [NOT_ATOMIC, MOVED, REPLACED] = ["a bucket whose conditional write", "old and new disks", "a pair that restarts"];
@@ -16,14 +15,14 @@ testMutants("test/simulation/store-scenarios.ts", [
     "a claim does not wait for the probe",
     NOT_ATOMIC,
     /wrote although/,
-    [DISCOVERY, "await this.#access(this.#store!.verifyForClaim());", ""],
+    ["discovery/startup/next-generation.ts", "await context.waitUnlessMisconfigured(store!.verifyForClaim());", ""],
   ],
   ["a lost response fails the probe", "a correct bucket", /failed to open/, [PROBE, " || !outcomes.includes(true)", ""]],
   [
     "a node does not wait for the probe",
     MOVED,
     /started although/,
-    [DISCOVERY, "await this.#access(this.#store!.verify());", ";"],
+    ["discovery/startup/node-starter.ts", "await context.waitUnlessMisconfigured(store!.verify());", ";"],
   ],
   ["the fingerprint lacks the endpoint", MOVED, /started although/, [VERIFIER, "url, endpoint, nonce", "url, nonce"]],
   ["the fingerprint lacks the claim's time", MOVED, /started although/, [VERIFIER, "newest?.storedAtMs", "0"]],

@@ -17,7 +17,7 @@ const CAMPAIGN_STAGGER_HEARTBEATS = 0.25;
  * round trip apart.
  */
 const CAMPAIGN_STAGGER_ROUND_TRIPS = 2;
-/** Maximum election timeouts to wait for votes after a slow sync, so that a disk that once hung does not delay the next campaign. */
+/** Maximum election timeouts to wait for votes after a slow sync. A disk that once hung must not delay the next campaign. */
 const SLOW_VOTE_TIMEOUTS_MAX = 4;
 
 /**

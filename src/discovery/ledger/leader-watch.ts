@@ -3,6 +3,7 @@
  * (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). It compares no timestamps: silence is a heartbeat
  * number that this process has seen unchanged, on its own monotonic clock.
  */
+import { assert } from "../../core/assert.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import type { Clock } from "../../host/clock.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
@@ -26,7 +27,12 @@ export type ClusterPhase =
   /** It has ended. Its survivors offer their copies, and its locks run out. */
   | "fenced"
   /** A successor may start. */
-  | "vacant";
+  | "replaceable";
+
+/** Returns whether the cluster will never commit again. */
+export function hasEnded(phase: ClusterPhase): boolean {
+  return phase === "fenced" || phase === "replaceable";
+}
 
 export interface LeaderWatchOptions {
   readonly ledger: Ledger;
@@ -43,13 +49,17 @@ export class LeaderWatch {
   /** The newest heartbeat at the last poll. */
   heartbeat: HeartbeatRecord | undefined;
   readonly #options: LeaderWatchOptions;
-  /** The newest heartbeat, or 0, and since when every look has found it. */
+  /** The newest heartbeat, or 0, and since when every poll has found it. */
   #seen: { readonly number: number; since: number } | undefined;
-  #lookedAt = 0;
+  #polledAt = 0;
   #fence: { readonly seenAt: number; readonly waitMs: number } | undefined;
 
   constructor(options: LeaderWatchOptions) {
     this.#options = options;
+  }
+
+  get isFenced(): boolean {
+    return this.#fence !== undefined;
   }
 
   /** The time since this replica saw the fence. */
@@ -63,9 +73,9 @@ export class LeaderWatch {
 
   /** Rejects as the ledger does. */
   async poll(): Promise<ClusterPhase> {
-    if (this.#fence !== undefined) return this.fencedMs < this.#fence.waitMs ? "fenced" : "vacant";
+    if (this.#fence !== undefined) return this.fencedMs < this.#fence.waitMs ? "fenced" : "replaceable";
     try {
-      return await this.#look();
+      return await this.#pollHeartbeats();
     } catch (error) {
       // The leader may have been unable to reach the bucket too, and must get its chance afterward.
       this.#seen = undefined;
@@ -73,21 +83,22 @@ export class LeaderWatch {
     }
   }
 
-  async #look(): Promise<ClusterPhase> {
+  async #pollHeartbeats(): Promise<ClusterPhase> {
     const { ledger, clusterId, clock, log } = this.#options;
     const startedAt = clock.now();
     const newest = await this.#readNewest();
     if (this.#fence !== undefined) return "fenced";
     const { number = 0, isLeased = false } = newest ?? {};
-    // The bucket may have been out for the leader too, while this look stalled or the caller's own requests failed.
-    if (this.#seen !== undefined) this.#seen.since += Math.max(0, clock.now() - this.#lookedAt - LEADER_WATCH_GAP_MS_MAX);
-    this.#lookedAt = clock.now();
+    // A long gap between two polls may have been an outage of the bucket, in which the leader could not write either.
+    if (this.#seen !== undefined) this.#seen.since += Math.max(0, clock.now() - this.#polledAt - LEADER_WATCH_GAP_MS_MAX);
+    this.#polledAt = clock.now();
     if (this.#seen?.number !== number) {
       if (this.#seen !== undefined) this.onLeader();
       this.#seen = { number, since: clock.now() };
     }
     if (startedAt < Math.max(this.#seen.since, this.evidenceAt) + LEADER_SILENCE_MS) return "running";
     if (!this.#options.mayFence(isLeased)) return "vanished";
+    assert(newest?.term !== "fence", "a cluster is fenced once");
     const isCreated = await ledger.addHeartbeat(clusterId, { number: number + 1, term: "fence", isLeased });
     // The fence counts only if it is the newest record.
     await this.#readNewest();

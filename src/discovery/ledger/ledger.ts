@@ -40,7 +40,7 @@ export interface HeartbeatRecord {
   readonly term: number | "fence";
   /** Whether the cluster stops serving CLUSTER_LEASE_MS after its last heartbeat. */
   readonly isLeased: boolean;
-  /** Random for each opening of a node. It tells two leaders of one term apart. */
+  /** Random for each opening of a node. It distinguishes two leaders of one term. */
   readonly author?: string | undefined;
   /** The index of a committed configuration. */
   readonly configurationIndex?: number | undefined;
@@ -134,7 +134,10 @@ export class Ledger {
     return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery) };
   }
 
-  /** Returns an ID that replicas share only if they use the same claim in the same bucket and epoch. A directory may have several paths. */
+  /**
+   * Returns an ID that replicas share only if they use the same claim in the same bucket and epoch. It omits the URL of a
+   * directory, because each replica may mount that at another path.
+   */
   idOf({ nonce }: GenerationClaim): string {
     const location = this.epoch ?? (this.url.startsWith("file:") ? "" : this.url);
     return nonce.slice(0, 8) + crc32(encodeJson({ location })).toString(16).padStart(8, "0");
@@ -157,12 +160,14 @@ export class Ledger {
   }
 
   async seal(number: number, seal: GenerationSeal): Promise<void> {
+    assert(number >= 1 && seal.index >= 1, "a seal names a claimed generation and an entry of its log");
     const epoch = this.bucket.readEpoch && (await this.bucket.readEpoch());
     await this.#create(nameOf(number, "seal"), { ...seal, epoch });
   }
 
   /** Only readTiebreaker() shows who won. */
   async claimTiebreaker(clusterId: string, { tiebreaker, winner }: Tiebreak): Promise<void> {
+    assert(tiebreaker !== "" && winner !== "", "a claim names a tiebreaker and its winner");
     await this.#create(tiebreakerName(clusterId, tiebreaker), { winner });
   }
 
@@ -176,6 +181,7 @@ export class Ledger {
 
   /** Records a run, unless its number is taken. Returns whether the record is this run's. */
   async claimRun(run: MemberRun): Promise<boolean> {
+    assert(run.number >= 1, "the run that creates a member is not claimed");
     const isCreated = await this.#create(runName(run), { nonce: run.nonce });
     return isCreated || (await this.#read(runName(run)))["nonce"] === run.nonce;
   }
@@ -212,6 +218,7 @@ export class Ledger {
 
   /** Returns false if the number is taken. */
   addHeartbeat(clusterId: string, { number, ...fields }: HeartbeatRecord): Promise<boolean> {
+    assert(number >= 1, "heartbeats count from 1");
     return this.#create(heartbeatName(clusterId, number), fields);
   }
 
@@ -244,7 +251,7 @@ export class Ledger {
     return addresses.sort();
   }
 
-  /** A replica that only dials has none. */
+  /** Does nothing for the empty address of a replica that only dials. */
   async addAddress(clusterId: string, address: string): Promise<void> {
     if (address !== "") await this.bucket.create(addressName(clusterId, address), Uint8Array.of(0x0a));
   }
@@ -302,7 +309,10 @@ function parseRecovery(value: unknown): Recovery | undefined {
   return { lostCluster, source, revision, lastWriteAtMs: written, recoveredAtMs, restoredToMs: restored };
 }
 
-/** It sorts after the generations, so a recursive deletion removes the claim that vouches for it first. */
+/**
+ * A winner counts only while the generation's claim exists. This name sorts after the claims, so a recursive deletion of the
+ * bucket removes those first, and a second winner never counts.
+ */
 function tiebreakerName(clusterId: string, tiebreaker: string): string {
   return `discovery/tiebreakers/${clusterId}/${tiebreaker}`;
 }
@@ -328,7 +338,10 @@ function addressName(clusterId: string, address: string): string {
   return addressPrefix(clusterId) + address.replace(/[^a-z0-9.-]/gi, (char) => `_${char.charCodeAt(0).toString(16)}`);
 }
 
-/** A Unix socket is dialed without TLS, so whoever can write to the bucket must not choose one. Returns nothing if no endpoint is left. */
+/**
+ * Returns the address without its Unix sockets, or nothing if it has no other endpoint. They are dialed without TLS, so
+ * whoever can write to the bucket must not be able to choose one.
+ */
 export function withoutSocketPaths(address: string): readonly string[] {
   const endpoints = parseMemberEndpoints(address)!.filter((endpoint) => !("path" in endpoint));
   return endpoints.length === 0 ? [] : [formatMemberEndpoints(endpoints)];

@@ -3,6 +3,7 @@
  * writers create one name. Both hold back their last byte, so a server that checks the condition when a request begins
  * accepts both. They then finish together, which is the best chance to expose a server that checks later, but without a lock.
  */
+import { assert } from "../../core/assert.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import type { Clock } from "../../host/clock.ts";
 import { randomId, type Random } from "../../host/random.ts";
@@ -57,10 +58,11 @@ export class StoreProbe {
       const flaw = await this.#findFlaw(name);
       this.#flaw ??= flaw;
       if (this.#options.checksDeletes === true) await bucket.delete(name);
+      assert(this.#roundsLeft > 0, "each round of a probe is counted once");
       this.#roundsLeft--;
     } finally {
       const deletion = bucket.delete(name).catch(() => {}); // A leftover is harmless.
-      // A rejected replica closes the bucket, and its platform restarts it again and again.
+      // After a flaw the replica exits, and without this wait each restart would leave objects behind.
       if (this.#flaw !== undefined) await deletion;
     }
   }
@@ -68,7 +70,7 @@ export class StoreProbe {
   async #findFlaw(name: string): Promise<string | undefined> {
     const { bucket } = this.#options;
     let outcomes = await this.#race(name);
-    // An outage must not turn the race into two writes in turn.
+    // An outage must not turn the race into two consecutive writes.
     if (outcomes.every((outcome) => outcome === undefined)) outcomes = await this.#race(name);
     // S3 may reject the loser of a race with a conflict, and expects a retry.
     for (const [writer, body] of BODIES.entries()) outcomes[writer] ??= await bucket.create(name, body);
@@ -87,13 +89,13 @@ export class StoreProbe {
   /** Returns whether each writer created the object, or undefined if its request failed. */
   async #race(name: string): Promise<(boolean | undefined)[]> {
     const { bucket, clock } = this.#options;
-    const absent = new Set(BODIES);
+    const notYetHeld = new Set(BODIES);
     let release: () => void;
     const released = new Promise<void>((resolve) => (release = resolve));
     const write = async (body: Uint8Array): Promise<boolean | undefined> => {
       // The release must not wait for a response, because MinIO makes the second writer wait for the first.
       const hold = (): Promise<void> => {
-        if (absent.delete(body) && absent.size === 0) clock.setTimer(DISCOVERY_PROBE_HOLD_MS, release);
+        if (notYetHeld.delete(body) && notYetHeld.size === 0) clock.setTimer(DISCOVERY_PROBE_HOLD_MS, release);
         return released;
       };
       const outcome = await bucket.create(name, body, hold).catch(() => undefined); // The retry reports the error.

@@ -35,13 +35,13 @@ function create() {
 test("a first start probes once, and a restart only before a claim", async () => {
   const { store, server, start, finish } = create();
   const first = start();
-  first.meet(undefined);
+  first.identify(undefined);
   await finish(first.verifyForClaim());
   store.requests.length = 0;
-  first.meet(GENERATION);
+  first.identify(GENERATION);
   await finish(first.verify());
   const second = start();
-  second.meet(GENERATION);
+  second.identify(GENERATION);
   await finish(second.verify());
   assert.deepEqual(store.requests, []);
   server.flaw = "checks early";
@@ -51,10 +51,10 @@ test("a first start probes once, and a restart only before a claim", async () =>
 test("a waiting replica probes again when another store appears at its URL", async () => {
   const { server, start, finish } = create();
   const verifier = start();
-  verifier.meet(undefined);
+  verifier.identify(undefined);
   await finish(0);
   server.flaw = "checks early";
-  verifier.meet(GENERATION);
+  verifier.identify(GENERATION);
   await assert.rejects(finish(verifier.verify()), { code: "UNSUPPORTED" });
 });
 
@@ -62,7 +62,7 @@ test("a full disk does not fail the verification", async () => {
   const { fileSystem, start, finish } = create();
   fileSystem.limit(0);
   const verifier = start();
-  verifier.meet(GENERATION);
+  verifier.identify(GENERATION);
   await finish(verifier.verify());
   assert.equal(fileSystem.exists("/data/verified-store"), false);
 });
@@ -70,7 +70,7 @@ test("a full disk does not fail the verification", async () => {
 test("a running replica probes periodically, and does not take an outage for a flaw", async () => {
   const { scheduler, store, server, start, finish } = create();
   const verifier = start();
-  verifier.meet(GENERATION);
+  verifier.identify(GENERATION);
   await finish(verifier.verify());
   assert.equal(typeof verifier.poll(), "number");
   await scheduler.advance(DISCOVERY_PROBE_INTERVAL_MS);

@@ -13,7 +13,7 @@ import { assert } from "../../core/assert.ts";
 
 /** How often a running replica probes again, at 32 requests, in case the server has been replaced behind its name. */
 export const DISCOVERY_PROBE_INTERVAL_MS = 3_600_000;
-/** How soon it repeats a probe whose requests failed. Longer than a stalled request takes to fail, so that probes rarely overlap. */
+/** How soon it repeats a probe whose requests failed. A stalled request fails sooner, so probes rarely overlap. */
 export const DISCOVERY_PROBE_RETRY_MS = 60_000;
 
 export interface StoreVerifierOptions extends StoreProbeOptions {
@@ -23,12 +23,12 @@ export interface StoreVerifierOptions extends StoreProbeOptions {
 /** The magic number is "dsto". */
 const STORE_FILE: SmallFile = { name: "verified-store", magic: 0x6473746f, description: "a store", maxBytes: IDENTITY_BYTES_MAX };
 
-/** Once the store has failed a probe, meet() throws UNSUPPORTED, and the other methods reject with it. */
+/** Once the store has failed a probe, identify() throws UNSUPPORTED, and the other methods reject with it. */
 export class StoreVerifier {
   readonly #options: StoreVerifierOptions;
   /** The fingerprint of the store that the directory remembers. */
   #remembered: string | undefined;
-  /** The fingerprint of the store that this replica has met last, to which `#probe` applies. */
+  /** The fingerprint of the store that was identified last, to which `#probe` applies. */
   #fingerprint = "";
   #probe: StoreProbe;
   /** A claim changes the fingerprint, but not the store. */
@@ -50,8 +50,8 @@ export class StoreVerifier {
     return this.#flaw !== undefined;
   }
 
-  /** Identifies the store by its newest generation. If it is unknown, the probe starts, and runs beside the caller's next requests. */
-  meet(newest: Generation | undefined): void {
+  /** Identifies the store by its newest generation. The probe of an unknown one runs beside the caller's next requests. */
+  identify(newest: Generation | undefined): void {
     if (this.#flaw !== undefined) throw this.#flaw;
     const { url, endpoint } = this.#options.bucket;
     const fingerprint = JSON.stringify({ url, endpoint, nonce: newest?.nonce, storedAtMs: newest?.storedAtMs });
@@ -61,10 +61,10 @@ export class StoreVerifier {
     if (fingerprint !== this.#remembered) this.#runProbe().catch(() => {}); // Whoever depends on the store gets the error.
   }
 
-  /** Resolves once a node may run with the store that was met last. Rejects as the bucket does. */
+  /** Resolves once a node may run with the store that was identified last. Rejects as the bucket does. */
   async verify(): Promise<void> {
     const fingerprint = this.#fingerprint;
-    assert(fingerprint !== "", "a store is met before it is verified");
+    assert(fingerprint !== "", "a store is identified before it is verified");
     if (fingerprint === this.#remembered) return;
     await this.#runProbe();
     this.#remembered = fingerprint;
@@ -95,7 +95,9 @@ export class StoreVerifier {
     this.#probeAt = clock.now() + DISCOVERY_PROBE_INTERVAL_MS;
     if (flaw !== undefined && this.#flaw === undefined) {
       const server = bucket.endpoint === undefined ? bucket.url : `${bucket.url} at ${new URL(bucket.endpoint).host}`;
-      const message = `${server} ${flaw} (If-None-Match), so two replicas could each act as the cluster; move its objects to a server whose conditional writes are atomic`;
+      const message =
+        `${server} ${flaw} (If-None-Match), so two replicas could each act as the cluster; ` +
+        `move its objects to a server whose conditional writes are atomic`;
       this.#flaw = new EngineError("UNSUPPORTED", message, { feature: "conditional writes", server: bucket.url });
       this.#remembered = undefined;
       ignoreDiskErrors(() => {

@@ -2,48 +2,50 @@
  * The leader's handling of members that are about to stop (docs/decisions/092-leave-by-becoming-a-learner.md).
  * Each request is repeated until it is fulfilled, and each call takes at most one step toward that.
  */
+import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../../node/context/node-context.ts";
 import type { LedgerLink } from "./ledger-link.ts";
-import type { LivenessCheck } from "../../node/membership/liveness/liveness-check.ts";
-import { hasCaughtUp, isMemberActive } from "../../node/membership/liveness/member-activity.ts";
-import { promotableLearners } from "../../node/membership/voters.ts";
+import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
+import { hasCaughtUp, isConfigurationSettled, promotableLearners } from "../../node/membership/voters.ts";
 import { MEMBER_REJECTIONS } from "../../protocol/member-rejections.ts";
 
-/** A leaving leader keeps the leadership until no other voter has asked to leave for this many heartbeats. They ask in each. */
+/** A leaving voter repeats its request with every heartbeat. A leaving leader waits until none has for this many. */
 const LEAVE_TRANSFER_HEARTBEATS = 3;
-/** The last voter waits this many election timeouts for learners to catch up or leave, but at most a third of the time that it has to seal. */
+/** The last voter waits this many election timeouts for learners to catch up or leave, but at most a third of its deadline. */
 const SEAL_DELAY_ELECTION_TIMEOUTS = 3;
-/** A leaving leader waits this long for its uploader, which polls every second, but at most a third of the time that it has to leave. */
+/** A leaving leader waits this long for its uploader, which polls every second, but at most a third of its deadline. */
 const LEAVE_UPLOAD_WAIT_MS = 3_000;
 
 export class Departures {
   readonly #context: NodeContext;
-  readonly #livenessCheck: LivenessCheck;
+  readonly #liveness: PeerLiveness;
   readonly #ledger: LedgerLink;
   readonly #isBackupLagging: () => boolean;
   /** The last term in which this member wanted to leave as the leader. */
   #ownTerm: number | undefined;
-  /** The earliest times at which it may transfer the leadership, and seal without regard to learners. */
+  /** The earliest time at which it may transfer the leadership. */
   #transferAt = 0;
+  /** When it stops waiting for learners, and seals. */
   #sealAt: number | undefined;
   #uploadWaitEndsAt: number | undefined;
 
-  constructor(context: NodeContext, livenessCheck: LivenessCheck, ledger: LedgerLink, isBackupLagging: () => boolean) {
+  constructor(context: NodeContext, liveness: PeerLiveness, ledger: LedgerLink, isBackupLagging: () => boolean) {
     this.#isBackupLagging = isBackupLagging;
     this.#context = context;
     this.#ledger = ledger;
-    this.#livenessCheck = livenessCheck;
+    this.#liveness = liveness;
   }
 
-  /** Requires a settled configuration. Returns the reason if the member cannot leave, or undefined. `deadline` is the request's. */
+  /** Returns the reason if the member cannot leave, or undefined. `deadline` is the request's. */
   propose(raft: Raft, { id, seals }: { readonly id: MemberId; readonly seals: boolean }, deadline: number): string | undefined {
-    if (id === raft.id) return this.#stepDown(raft, seals, deadline);
+    assert(raft.role === "leader" && isConfigurationSettled(raft), "the leader lets one member leave at a time");
+    if (id === raft.id) return this.#stepDown(raft, { seals, deadline });
     const isVoter = raft.configuration.incoming.includes(id);
     if (isVoter) this.#postponeTransfer();
     const remaining = raft.configuration.incoming.filter((voter) => voter !== id);
-    const reachable = remaining.filter((voter) => isMemberActive(raft, voter));
+    const reachable = remaining.filter((voter) => this.#liveness.isActive(raft, voter));
     const voters = 2 * reachable.length > remaining.length ? remaining : reachable;
     // A learner's departure must not give one of two releases a majority.
     const needsSuccessor = isVoter && (voters.length % 2 === 0 || (voters.length === 1 && this.#ledger.canBreakTies));
@@ -54,7 +56,7 @@ export class Departures {
     return undefined;
   }
 
-  #stepDown(raft: Raft, seals: boolean, deadline: number): string | undefined {
+  #stepDown(raft: Raft, { seals, deadline }: { readonly seals: boolean; readonly deadline: number }): string | undefined {
     const { environment, options } = this.#context;
     const now = environment.clock.now();
     if (this.#ownTerm !== undefined && this.#ownTerm !== raft.term) this.#postponeTransfer();
@@ -67,18 +69,19 @@ export class Departures {
       if (now >= this.#transferAt) raft.transferLeadership(undefined);
       return undefined;
     }
-    const alive = promotableLearners(raft).filter((id) => isMemberActive(raft, id));
+    const alive = promotableLearners(raft).filter((id) => this.#liveness.isActive(raft, id));
     const successor = alive.find((id) => hasCaughtUp(raft, id));
     if (successor !== undefined) {
       this.#setVoters(raft, [raft.id, successor], undefined);
       return undefined;
     }
     this.#sealAt ??= now + Math.min(SEAL_DELAY_ELECTION_TIMEOUTS * options.electionTimeoutMs, (deadline - now) / 3);
-    // A learner that is leaving too needs this member to learn that it may stop, unless it only dials, and never had a vote to lose.
+    // A learner that is leaving too waits for this leader's confirmation. One that only dials never had a vote, and does not.
     const learners = raft.configuration.members.filter(({ id, peerAddress }) => id !== raft.id && peerAddress !== "");
-    if (now < this.#sealAt && learners.some(({ id }) => isMemberActive(raft, id))) return undefined;
+    if (now < this.#sealAt && learners.some(({ id }) => this.#liveness.isActive(raft, id))) return undefined;
     if (!seals && alive.length > 0) return undefined;
     if (!seals) return MEMBER_REJECTIONS.onlyVoter(raft.id);
+    assert(raft.configuration.incoming.length === 1, "only the last voter seals a cluster");
     raft.proposeSeal();
     return undefined;
   }
@@ -92,9 +95,10 @@ export class Departures {
   /** All other members become or stay learners. A demoted voter may be promoted again, unless it is leaving. */
   #setVoters(raft: Raft, voters: readonly MemberId[], leaving: MemberId | undefined): void {
     const { incoming, members } = raft.configuration;
+    assert(leaving === undefined || !voters.includes(leaving), "a member that leaves gives up its vote");
     const promoted = voters.filter((id) => !incoming.includes(id));
     const isSame = promoted.length === 0 && voters.length === incoming.length;
-    if (!isSame && !this.#livenessCheck.isQuorumAlive(raft, voters)) return;
+    if (!isSame && !this.#liveness.confirmQuorum(raft, voters)) return;
     raft.proposeConfiguration({
       voters,
       learners: members.map(({ id }) => id).filter((id) => !voters.includes(id)),

@@ -1,7 +1,7 @@
 /**
  * Reconnects a member that has no leader to a cluster whose members it may no longer know, because they
  * were all replaced while it was down. It asks the discovered addresses. If it was removed, it stops.
- * Otherwise the leader records its current address and dials it. A member that only dials is told where the leader is.
+ * Otherwise the leader records its current address and dials it. A member that only dials learns where the leader is.
  *
  * One response proves a removal: a committed configuration that is at least as new as the member's last
  * admission lacks it only if it was removed.
@@ -21,21 +21,21 @@ import {
 } from "../../node/frames/join-frames.ts";
 import { JOIN_RETRY_MS } from "../../node/limits.ts";
 
-interface StrayMemberEvents {
+interface LeaderSearchEvents {
   onMoved(raft: Raft, id: MemberId, peerAddress: string): void;
   onLeaderFound(leader: PeerAddress): void;
 }
 
-export class StrayMember implements PolledComponent {
+export class LeaderSearch implements PolledComponent {
   /** Whether another member has confirmed this one's removal. */
   isRemoved = false;
   /** Addresses that discovery has read since the node started. */
-  published: readonly string[] = [];
+  publishedAddresses: readonly string[] = [];
   readonly #context: NodeContext;
-  readonly #events: StrayMemberEvents;
+  readonly #events: LeaderSearchEvents;
   #dueAt = 0;
 
-  constructor(context: NodeContext, events: StrayMemberEvents) {
+  constructor(context: NodeContext, events: LeaderSearchEvents) {
     this.#context = context;
     this.#events = events;
   }
@@ -86,7 +86,7 @@ export class StrayMember implements PolledComponent {
       this.isRemoved ||= isRemoved;
       if (leader !== undefined && raft.leader === undefined) this.#events.onLeaderFound(leader);
     };
-    for (const address of new Set([...options.join, ...this.published, ...known.filter((each) => each !== "")])) {
+    for (const address of new Set([...options.join, ...this.publishedAddresses, ...known.filter((each) => each !== "")])) {
       transport?.sendRequest?.(address, query).then(
         (bytes) => defer(() => onResponse(bytes)),
         () => {}, // Discovered addresses are often stale.

@@ -5,13 +5,13 @@
  * A claim can take effect long after its request has failed, and would then lock out the other voter. So a pair replaces
  * any tiebreaker that one of them may have claimed, in this run or an earlier one, as soon as they are connected again.
  */
-import type { MemberId } from "../../core/raft/configuration.ts";
+import { assert } from "../../core/assert.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { LedgerReport, LedgerRequests } from "../ledger-messages.ts";
 import type { PolledComponent } from "../../node/context/node-component.ts";
 import type { NodeContext } from "../../node/context/node-context.ts";
 import { renewTiebreakerFrame } from "../../node/frames/member-frames.ts";
-import { hasTiebreaker, type TiebreakDetector } from "./tiebreak-detector.ts";
+import type { TiebreakDetector } from "./tiebreak-detector.ts";
 
 type Report<Kind extends LedgerReport["kind"]> = LedgerReport & { readonly kind: Kind };
 
@@ -25,7 +25,7 @@ export class LedgerLink implements PolledComponent {
   readonly #detector: TiebreakDetector;
   #heartbeat: Report<"heartbeat"> | undefined;
   /** The configuration's tiebreakers that may have been claimed. */
-  #suspect: readonly string[] = [];
+  #possiblyClaimed: readonly string[] = [];
   /** The term, leader and configuration of the last check, and when the next is due at the latest. */
   #checked = { term: 0, leader: "", index: 0, dueAt: 0 };
 
@@ -51,43 +51,48 @@ export class LedgerLink implements PolledComponent {
   needsRenewal(raft: Raft): boolean {
     const { incoming, tiebreaker } = raft.configuration;
     if (incoming.length !== 2 || this.state === undefined || this.#detector.hasLostPeer) return false;
-    return raft.openTiebreaker === undefined ? this.canBreakTies : this.#suspect.includes(tiebreaker!);
+    return raft.openTiebreaker === undefined ? this.canBreakTies : this.#possiblyClaimed.includes(tiebreaker!);
   }
 
-  /** Returns whether this member's quorum depends on a tiebreaker that the other voter may have claimed, or this one. */
-  dependsOnSuspect({ configuration: { tiebreaker, outgoingTiebreaker } }: Raft): boolean {
-    return this.#suspect.some((name) => name === tiebreaker || name === outgoingTiebreaker);
+  /** Returns whether this member's quorum depends on a tiebreaker that either voter may have claimed. */
+  dependsOnPossibleClaim({ configuration: { tiebreaker, outgoingTiebreaker } }: Raft): boolean {
+    return this.#possiblyClaimed.some((name) => name === tiebreaker || name === outgoingTiebreaker);
   }
 
   onRaftStarted(raft: Raft): void {
-    this.#addSuspect(raft, raft.configuration.tiebreaker);
+    this.#markPossiblyClaimed(raft, raft.configuration.tiebreaker);
   }
 
   onRenewalRequest(frame: Uint8Array, raft: Raft): void {
-    this.#addSuspect(raft, renewTiebreakerFrame.decode(frame)?.tiebreaker);
+    this.#markPossiblyClaimed(raft, renewTiebreakerFrame.decode(frame)?.tiebreaker);
   }
 
-  #addSuspect({ configuration: { tiebreaker, outgoingTiebreaker } }: Raft, added: string | undefined): void {
-    const isSuspect = (name: string | undefined): name is string =>
-      name !== undefined && (name === added || this.#suspect.includes(name));
-    this.#suspect = [tiebreaker, outgoingTiebreaker].filter(isSuspect);
+  #markPossiblyClaimed({ configuration: { tiebreaker, outgoingTiebreaker } }: Raft, added: string | undefined): void {
+    const isMarked = (name: string | undefined): name is string =>
+      name !== undefined && (name === added || this.#possiblyClaimed.includes(name));
+    this.#possiblyClaimed = [tiebreaker, outgoingTiebreaker].filter(isMarked);
   }
 
   onReport(report: Exclude<LedgerReport, { readonly kind: "lost" | "addresses" }>): void {
     const { raft, state } = this.#context;
-    if (report.kind === "state") this.state = report;
-    else if (report.kind === "regions") this.unsafeRegions = report.regions;
-    else if (report.kind === "closing") this.#detector.isClosing = true;
-    else if (report.kind === "tiebreak") raft?.onTiebreak(report, state.revision);
-    else {
-      this.#heartbeat = report;
-      raft?.extendClusterLease(report.startedAt, report.leaseMs);
+    switch (report.kind) {
+      case "state":
+        this.state = report;
+        break;
+      case "regions":
+        this.unsafeRegions = report.regions;
+        break;
+      case "closing":
+        this.#detector.isClosing = true;
+        break;
+      case "tiebreak":
+        raft?.onTiebreak(report, state.revision);
+        break;
+      case "heartbeat":
+        this.#heartbeat = report;
+        raft?.extendClusterLease(report.startedAt, report.leaseMs);
     }
     this.recheck();
-  }
-
-  onMessage(from: MemberId, raft: Raft, now: number): void {
-    if (hasTiebreaker(raft)) this.#detector.onMessage(from, raft, now);
   }
 
   /** Makes this iteration check again. */
@@ -108,7 +113,8 @@ export class LedgerLink implements PolledComponent {
     const last = this.#checked;
     if (now < last.dueAt && term === last.term && leader === last.leader && index === last.index) return;
     this.#checked = { term, leader, index, dueAt: now + this.#context.options.heartbeatMs };
-    raft.setTiebreakStore(this.state!.ledgerId);
+    assert(this.state !== undefined, "a node without a ledger requests nothing from it");
+    raft.setTiebreakStore(this.state.ledgerId);
     this.#reconcileLease(raft);
     const requests: LedgerRequests = {
       tiebreak: this.#detector.check(raft, now),
@@ -118,9 +124,10 @@ export class LedgerLink implements PolledComponent {
       lacksClusterLease: raft.role === "leader" && raft.lacksClusterLease,
     };
     if (JSON.stringify(requests) !== JSON.stringify(this.requests)) this.requests = requests;
-    if (this.#detector.hasLostPeer) this.#addSuspect(raft, raft.configuration.tiebreaker);
-    else if (leader !== "" && leader !== raft.id && this.#suspect.includes(raft.configuration.tiebreaker!))
-      this.#context.send(leader, "urgent", renewTiebreakerFrame.encode({ tiebreaker: raft.configuration.tiebreaker! }));
+    const { tiebreaker } = raft.configuration;
+    if (this.#detector.hasLostPeer) this.#markPossiblyClaimed(raft, tiebreaker);
+    else if (leader !== "" && leader !== raft.id && tiebreaker !== undefined && this.#possiblyClaimed.includes(tiebreaker))
+      this.#context.send(leader, "urgent", renewTiebreakerFrame.encode({ tiebreaker }));
   }
 
   /** The leader's option decides. The lease is dropped only after the bucket has stopped promising it to successors. */

@@ -6,8 +6,9 @@
  * A second voter is not delayed. The tiebreaker lets the first survive its crash, whereas a sole voter's crash stops the cluster.
  *
  * Nor is a replacement. It takes the vote of a dead or departing voter directly (autopilot.ts, departures.ts).
- * If it arrives later, it fills the vacancy here, provided that the proven voters remain a quorum without it.
+ * If it arrives later, it is promoted here without probation, provided that the proven voters remain a quorum without it.
  */
+import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../../node/context/node-component.ts";
@@ -18,9 +19,11 @@ import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.
 /** A newcomer enlarges the quorum after this many election timeouts. By default that is ten seconds, as in Consul. */
 const PROBATION_TIMEOUTS = 10;
 /** A newcomer counts as a lost voter's replacement for this long, which covers rescheduling it on a new machine. */
-const VACANCY_MS = 600_000;
+const REPLACEMENT_WINDOW_MS = 600_000;
 /** Learners are promoted automatically up to this many voters. More would increase write latency. */
 const AUTO_PROMOTE_VOTERS_MAX = 5;
+
+const NO_LOST_VOTERS = { voters: 0, until: 0 };
 
 export class Probation implements PolledComponent {
   readonly #context: NodeContext;
@@ -30,8 +33,8 @@ export class Probation implements PolledComponent {
   #voters: readonly MemberId[] = [];
   /** The voters that this member promoted before their probation ended, and when it ends. */
   #unproven: ReadonlyMap<MemberId, number> = new Map();
-  /** How many voters there were before proven ones were lost. */
-  #vacancy = { voters: 0, until: 0 };
+  /** How many voters there were before proven ones were lost, and until when replacements may restore that number. */
+  #beforeLoss = NO_LOST_VOTERS;
 
   constructor(context: NodeContext, liveness: PeerLiveness, ledger: LedgerLink) {
     this.#context = context;
@@ -48,12 +51,11 @@ export class Probation implements PolledComponent {
   poll(raft: Raft, now: number): void {
     const previous = this.#voters;
     const voters = (this.#voters = raft.configuration.incoming);
-    const lost = previous.filter((id) => !voters.includes(id));
-    // Refilling the vacancy of an unproven voter would let a crash loop vote again and again.
-    if (lost.some((id) => this.#isUnproven(id, now)) || voters.length >= this.#vacancy.voters)
-      this.#vacancy = { voters: 0, until: 0 };
-    if (voters.length < previous.length && raft.hasCaughtUp && !lost.some((id) => this.#isUnproven(id, now)))
-      this.#vacancy = { voters: Math.max(previous.length, this.#vacantUpTo(now)), until: now + VACANCY_MS };
+    const hasLostUnproven = previous.some((id) => !voters.includes(id) && this.#isUnproven(id, now));
+    // Replacing an unproven voter at once would let a crash loop vote again and again.
+    if (hasLostUnproven || voters.length >= this.#beforeLoss.voters) this.#beforeLoss = NO_LOST_VOTERS;
+    if (voters.length < previous.length && raft.hasCaughtUp && !hasLostUnproven)
+      this.#beforeLoss = { voters: Math.max(previous.length, this.#restorableVoters(now)), until: now + REPLACEMENT_WINDOW_MS };
     const isPromoted = (id: MemberId): boolean => raft.role === "leader" && previous.length > 0 && !previous.includes(id);
     this.#unproven = new Map(
       voters.map((id) => [id, isPromoted(id) ? now + this.remainingMs(id, now) : (this.#unproven.get(id) ?? 0)]),
@@ -75,6 +77,10 @@ export class Probation implements PolledComponent {
   select(raft: Raft, candidates: readonly MemberId[], now: number): readonly MemberId[] {
     if (!this.isIdle(raft)) this.poll(raft, now);
     const { incoming, tiebreaker } = raft.configuration;
+    assert(
+      candidates.every((id) => !incoming.includes(id)),
+      "only learners are promoted",
+    );
     const oldestFirst = candidates.toSorted((a, b) => this.remainingMs(a, now) - this.remainingMs(b, now));
     for (let count = Math.min(AUTO_PROMOTE_VOTERS_MAX, incoming.length + candidates.length); count > incoming.length; count--) {
       const isPair = count === 2 && this.#ledger.canBreakTies;
@@ -83,8 +89,8 @@ export class Probation implements PolledComponent {
       const newcomers = promoted.filter((id) => this.remainingMs(id, now) > 0).length;
       const keepsQuorum = promoted.length === 1 && incoming.length % 2 === 0 && tiebreaker === undefined;
       const proven = count - newcomers - incoming.filter((id) => this.#isUnproven(id, now)).length;
-      const fillsVacancy = count <= this.#vacantUpTo(now) && proven >= Math.ceil(count / 2);
-      if (newcomers === 0 || keepsQuorum || isPair || fillsVacancy) return promoted;
+      const replacesLostVoters = count <= this.#restorableVoters(now) && proven >= Math.ceil(count / 2);
+      if (newcomers === 0 || keepsQuorum || isPair || replacesLostVoters) return promoted;
     }
     return [];
   }
@@ -93,7 +99,7 @@ export class Probation implements PolledComponent {
     return now < (this.#unproven.get(id) ?? 0);
   }
 
-  #vacantUpTo(now: number): number {
-    return now < this.#vacancy.until ? this.#vacancy.voters : 0;
+  #restorableVoters(now: number): number {
+    return now < this.#beforeLoss.until ? this.#beforeLoss.voters : 0;
   }
 }

@@ -1,58 +1,42 @@
 /**
- * Decides when a voter of a pair gives up on its peer and claims the tiebreaker (core/raft/tiebreak.ts). A wrong
- * suspicion is safe, but leaves writes on one disk until the peer votes again. A winner that stops
+ * Decides when a voter of a pair gives up on its peer and claims the tiebreaker (core/raft/tiebreak.ts). A false
+ * alarm is safe, but leaves writes on one disk until the peer votes again. A winner that stops
  * before then takes the cluster with it, so a voter that is likely to stop lets its peer claim first.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Tiebreak } from "../../core/raft/tiebreak.ts";
 import type { NodeContext } from "../../node/context/node-context.ts";
-import type { OneWayLinks } from "../../node/membership/liveness/one-way-links.ts";
+import { hasTiebreaker } from "../../node/membership/voters.ts";
 import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
 
-/** Without a leader, a voter of a pair is silent after this many election timeouts. A live one campaigns within two. */
-const TIEBREAK_LEADERLESS_TIMEOUTS = 3;
 /** A pair's leader goes on alone after this many election timeouts in which its peer has persisted nothing. */
 const TIEBREAK_STALL_TIMEOUTS = 5;
-/** A voter that may itself be the unreachable one lets its peer claim first, for this many election timeouts. The peer needs one. */
+/** A voter that may itself be the unreachable one delays its claim by this many election timeouts. Its peer claims after one. */
 const TIEBREAK_YIELD_TIMEOUTS = 3;
-
-export function hasTiebreaker({ configuration }: Raft): boolean {
-  return configuration.tiebreaker !== undefined || configuration.outgoingTiebreaker !== undefined;
-}
 
 export class TiebreakDetector {
   /** Whether the latest claim was against a peer that responded but persisted nothing, rather than a silent one. */
   wasPeerStalled = false;
   /** Set once the replica has begun to close. */
   isClosing = false;
-  /** Until when the pair may be running with this member's twin. */
+  /** Until when this member claims nothing, because its peer may be running with its twin. */
   twinUntil = 0;
   readonly #context: NodeContext;
-  readonly #links: OneWayLinks;
   readonly #liveness: PeerLiveness;
-  /** When each peer counts as silent. */
-  readonly #silentAt = new Map<MemberId, number>();
   /** The commit index at which this leader has been waiting for others, and since when. */
   #stall: { readonly index: number; readonly since: number } | undefined;
   /** Since when this member has lacked a quorum that a claim would restore. */
   #neededSince: number | undefined;
 
-  constructor(context: NodeContext, liveness: PeerLiveness, links: OneWayLinks) {
+  constructor(context: NodeContext, liveness: PeerLiveness) {
     this.#context = context;
     this.#liveness = liveness;
-    this.#links = links;
   }
 
   /** Whether the last check has found a need for a claim. The peer has then probably found one too. */
   get hasLostPeer(): boolean {
     return this.#neededSince !== undefined;
-  }
-
-  /** Called after Raft has processed a message from the peer. Without a leader, messages are rarer. */
-  onMessage(from: MemberId, raft: Raft, now: number): void {
-    const timeouts = raft.leader === undefined ? TIEBREAK_LEADERLESS_TIMEOUTS : 1;
-    this.#silentAt.set(from, now + timeouts * this.#context.options.electionTimeoutMs);
   }
 
   /** Returns the next claim that restores the quorum, unless this member should wait. */
@@ -62,29 +46,22 @@ export class TiebreakDetector {
     this.#neededSince = claim && (this.#neededSince ?? now);
     if (claim === undefined || now < this.twinUntil) return undefined;
     const { incoming, outgoing, tiebreaker } = raft.configuration;
-    const loser = (claim.tiebreaker === tiebreaker ? incoming : outgoing).find((id) => id !== claim.winner)!;
+    const pair = claim.tiebreaker === tiebreaker ? incoming : outgoing;
+    const loser = pair.find((id) => id !== claim.winner)!;
     // As the winner, a closing replica would seal the cluster under a healthy one.
     if (this.isClosing && !this.#liveness.hasExited(loser)) return undefined;
     // If the peer accepts connections and this member does not, a platform is about to kill this one.
-    const yields = this.isClosing || this.#links.isMute(loser, now);
-    return yields && now < this.#neededSince! + TIEBREAK_YIELD_TIMEOUTS * this.#context.options.electionTimeoutMs
-      ? undefined
-      : claim;
+    const yields = this.isClosing || this.#liveness.isInboundBlocked(loser, now);
+    const { electionTimeoutMs } = this.#context.options;
+    return yields && now < this.#neededSince! + TIEBREAK_YIELD_TIMEOUTS * electionTimeoutMs ? undefined : claim;
   }
 
   #findClaim(raft: Raft, now: number): Tiebreak | undefined {
-    const { members } = raft.configuration;
-    for (const peer of this.#silentAt.keys())
-      if (!hasTiebreaker(raft) || members.every(({ id }) => id !== peer)) this.#silentAt.delete(peer);
+    this.#liveness.watchPair(raft, now);
     if (!hasTiebreaker(raft)) return undefined;
-    for (const { id } of members) if (!this.#silentAt.has(id)) this.onMessage(id, raft, now);
     const isStalled = this.#isStalled(raft, now);
-    const isAlive = (id: MemberId): boolean =>
-      id === raft.id ||
-      (!this.#liveness.isDown(id) &&
-        !this.#links.isDeaf(id, now) &&
-        now < (this.#silentAt.get(id) ?? 0) &&
-        !(isStalled && (raft.progressOf(id)?.matchIndex ?? 0) <= raft.commitIndex));
+    const holdsUpCommits = (id: MemberId): boolean => isStalled && (raft.progressOf(id)?.matchIndex ?? 0) <= raft.commitIndex;
+    const isAlive = (id: MemberId): boolean => id === raft.id || (this.#liveness.isPartnerAlive(id, now) && !holdsUpCommits(id));
     // Followers do not hear from each other, so only the leader knows whether it has a quorum.
     if (raft.role !== "leader" && raft.leader !== undefined && isAlive(raft.leader)) return undefined;
     const claim = raft.neededTiebreak(isAlive);

@@ -1,12 +1,13 @@
 /**
- * Keeps a copy of a data directory from running beside the original, its *twin* (docs/decisions/146-tell-a-copy-from-a-restart.md).
- * Both have one identity, so each could cast the member's vote, or acknowledge an entry that the other lacks.
+ * Keeps a copy of a data directory from running beside the original, its *twin*. Both have one identity, so each could cast
+ * the member's vote, or acknowledge an entry that the other lacks (docs/decisions/146-tell-a-copy-from-a-restart.md).
  *
  *   - A starting member asks its former address whether the original is running there.
  *   - Its peers admit a new run at another address only if the run that they know does not respond.
  *
  * Discovery also numbers the runs in the bucket (discovery/ledger/run-claim.ts).
  */
+import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
@@ -18,8 +19,8 @@ import { twinQuery } from "../../node/frames/join-frames.ts";
 import { lastConfiguration, toAdvertised } from "../../node/membership/identity/member-recovery.ts";
 
 /**
- * How long a starting member waits for its former address to accept a connection, in heartbeat intervals, each of which exceeds a
- * round trip. Only a silent address takes that long. Other voters would notice a twin too, so they allow a shorter wait.
+ * How long a starting member waits for its former address to accept a connection, in heartbeat intervals, each of which
+ * exceeds a round trip. Only a silent address takes that long. Other voters would notice a twin too, so they allow less.
  */
 const TWIN_CONNECT_HEARTBEATS = { alone: 2, withVoters: 0.5 } as const;
 /** How long it then waits for the response, in election timeouts. A member that is slower than that loses its role anyway. */
@@ -42,7 +43,7 @@ export function isCopyError(error: unknown): error is EngineError<"INCOMPATIBLE"
 
 /**
  * Rejects with INCOMPATIBLE if the directory is a copy. Otherwise returns whether it may be one nevertheless, because its former
- * address gave no answer. The directory must be locked, or the original might be an earlier process on this very directory.
+ * address did not respond. The directory must be locked, or the original might be an earlier process on this very directory.
  */
 export async function checkForTwin(
   identity: Identity,
@@ -55,9 +56,9 @@ export async function checkForTwin(
   const { incoming = [], outgoing = [], members = [] } = lastConfiguration(log) ?? {};
   const recorded = members.find(({ id }) => id === identity.memberId)?.peerAddress;
   const { address: own, isLocal } = toAdvertised(peer, environment);
-  // Listening there will show that no other process does.
-  const isBound =
-    own === peer.listen || (isLocal && ["0.0.0.0", "[::]"].some((host) => own.replace(/^[^,]*:/, `${host}:`) === peer.listen));
+  // If this node listens at its own address, binding that fails while the original runs there, so it needs no probe.
+  const listensOnAllHosts = ["0.0.0.0", "[::]"].some((host) => own.replace(/^[^,]*:/, `${host}:`) === peer.listen);
+  const isBound = own === peer.listen || (isLocal && listensOnAllHosts);
   const addresses = [...new Set([identity.advertised?.address, recorded])].filter((each) => each && !(isBound && each === own));
   const isSoleVoter = [...incoming, ...outgoing].every((id) => id === identity.memberId) && incoming.length > 0;
   const probe = async (address: string): Promise<boolean> => {
@@ -72,8 +73,9 @@ export async function checkForTwin(
     return address !== own && outcomes.includes("unknown");
   };
   const results = await Promise.all(addresses.map((address) => probe(address!)));
-  // A sole voter has committed the configuration that followed, if there is one.
-  const durableIndex = Math.max(discovered?.durableIndex ?? 0, (isSoleVoter && discovered?.configurationIndex) || 0);
+  // No later configuration can have been committed without a sole voter, so its log must have the one in the heartbeat.
+  const configurationIndex = isSoleVoter ? (discovered?.configurationIndex ?? 0) : 0;
+  const durableIndex = Math.max(discovered?.durableIndex ?? 0, configurationIndex);
   if (log.lastIndex < durableIndex && !unsafeNoFsync)
     throw copyError(identity, options, `whose log has reached entry ${durableIndex}, whereas this one ends at ${log.lastIndex}`);
   return results.includes(true);
@@ -82,8 +84,16 @@ export async function checkForTwin(
 /** A member's run to which this node is connected. */
 interface ConnectedRun {
   readonly hello: Hello;
-  /** Another run that is waiting for admission: since when, this one's last pong, and the first ping after that. */
-  challenge: { readonly bootId: number; readonly since: number; pongAt: number; pingAt: number | undefined } | undefined;
+  challenge: Challenge | undefined;
+}
+
+/** Another run of the same member, which waits for admission while the connected one is pinged. */
+interface Challenge {
+  readonly bootId: number;
+  readonly since: number;
+  /** The connected run's last pong, and the first ping after that. */
+  pongAt: number;
+  pingAt: number | undefined;
 }
 
 export class TwinGuard {
@@ -110,12 +120,18 @@ export class TwinGuard {
 
   onPong(peer: MemberId, now: number): void {
     const challenge = this.#runs.get(peer)?.challenge;
-    if (challenge !== undefined) [challenge.pongAt, challenge.pingAt] = [now, undefined];
+    if (challenge === undefined) return;
+    challenge.pongAt = now;
+    challenge.pingAt = undefined;
   }
 
-  /** Returns the reason for rejecting a member's run, or undefined to admit it. An exit closes the connection, so a restart never waits. */
+  /**
+   * Returns the reason for rejecting a member's run, or undefined to admit it. An exit closes the earlier run's connection,
+   * so a restart never waits.
+   */
   checkHello({ memberId, bootId, peerAddress }: Hello): string | undefined {
     const { environment, options, transport } = this.#context;
+    assert(memberId !== this.#context.identity.memberId, "a handshake with this member's own ID is rejected earlier");
     const run = this.#runs.get(memberId);
     if (run === undefined || run.hello.bootId === bootId || (run.hello.peerAddress === peerAddress && peerAddress !== ""))
       return undefined;

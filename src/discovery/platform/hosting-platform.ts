@@ -1,8 +1,11 @@
-/** Recognizes the hosting platform by its environment variables (docs/guides/deploy.md). The facts are those of each vendor's documentation. */
+/**
+ * Recognizes the hosting platform by its environment variables (docs/guides/deploy.md). The facts are those of each vendor's
+ * documentation. Even without discovery, the platform's grace period is the default deadline of close().
+ */
 
 export interface HostingPlatform {
   readonly name: string;
-  /** The time between the stop signal and SIGKILL: as configured if a variable reveals that, and otherwise the platform's default. */
+  /** The time between the stop signal and SIGKILL. It is the platform's default, unless a variable reveals another. */
   readonly graceMs: number;
   /** Whether replicas accept connections from each other, can only dial others that do, or have no network in common. */
   readonly network: "peer" | "dial-only" | "none";
@@ -49,5 +52,8 @@ export function detectHostingPlatform(env: Environment): HostingPlatform | undef
 
 /** The advice for a platform whose `network` is "none". */
 export function describeMissingNetwork({ name }: HostingPlatform): string {
-  return `Replicas on ${name} cannot reach each other, so run \`d-engine serve\` elsewhere, and use connect() instead of Engine.open()`;
+  return (
+    `Replicas on ${name} cannot reach each other, ` +
+    `so run \`d-engine serve\` elsewhere, and use connect() instead of Engine.open()`
+  );
 }

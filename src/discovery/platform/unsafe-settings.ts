@@ -15,11 +15,13 @@ export function findUnsafeSettings(
   // Only Railway has so short a grace period.
   if (!hasVolume && graceMs < DISCOVERY_GRACE_MS_MIN)
     warnings.push(
-      `${name} kills a replica ${graceMs / 1_000} s after SIGTERM, before it can hand over its vote or seal the backup. Set the service variable RAILWAY_DEPLOYMENT_DRAINING_SECONDS to 30`,
+      `${name} kills a replica ${graceMs / 1_000} s after SIGTERM, before it can hand over its vote or seal the backup. ` +
+        `Set the service variable RAILWAY_DEPLOYMENT_DRAINING_SECONDS to 30`,
     );
   if (!hasVolume && !hasBackup)
     warnings.push(
-      `${name} discards this replica's disk, so the data ends with the last replica. Set \`backup\` (D_ENGINE_BACKUP_URL), or put \`dataDir\` on a volume`,
+      `${name} discards this replica's disk, so the data ends with the last replica. ` +
+        `Set \`backup\` (D_ENGINE_BACKUP_URL), or put \`dataDir\` on a volume`,
     );
   return warnings.map((warning) => `${WARNING_PHRASES.unsafeSetting}: ${warning}`);
 }

@@ -1,6 +1,6 @@
 /**
- * Does in the ledger what a running node needs (discovery/node/ledger-link.ts): it claims a pair's tiebreaker, records
- * the leader's heartbeats, which also renew the cluster lease, and notices when the cluster has been fenced.
+ * Sends the requests to the ledger that a running node needs (ledger-link.ts): it claims a pair's tiebreaker, has the
+ * leader's heartbeats recorded (heartbeat-recorder.ts), and notices when the cluster has been fenced.
  *
  * It also keeps reading the claims that the node relies on: of its generation, its run and its tiebreaks. A bucket that checks
  * conditions per region accepts two claims of one name, and keeps either of them later.
@@ -12,28 +12,27 @@ import { Wakeup } from "../../host/wakeup.ts";
 import type { LedgerReport } from "../ledger-messages.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { EngineInternals } from "../../engine/engine-internals.ts";
-import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, LEADER_SILENCE_MS } from "../limits.ts";
-import { LeaderWatch } from "../ledger/leader-watch.ts";
-import { withoutSocketPaths, type Generation, type HeartbeatRecord, Ledger, type MemberRun } from "../ledger/ledger.ts";
+import {
+  DISCOVERY_CHECK_MS,
+  DISCOVERY_POLL_MS_MAX,
+  DISCOVERY_POLL_MS_MIN,
+  LEADER_SILENCE_MS,
+  LEDGER_RETRY_MS,
+} from "../limits.ts";
+import { HeartbeatRecorder } from "./heartbeat-recorder.ts";
+import { hasEnded, LeaderWatch } from "../ledger/leader-watch.ts";
+import { withoutSocketPaths, type Generation, Ledger, type MemberRun } from "../ledger/ledger.ts";
 import { isSuperseded } from "../ledger/run-claim.ts";
 import type { StoreVerifier } from "../ledger/store-verifier.ts";
 import { assert } from "../../core/assert.ts";
 
-/** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
-const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
-/** The cluster lease ends before a successor can have seen that silence, even if their clocks' rates differ by a tenth. */
-const CLUSTER_LEASE_MS = 0.9 * LEADER_SILENCE_MS;
-/** A leader gives way after this many heartbeats of a rival. They span more than a rival with a false claim takes to stop. */
-const RIVAL_HEARTBEATS_MAX = 4;
-/** Two claims of a generation that are further apart were no race. The bucket was emptied, and the older cluster may be the real one. */
+/** Two claims of a generation that are further apart were no race: the bucket was emptied, and the older may be the real one. */
 const CLAIM_RACE_MS_MAX = 600_000;
-/** A heartbeat or a tiebreak that has failed, or has not finished, is attempted again after this long. */
-const LEDGER_RETRY_MS = 1_000;
 /** Maximum heartbeats, or tiebreaks, in flight. Requests to S3 time out before that, but those to a hung mount never do. */
 const LEDGER_ATTEMPTS_MAX = 30;
 const BUCKET_ADVICE = "Use a bucket that checks conditional writes across all regions, and never delete or restore its objects";
-
-const SHARE = "confirm that the replicas share the discovery bucket";
+/** The activity under which #checkSharing() reports its problem. */
+const CONFIRM_SHARING = "confirm that the replicas share the discovery bucket";
 
 export interface LedgerAgentOptions {
   readonly ledger: Ledger;
@@ -57,33 +56,42 @@ export class LedgerAgent {
   readonly #options: LedgerAgentOptions;
   readonly #internals: EngineInternals;
   readonly #clock: Clock;
+  readonly #heartbeats: HeartbeatRecorder;
   readonly #wakeups: Wakeup[] = [];
   readonly #logLimiter = new LogRateLimiter();
   /** Why each activity last failed. */
   readonly #problems = new Map<string, string>();
   #isStopped = false;
-  /** This replica's last heartbeat. */
-  #heartbeat: (HeartbeatRecord & { readonly startedAt: number }) | undefined;
   #watch: LeaderWatch | undefined;
   #store: StoreVerifier | undefined;
-  #lookAt = 0;
-  /** The heartbeats of a leader that outranks this one: the last, how many there were, when that appeared, and the last look. */
-  #rival: { readonly term: number; number: number; count: number; seenAt: number; lookedAt: number } | undefined;
+  /** When a replica without a leader next reads the heartbeats. */
+  #pollAt = 0;
   /** The newest heartbeat and how often this follower has found it, until it has seen its leader add one. */
-  #unconfirmed: { number: number; looks: number; lookAt: number } | undefined = { number: 0, looks: 0, lookAt: 0 };
+  #unconfirmed: { number: number; polls: number; pollAt: number } | undefined = { number: 0, polls: 0, pollAt: 0 };
   #run: MemberRun | undefined;
   #hasLost = false;
   #checkAt: number;
-  #epochAt = 0;
+  #epochCheckAt = 0;
 
   /** Starts at once, because a restarted member may need the ledger to become ready. */
   constructor(internals: EngineInternals, options: LedgerAgentOptions) {
+    assert(options.generation.number >= 1, "a node runs only in a claimed generation");
     this.generation = options.generation;
     this.ledger = new Ledger(options.ledger.bucket, options.epoch);
     this.#options = options;
     this.#internals = internals;
     this.#clock = internals.context.clock;
     this.#checkAt = this.#clock.now() + DISCOVERY_CHECK_MS;
+    this.#heartbeats = new HeartbeatRecorder(internals, {
+      ledger: options.ledger,
+      clusterId: options.generation.clusterId,
+      author: options.author,
+      recoversAutomatically: options.recoversAutomatically,
+      verifyLedger: () => this.#verifyLedger(),
+      onRecorded: (report) => this.#report(report),
+      onFenced: () => options.onEnded(),
+      onSecondLeader: () => this.#onLost("this cluster has a second leader, probably on a copy of a data directory"),
+    });
     internals.status.onUpdate = () => this.#wakeups.forEach((wakeup) => wakeup.notify());
     this.#reportState();
     void options.run.then((run) => run && this.#start(run));
@@ -92,7 +100,7 @@ export class LedgerAgent {
   #start(run: MemberRun): void {
     this.#run = run;
     void this.#repeat("claim the tiebreaker", () => this.#claimTiebreaker());
-    void this.#repeat("record a heartbeat", () => this.#recordHeartbeat());
+    void this.#repeat("record a heartbeat", () => this.#heartbeats.poll());
     void this.#repeat("check the discovery bucket", () => this.#check());
     if (this.ledger.epoch !== undefined) void this.#repeat("reach the discovery database", () => this.#checkEpoch());
   }
@@ -110,16 +118,15 @@ export class LedgerAgent {
       if (recorded === undefined || recorded === winner) return;
       // An emptied bucket accepts a second claim too, but #readWinner() keeps anybody from using it.
       if (!(await this.#verifyLedger()) || !tiebreaker.startsWith(ledger.idOf(this.generation))) return;
-      this.#onLost(
-        `${ledger.url} has replaced the winner of a tiebreak, ${winner}, with ${recorded}. ${BUCKET_ADVICE}`,
-        revision,
-      );
+      const reason = `${ledger.url} has replaced the winner of a tiebreak, ${winner}, with ${recorded}. ${BUCKET_ADVICE}`;
+      this.#onLost(reason, { revision });
     });
     await Promise.all(checks);
   }
 
   /** Replaces the run, because a node whose files were damaged has joined as a new member. */
   watchRun(run: MemberRun): void {
+    assert(run.clusterId === this.generation.clusterId, "a run belongs to the cluster of its generation");
     this.#run = run;
   }
 
@@ -141,6 +148,15 @@ export class LedgerAgent {
   stop(): void {
     this.#isStopped = true;
     for (const wakeup of this.#wakeups) wakeup.notify();
+  }
+
+  get #calls(): EngineInternals["context"]["calls"] {
+    return this.#internals.context.calls;
+  }
+
+  #log(...record: Parameters<EngineInternals["status"]["log"]>): void {
+    const { status } = this.#internals;
+    status.log(...record);
   }
 
   get #status(): NodeStatus {
@@ -187,11 +203,13 @@ export class LedgerAgent {
 
   #claimTiebreaker(): number | Promise<void> {
     const tiebreak = this.#status.ledgerRequests?.tiebreak;
-    if (tiebreak === undefined || this.#store?.isFlawed === true || this.#problems.has(SHARE)) return Number.POSITIVE_INFINITY;
+    const isUntrusted = this.#store?.isFlawed === true || this.#problems.has(CONFIRM_SHARING);
+    if (tiebreak === undefined || isUntrusted) return Number.POSITIVE_INFINITY;
+    assert(this.#run !== undefined, "a process that may be a copy claims no tiebreaker");
     return this.ledger.claimTiebreaker(this.generation.clusterId, tiebreak).then(() => this.#readWinner(tiebreak.tiebreaker));
   }
 
-  /** A bucket that was emptied, or is not mounted, accepts a second winner. So one counts only if the ledger is still there afterward. */
+  /** An emptied or unmounted bucket accepts a second winner, so a winner counts only if the ledger is still there afterward. */
   async #readWinner(tiebreaker: string): Promise<void> {
     const { ledger } = this;
     const winner = await ledger.readTiebreaker(this.generation.clusterId, tiebreaker);
@@ -203,19 +221,19 @@ export class LedgerAgent {
     if (this.#store?.isFlawed === true) return;
     this.#report({ kind: "tiebreak", tiebreaker, winner });
     const message = "the bucket has broken the tie between two voters; only the winner can continue alone";
-    if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0) this.#internals.status.log("warn", message, { winner });
+    if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0) this.#log("warn", message, { winner });
   }
 
   #checkEpoch(): number | Promise<void> {
     const now = this.#clock.now();
-    if (now < this.#epochAt) return this.#epochAt - now;
-    this.#epochAt = now + DISCOVERY_POLL_MS_MAX;
+    if (now < this.#epochCheckAt) return this.#epochCheckAt - now;
+    this.#epochCheckAt = now + DISCOVERY_POLL_MS_MAX;
     return this.ledger.bucket.readEpoch!().then((epoch) => (epoch === this.ledger.epoch ? undefined : this.#bind(epoch)));
   }
 
   /**
-   * Restores the claims that a failover may have lost. The ledger's ID changes, so this member claims no earlier tiebreaker, and the
-   * leader proposes a new one. That needs the pair's old quorum: both voters, or the winner on the old server.
+   * Restores the claims that a failover may have lost. The ledger's ID changes, so this member claims no earlier tiebreaker,
+   * and the leader proposes a new one. That needs the pair's old quorum: both voters, or the winner on the old server.
    */
   async #bind(epoch: string): Promise<void> {
     const ledger = new Ledger(this.ledger.bucket, epoch);
@@ -225,108 +243,13 @@ export class LedgerAgent {
     // This read rejects if the writes may have gone to another server.
     await ledger.readClaim(number);
     if (this.#isStopped || epoch === this.ledger.epoch) return;
-    [this.ledger, this.#heartbeat, this.#checkAt] = [ledger, undefined, 0];
+    this.ledger = ledger;
+    this.#heartbeats.forgetLast();
+    this.#checkAt = 0;
     const message = "the discovery database has failed over; a pair needs both voters until it has a new tiebreaker";
-    this.#internals.status.log("warn", message, { url: ledger.url });
+    this.#log("warn", message, { url: ledger.url });
     this.#reportState();
     for (const wakeup of this.#wakeups) wakeup.notify();
-  }
-
-  #recordHeartbeat(): number | Promise<void> {
-    const { role, term, ledgerRequests } = this.#status;
-    if (role !== "leader" || ledgerRequests === undefined) return Number.POSITIVE_INFINITY;
-    const { clusterLease, lacksClusterLease, configurationIndex } = ledgerRequests;
-    // Undefined leaves the ledger's word as it is.
-    const isLeased = clusterLease === "unsettled" ? undefined : clusterLease === "needed" && this.#options.recoversAutomatically;
-    const last = this.#heartbeat;
-    const isRecorded =
-      last?.term === term &&
-      !lacksClusterLease &&
-      (isLeased ?? last.isLeased) === last.isLeased &&
-      (configurationIndex ?? last.configurationIndex) === last.configurationIndex;
-    if (this.#rival?.term !== term) this.#rival = undefined;
-    const dueAt = isRecorded
-      ? last.startedAt + HEARTBEAT_RECORD_INTERVAL_MS
-      : (this.#rival?.lookedAt ?? -Infinity) + DISCOVERY_POLL_MS_MAX;
-    const delayMs = dueAt - this.#clock.now();
-    if (delayMs > 0) return delayMs;
-    return this.#addHeartbeat(term, isLeased, clusterLease !== "unneeded" || this.#options.recoversAutomatically);
-  }
-
-  async #addHeartbeat(term: number, isLeased: boolean | undefined, renewsLease: boolean): Promise<void> {
-    const { ledger, author, recoversAutomatically: wantsLease } = this.#options;
-    const { clusterId } = this.generation;
-    // A successor starts counting only when it sees this heartbeat, which is later than now.
-    const startedAt = this.#clock.now();
-    const configurationIndex = this.#status.ledgerRequests?.configurationIndex;
-    // Without a lease at stake, a leader saves the listing by continuing from its own last number.
-    const known = !renewsLease && this.#heartbeat?.term === term ? this.#heartbeat : undefined;
-    this.#heartbeat = undefined;
-    const [stored, durableIndexes] = await Promise.all([
-      known === undefined ? ledger.listHeartbeats(clusterId) : [known.number, known.number - 1],
-      this.#readDurableIndexes(),
-    ]);
-    const newest = known ?? (await ledger.readHeartbeat(clusterId, stored));
-    if (newest?.term === "fence") return this.#options.onEnded();
-    const isOutranked = newest !== undefined && (newest.term === term ? (newest.author ?? "") > author : newest.term > term);
-    if (isOutranked && !(await this.#hasOutlasted(newest, term))) return;
-    this.#rival = undefined;
-    // A new leader does not know yet what is committed, nor what a member has that is down.
-    const earlier = isOutranked ? undefined : newest;
-    const heartbeat = {
-      number: (newest?.number ?? 0) + 1,
-      term,
-      isLeased: isLeased ?? newest?.isLeased ?? false,
-      author,
-      configurationIndex: configurationIndex ?? earlier?.configurationIndex,
-      durableIndexes: Object.fromEntries(
-        durableIndexes.map(([id, index]) => [id, index || (earlier?.durableIndexes?.[id] ?? 0)]),
-      ),
-    };
-    if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
-    if (renewsLease && !(await this.#verifyLedger())) return;
-    // The node may drop the lease on this record's word. If this process was paused, it has reused a deleted number.
-    if (renewsLease && !heartbeat.isLeased && (await ledger.listHeartbeats(clusterId))[0] !== heartbeat.number) return;
-    this.#heartbeat = { ...heartbeat, startedAt };
-    const leaseMs = renewsLease ? CLUSTER_LEASE_MS : 0;
-    this.#report({ kind: "heartbeat", term, startedAt, leaseMs, isLeased: heartbeat.isLeased, wantsLease });
-    // The previous one stays, so that a concurrent listing finds at least one. A leftover is harmless.
-    for (const number of stored.slice(1, 4)) if (number > 0) ledger.removeHeartbeat(clusterId, number).catch(() => {});
-  }
-
-  /** They expose a copy of a member's disk that was made before this heartbeat. */
-  #readDurableIndexes(): Promise<readonly (readonly [string, number])[]> {
-    return this.#internals.context.calls.inspect(LEDGER_RETRY_MS).reply.then(
-      ({ inspection }) => Object.entries(inspection.durableIndexes ?? {}),
-      () => [],
-    );
-  }
-
-  /**
-   * A leader that finds a later one's heartbeat has normally been deposed. If it still has a quorum, the cluster has split, however
-   * that came about. It then stops if the rival goes on, and returns true if the rival has fallen silent.
-   */
-  async #hasOutlasted({ number }: HeartbeatRecord, term: number): Promise<boolean> {
-    const now = this.#clock.now();
-    const rival = (this.#rival ??= { term, number, count: 1, seenAt: now, lookedAt: now });
-    // Membership changes add heartbeats in between.
-    if (number > rival.number && now >= rival.seenAt + HEARTBEAT_RECORD_INTERVAL_MS - DISCOVERY_POLL_MS_MAX)
-      Object.assign(rival, { number, count: rival.count + 1, seenAt: now });
-    rival.lookedAt = now;
-    const isRunning = now < rival.seenAt + LEADER_SILENCE_MS;
-    if (isRunning && rival.count < RIVAL_HEARTBEATS_MAX) return false;
-    const { calls } = this.#internals.context;
-    // This read needs a quorum, and the status arrives no later than the second response.
-    const hasQuorum = await calls
-      .members(LEDGER_RETRY_MS)
-      .reply.then(() => calls.inspect(LEDGER_RETRY_MS).reply)
-      .then(
-        () => true,
-        () => false,
-      );
-    if (!hasQuorum || this.#status.role !== "leader" || this.#status.term !== term) return false;
-    if (isRunning) this.#onLost("this cluster has a second leader, probably on a copy of a data directory", undefined);
-    return !isRunning;
   }
 
   /** A replica that uses a copy of the bucket would have a tiebreaker of its own, so both of a pair could win. */
@@ -334,24 +257,25 @@ export class LedgerAgent {
     const { ledger } = this;
     const seen = this.#unconfirmed;
     // A check that fails is repeated sooner.
-    if (seen === undefined || this.#clock.now() < seen.lookAt) return;
-    seen.lookAt = this.#clock.now() + DISCOVERY_CHECK_MS - LEDGER_RETRY_MS;
+    if (seen === undefined || this.#clock.now() < seen.pollAt) return;
+    seen.pollAt = this.#clock.now() + DISCOVERY_CHECK_MS - LEDGER_RETRY_MS;
     const isFollower = this.#status.leader !== undefined && this.#status.role !== "leader";
     const [number = 0] = await ledger.listHeartbeats(this.generation.clusterId);
-    if (seen.looks > 0 && number !== seen.number) {
+    if (seen.polls > 0 && number !== seen.number) {
       this.#unconfirmed = undefined;
-      return this.#setProblem(SHARE, undefined);
+      return this.#setProblem(CONFIRM_SHARING, undefined);
     }
     seen.number = number;
-    seen.looks = isFollower ? seen.looks + 1 : 1;
-    if ((seen.looks - 1) * DISCOVERY_CHECK_MS >= LEADER_SILENCE_MS)
+    seen.polls = isFollower ? seen.polls + 1 : 1;
+    if ((seen.polls - 1) * DISCOVERY_CHECK_MS >= LEADER_SILENCE_MS)
       this.#setProblem(
-        SHARE,
-        `the leader's heartbeats do not appear in ${ledger.url}, so this replica cannot take over. Give all replicas the same bucket`,
+        CONFIRM_SHARING,
+        `the leader's heartbeats do not appear in ${ledger.url}, so this replica cannot take over. ` +
+          `Give all replicas the same bucket`,
       );
   }
 
-  /** Also shows expired credentials before a failover needs them. */
+  /** Reads the claims that the node relies on. This also reveals expired credentials before a failover needs them. */
   #check(): number | Promise<void> {
     const startedAt = this.#clock.now();
     if (startedAt < this.#checkAt) return this.#checkAt - startedAt;
@@ -369,12 +293,12 @@ export class LedgerAgent {
       isSuperseded(ledger, this.#run),
       this.#verifyLedger(),
     ]);
-    if (hasTwin) this.#onLost("a copy of this member's data directory has been started, and has taken its place", undefined);
+    if (hasTwin) this.#onLost("a copy of this member's data directory has been started, and has taken its place");
     else if (hasSuccessor && isRecorded) this.#options.onEnded();
     return isRecorded && !hasSuccessor && !hasTwin;
   }
 
-  #onLost(reason: string, revision: number | undefined, { needsOperator = false } = {}): void {
+  #onLost(reason: string, { revision, needsOperator = false }: { revision?: number; needsOperator?: boolean } = {}): void {
     this.#report({ kind: "lost", reason, revision, needsOperator });
     this.#hasLost = true;
     this.stop();
@@ -389,24 +313,24 @@ export class LedgerAgent {
     const now = this.#clock.now();
     const isDialOnly = this.#status.peerAddress === "";
     if (this.#watch === undefined) {
-      this.#lookAt = now + DISCOVERY_POLL_MS_MAX;
+      this.#pollAt = now + DISCOVERY_POLL_MS_MAX;
       this.#watch = new LeaderWatch({
         ledger,
         clusterId: this.generation.clusterId,
         clock: this.#clock,
         mayFence: (isLeased) =>
           isLeased && recoversAutomatically && !isDialOnly && this.#status.leader === undefined && this.#store?.isFlawed !== true,
-        log: ({ level, message, fields }) => this.#internals.status.log(level, message, fields),
+        log: ({ level, message, fields }) => this.#log(level, message, fields),
       });
     }
-    if (now < this.#lookAt) return this.#lookAt - now;
-    this.#lookAt = now + DISCOVERY_POLL_MS_MAX;
+    if (now < this.#pollAt) return this.#pollAt - now;
+    this.#pollAt = now + DISCOVERY_POLL_MS_MAX;
     if (isDialOnly)
       ledger.readAddresses(this.generation.clusterId).then(
         (addresses) => this.#report({ kind: "addresses", addresses: addresses.flatMap(withoutSocketPaths) }),
         () => {}, // The poll reports a failing bucket.
       );
-    return this.#watch.poll().then((phase) => (phase === "fenced" || phase === "vacant" ? this.#options.onEnded() : undefined));
+    return this.#watch.poll().then((phase) => (hasEnded(phase) ? this.#options.onEnded() : undefined));
   }
 
   /** Returns false, and stops the node, if the generation names another cluster. Rejects if the bucket has no claim for it. */
@@ -422,12 +346,13 @@ export class LedgerAgent {
     if (claim !== undefined && claim.clusterId !== clusterId && newest?.clusterId !== clusterId) {
       const needsOperator = Math.abs((newest?.storedAtMs ?? 0) - (storedAtMs ?? 0)) > CLAIM_RACE_MS_MAX;
       const reason = `${ledger.url} has replaced this cluster, ${clusterId}, with ${claim.clusterId}. ${BUCKET_ADVICE}`;
-      this.#onLost(reason, revision, { needsOperator });
+      this.#onLost(reason, { revision, needsOperator });
       return false;
     }
     if (newest?.clusterId !== clusterId)
       throw new Error(
-        `${ledger.url} has no record of cluster ${clusterId}; check that it is mounted, and that no lifecycle rule deletes its objects`,
+        `${ledger.url} has no record of cluster ${clusterId}; ` +
+          `check that it is mounted, and that no lifecycle rule deletes its objects`,
       );
     this.generation = newest;
     this.#reportState();
@@ -440,7 +365,7 @@ export class LedgerAgent {
     else {
       this.#problems.set(action, problem);
       const times = this.#logLimiter.record(action, this.#clock.now());
-      if (times > 0) this.#internals.status.log("warn", `failed to ${action}`, { reason: problem, times });
+      if (times > 0) this.#log("warn", `failed to ${action}`, { reason: problem, times });
     }
     this.#reportState();
   }
@@ -452,6 +377,6 @@ export class LedgerAgent {
   }
 
   #report(report: LedgerReport): void {
-    if (!this.#isStopped) this.#internals.context.calls.send({ kind: "ledgerReport", report });
+    if (!this.#isStopped) this.#calls.send({ kind: "ledgerReport", report });
   }
 }

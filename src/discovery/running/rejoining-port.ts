@@ -88,7 +88,8 @@ class RejoiningPort implements NodePort {
     const isRejoining = this.#replica !== undefined;
     const replica = await this.#options.discover({ settings, signal, isRejoining, share: (port) => this.#share(port) });
     assert(this.#latest?.status !== undefined, "the node of a ready replica has opened behind a shared port");
-    const { port } = (this.#node = this.#latest);
+    this.#node = this.#latest;
+    const { port } = this.#node;
     this.#replica = replica;
     if (port.attach !== undefined) this.attach = () => this.#attach();
     if (!this.#isReferenced) port.unref();
@@ -155,7 +156,7 @@ class RejoiningPort implements NodePort {
   }
 
   #attach(): ReturnType<NonNullable<NodePort["attach"]>> {
-    if (this.#rejoining !== undefined) throw this.#error(false);
+    if (this.#rejoining !== undefined) throw this.#error({ mayHaveApplied: false });
     return this.#node!.port.attach!();
   }
 
@@ -168,27 +169,11 @@ class RejoiningPort implements NodePort {
   /** Returns the port for the node's hidden engine. */
   #share(port: NodePort): NodePort {
     const node: SharedNode = (this.#latest = { port, status: undefined, shared: undefined, growth: [] });
-    const isApplications = (message: FromNode): boolean => "call" in message && message.call < MEMBER_CALL_FIRST;
     return {
       ...port,
       // The application's report also has the certificates of its servers.
       post: (messages) => port.post(messages.filter(({ kind }) => kind !== "certificates")),
-      onMessages: (receive) =>
-        port.onMessages((messages) => {
-          // A learner that rejoins must begin to do so before the application hears of its removal.
-          if (node === this.#node && messages.some((each) => each.kind === "status" && each.status.state.kind === "removed"))
-            this.#replica!.onRemoved();
-          for (const message of messages) {
-            if (!isApplications(message))
-              receive([message.kind === "opened" ? { ...message, firstCall: MEMBER_CALL_FIRST } : message]);
-            if (message.kind === "opened" || message.kind === "status") node.status = message.status;
-            if (message.kind === "opened" || message.kind === "shared")
-              Object.assign(node, { shared: message.shared, growth: [] });
-            else if (message.kind === "sharedGrowth" && node !== this.#node) node.growth.push(message);
-            if (node === this.#node && message.kind !== "log" && (isApplications(message) || !("call" in message)))
-              this.#forward(message);
-          }
-        }),
+      onMessages: (receive) => port.onMessages((messages) => this.#dispatch(node, messages, receive)),
       onExit: (listener) =>
         port.onExit((reason) => {
           listener(reason);
@@ -197,12 +182,29 @@ class RejoiningPort implements NodePort {
     };
   }
 
+  /** Each response goes to the engine that made the call. Both get the node's other messages, but only one logs. */
+  #dispatch(node: SharedNode, messages: readonly FromNode[], toHiddenEngine: (messages: readonly FromNode[]) => void): void {
+    // A learner that rejoins must begin to do so before the application hears of its removal.
+    if (node === this.#node && messages.some(reportsRemoval)) this.#replica!.onRemoved();
+    for (const message of messages) {
+      const isResponse = "call" in message;
+      const isForApplication = isResponse && message.call < MEMBER_CALL_FIRST;
+      if (!isForApplication) toHiddenEngine([message.kind === "opened" ? { ...message, firstCall: MEMBER_CALL_FIRST } : message]);
+      if (message.kind === "opened" || message.kind === "status") node.status = message.status;
+      if (message.kind === "opened" || message.kind === "shared") {
+        node.shared = message.shared;
+        node.growth = [];
+      } else if (message.kind === "sharedGrowth" && node !== this.#node) node.growth.push(message);
+      if (node === this.#node && message.kind !== "log" && (isForApplication || !isResponse)) this.#forward(message);
+    }
+  }
+
   /** The end of a node that is being replaced is not the end of the application's engine, nor of its watches. */
   #forward(message: FromNode): void {
     if (this.#rejoining === undefined) return this.#receive([message]);
     if (!("call" in message) || this.#streams.get(message.call) === "watch") return;
     const isClosed = message.kind === "failed" && ["CLOSED", "UNAVAILABLE"].includes(message.error.code);
-    this.#receive([isClosed ? { ...message, error: toWire(this.#error(message.error.mayHaveApplied)) } : message]);
+    this.#receive([isClosed ? { ...message, error: toWire(this.#error(message.error)) } : message]);
   }
 
   #reject(messages: readonly ToNode[]): void {
@@ -211,11 +213,11 @@ class RejoiningPort implements NodePort {
       if (message.kind === "keepAlive") this.#receive([{ kind: "lost", call: message.call }]);
       // The watch starts on the next node.
       else if (call !== undefined && (message.kind !== "watch" || this.#failure !== undefined))
-        this.#receive([{ kind: "failed", call, error: toWire(this.#error(false)) }]);
+        this.#receive([{ kind: "failed", call, error: toWire(this.#error({ mayHaveApplied: false })) }]);
     }
   }
 
-  #error(mayHaveApplied: boolean): EngineError {
+  #error({ mayHaveApplied }: { readonly mayHaveApplied: boolean }): EngineError {
     const cause = this.#failure;
     if (cause !== undefined)
       return new EngineError("UNAVAILABLE", `failed to rejoin: ${cause.message}`, { reason: "failed" }, { cause });
@@ -236,14 +238,16 @@ class RejoiningPort implements NodePort {
       await this.join(this.#closing.signal);
     };
     const joined = run();
-    this.#options.settings.sharing?.onRejoining?.(joined);
+    const { settings } = this.#options;
+    settings.sharing?.onRejoining?.(joined);
     try {
       await joined;
     } catch (error) {
       this.#failure = asEngineError(error);
       if (this.#closing.signal.aborted) return;
-      const [message, reason] = ["failed to rejoin; restart this replica", this.#failure.message];
-      logOrWarn(this.#options.settings.log, { level: "error", message, fields: { reason } }, `${message}: ${reason}`);
+      const message = "failed to rejoin; restart this replica";
+      const reason = this.#failure.message;
+      logOrWarn(settings.log, { level: "error", message, fields: { reason } }, `${message}: ${reason}`);
       return report({ kind: "failed", error: toWire(this.#failure) });
     }
     this.#rejoining = undefined;
@@ -253,4 +257,8 @@ class RejoiningPort implements NodePort {
     const table: FromNode[] = shared === undefined ? [] : [{ kind: "shared", shared }, ...growth];
     this.#receive([...table, { kind: "status", status: current! }, { kind: "restored" }]);
   }
+}
+
+function reportsRemoval(message: FromNode): boolean {
+  return message.kind === "status" && message.status.state.kind === "removed";
 }

@@ -69,6 +69,7 @@ export class Replica implements Departure {
     this.#wakeup = new Wakeup(this.#clock);
     EmbeddedEngine.setDeparture(engine, this);
     const { ledger, generation } = context;
+    assert((ledger === undefined) === (generation === undefined), "a replica has a generation exactly if it has a ledger");
     if (ledger === undefined || generation === undefined) return;
     this.#agent = new LedgerAgent(this.#internals, { ...context, ledger, generation, onEnded: () => this.#onEnded() });
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => this.onClosing(), onClosed: () => this.#onClosed() });
@@ -78,17 +79,30 @@ export class Replica implements Departure {
     return this.#internals.status.node;
   }
 
+  get #members(): NodeStatus["members"]["members"] {
+    const { members } = this.status;
+    return members.members;
+  }
+
+  #log(...record: Parameters<EngineInternals["status"]["log"]>): void {
+    const { status } = this.#internals;
+    status.log(...record);
+  }
+
   /** Whether this member had begun to leave before it restarted, or has replaced one that had. */
   get hasResigned(): boolean {
-    const self = this.status.members.members.find(({ id }) => id === this.engine.memberId);
-    return this.status.state.kind === "ready" && self?.role === "learner" && !self.promotable && !this.#context.node.staysLearner;
+    const self = this.#members.find(({ id }) => id === this.engine.memberId);
+    const { state } = this.status;
+    const { node } = this.#context;
+    return state.kind === "ready" && self?.role === "learner" && !self.promotable && !node.staysLearner;
   }
 
   /** If the node has lost a tiebreak while it was down, resolves only once it has failed. Rejects as the ledger does. */
   async checkWins(): Promise<void> {
     if (this.#agent === undefined) return;
-    // The status that lists them arrives no later than this response.
-    await this.#internals.context.calls.inspect(DISCOVERY_CHECK_MS).reply;
+    // The status that lists its wins arrives no later than this response.
+    const { calls } = this.#internals.context;
+    await calls.inspect(DISCOVERY_CHECK_MS).reply;
     await this.#agent.checkWins();
     if (this.#agent.hasLost) for await (const { kind } of this.engine.watchState()) if (kind === "failed") return;
   }
@@ -130,13 +144,13 @@ export class Replica implements Departure {
   async leave(timeoutMs: number, { staysMember = false }: { readonly staysMember?: boolean } = {}): Promise<void> {
     this.#isLeaving = true;
     if (this.engine.clusterId === "" || this.#agent?.hasLost === true) return;
-    const { closeTimeoutMs } = this.#internals.context.settings;
+    const { settings } = this.#internals.context;
     const deadline = this.#clock.now() + timeoutMs;
-    let reason = `not finished within closeTimeoutMs (${closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
+    let reason = `not finished within closeTimeoutMs (${settings.closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
     const attempt = async (): Promise<boolean> => {
       while (!this.#isStopped) {
         try {
-          await this.#leave(Math.max(1, deadline - this.#clock.now()), staysMember);
+          await this.#leave(Math.max(1, deadline - this.#clock.now()), { staysMember });
           return true;
         } catch (error) {
           reason = messageOf(error);
@@ -151,13 +165,13 @@ export class Replica implements Departure {
     };
     if (await raceTimer(this.#clock, timeoutMs, attempt()).catch(() => false)) return;
     if (this.#hasSealed) return;
-    const voters = this.status.members.members.filter(({ role }) => role === "voter");
+    const voters = this.#members.filter(({ role }) => role === "voter");
     const isLast = voters.length === 1 && voters[0]!.id === this.engine.memberId;
     if (isLast && this.#context.backup !== undefined) throw await reportSealFailure(this.#internals, reason);
     const message = isLast
       ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
       : "failed to leave the cluster";
-    this.#internals.status.log("warn", message, { reason });
+    this.#log("warn", message, { reason });
   }
 
   /** Completes a seal that is in the log. It is idempotent, and waits for as long as the uploads fail. */
@@ -165,6 +179,8 @@ export class Replica implements Departure {
     const { ledger, backup } = this.#context;
     const generation = this.#agent?.generation;
     if (generation === undefined || backup === undefined) throw new Error("this replica has no backup settings");
+    assert(this.status.isSealed === true, "the ledger records a seal only after the log has it");
+    assert(!isDialOnly(this.#context.node), "only a replica that listens completes a seal");
     const { calls, settings } = this.#internals.context;
     // A linearizable read, after which the seal is committed and applied.
     await raceTimer(this.#clock, settings.timeoutMs, this.engine.waitReady());
@@ -172,10 +188,10 @@ export class Replica implements Departure {
     if (!(await EmbeddedEngine.flushBackup(this.engine, options))) throw new Error("the upload was interrupted");
     await hedge(this.#clock, () => ledger!.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()) }));
     this.#hasSealed = true;
-    this.#internals.status.log("info", "sealed the backup; the next replica to start continues from it", {});
+    this.#log("info", "sealed the backup; the next replica to start continues from it", {});
   }
 
-  async #leave(timeoutMs: number, staysMember: boolean): Promise<void> {
+  async #leave(timeoutMs: number, { staysMember }: { readonly staysMember: boolean }): Promise<void> {
     const { node, ledger, backup } = this.#context;
     const { calls } = this.#internals.context;
     const { memberId: id, clusterId } = this.engine;
@@ -193,7 +209,7 @@ export class Replica implements Departure {
     await raceTimer(this.#clock, node.electionTimeoutMs, cleanup);
   }
 
-  /** A seal removes all learners. */
+  /** A seal removes all learners, so a replica that is meant to stay one rejoins. */
   onRemoved(): void {
     this.#close("this replica was removed from its cluster", this.#context.node.staysLearner ? this.onSucceeded : undefined);
   }
@@ -208,7 +224,7 @@ export class Replica implements Departure {
     this.#close("its cluster had no leader for too long, and is being replaced", this.onSucceeded);
   }
 
-  /** The disk may vanish with this process. Until the replica is ready, discovery makes the offer. */
+  /** Offers the copy at once, because the disk may vanish with this process. Until the replica is ready, startup does that. */
   async #onClosed(): Promise<void> {
     if (!this.#hasEnded) return;
     if (this.#isStarted) await this.#context.offerCopy();
@@ -221,9 +237,10 @@ export class Replica implements Departure {
     this.#isLeaving = true;
     const message =
       rejoin === undefined ? `closing, because ${reason}; restart it to rejoin` : `this replica will rejoin, because ${reason}`;
-    this.#internals.status.log(rejoin === undefined || this.#hasEnded ? "error" : "info", message, {});
+    this.#log(rejoin === undefined || this.#hasEnded ? "error" : "info", message, {});
     rejoin?.();
-    this.#internals.scope.signals?.onFailed?.(reason);
+    const { signals } = this.#internals.scope;
+    signals?.onFailed?.(reason);
     this.engine.close({ leave: false }).catch(() => {}); // Only an earlier close() can fail, and its caller gets the error.
   }
 
@@ -236,7 +253,7 @@ export class Replica implements Departure {
       await this.#wakeup.wait(DISCOVERY_CHECK_MS);
       if (this.#isStopped || this.#isLeaving || this.#agent!.hasLost) return;
       const { number } = this.#agent!.generation;
-      await this.#warnOnFailure("check or update the discovery bucket", this.#check(ledger, number));
+      await this.#warnOnFailure("check or update the discovery bucket", this.#checkSealAndPublish(ledger, number));
       // Deleting can take long, and must not delay the next check.
       void this.#warnOnFailure("delete the timelines of earlier clusters", this.#pruneIfDue(ledger, number));
     }
@@ -247,7 +264,7 @@ export class Replica implements Departure {
       await request;
     } catch (error) {
       const times = this.#isStopped ? 0 : this.#logLimiter.record(action, this.#clock.now());
-      if (times > 0) this.#internals.status.log("warn", `failed to ${action}`, { reason: messageOf(error), times });
+      if (times > 0) this.#log("warn", `failed to ${action}`, { reason: messageOf(error), times });
     }
   }
 
@@ -258,14 +275,16 @@ export class Replica implements Departure {
     this.#pruneAt = this.#clock.now() + DISCOVERY_PRUNE_INTERVAL_MS;
     const horizonMs = this.#clock.wallNow() - backup.retentionMs;
     const timelines = await pruneSealedTimelines(ledger, backup.bucket, { current, horizonMs });
-    if (timelines > 0) this.#internals.status.log("info", "deleted expired timelines of earlier clusters", { timelines });
+    if (timelines > 0) this.#log("info", "deleted expired timelines of earlier clusters", { timelines });
   }
 
-  async #check(ledger: Ledger, number: number): Promise<void> {
+  /** A leaderless member closes if its cluster was sealed. The leader keeps the members' addresses in the ledger current. */
+  async #checkSealAndPublish(ledger: Ledger, number: number): Promise<void> {
     if (this.status.leader === undefined && (await ledger.has(number, "seal")))
       return this.#close("its cluster was sealed", this.onSucceeded);
     const { clusterId, members } = this.status;
-    const version = `${this.#agent!.generation.nonce} ${this.#agent!.ledger.epoch} ${members.index}`;
+    const agent = this.#agent!;
+    const version = `${agent.generation.nonce} ${agent.ledger.epoch} ${members.index}`;
     if (!this.engine.isLeader() || version === this.#published) return;
     const current = members.members.map(({ peerAddress }) => peerAddress).filter((address) => address !== "");
     const published = await ledger.readAddresses(clusterId);
@@ -277,8 +296,10 @@ export class Replica implements Departure {
 
 /** Logs why the last replica has stopped without a sealed backup, and returns the error for close(). Never rejects. */
 async function reportSealFailure({ context, status }: EngineInternals, reason: string): Promise<EngineError> {
-  const inspect = async (): Promise<string | undefined> =>
-    (await context.calls.inspect(DISCOVERY_POLL_MS_MIN).reply).inspection.backup?.error;
+  const inspect = async (): Promise<string | undefined> => {
+    const { inspection } = await context.calls.inspect(DISCOVERY_POLL_MS_MIN).reply;
+    return inspection.backup?.error;
+  };
   const backupError = await raceTimer(context.clock, DISCOVERY_POLL_MS_MIN, inspect()).catch(() => undefined);
   const reasons = backupError === undefined ? reason : `${reason}; ${backupError}`;
   const message =

@@ -1,9 +1,10 @@
 /** Applies the backup's retention period to the timelines that scaling to zero, recoveries and restores leave behind. */
+import { assert } from "../../core/assert.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { isPartName } from "../../backup/timeline.ts";
 import type { Ledger } from "../ledger/ledger.ts";
 
-/** Maximum number of object names that it holds in memory while it deletes one. */
+/** Maximum number of object names held in memory while a timeline is deleted. */
 const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
 
 /**
@@ -17,6 +18,7 @@ export async function pruneSealedTimelines(
   bucket: Bucket,
   { current, horizonMs }: { readonly current: number; readonly horizonMs: number },
 ): Promise<number> {
+  assert(current >= 1, "timelines are deleted only by a member of a claimed generation");
   const expired: string[] = [];
   for (let number = current - 1, isSuperseded = false; number > 0; number--) {
     const [isSealed, { clusterId, revision }] = await Promise.all([ledger.has(number, "seal"), ledger.readClaim(number)]);

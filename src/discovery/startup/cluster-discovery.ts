@@ -1,620 +1,291 @@
 /**
- * Decides whether a starting replica resumes, joins, bootstraps or succeeds a cluster, following the table in
- * docs/decisions/090-record-generations-in-a-ledger.md. Each step starts from what the ledger and the disk say,
- * so a restart after a crash is just another step. It takes time, randomness and I/O only from its host, so the
- * simulator runs it as it is.
+ * The loop of a starting replica. Each step observes the ledger and the data directory, lets next-action.ts decide, and
+ * performs that one action. A step relies on nothing but what it has read, so a restart after a crash is just another step.
  */
-import { throwIfCallAborted } from "../../client/calls/client-context.ts";
-import { EngineError, messageOf } from "../../errors.ts";
-import { withoutSharedEndpoints } from "../../host/address.ts";
-import { nextBackoff } from "../../host/backoff.ts";
-import { randomId } from "../../host/random.ts";
-import type { Identity } from "../../node/context/node-context.ts";
-import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
-import { leaderQuery } from "../../node/frames/join-frames.ts";
-import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
-import { checkDialOnly } from "../../node/membership/identity/identity.ts";
-import { copyError, isCopyError } from "../node/twins.ts";
-import { describeRecovery } from "../../protocol/status-warnings.ts";
-import type { EmbeddedEngine } from "../../engine/embedded-engine.ts";
-import {
-  DISCOVERY_CHECK_MS,
-  DISCOVERY_LOG_INTERVAL_MS,
-  DISCOVERY_POLL_MS_MAX,
-  DISCOVERY_POLL_MS_MIN,
-  LEADER_SILENCE_MS,
-} from "../limits.ts";
-import { LeaderWatch, type ClusterPhase } from "../ledger/leader-watch.ts";
-import { withoutSocketPaths, type Generation, type GenerationClaim, Ledger, type MemberRun } from "../ledger/ledger.ts";
-import {
-  isPrepared,
-  preparedRevision,
-  ReplicaDirectory,
-  type InitialMember,
-  type ReplicaDisk,
-  type StartingState,
-} from "./replica-directory.ts";
-import { Replica, type ReplicaContext } from "../running/replica.ts";
-import { claimNextRun, isLastRun } from "../ledger/run-claim.ts";
-import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
-import { StoreVerifier } from "../ledger/store-verifier.ts";
-import { describeBootstrap, WaitReporter, createLearnerWait, type WaitingNode, type WaitReporterHost } from "./wait-reporter.ts";
-import { isBucketMisconfigured, remote, toWait, Wait } from "./wait.ts";
-import { Wakeup } from "../../host/wakeup.ts";
-import { internalsOf } from "../../engine/engine-internals.ts";
-import { Cancellation } from "../../host/cancellation.ts";
 import { assert } from "../../core/assert.ts";
+import { EngineError } from "../../errors.ts";
+import { nextBackoff } from "../../host/backoff.ts";
+import { Cancellation } from "../../host/cancellation.ts";
+import type { Identity } from "../../node/context/node-context.ts";
+import { checkDialOnly } from "../../node/membership/identity/identity.ts";
+import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
+import { isLastRun } from "../ledger/run-claim.ts";
+import { DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import { copyError } from "../node/twins.ts";
+import type { Replica } from "../running/replica.ts";
+import { ClusterMonitor } from "./cluster-monitor.ts";
+import { expectedCluster, nextAction, nextActionWithoutLedger } from "./next-action.ts";
+import type { Action, ClaimReason, Facts, Observations, Read } from "./next-action.ts";
+import { NextGeneration } from "./next-generation.ts";
+import { NodeStarter } from "./node-starter.ts";
+import { describeWait, foreignDirectoryError } from "./operator-advice.ts";
+import type { StartingState } from "./replica-directory.ts";
+import { StartupContext, type DiscoveryHost } from "./startup-context.ts";
+import { Wait, waitOnFailure } from "./wait.ts";
 
-/** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
-const ADMISSION_POLL_MS = 10;
-/** It waits up to this long after the fence for the upload of a copy that was offered. */
-const FENCE_COPY_WAIT_MS = 120_000;
 /** Minimum time between repairs of a sealed backup, each of which uploads a base, in case they do not help. */
 const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
-/** After a failover of the bucket, a claim waits this long. A running cluster records itself again after a timeout and a poll. */
-const DISCOVERY_FAILOVER_WAIT_MS = 15_000;
 
-export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderOptions, "random"> {
-  readonly backup: (PredecessorReaderOptions["backup"] & ReplicaContext["backup"]) | undefined;
-  /** Undefined with DNS and no backup. */
-  readonly ledger: Ledger | undefined;
-  readonly disk: ReplicaDisk;
-  /** Opens an engine on the disk, with its backup. */
-  open(node: NodeOptions): Promise<EmbeddedEngine>;
-  /** Sends a request to a peer, whether or not a node is running. */
-  sendRequest(address: string, request: Uint8Array): Promise<Uint8Array>;
-}
+/** The facts of one step, and the state that was replayed to establish `isBackupComplete`. */
+type StepFacts = Facts & { readonly sealedState?: StartingState | undefined };
 
-/** Resolves once the replica is ready. Rejects like Engine.open, and with ABORTED, UNSUPPORTED or the error of a misconfigured bucket. */
+/**
+ * Resolves once the replica is ready. Rejects like Engine.open, and with ABORTED, UNSUPPORTED or the error of a
+ * misconfigured bucket.
+ */
 export async function discoverCluster(host: DiscoveryHost): Promise<Replica> {
-  const discovery = new ClusterDiscovery(host);
-  const running = discovery.run().finally(() => discovery.waits.close());
-  return await running.catch((error: unknown) => Promise.reject(discovery.waits.explain(error) as Error));
-}
-
-const abandonOption = (clusterId: string): string => `abandonCluster: "${clusterId}" (D_ENGINE_ABANDON_CLUSTER)`;
-
-interface AwaitedCluster {
-  readonly nonce: string;
-  readonly watch: LeaderWatch;
-  readonly isAbandoned: boolean;
-  /** When to ask its members for their leader, and when one last had one. */
-  askAt: number;
-  reachedAt: number;
-  vanished?: { readonly advice: string; readonly until: number } | undefined;
+  const context = new StartupContext(host);
+  const running = new ClusterDiscovery(context).run().finally(() => context.waits.close());
+  return await running.catch((error: unknown) => Promise.reject(context.waits.explain(error) as Error));
 }
 
 class ClusterDiscovery {
-  readonly waits: WaitReporter;
-  readonly #host: DiscoveryHost;
-  readonly #directory: ReplicaDirectory;
-  /** The record of this replica in a cluster that it prepares. */
-  readonly #self: InitialMember;
-  readonly #store: StoreVerifier | undefined;
-  #hasOpened = false;
-  #hasJustClaimed = false;
-  /** Whether this process has sent a claim or run a node. */
-  #mayHaveCluster = false;
-  /** The incarnation that an earlier process left in the directory, until this one has claimed its next run. */
-  #inherited: string | undefined;
-  /** Whether `abandonCluster` was used to replace a lost ledger. The cluster itself may be intact. */
-  #hasReplacedLedger = false;
-  /** The time of `restoreTo` until a claim shows that it has been restored, and the first generation not yet searched for that. */
+  readonly #context: StartupContext;
+  readonly #monitor: ClusterMonitor;
+  readonly #starter: NodeStarter;
+  /** Undefined without a ledger. */
+  readonly #next: NextGeneration | undefined;
+  /** The time of `restoreTo`, until a claim shows that it has been restored. */
   #restoreToMs: number | undefined;
-  #unsearched = 1;
-  #waiting: AwaitedCluster | undefined;
+  /** The first generation that may still turn out to have restored it. */
+  #firstUnsearched = 1;
   #repairedAt = Number.NEGATIVE_INFINITY;
-  /** The bucket's epoch when the newest generation was last read, and when this process first saw it. */
-  #epoch: string | undefined;
-  #epochSeenAt = Number.NEGATIVE_INFINITY;
 
-  constructor(host: DiscoveryHost) {
-    this.#host = host;
-    this.#restoreToMs = host.discovery.restoreToMs;
-    this.waits = new WaitReporter(host, describeBootstrap(host.discovery, host.disk.path));
-    this.#directory = new ReplicaDirectory(host.disk, host.random);
-    this.#store = host.ledger && new StoreVerifier({ ...host, bucket: host.ledger.bucket });
-    const name = host.node.name || host.node.defaultName;
-    this.#self = { name, peerAddress: host.node.peer!.advertise, needsClusterLease: host.discovery.recoversAutomatically };
+  constructor(context: StartupContext) {
+    const { ledger, discovery } = context.host;
+    this.#context = context;
+    this.#monitor = new ClusterMonitor(context);
+    this.#starter = new NodeStarter(context, this.#monitor);
+    this.#next = ledger && new NextGeneration(context, this.#monitor, ledger);
+    this.#restoreToMs = discovery.restoreToMs;
   }
 
   async run(): Promise<Replica> {
-    const { ledger, discovery } = this.#host;
+    const { host, directory, waits } = this.#context;
     // A request that was left for an earlier process may no longer be what the operator wants.
-    this.#directory.takeBootstrapRequest();
-    this.#inherited = this.#directory.readIdentity()?.incarnation;
+    directory.takeBootstrapRequest();
+    this.#starter.inheritedIncarnation = directory.readIdentity()?.incarnation;
     for (let delayMs = 0; ;) {
-      // If the claim has succeeded, only this replica can seal that cluster.
-      if (!this.#hasJustClaimed) throwIfCallAborted(this.#host.discovery.signal);
-      this.#hasJustClaimed = false;
-      const identity = this.#directory.readIdentity();
-      checkDialOnly(identity, this.#host.node);
+      // If the claim has succeeded, only this replica can seal that cluster, so it must open it before it gives up.
+      if (this.#next?.hasJustClaimed === true) this.#next.hasJustClaimed = false;
+      else this.#context.throwIfAborted();
+      const identity = directory.readIdentity();
+      checkDialOnly(identity, host.node);
       try {
-        const replica = await (ledger === undefined ? this.#stepWithoutLedger(identity) : this.#step(ledger, identity));
+        const replica = await (host.ledger === undefined ? this.#stepWithoutLedger(identity) : this.#step(host.ledger, identity));
         if (replica !== undefined) return replica;
         delayMs = 0;
       } catch (error) {
         if (!(error instanceof Wait)) throw error;
-        throwIfCallAborted(this.#host.discovery.signal);
-        this.waits.report(error);
+        this.#context.throwIfAborted();
+        waits.report(error);
         delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
         const cancellation = new Cancellation();
-        const undo = cancellation.cancelOnAbort(discovery.signal);
-        await cancellation.sleep(this.#host.clock, delayMs);
+        const undo = cancellation.cancelOnAbort(host.discovery.signal);
+        await cancellation.sleep(host.clock, delayMs);
         undo();
       }
     }
   }
 
   async #stepWithoutLedger(identity: Identity | undefined): Promise<Replica | void> {
-    if (identity?.superseded !== undefined) return this.#archive(identity);
-    if (identity !== undefined && this.#isSpent(identity)) return this.#directory.discard(identity);
-    if (identity?.clusterId || !this.#hasBootstrapRequest()) return this.#open(undefined, identity);
-    if (identity !== undefined) return this.#directory.discard(identity);
-    this.#directory.takeBootstrapRequest();
-    return this.#directory.prepare(this.#self, 1, undefined);
-  }
-
-  #hasBootstrapRequest(): boolean {
-    return !isDialOnly(this.#host.node) && this.#directory.hasBootstrapRequest();
+    const { directory, self } = this.#context;
+    const { hasOpenedNode } = this.#starter;
+    const action = nextActionWithoutLedger({ identity, hasOpenedNode, hasBootstrapRequest: this.#context.hasBootstrapRequest() });
+    switch (action.kind) {
+      case "open":
+        return this.#starter.start(undefined, identity);
+      case "prepare":
+        directory.takeBootstrapRequest();
+        return directory.prepare(self, 1, undefined);
+      case "archive":
+        return this.#archive(memberOf({ identity }));
+      case "discard":
+        return directory.discard(memberOf({ identity }), {});
+    }
   }
 
   async #step(ledger: Ledger, identity: Identity | undefined): Promise<Replica | void> {
-    const newest = await this.#access(this.#readNewest(ledger));
-    const number = newest?.number ?? 0;
-    if (identity?.superseded !== undefined && newest !== undefined) return this.#setAside(ledger, newest, identity);
-    const find = (clusterId: string): Promise<number | undefined> =>
-      remote(ledger.find((claim) => claim.clusterId === clusterId, number));
-    const recorded = this.#readRecordedCluster(identity);
-    if (recorded !== undefined && recorded !== newest?.clusterId && (await find(recorded)) === undefined)
-      return this.#handleMissingCluster(ledger, newest, identity, recorded);
-    this.#store!.meet(newest);
+    const { host, directory } = this.#context;
+    const newest = await this.#context.waitUnlessMisconfigured(this.#monitor.readNewest(ledger));
+    const recordedCluster = directory.readLedgerCluster();
+    const requested = new Set<Read>();
+    for (let facts: StepFacts = {}; ;) {
+      const observed: Observations = {
+        ...facts,
+        identity,
+        recordedCluster,
+        newest,
+        abandonCluster: host.discovery.abandonCluster,
+        restoreToMs: this.#restoreToMs,
+        hasBackup: host.backup !== undefined,
+        hasOpenedNode: this.#starter.hasOpenedNode,
+        mayHaveLostClaim: this.#monitor.mayHaveLostClaim(newest),
+        hasRepairedRecently: host.clock.now() < this.#repairedAt + DISCOVERY_REPAIR_INTERVAL_MS,
+      };
+      const action = nextAction(observed);
+      if (action.kind !== "read") return this.#perform(ledger, action, observed, facts.sealedState);
+      assert(!requested.has(action.what), "a step reads each fact at most once");
+      requested.add(action.what);
+      facts = { ...facts, ...(await this.#read(ledger, action.what, observed)) };
+    }
+  }
+
+  async #read(ledger: Ledger, what: Read, observed: Observations): Promise<StepFacts> {
+    const { newest } = observed;
+    const find = (clusterId: string | undefined): Promise<number | undefined> =>
+      waitOnFailure(ledger.find((claim) => claim.clusterId === clusterId, newest?.number ?? 0));
+    switch (what) {
+      case "leader": {
+        const phase = await waitOnFailure(this.#monitor.readPhase(ledger, newest, { asksAtOnce: true }));
+        return { phase, hasSeenLeader: this.#monitor.hasSeenLeader };
+      }
+      case "hasExpectedCluster":
+        return { hasExpectedCluster: (await find(expectedCluster(observed))) !== undefined };
+      case "phaseAndRun":
+        return this.#readPhaseAndRun(ledger, observed);
+      case "hasSearchedRestores":
+        await this.#searchRestores(ledger, generationOf(observed));
+        return { hasSearchedRestores: true };
+      case "olderGeneration": {
+        const number = await find(memberOf(observed).clusterId);
+        if (number === undefined) return { olderGeneration: "none" };
+        return { olderGeneration: (await waitOnFailure(ledger.has(number, "seal"))) ? "sealed" : "unsealed" };
+      }
+      case "isBackupComplete": {
+        const sealedState = await this.#readSealedState(ledger, generationOf(observed));
+        return { isBackupComplete: sealedState !== undefined, sealedState };
+      }
+      case "hasSealed":
+        return { hasSealed: await this.#context.directory.hasSealed(memberOf(observed)) };
+    }
+  }
+
+  /** Every start waits for these requests, so they run concurrently, together with the probe of an unknown store. */
+  async #readPhaseAndRun(ledger: Ledger, { identity, newest }: Observations): Promise<Facts> {
+    const { directory, store, self } = this.#context;
+    store!.identify(newest);
     const isResumed = identity !== undefined && identity.clusterId === newest?.clusterId && newest.sealedIndex === undefined;
-    const run = isResumed ? this.#directory.readRun(identity) : undefined;
-    const [phase, isLatest] = await remote(
+    const lastRun = isResumed ? directory.readRun(identity) : undefined;
+    const isInherited = lastRun !== undefined && lastRun.incarnation === this.#starter.inheritedIncarnation;
+    const [phase, isLatest] = await waitOnFailure(
       Promise.all([
-        this.#observe(ledger, newest),
-        run === undefined || identity!.incarnation !== this.#inherited || isLastRun(ledger, run),
+        this.#monitor.readPhase(ledger, newest),
+        !isInherited || isLastRun(ledger, lastRun),
         // Of two members that restart at new addresses, the second to publish its address sees that of the first.
-        isResumed && identity.phase === "active" && ledger.addAddress(identity.clusterId, this.#self.peerAddress),
+        isResumed && identity.phase === "active" && ledger.addAddress(identity.clusterId, self.peerAddress),
       ]),
     );
-    // Another process may have run on this very directory meanwhile.
-    if (run !== undefined && run.nonce !== this.#directory.readRun(run).nonce) return;
-    if (!isLatest) return this.#supersede(identity!, "which has been restarted since");
-    if (this.#restoreToMs !== undefined) await this.#awaitRestore(ledger, newest, phase);
-    const isVacant = phase === "vacant";
-    if (phase === "fenced" && (identity === undefined || identity.phase === "joining" || isPrepared(identity)))
-      throw new Wait(
-        `cluster ${newest!.clusterId} has been fenced; its successor waits 5 seconds, or 30 with automatic recovery, for the copies of survivors and for old locks to expire`,
-      );
-    if (identity === undefined) return isVacant ? this.#prepare(ledger, newest) : this.#open(newest, identity);
-    if (identity.phase === "joining")
-      return isVacant || this.#isSpent(identity) ? this.#directory.discard(identity) : this.#open(newest, identity);
-    if (identity.clusterId === newest?.clusterId) {
-      if (this.#isSpent(identity)) return this.#directory.discard(identity);
-      if (newest.sealedIndex !== undefined) return this.#succeedOrRepair(ledger, newest, identity);
-      if (!isVacant && phase !== "fenced") return this.#open(newest, identity);
-      if (identity.phase === "active") await remote(this.#offerCopy(ledger));
-      return this.#archive(identity);
-    }
-    if (isPrepared(identity)) {
-      const isWanted = isVacant && identity.recovery?.restoredToMs === this.#restoreToMs;
-      if (!isWanted || identity.generation !== number + 1) return this.#directory.discard(identity);
-      const mayHaveForgotten = newest?.sealedIndex !== undefined && newest.sealedEpoch !== this.#epoch;
-      if (mayHaveForgotten && this.#host.clock.now() < this.#epochSeenAt + DISCOVERY_FAILOVER_WAIT_MS)
-        throw new Wait(`${ledger.url} has failed over since the last seal, and may have forgotten a cluster that is running`);
-      const { clusterId, initialBase, recovery } = identity;
-      if (initialBase!.configuration.needsClusterLease === true)
-        await remote(ledger.addHeartbeat(clusterId, { number: 1, term: 0, isLeased: true }));
-      return this.#claim(ledger, number + 1, { clusterId, revision: preparedRevision(identity), recovery });
-    }
-    const older = await find(identity.clusterId);
-    if (older === undefined) return this.#adopt(ledger, newest, identity, phase);
-    if (await remote(ledger.has(older, "seal"))) return this.#directory.discard(identity);
-    return this.#archive(identity);
+    // The directory is not locked, so another process may have run on it meanwhile. Its run would make this one look like a copy.
+    const hasRunChanged = lastRun !== undefined && lastRun.nonce !== directory.readRun(lastRun).nonce;
+    if (hasRunChanged) return { phase, run: "changed" };
+    return { phase, run: isLatest ? "latest" : "superseded" };
   }
 
-  /** Joining the cluster would leave the restore to whichever start follows its next stop, perhaps weeks later. */
-  async #awaitRestore(ledger: Ledger, newest: Generation | undefined, phase: ClusterPhase): Promise<void> {
-    const option = "restoreTo (D_ENGINE_RESTORE_TO)";
-    if (newest === undefined) throw new Wait(`${ledger.url} has no cluster to restore. Check the URL, or remove ${option}`);
+  /** A time is restored only once, even if the option stays set. */
+  async #searchRestores(ledger: Ledger, newest: Generation): Promise<void> {
     const isRestore = ({ recovery }: GenerationClaim): boolean => recovery?.restoredToMs === this.#restoreToMs;
-    if (await remote(ledger.find(isRestore, newest.number, this.#unsearched))) this.#restoreToMs = undefined;
-    this.#unsearched = newest.number;
-    if (this.#restoreToMs === undefined || phase === "fenced" || phase === "vacant") return;
-    throw new Wait(
-      `${option} waits until cluster ${newest.clusterId} has stopped. Stop its replicas. If they were killed, also set ${abandonOption(newest.clusterId)}, which takes 40 seconds`,
-    );
+    const number = await waitOnFailure(ledger.find(isRestore, newest.number, this.#firstUnsearched));
+    if (number !== undefined) this.#restoreToMs = undefined;
+    this.#firstUnsearched = newest.number;
   }
 
-  #supersede(identity: Identity, evidence: string): Promise<void> {
-    const { message } = copyError(identity, { ...this.#host.node, discovered: { clusterId: identity.clusterId } }, evidence);
-    return this.#directory.supersede(identity, message);
-  }
-
-  /** A superseded member may have the only data that is left, so it stays in place until its cluster is seen to go on without it. */
-  async #setAside(ledger: Ledger, newest: Generation, identity: Identity): Promise<void> {
-    const phase = await remote(this.#observe(ledger, newest, { asksAtOnce: true }));
-    const { clusterId, sealedIndex } = newest;
-    if (phase === "running" || phase === "vanished") {
-      if (this.#waiting!.watch.evidenceAt === Number.NEGATIVE_INFINITY) {
-        // The backup has more than an outdated copy.
-        const recover = this.#host.backup === undefined ? "run `d-engine recover --from-survivor` on this directory, and " : "";
-        const advice = `. If its other replicas are gone for good, ${recover}start this one once with ${abandonOption(clusterId)}`;
-        throw new Wait(
-          `${identity.superseded}. Looking for the leader of cluster ${clusterId}${phase === "vanished" ? advice : ""}`,
-        );
-      }
-    } else if (clusterId === identity.clusterId && sealedIndex === undefined && identity.phase === "active")
-      await remote(this.#offerCopy(ledger));
-    await this.#directory.saveLedgerCluster(identity, clusterId);
-    await this.#archive(identity);
-  }
-
-  /** Returns the cluster that the ledger must have, unless an operator has since put another one in the directory. */
-  #readRecordedCluster(identity: Identity | undefined): string | undefined {
-    const recorded = this.#directory.readLedgerCluster();
-    if (identity === undefined || identity.phase === "joining" || isPrepared(identity)) return recorded;
-    return identity.clusterId === recorded ? recorded : undefined;
-  }
-
-  /** A ledger never forgets a cluster, so this is not the directory's ledger, and the real one may have gone on. */
-  async #handleMissingCluster(
-    ledger: Ledger,
-    newest: Generation | undefined,
-    identity: Identity | undefined,
-    clusterId: string,
-  ): Promise<void> {
-    if (clusterId !== this.#host.discovery.abandonCluster) {
-      const remedy =
-        newest === undefined
-          ? `If its contents are lost for good, start one replica once with ${abandonOption(clusterId)}`
-          : `To give up this directory's data and join cluster ${newest.clusterId}, set ${abandonOption(clusterId)}`;
-      throw new Wait(
-        `the data directory was used with a bucket that recorded cluster ${clusterId}, but ${ledger.url} has no record of it. Check that this is the right bucket, and that it is mounted. ${remedy}`,
-      );
-    }
-    if (newest === undefined) {
-      this.#hasReplacedLedger = true;
-      return this.#claim(ledger, 1, { clusterId, revision: 0 });
-    }
-    if (identity === undefined) return this.#directory.saveLedgerCluster(identity, newest.clusterId);
-    return identity.phase === "active" ? this.#archive(identity) : this.#directory.discard(identity);
-  }
-
-  /** Returns whether the member was removed, or is an earlier process's attempt to join, perhaps from another address. */
-  #isSpent({ phase, removedFrom }: Identity): boolean {
-    return removedFrom !== undefined || (phase === "joining" && !this.#hasOpened);
-  }
-
-  /** Looks for evidence of a leader, in the bucket and at the cluster's addresses. Fences the cluster if the options say so. */
-  async #observe(ledger: Ledger, newest: Generation | undefined, { asksAtOnce = false } = {}): Promise<ClusterPhase> {
-    if (newest === undefined || newest.sealedIndex !== undefined) return "vacant";
-    const { clock, discovery, log } = this.#host;
-    const { clusterId, nonce } = newest;
-    if (this.#waiting?.nonce !== nonce) {
-      const isAbandoned = clusterId === discovery.abandonCluster && !this.#hasReplacedLedger;
-      const mayFence = (isLeased: boolean): boolean =>
-        !isDialOnly(this.#host.node) && (isAbandoned || (isLeased && discovery.recoversAutomatically));
-      const watch = new LeaderWatch({ ledger, clusterId, clock, mayFence, log });
-      this.#waiting = {
-        nonce,
-        watch,
-        isAbandoned,
-        reachedAt: Number.NEGATIVE_INFINITY,
-        askAt: clock.now() + DISCOVERY_POLL_MS_MAX,
-      };
-    }
-    const waiting = this.#waiting;
-    if (asksAtOnce || clock.now() >= waiting.askAt) {
-      waiting.askAt = clock.now() + DISCOVERY_POLL_MS_MIN;
-      for (const address of await this.#findAddresses(newest)) {
-        this.#host.sendRequest(withoutSharedEndpoints(address, this.#self.peerAddress), leaderQuery.encode(clusterId)).then(
-          (response) => {
-            if (!leaderQuery.isYes(response)) return;
-            waiting.watch.onLeader();
-            waiting.reachedAt = clock.now();
-          },
-          () => {}, // Discovered addresses are often stale.
-        );
-      }
-    }
-    return waiting.watch.poll();
-  }
-
-  async #offerCopy(ledger: Ledger): Promise<void> {
-    const { backup, disk, clock, random, log } = this.#host;
-    if (backup === undefined) return;
-    const revision = await (await import("./surviving-copy.ts")).uploadSurvivingCopy({ ledger, backup, disk, clock, random });
-    if (revision !== undefined)
-      log({ level: "warn", message: "uploaded this replica's copy for the next cluster", fields: { revision } });
-  }
-
-  /** Prepares the empty directory for the generation after `newest`, whose sealed state may have been read already. */
-  async #prepare(ledger: Ledger, newest: Generation | undefined, known?: StartingState): Promise<void> {
-    const { node, discovery, backup } = this.#host;
-    if (node.staysLearner) throw createLearnerWait(node);
-    if (newest === undefined) {
-      // The cluster that wrote a backup may be running without discovery, or its ledger may have been deleted.
-      const clusterId = backup && (await this.#access((await this.#loadPredecessor(ledger)).findBackedUpCluster()));
-      if (clusterId !== undefined) return this.#claim(ledger, 1, { clusterId, revision: 0 });
-      if (discovery.dnsAddress !== undefined && !this.#directory.takeBootstrapRequest())
-        throw new Wait(describeBootstrap(discovery, this.#host.disk.path));
-      return this.#directory.prepare(this.#self, 1, undefined);
-    }
-    const predecessor = await this.#loadPredecessor(ledger);
-    const { clusterId, sealedIndex } = newest;
-    const isWatched = this.#waiting?.nonce === newest.nonce;
-    assert(sealedIndex !== undefined || isWatched, "an unsealed cluster is watched before it is replaced");
-    const continuesSeal = sealedIndex !== undefined && this.#restoreToMs === undefined;
-    const sealed = continuesSeal ? (known ?? (await remote(predecessor.readSealed(clusterId, sealedIndex)))) : undefined;
-    if (sealed === undefined && continuesSeal && clusterId !== discovery.abandonCluster) {
-      const problem = backup === undefined ? "this replica has no backup settings" : `${backup.bucket.url} lacks its last writes`;
-      const loss = await remote(predecessor.describeLoss(newest));
-      throw new Wait(
-        `cluster ${clusterId} was sealed, but ${problem}. Fix that, start a replica with the data directory of its last member, or set ${abandonOption(clusterId)}, which loses ${loss}`,
-      );
-    }
-    if (
-      sealedIndex === undefined &&
-      this.#waiting!.watch.fencedMs < FENCE_COPY_WAIT_MS &&
-      (await remote(predecessor.isCopyPending(newest)))
-    )
-      throw new Wait(`a survivor of cluster ${clusterId} is uploading the most recent copy`);
-    const state = sealed ?? (await remote(predecessor.readAbandoned(newest, this.#restoreToMs)));
-    const message = state.recovery === undefined ? "continuing from the sealed backup" : describeRecovery(state.recovery);
-    const fields = { cluster: clusterId, revision: state.kv.revision };
-    this.#host.log({ level: state.recovery === undefined ? "info" : "error", message, fields }, state.recovery && message);
-    await this.#directory.saveLedgerCluster(undefined, clusterId);
-    await this.#directory.prepare(this.#self, newest.number + 1, state);
-  }
-
-  /** The disk that sealed a cluster may be its only complete copy, so it is kept until the backup has been replayed. */
-  async #succeedOrRepair(ledger: Ledger, sealed: Generation, identity: Identity): Promise<void> {
-    const { backup, clock, discovery, log } = this.#host;
-    const { clusterId, sealedIndex } = sealed;
+  /** Returns undefined if the backup is damaged, or does not reach the seal. */
+  async #readSealedState(ledger: Ledger, { clusterId, sealedIndex }: Generation): Promise<StartingState | undefined> {
     assert(sealedIndex !== undefined, "only a sealed cluster is succeeded without loss");
-    const reading = (await this.#loadPredecessor(ledger)).readSealed(clusterId, sealedIndex);
-    const state = await remote(
-      reading.catch((error: unknown) => {
-        if (EngineError.is(error, "CORRUPT")) return undefined;
-        throw error;
-      }),
-    );
-    if (state !== undefined || !(await this.#directory.hasSealed(identity))) {
-      await this.#directory.discard(identity);
-      return this.#prepare(ledger, sealed, state);
+    const predecessor = await this.#context.loadPredecessorReader(ledger);
+    const reading = predecessor.readSealed(clusterId, sealedIndex).catch((error: unknown) => {
+      if (EngineError.is(error, "CORRUPT")) return undefined;
+      throw error;
+    });
+    return waitOnFailure(reading);
+  }
+
+  async #perform(
+    ledger: Ledger,
+    action: Exclude<Action, { readonly kind: "read" }>,
+    observed: Observations,
+    sealedState: StartingState | undefined,
+  ): Promise<Replica | void> {
+    const { host, directory } = this.#context;
+    const { identity, newest, restoreToMs } = observed;
+    switch (action.kind) {
+      case "retry":
+        return;
+      case "wait":
+        throw new Wait(describeWait(action.reason, observed, { ledgerUrl: ledger.url, backupUrl: host.backup?.bucket.url }));
+      case "fail":
+        throw foreignDirectoryError(action.reason, observed, ledger.url);
+      case "open":
+        return this.#starter.start(newest, identity);
+      case "prepare":
+        return this.#next!.prepare(newest, { restoreToMs, sealedState });
+      case "claim":
+        return this.#claim(action.reason, observed);
+      case "switchLedger":
+        return directory.saveLedgerCluster(identity, generationOf(observed).clusterId);
+      case "supersede":
+        return this.#supersede(memberOf(observed));
+      case "repair":
+        return this.#repair(generationOf(observed), memberOf(observed));
+      case "archive":
+        if (action.offersCopy) await waitOnFailure(this.#context.offerCopy(ledger));
+        if (action.reason === "superseded") await directory.saveLedgerCluster(identity, generationOf(observed).clusterId);
+        return this.#archive(memberOf(observed));
+      case "discard":
+        return directory.discard(memberOf(observed), observed);
+      case "discardAndPrepare":
+        await directory.discard(memberOf(observed), observed);
+        return this.#next!.prepare(newest, { restoreToMs, sealedState });
     }
-    if (backup === undefined && clusterId === discovery.abandonCluster) return this.#archive(identity);
-    if (backup === undefined) throw new Wait(`cluster ${clusterId} was sealed, but this replica has no backup settings`);
-    if (clock.now() < this.#repairedAt + DISCOVERY_REPAIR_INTERVAL_MS)
-      throw new Wait(`${backup.bucket.url} cannot be restored even after a repair; check what deletes or changes its objects`);
-    log({ level: "warn", message: "repairing the sealed backup from this data directory", fields: { cluster: clusterId } });
-    await this.#open(sealed, identity);
+  }
+
+  #claim(reason: ClaimReason, observed: Observations): Promise<void> {
+    const { newest, abandonCluster } = observed;
+    switch (reason) {
+      case "prepared":
+        return this.#next!.claimPrepared(newest, memberOf(observed));
+      case "adopted":
+        return this.#next!.claimAdopted(newest, memberOf(observed));
+      case "lostLedger":
+        assert(newest === undefined && abandonCluster !== undefined, "only an operator replaces a ledger, and only an empty one");
+        this.#monitor.hasReplacedLedger = true;
+        return this.#next!.claimExisting(abandonCluster);
+    }
+  }
+
+  #supersede(identity: Identity): Promise<void> {
+    const { host, directory } = this.#context;
+    const options = { ...host.node, discovered: { clusterId: identity.clusterId } };
+    return directory.supersede(identity, copyError(identity, options, "which has been restarted since").message);
+  }
+
+  async #repair(sealed: Generation, identity: Identity): Promise<void> {
+    const { clock, log } = this.#context.host;
+    const fields = { cluster: sealed.clusterId };
+    log({ level: "warn", message: "repairing the sealed backup from this data directory", fields });
+    await this.#starter.start(sealed, identity);
     this.#repairedAt = clock.now();
   }
 
-  /** Handles a cluster that was not created by discovery, such as one that an operator has restored or recovered. */
-  #adopt(ledger: Ledger, newest: Generation | undefined, { clusterId, restored }: Identity, phase: ClusterPhase): Promise<void> {
-    const bumped = (newest?.revision ?? 0) + (restored === undefined ? 0 : RECOVERY_REVISION_BUMP);
-    const revision = Math.max(bumped, restored?.startRevision ?? 0);
-    if (clusterId !== "" && (newest === undefined || newest.clusterId === this.#host.discovery.abandonCluster)) {
-      if (phase === "running" || phase === "vanished")
-        throw new Wait(
-          `cluster ${newest!.clusterId} may be replaced only once it has had no leader for ${LEADER_SILENCE_MS / 1_000} seconds`,
-        );
-      return this.#claim(ledger, (newest?.number ?? 0) + 1, { clusterId, revision });
-    }
-    const message =
-      clusterId === ""
-        ? "the data directory was created for a `bootstrap` list, and its cluster has not formed yet: start it without `discovery` first"
-        : `the data directory belongs to cluster ${clusterId}, but ${ledger.url} belongs to cluster ${newest!.clusterId}. To replace that cluster with this directory, as after a restore, stop its replicas and set ${abandonOption(newest!.clusterId)}. To restore a time without a directory, set restoreTo (D_ENGINE_RESTORE_TO) on empty replicas. To give up this directory's data and join, empty it`;
-    throw new EngineError("INCOMPATIBLE", message, { resource: "cluster", found: clusterId, supported: newest?.clusterId ?? "" });
-  }
-
-  async #claim(ledger: Ledger, number: number, claim: Omit<GenerationClaim, "address" | "nonce">): Promise<void> {
-    if (isDialOnly(this.#host.node)) throw createLearnerWait(this.#host.node);
-    await this.#access(this.#store!.verifyForClaim());
-    throwIfCallAborted(this.#host.discovery.signal);
-    this.#mayHaveCluster = true;
-    await remote(ledger.claim(number, { ...claim, address: this.#self.peerAddress, nonce: randomId(this.#host.random) }));
-    this.#hasJustClaimed = true;
-  }
-
-  /** Runs a node until it is ready. Returns nothing if the situation has changed, and the node is closed. */
-  async #open(generation: Generation | undefined, identity: Identity | undefined): Promise<Replica | void> {
-    const { ledger, node, backup, discovery, random, log } = this.#host;
-    if (generation !== undefined) await this.#directory.saveLedgerCluster(identity, generation.clusterId);
-    const isClaimant = identity?.phase === "pending";
-    const join = isClaimant && generation !== undefined ? [this.#self.peerAddress] : await this.#findAddresses(generation);
-    if (generation !== undefined) await this.#access(this.#store!.verify());
-    const { durableIndexes, configurationIndex } = (identity && this.#waiting?.watch.heartbeat) ?? {};
-    const last = identity && this.#directory.readRun(identity);
-    const durableIndex = identity && durableIndexes?.[identity.memberId];
-    const discovered = { clusterId: generation?.clusterId, durableIndex, configurationIndex };
-    let engine: EmbeddedEngine;
-    try {
-      engine = await this.#host.open({ ...node, join, discovered });
-    } catch (error) {
-      if (isCopyError(error) && identity !== undefined) return this.#directory.supersede(identity, error.message);
-      throw error;
-    }
-    this.#hasOpened = this.#mayHaveCluster = true;
-    const isInherited = generation !== undefined && identity !== undefined && identity.incarnation === this.#inherited;
-    const run = isInherited ? this.#claimRun(ledger!, last!, engine) : this.#readOwnRun(generation);
-    const onOfferFailed = (error: unknown): void =>
-      log({ level: "error", message: "failed to upload this replica's copy", fields: { reason: messageOf(error) } });
-    const replica = new Replica(engine, {
-      node,
-      ledger,
-      backup,
-      store: this.#store,
-      generation,
-      epoch: this.#epoch,
-      recoversAutomatically: discovery.recoversAutomatically,
-      run: run.catch(() => undefined),
-      author: randomId(random),
-      offerCopy: () => this.#offerCopy(ledger!).catch(onOfferFailed),
-    });
-    let leave = false;
-    const stopWatching = this.waits.watchNode(() => this.#inspect(replica, generation, join));
-    try {
-      const isReady = await Promise.all([run, remote(replica.checkWins())])
-        .then(([claimed]) => claimed !== undefined && this.#waitUntilReady(replica, generation, join))
-        .finally(stopWatching);
-      if (isReady) {
-        this.#directory.takeBootstrapRequest();
-        if (isClaimant && identity.restored !== undefined) await replica.waitForFirstBase();
-        replica.start(await this.#readOwnRun(generation));
-        return replica;
-      }
-      leave = replica.hasResigned;
-    } catch (error) {
-      await engine.close({ leave: EngineError.is(error, "ABORTED") });
-      if (EngineError.is(error, "ABORTED") || this.#directory.readIdentity()?.superseded === undefined) throw error;
-    }
-    await engine.close({ leave });
-    const closed = this.#directory.readIdentity();
-    // This member's own leadership is no evidence that the cluster goes on without it.
-    if (closed?.superseded !== undefined) this.#waiting = undefined;
-    else if (leave) await this.#directory.discard(closed!);
-  }
-
-  /** A joining node does not know its cluster yet. */
-  async #readOwnRun(generation: Generation | undefined): Promise<MemberRun> {
-    const { incarnation } = this.#directory.readIdentity()!;
-    return this.#directory.readRun({ incarnation, clusterId: generation?.clusterId ?? "" });
-  }
-
-  /** Returns undefined if the next step must look again. The claim stops a twin, so it waits until the node and its peers have found none. */
-  async #claimRun(ledger: Ledger, last: MemberRun, engine: EmbeddedEngine): Promise<MemberRun | undefined> {
-    const { calls, clock } = internalsOf(engine)!.context;
-    while ((await calls.inspect(DISCOVERY_CHECK_MS).reply).inspection.awaitsAdmission === true)
-      await new Wakeup(clock).wait(ADMISSION_POLL_MS);
-    if (engine.state.kind === "failed") throw engine.state.error;
-    if (this.#directory.readRun(last).nonce !== last.nonce) return undefined;
-    const run = await remote(claimNextRun(ledger, this.#directory, last, this.#host.random));
-    if (run !== undefined) this.#inherited = undefined;
-    return run;
-  }
-
-  async #findAddresses(generation: Generation | undefined): Promise<readonly string[]> {
-    const { ledger, discovery } = this.#host;
-    const published = generation === undefined ? [] : await remote(ledger!.readAddresses(generation.clusterId));
-    const addresses = [
-      ...published.filter((address) => address !== this.#self.peerAddress).flatMap(withoutSocketPaths),
-      ...[discovery.dnsAddress ?? []].flat(),
-    ];
-    return addresses.length > 0 ? addresses : withoutSocketPaths(generation!.address);
-  }
-
-  async #waitUntilReady(replica: Replica, generation: Generation | undefined, join: readonly string[]): Promise<boolean> {
-    const { engine } = replica;
-    const { signal } = this.#host.discovery;
-    for (let delayMs = 0; ;) {
-      delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
-      await engine.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
-      throwIfCallAborted(this.#host.discovery.signal);
-      const { state } = engine;
-      if (state.kind === "failed") throw state.error;
-      if (state.kind === "removed" || state.kind === "closed") return false;
-      if (replica.status.isSealed === true) return this.#finishSeal(replica, generation?.sealedIndex !== undefined);
-      if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
-      this.waits.checkJoinKey(this.#inspect(replica, generation, join));
-      if (engine.leader() !== undefined) this.#waiting?.watch.onLeader();
-      else if (await this.#hasChanged(replica, generation, join)) return false;
-    }
-  }
-
-  #inspect({ status }: Replica, generation: Generation | undefined, join: readonly string[]): WaitingNode {
-    const { watch, reachedAt = Number.NEGATIVE_INFINITY, vanished, isAbandoned } = this.#waiting ?? {};
-    const leaderAt = watch?.evidenceAt ?? Number.NEGATIVE_INFINITY;
-    const cluster = generation && { clusterId: generation.clusterId, leaderAt, reachedAt, advice: vanished?.advice, isAbandoned };
-    return { status, join, cluster };
-  }
-
-  async #finishSeal(replica: Replica, needsBase: boolean): Promise<false> {
-    if (isDialOnly(this.#host.node)) throw createLearnerWait(this.#host.node);
-    const { signal } = this.#host.discovery;
-    // Closing the engine ends an upload that is waiting for the bucket.
-    const abort = (): void => void replica.engine.close({ leave: false });
-    signal?.addEventListener("abort", abort);
-    await remote(replica.finishSeal({ needsBase })).finally(() => signal?.removeEventListener("abort", abort));
-    return false;
-  }
-
-  /** Returns whether a node without a leader should make way for another step. */
-  async #hasChanged(replica: Replica, generation: Generation | undefined, join: readonly string[]): Promise<boolean> {
-    const { engine } = replica;
-    const { ledger, clock } = this.#host;
-    if (generation === undefined) return engine.clusterId === "" && this.#hasBootstrapRequest();
-    try {
-      const newest = await this.#readNewest(ledger!);
-      if (newest?.number !== generation.number || newest.sealedIndex !== undefined) return true;
-      if (engine.leader() !== undefined) return false;
-      const phase = await this.#observe(ledger!, newest);
-      if (phase === "fenced" || phase === "vacant") return true;
-      const hasNewAddress = (await this.#findAddresses(newest)).some((address) => !join.includes(address));
-      // The leader may have connected meanwhile. The new address is then just that of another replica that is joining.
-      if (engine.leader() !== undefined) return false;
-      if (hasNewAddress) return true;
-      const waiting = this.#waiting!;
-      if (phase !== "vanished") waiting.vanished = undefined;
-      else if (clock.now() >= (waiting.vanished?.until ?? 0))
-        waiting.vanished = {
-          advice: await this.#describeVanished(ledger!, newest),
-          until: clock.now() + DISCOVERY_LOG_INTERVAL_MS,
-        };
-    } catch (error) {
-      if (EngineError.is(error, "ABORTED")) throw error;
-      this.waits.report(toWait(error));
-    }
-    return false;
-  }
-
-  #readNewest(ledger: Ledger): Promise<Generation | undefined> {
-    const read = ledger.bucket.readEpoch?.().then((epoch) => {
-      if (epoch !== this.#epoch) [this.#epoch, this.#epochSeenAt] = [epoch, this.#host.clock.now()];
-      return new Ledger(ledger.bucket, epoch).readNewest();
-    });
-    // If the claim has succeeded, only this replica can seal that cluster.
-    return this.waits.watchRead(
-      ledger.url,
-      read ?? ledger.readNewest(),
-      this.#mayHaveCluster ? undefined : this.#host.discovery.signal,
-    );
-  }
-
-  /** Like remote(), but rejects what only other settings can fix, unless the cluster may depend on this process by now. */
-  #access<T>(request: Promise<T>): Promise<T> {
-    return request.catch((error: unknown) => {
-      const hasWorked = this.#mayHaveCluster || this.#host.discovery.isRejoining === true;
-      if (EngineError.is(error, "ABORTED") || (!hasWorked && isBucketMisconfigured(error))) throw error;
-      return remote(request);
-    });
-  }
-
-  async #describeVanished(ledger: Ledger, generation: Generation): Promise<string> {
-    const { clusterId } = generation;
-    const loss = await (await this.#loadPredecessor(ledger)).describeLoss(generation);
-    return `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. If its replicas are gone for good, start one with ${abandonOption(clusterId)}. That loses ${loss}`;
-  }
-
-  async #loadPredecessor(ledger: Ledger): Promise<PredecessorReader> {
-    const { backup, clock, random, discovery } = this.#host;
-    const module = await import("./predecessor-reader.ts");
-    return new module.PredecessorReader({ ledger, backup, clock, random, signal: discovery.signal });
-  }
-
   async #archive(identity: Identity): Promise<void> {
-    const fields = { cluster: identity.clusterId, directory: await this.#directory.archive(identity) };
+    const { host, directory } = this.#context;
+    const fields = { cluster: identity.clusterId, directory: await directory.archive(identity) };
     const { superseded: reason } = identity;
-    if (reason === undefined)
-      this.#host.log({ level: "warn", message: "kept the files of a member of an abandoned cluster", fields });
+    if (reason === undefined) host.log({ level: "warn", message: "kept the files of a member of an abandoned cluster", fields });
     else {
       const message = "kept the files of a superseded member";
-      this.#host.log({ level: "warn", message, fields: { ...fields, reason } }, `${message} in ${fields.directory}: ${reason}`);
+      host.log({ level: "warn", message, fields: { ...fields, reason } }, `${message} in ${fields.directory}: ${reason}`);
     }
   }
+}
+
+function memberOf({ identity }: Pick<Observations, "identity">): Identity {
+  assert(identity !== undefined, "an action on a member is not chosen for an empty directory");
+  return identity;
+}
+
+function generationOf({ newest }: Observations): Generation {
+  assert(newest !== undefined, "an action on a generation is not chosen for an empty ledger");
+  return newest;
 }

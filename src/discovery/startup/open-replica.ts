@@ -14,7 +14,8 @@ import type { EmbeddedEngine } from "../../engine/embedded-engine.ts";
 import type { ResolvedOptions } from "../../engine/options/resolve-options.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { logOrWarn, warnOfErrors } from "../../engine/urgent-log.ts";
-import { discoverCluster, type DiscoveryHost } from "./cluster-discovery.ts";
+import { discoverCluster } from "./cluster-discovery.ts";
+import type { DiscoveryHost } from "./startup-context.ts";
 import { Ledger } from "../ledger/ledger.ts";
 import { watchRegions } from "../ledger/region-watch.ts";
 import { type MemberOpening, openRejoiningEngine } from "../running/rejoining-port.ts";
@@ -35,10 +36,10 @@ export async function openReplica(resolved: ResolvedOptions, open: OpenMember): 
     signal: discovery!.signal,
     clock: createNodeClock(),
     random: createNodeRandom(),
-    discover: (opening) =>
-      discover({ ...options, discovery: { ...discovery!, signal: opening.signal, isRejoining: opening.isRejoining } }, (node) =>
-        open(node, opening),
-      ),
+    discover: (opening) => {
+      const { signal, isRejoining } = opening;
+      return discover({ ...options, discovery: { ...discovery!, signal, isRejoining } }, (node) => open(node, opening));
+    },
   });
 }
 
@@ -55,8 +56,11 @@ function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOpti
 async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<Replica> {
   const { node, settings } = options;
   const { unsafeNoFsync, waitForDirMs } = node;
-  const [discovery, directory, location] = [options.discovery!, node.directory!, options.backup?.location];
-  const [clock, random] = [createNodeClock(), createNodeRandom()];
+  const discovery = options.discovery!;
+  const directory = node.directory!;
+  const location = options.backup?.location;
+  const clock = createNodeClock();
+  const random = createNodeRandom();
   const connect = async (source: StoreSource, argument: string): Promise<Bucket> =>
     (await prepareBucket(source, argument, location?.credentials))(clock);
   const backup = location && {

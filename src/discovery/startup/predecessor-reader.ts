@@ -62,8 +62,9 @@ export class PredecessorReader {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
     }
     if (!(state !== undefined && state.kv.appliedIndex >= sealedIndex)) return undefined;
-    const isTimed = state.kv.nextDue() !== undefined || state.kv.unversioned.bytes > 0;
-    const sealedMs = isTimed ? await measureAge(this.#reader!, objects, state.clockId) : 0;
+    const { kv } = state;
+    const hasTtls = kv.nextDue() !== undefined || kv.unversioned.bytes > 0;
+    const sealedMs = hasTtls ? await measureAge(this.#reader!, objects, state.clockId) : 0;
     return { ...toStartingState(state, 0), sealedMs };
   }
 
@@ -96,7 +97,8 @@ export class PredecessorReader {
   async isCopyPending({ clusterId }: Generation): Promise<boolean> {
     const [best] = await this.#options.ledger.readCopyOffers(clusterId);
     if (best === undefined || this.#reader === undefined) return false;
-    return findOfferedBase(await this.#findTimeline(clusterId), this.#reader.options.codec.keyId, best) === undefined;
+    const { codec } = this.#reader.options;
+    return findOfferedBase(await this.#findTimeline(clusterId), codec.keyId, best) === undefined;
   }
 
   /** Says what abandoning the cluster would lose. */
@@ -107,7 +109,10 @@ export class PredecessorReader {
     return `any write after revision ${revision} (${dateOf(timeMs).toISOString()}), where the backup ends`;
   }
 
-  /** Returns the state at a time, or the most recent. A cluster that vanished before its first base still has the state that it started from. */
+  /**
+   * Returns the state at a time, or else the most recent. For a cluster that vanished before its first base, that is the state
+   * from which it started.
+   */
   async #findCopy({ number: newest }: Generation, toTimeMs?: number): Promise<Copy | undefined> {
     const { ledger } = this.#options;
     for (let number = newest; number > 0 && this.#reader !== undefined; number--) {
@@ -137,7 +142,8 @@ export class PredecessorReader {
 }
 
 function replayTimeline(reader: BackupReader, timeline: Timeline): Promise<ReplayedState> {
-  return replayPlan(reader, planRestore(reader.options.bucket.url, [timeline], reader.options.codec.keyId, {}), {});
+  const { bucket, codec } = reader.options;
+  return replayPlan(reader, planRestore(bucket.url, [timeline], codec.keyId, {}), {});
 }
 
 function findLastWithBase(objects: readonly ListedObject[]): Timeline | undefined {

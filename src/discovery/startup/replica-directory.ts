@@ -1,4 +1,5 @@
 /** What discovery does to a data directory while no node has it open. Every step survives a crash at any point. */
+import { assert } from "../../core/assert.ts";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
 import { EngineError } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/file-system.ts";
@@ -16,6 +17,7 @@ import { loadSmallFile, saveSmallFile, type SmallFile } from "../../storage/smal
 import { diskError } from "../../storage/storage-errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { BOOTSTRAP_REQUEST_FILE } from "./bootstrap-request.ts";
+import { assertSafeToDiscard, type DiscardEvidence } from "./discard-safety.ts";
 import type { MemberRun } from "../ledger/ledger.ts";
 
 /** A data directory, real or simulated. */
@@ -38,7 +40,7 @@ export interface InitialMember extends Pick<MemberRecord, "name" | "peerAddress"
   readonly needsClusterLease: boolean;
 }
 
-/** Tells an interrupted prepare() from a restore by an operator. */
+/** Starts the digest of a state that prepare() has written, which distinguishes it from a restore by an operator. */
 const DIGEST = "discovery";
 
 /** Not part of the identity, because it must outlive the members that are discarded. The magic number is "dled". */
@@ -91,13 +93,13 @@ export class ReplicaDirectory {
   readRun({ clusterId, incarnation }: Pick<Identity, "clusterId" | "incarnation">): MemberRun {
     const bytes = withDiskErrors(() => loadSmallFile(this.#disk.fileSystem, this.#disk.path, RUN_FILE));
     const run = bytes && (decodeJson(bytes) as MemberRun);
-    return run?.incarnation === incarnation && run.clusterId === clusterId
-      ? run
-      : { clusterId, incarnation, number: 0, nonce: "" };
+    const isThisMember = run?.incarnation === incarnation && run.clusterId === clusterId;
+    return isThisMember ? run : { clusterId, incarnation, number: 0, nonce: "" };
   }
 
   /** Relies on the lock of this process's node. Throws NO_SPACE or DISK_FAILED. */
   saveRun(run: MemberRun): void {
+    assert(run.number >= 1, "the run that creates a member has no record");
     withDiskErrors(() => saveSmallFile(this.#disk.fileSystem, this.#disk.path, RUN_FILE, encodeJson(run)));
   }
 
@@ -139,8 +141,9 @@ export class ReplicaDirectory {
     }
   }
 
-  /** Removes a member. The files of the last one that had data are kept in `previous`. */
-  discard(identity: Identity): Promise<void> {
+  /** Removes a member whose data is not needed. The files of the last one that had any are kept in `previous`. */
+  discard(identity: Identity, evidence: DiscardEvidence): Promise<void> {
+    assertSafeToDiscard(identity, evidence);
     const { fileSystem, path: directory } = this.#disk;
     const archive = `${directory}/${identity.phase === "active" ? "previous" : "discarded"}`;
     return this.#replace(identity, (placeholder) => {
@@ -150,8 +153,8 @@ export class ReplicaDirectory {
   }
 
   /**
-   * Removes a member of an abandoned cluster, or one that was superseded, and returns where its files are. They are kept for good, because they may
-   * have writes that the backup lacks.
+   * Removes a member of an abandoned cluster, or one that was superseded, and returns where its files are. They are kept for
+   * good, because they may have writes that the backup lacks.
    */
   async archive(identity: Identity): Promise<string> {
     const { fileSystem, path: directory } = this.#disk;
@@ -162,6 +165,11 @@ export class ReplicaDirectory {
 
   /** Turns an empty directory into the only member of a cluster that has yet to claim `generation`. */
   async prepare(self: InitialMember, generation: number, state: StartingState | undefined): Promise<void> {
+    assert(
+      state === undefined ? generation === 1 : generation > 1,
+      "only the first generation starts without the state of a predecessor",
+    );
+    assert(self.peerAddress !== "", "a replica that only dials never starts a cluster");
     const { name, peerAddress, needsClusterLease } = self;
     const random = this.#random;
     if (state === undefined) {
@@ -187,7 +195,7 @@ export class ReplicaDirectory {
     }
   }
 
-  /** `move` leaves the identity of a joining node, which is discarded again after a crash. */
+  /** `move` replaces the identity with that of a joining node, so that after a crash the next step discards what is left. */
   #replace(identity: Identity, move: (placeholder: Uint8Array) => void): Promise<void> {
     const { fileSystem, path } = this.#disk;
     return this.#withLock(identity, () => {

@@ -69,19 +69,20 @@ async function extendsBackup(storage: Storage, tip: Upload | undefined): Promise
 
 async function uploadBase(reader: BackupReader, timeline: Timeline, member: SurvivingMember, offer: CopyOffer): Promise<void> {
   const { codec, clock, random } = reader.options;
-  const { revision, featureLevel } = member.description;
+  const { kv, description } = member;
+  const { revision, featureLevel } = description;
   const header: UploadHeader = {
     kind: "base",
     first: 0,
     last: offer.index,
     fingerprint: offer.fingerprint,
     revision,
-    sequence: member.kv.unversioned.sequence,
+    sequence: kv.unversioned.sequence,
     timeMs: Math.max(offer.timeMs, Math.floor(clock.wallNow())),
     keyId: codec.keyId,
     id: randomId(random).slice(4),
   };
-  const snapshot = readSnapshot(member.kv);
+  const snapshot = readSnapshot(kv);
   for (let part = 0, isLast = false; !isLast; part++) {
     const chunks: Uint8Array[] = [];
     for (let bytes = 0; bytes < BACKUP_PART_BYTES && !isLast; await reader.pause()) {

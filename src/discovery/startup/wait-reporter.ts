@@ -17,9 +17,9 @@ import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS } f
 import type { ResolvedDiscovery } from "../../engine/options/discovery-options.ts";
 import { Wait } from "./wait.ts";
 
-/** After this long, a starting replica warns of what keeps it waiting. The next look at the ledger comes within the promised ten seconds. */
+/** After this long, a starting replica warns of what keeps it waiting. With the next poll, that is within ten seconds. */
 const DISCOVERY_PATIENCE_MS = 7_000;
-/** After this long, it logs its last step even if no cause has lasted. That is no warning, because a small container takes as long. */
+/** After this long, it logs its last step even if no cause has lasted. A small container takes as long, so it is no warning. */
 const DISCOVERY_SILENCE_MS_MAX = 10_000;
 /** How long a cause must have lasted by then. A slow start passes through the same states, but only briefly. */
 const DISCOVERY_CAUSE_MS_MIN = 1_500;
@@ -82,7 +82,9 @@ export class WaitReporter {
     this.#startedAt = host.clock.now();
     this.#bootstrapAdvice = bootstrapAdvice;
     this.#silence = host.clock.setTimer(DISCOVERY_SILENCE_MS_MAX, () => {
-      const message = `still starting after ${DISCOVERY_SILENCE_MS_MAX / 1_000} seconds, which a busy CPU, a slow store or much data can cause`;
+      const message =
+        `still starting after ${DISCOVERY_SILENCE_MS_MAX / 1_000} seconds, ` +
+        `which a busy CPU, a slow store or much data can cause`;
       const reason = this.#last?.reason ?? "reading the store and opening the node";
       host.log({ level: "info", message, fields: { reason } });
     });
@@ -98,7 +100,9 @@ export class WaitReporter {
     const now = this.#host.clock.now();
     this.#last = cause;
     const times = this.#causes.get(key) ?? { since: now, loggedAt: Number.NEGATIVE_INFINITY, warnedAt: Number.NEGATIVE_INFINITY };
-    if (this.#causes.set(key, times).size > DISCOVERY_CAUSES_MAX) this.#causes.delete(this.#causes.keys().next().value!);
+    this.#causes.set(key, times);
+    const [oldestKey] = this.#causes.keys();
+    if (this.#causes.size > DISCOVERY_CAUSES_MAX) this.#causes.delete(oldestKey!);
     times.since = Math.min(times.since, now);
     const isOverdue = now >= Math.max(this.#startedAt + patienceMs, times.since + minMs);
     const lastAt = isOverdue ? "warnedAt" : "loggedAt";
@@ -155,7 +159,7 @@ export class WaitReporter {
     };
   }
 
-  /** Throws UNAUTHENTICATED if the cluster has another join key. One stale address may lead to another deployment, and proves nothing. */
+  /** Throws UNAUTHENTICATED if all addresses reject the join key. A single one may be stale, and lead to another deployment. */
   checkJoinKey({ status, join, cluster }: WaitingNode): void {
     const { abandonCluster, recoversAutomatically, dnsAddress } = this.#host.discovery;
     const { clusterId, peerProblems } = status;
@@ -173,8 +177,7 @@ export class WaitReporter {
   }
 
   #diagnose({ status, join, cluster }: WaitingNode): Cause {
-    const { clock, node } = this.#host;
-    const now = clock.now();
+    const now = this.#host.clock.now();
     const name = `cluster ${cluster?.clusterId ?? status.clusterId}`;
     if (status.isSealed === true)
       return { reason: "this member sealed its cluster, and must finish uploading the backup", patienceMs: LEADER_SILENCE_MS };
@@ -187,6 +190,13 @@ export class WaitReporter {
       return { key: "handshake", reason: `a peer is running, but the TLS handshake with it fails: ${this.#rejection.problem}` };
     const rejection = status.peerProblems.find((each) => each.includes(JOIN_REJECTION));
     if (rejection !== undefined) return { key: "rejection", reason: rejection, isRoutine: true };
+    return this.#diagnoseNoLeader({ status, join, cluster }, name);
+  }
+
+  /** Explains a node that no peer has rejected, and that has no leader nevertheless. `name` names the cluster. */
+  #diagnoseNoLeader({ status, join, cluster }: WaitingNode, name: string): Cause {
+    const { clock, node } = this.#host;
+    const now = clock.now();
     const hasJoined = status.clusterId !== "";
     const own = node.peer!.advertise;
     const isOwn = !hasJoined && join.every((address) => isSameListener(own, address));
@@ -201,16 +211,22 @@ export class WaitReporter {
     if (cluster === undefined)
       return { key: "quorum", reason: `${name} has no quorum, or has not been found yet${details}. ${advice}`, isRoutine: true };
     if (hasJoined && !isDialOnly(node) && now < cluster.reachedAt + 2 * DISCOVERY_POLL_MS_MAX) {
-      const reason = `${name} is running with a quorum, and this replica reaches it, but its leader does not reach this replica at ${own}. ${advice}. If nothing can connect to this replica, set peer.listen: false`;
+      const reason =
+        `${name} is running with a quorum, and this replica reaches it, ` +
+        `but its leader does not reach this replica at ${own}. ${advice}. ` +
+        `If nothing can connect to this replica, set peer.listen: false`;
       return { key: "inbound", reason, isRoutine: true };
     }
     if (!hasJoined && problems.length === 0)
       return { reason: `${name} has not admitted this replica yet`, patienceMs: LEADER_SILENCE_MS, isRoutine: true };
     const hasLeader = this.#hasLeader(cluster);
-    const abandoning = `${name} is to be abandoned (D_ENGINE_ABANDON_CLUSTER), but must first show no leader for ${LEADER_SILENCE_MS / 1_000} seconds, so this start takes about 40`;
+    const abandoning =
+      `${name} is to be abandoned (D_ENGINE_ABANDON_CLUSTER), ` +
+      `but must first show no leader for ${LEADER_SILENCE_MS / 1_000} seconds, so this start takes about 40`;
     if (cluster.isAbandoned === true && !hasLeader) return { reason: abandoning };
     const reason = hasLeader
-      ? `${name} is running with a quorum, so nothing may replace it, but this replica has no connection to its leader${details}. ${advice}`
+      ? `${name} is running with a quorum, so nothing may replace it, ` +
+        `but this replica has no connection to its leader${details}. ${advice}`
       : `${name} has no reachable leader${details}; watching it for ${LEADER_SILENCE_MS / 1_000} seconds. ${advice}`;
     // While some peer responds, the rest may be stale addresses, and the cluster may be electing a leader or being sealed.
     const isCutOff = problems.length >= (hasJoined ? 1 : join.length);
@@ -229,12 +245,16 @@ export class WaitReporter {
 /** It is routine, because a platform starts a worker together with its web service. */
 export function createLearnerWait(node: NodeOptions): Wait {
   const reason = isDialOnly(node)
-    ? "no cluster is running, and a replica that only dials does not start one. Start a replica that accepts connections, such as a web service"
+    ? "no cluster is running, and a replica that only dials does not start one. " +
+      "Start a replica that accepts connections, such as a web service"
     : "no cluster is running, and a learner does not start one";
   return Object.assign(new Wait(reason), { isRoutine: true });
 }
 
 export function describeBootstrap({ dnsAddress }: ResolvedDiscovery, path: string): string {
   const directory = /^[\w./-]+$/.test(path) ? path : JSON.stringify(path);
-  return `no cluster was found at ${dnsAddress}. If none exists yet, run this on exactly one replica: d-engine bootstrap --data-dir ${directory}`;
+  return (
+    `no cluster was found at ${dnsAddress}. If none exists yet, ` +
+    `run this on exactly one replica: d-engine bootstrap --data-dir ${directory}`
+  );
 }

@@ -15,8 +15,8 @@ export function toWait(error: unknown): Wait {
     : Object.assign(new Wait(messageOf(error)), EngineError.is(error) ? { key: error.code } : {});
 }
 
-/** Whatever goes wrong with a bucket, a replica waits, unless it has another version's format or another key, or fails the probe. */
-export function remote<T>(request: Promise<T>): Promise<T> {
+/** Turns a bucket's error into Wait, unless the bucket has another version's format or another key, or has failed the probe. */
+export function waitOnFailure<T>(request: Promise<T>): Promise<T> {
   return request.catch((error: unknown) => {
     if (EngineError.is(error, "INVALID_ARGUMENT") && error.details.argument === "encryptionKey")
       throw new EngineError(error.code, `${error.message}; check D_ENGINE_BACKUP_ENCRYPTION_KEY`, error.details);

@@ -13,8 +13,7 @@ import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { priorityFrame } from "../frames/cluster-frames.ts";
-import { hasCaughtUp } from "../membership/liveness/member-activity.ts";
-import { isConfigurationSettled } from "../membership/voters.ts";
+import { hasCaughtUp, isConfigurationSettled } from "../membership/voters.ts";
 
 /** Interval, in election timeouts, at which a follower reports its priority. A report is valid for twice as long. */
 const PRIORITY_REPORT_TIMEOUTS = 1;

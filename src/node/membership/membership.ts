@@ -1,10 +1,10 @@
 /**
  * Everything that a node does as a member of a cluster: its identity, bootstrapping or joining,
  * admitting peers, membership changes, feature levels and divergence checks. This class
- * connects the other files in this directory.
+ * connects the subdirectories, and the part of discovery that runs on the node's thread.
  */
 import { assert } from "../../core/assert.ts";
-import type { MemberId, Configuration } from "../../core/raft/configuration.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
@@ -26,7 +26,7 @@ import {
 } from "../frames/member-frames.ts";
 import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
 import { Admission } from "./connections/admission.ts";
-import { MemberAddresses } from "./changes/client-addresses.ts";
+import { ClientAddressAnnouncer } from "./changes/client-address-announcer.ts";
 import type { Corruption } from "./identity/corrupt-member.ts";
 import { CorruptionCheck } from "./integrity/corruption-check.ts";
 import { ClusterFormation } from "./formation/cluster-formation.ts";
@@ -35,9 +35,12 @@ import { BootstrapLogger } from "./formation/bootstrap-logger.ts";
 import { encodeIdentity } from "./identity/identity.ts";
 import { JoinRequests } from "./formation/join-requests.ts";
 import { LaggingLearners } from "./changes/lagging-learners.ts";
-import { PeerProblems } from "./liveness/peer-problems.ts";
+import { PeerProblems } from "./peer-problems.ts";
 import { LedgerLink } from "../../discovery/node/ledger-link.ts";
-import { OneWayLinks } from "./liveness/one-way-links.ts";
+import { OneWayProbe } from "./liveness/one-way-probe.ts";
+import { announcePeerAddress } from "./changes/peer-address.ts";
+import { describeRedundancy } from "./redundancy.ts";
+import { PairReadiness } from "../../discovery/node/pair-readiness.ts";
 import { Readiness } from "./readiness.ts";
 import { Relay } from "./connections/relay.ts";
 import { TiebreakDetector } from "../../discovery/node/tiebreak-detector.ts";
@@ -47,13 +50,11 @@ import { Probation } from "../../discovery/node/probation.ts";
 import { LostDisks } from "./formation/lost-disks.ts";
 import { MemberChanges } from "./changes/member-changes.ts";
 import { Autopilot } from "./changes/autopilot.ts";
-import { StrayMember } from "../../discovery/node/leader-search.ts";
-import { TimeoutRecord } from "./identity/election-timeout-record.ts";
+import { LeaderSearch } from "../../discovery/node/leader-search.ts";
+import { ElectionTimeoutRecord } from "./identity/election-timeout-record.ts";
 import { FailureDomains } from "./changes/failure-domains.ts";
-import type { PeerListener } from "../context/node-options.ts";
-import { toAdvertised } from "./identity/member-recovery.ts";
 
-/** A run that may have a twin, and has never had a leader, claims no tiebreaker for this long. By then the twin has read of it and stopped. */
+/** A run that may have a twin claims no tiebreaker for this long, unless it finds a leader. By then the twin has stopped. */
 const TWIN_CLAIM_DELAY_MS = 15_000;
 
 export interface MembershipOptions {
@@ -75,16 +76,16 @@ export class Membership {
   /** The components that run before proposals, in iteration order. */
   readonly parts: readonly NodeComponent[];
   /** Announces this member's client addresses. Runs after applying. */
-  readonly addresses: MemberAddresses;
-  readonly timeoutRecord: TimeoutRecord;
+  readonly addresses: ClientAddressAnnouncer;
+  readonly timeoutRecord: ElectionTimeoutRecord;
   readonly formation: ClusterFormation;
   readonly peerProblems: PeerProblems;
   readonly levels: FeatureLevels;
   readonly laggingLearners: LaggingLearners;
   readonly liveness: PeerLiveness;
   readonly ledger: LedgerLink;
-  readonly links: OneWayLinks;
   readonly readiness: Readiness;
+  readonly pairReadiness: PairReadiness;
   readonly relay: Relay;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
@@ -94,10 +95,11 @@ export class Membership {
   readonly #corruptionCheck: CorruptionCheck;
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
-  readonly #stray: StrayMember;
+  readonly #leaderSearch: LeaderSearch;
   readonly #probation: Probation;
   readonly #domains: FailureDomains;
   readonly #detector: TiebreakDetector;
+  /** Until when a run that may be a copy waits for a peer to admit it, or to reject it as a twin. */
   #admissionUntil = 0;
 
   constructor(context: NodeContext, options: MembershipOptions) {
@@ -107,7 +109,8 @@ export class Membership {
     const logger = new BootstrapLogger(context);
     const lostDisks = new LostDisks(context);
     this.peerProblems = new PeerProblems(context);
-    this.levels = new FeatureLevels(context);
+    const liveness = (this.liveness = new PeerLiveness(context, (peer) => options.hasFullDisk(peer)));
+    this.levels = new FeatureLevels(context, liveness);
     this.formation = new ClusterFormation(context, {
       logger,
       lostDisks,
@@ -125,19 +128,19 @@ export class Membership {
       onChecked: (isConsistent) => this.#onCorruptionChecked(isConsistent),
       isReceiving: () => options.isReceivingSnapshot(),
     });
-    const liveness = (this.liveness = new PeerLiveness((peer) => options.hasFullDisk(peer)));
-    const links = (this.links = new OneWayLinks(context));
-    this.#detector = new TiebreakDetector(context, liveness, links);
+    const oneWayProbe = new OneWayProbe(context, liveness);
+    this.#detector = new TiebreakDetector(context, liveness);
     const ledger = (this.ledger = new LedgerLink(context, this.#detector));
     this.#probation = new Probation(context, liveness, ledger);
     const isNew = options.identity.phase !== "active";
     const domains = (this.#domains = new FailureDomains(context, { liveness, ledger, probation: this.#probation, isNew }));
-    this.readiness = new Readiness(context, ledger, links, domains);
+    this.readiness = new Readiness(context, ledger, liveness);
+    this.pairReadiness = new PairReadiness(context, ledger, domains.releases);
     this.#changes = new MemberChanges(context, {
       liveness,
       ledger,
       probation: this.#probation,
-      needsPair: (raft, now) => domains.needsPair(raft, now),
+      needsPair: (raft, now) => domains.releases.needsPair(raft, now),
       isBackupLagging: () => options.isBackupLagging(),
       levels: this.levels,
       repair: (raft) => this.#corruptionCheck.repair(raft),
@@ -145,9 +148,9 @@ export class Membership {
     });
     this.#joinRequests = new JoinRequests(context, lostDisks, liveness);
     this.laggingLearners = new LaggingLearners(context);
-    this.addresses = new MemberAddresses(context);
-    this.timeoutRecord = new TimeoutRecord(context, (identity) => this.#persist(identity));
-    this.#stray = new StrayMember(context, {
+    this.addresses = new ClientAddressAnnouncer(context);
+    this.timeoutRecord = new ElectionTimeoutRecord(context, (identity) => this.#persist(identity));
+    this.#leaderSearch = new LeaderSearch(context, {
       onMoved: (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress),
       onLeaderFound: (leader) => this.#admission.onLeaderFound(leader),
     });
@@ -157,7 +160,7 @@ export class Membership {
       this.timeoutRecord,
       this.formation,
       this.peerProblems,
-      links,
+      oneWayProbe,
       ledger,
       this.#probation,
       // A dead voter is replaced before any other change, which would count on its vote.
@@ -165,7 +168,7 @@ export class Membership {
       this.#changes,
       this.#joinRequests,
       domains,
-      this.#stray,
+      this.#leaderSearch,
       this.laggingLearners,
       this.levels,
       this.#corruptionCheck,
@@ -178,7 +181,7 @@ export class Membership {
       [FRAME_PLACEMENT]: (from, bytes, _raft, now) => domains.onPlacement(from, bytes, now),
       [FRAME_RENEW_TIEBREAKER]: (_from, bytes, raft) => ledger.onRenewalRequest(bytes, raft),
       [FRAME_LINK_CHECK]: (from, bytes, _raft, now) => {
-        links.onLinkCheck(from, bytes, now);
+        oneWayProbe.onLinkCheck(from, bytes, now);
         ledger.recheck();
       },
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
@@ -198,7 +201,10 @@ export class Membership {
   /** Returns undefined before the node has joined its cluster. */
   redundancy(): Redundancy | undefined {
     const { raft } = this.#context;
-    return raft && describeRedundancy(this.#context, raft, this.ledger, this.#probation, this.liveness);
+    return (
+      raft &&
+      describeRedundancy(this.#context, raft, { ledger: this.ledger, probation: this.#probation, liveness: this.liveness })
+    );
   }
 
   /** Opens the peer listener. `events` receives the input of the node's loop. */
@@ -211,7 +217,6 @@ export class Membership {
       onUp: (peer, hello) => {
         this.peerProblems.onConnected(peer);
         this.liveness.onConnected(peer, clock.now());
-        this.links.onHeard(peer, clock.now());
         this.#domains.onConnectionChanged(peer);
         twins.onConnected(hello);
         this.#admissionUntil = 0;
@@ -224,12 +229,12 @@ export class Membership {
         events.onDown(peer, reason);
       },
       onRedialFailed: (peer, isRefused) => {
-        this.liveness.onRedialFailed(peer, isRefused);
+        this.liveness.onRedialFailed(peer, { isRefused });
         this.ledger.recheck();
         events.onRedialFailed?.(peer, isRefused);
       },
       onPong: (peer) => {
-        this.links.onPong(peer, clock.now());
+        this.liveness.onPong(peer, clock.now());
         twins.onPong(peer, clock.now());
       },
       onProblem: (peer, problem) => this.peerProblems.onProblem(peer, problem),
@@ -242,7 +247,7 @@ export class Membership {
       onRequest: (request, isTrusted) =>
         this.formation.handleRequest(request) ??
         twins.handleRequest(request) ??
-        this.#stray.handleRequest(request, isTrusted) ??
+        this.#leaderSearch.handleRequest(request, isTrusted) ??
         this.#joinRequests.handleRequest(request, isTrusted),
     });
   }
@@ -253,7 +258,7 @@ export class Membership {
     if (!hasLog) this.formation.start();
   }
 
-  /** Called if the data directory's former address gave no answer (twins.ts). */
+  /** Called if the data directory's former address did not respond (twins.ts). */
   onPossibleTwin(): void {
     const { environment, options } = this.#context;
     this.#detector.twinUntil = environment.clock.now() + TWIN_CLAIM_DELAY_MS;
@@ -282,7 +287,6 @@ export class Membership {
     const { raft } = this.#context;
     if (raft === undefined) return;
     this.liveness.prune(raft);
-    this.links.prune(raft);
     this.#warnIfDiscoveryNeeded(raft);
   }
 
@@ -309,7 +313,7 @@ export class Membership {
 
   /** Returns whether the other members no longer recognize this one. */
   wasRemoved(raft: Raft): boolean {
-    return this.#stray.isRemoved || this.#admission.isRemoved(raft);
+    return this.#leaderSearch.isRemoved || this.#admission.isRemoved(raft);
   }
 
   /** Persists that this member was removed, and whom it can contact to rejoin. Stops the node. */
@@ -323,20 +327,13 @@ export class Membership {
   onLedgerReport(report: LedgerReport): void {
     // The node cannot stop in the middle of an iteration.
     if (report.kind === "lost") this.#context.defer(() => this.#onClaimLost(report));
-    else if (report.kind === "addresses") this.#stray.published = report.addresses;
+    else if (report.kind === "addresses") this.#leaderSearch.publishedAddresses = report.addresses;
     else this.ledger.onReport(report);
   }
 
   #onClaimLost({ reason, revision, needsOperator }: LedgerReport & { readonly kind: "lost" }): void {
-    // A node that has just restarted may not have applied all of its log.
-    const last = this.#context.state.revision;
-    const writes =
-      revision === undefined
-        ? `It alone may have its writes since the two parted, such as revision ${last}`
-        : last > revision
-          ? `It alone has revisions ${revision + 1} to ${last}, and whatever else it has written since revision ${revision}`
-          : `It alone has whatever it has written since revision ${revision}`;
-    const message = `${reason}. ${writes}`;
+    const { state } = this.#context;
+    const message = `${reason}. ${describeUnsharedWrites(revision, state.revision)}`;
     const next =
       needsOperator === true ? "Restart it to see the choices" : "After a restart, it keeps its files and joins as a new member";
     if (needsOperator !== true) this.#save({ ...this.#identity, superseded: message });
@@ -371,69 +368,18 @@ export class Membership {
 
   #persist(identity: Identity): Promise<void> {
     assert(identity.incarnation === this.#identity.incarnation, "a data directory keeps its incarnation");
+    assert(identity.clusterId === this.#identity.clusterId, "a running member keeps its cluster");
+    assert(identity.superseded !== undefined || this.#identity.superseded === undefined, "a superseded member stays superseded");
+    assert(identity.removedFrom !== undefined || this.#identity.removedFrom === undefined, "a removal is permanent");
     this.#identity = identity;
     return this.#context.storage.saveIdentity(encodeIdentity(identity));
   }
 }
 
-/** Describes how well the cluster is protected against failures, for the status, the metrics and the diagnostics. */
-function describeRedundancy(
-  { environment: { clock }, options }: NodeContext,
-  raft: Raft,
-  ledger: LedgerLink,
-  probation: Probation,
-  liveness: PeerLiveness,
-): Redundancy {
-  const { learners, members, needsClusterLease } = raft.configuration;
-  const voters = raft.voters.incoming.length;
-  const recovery = ledger.state?.recovery;
-  return {
-    copies: (voters >> 1) + 1,
-    failuresTolerated: raft.openTiebreaker !== undefined && ledger.canBreakTies ? 1 : Math.max(0, voters - 1) >> 1,
-    isDiscovered: options.discovered !== undefined,
-    probation: members
-      .filter(({ id, promotable }) => promotable && learners.includes(id) && (id === raft.id || liveness.isConnected(id)))
-      .map(({ id, name }) => ({ name, remainingMs: Math.ceil(probation.remainingMs(id, clock.now())) }))
-      .filter(({ remainingMs }) => remainingMs > 0),
-    ledgerProblem: ledger.state?.problem,
-    unsafeRegions: ledger.unsafeRegions,
-    unsafeSettings: options.unsafeSettings,
-    needsClusterLease: needsClusterLease === true,
-    recovery: recovery && { ...recovery, ageMs: Math.max(0, Math.floor(clock.wallNow()) - recovery.recoveredAtMs) },
-  };
-}
-
-/** Announces this member's peer address if it has changed. Calls `save` with the updated identity once the others know it. */
-function announcePeerAddress(
-  context: NodeContext,
-  { members }: Configuration,
-  changes: MemberChanges,
-  save: (identity: Identity) => void,
-): void {
-  const { identity, options, environment, log } = context;
-  const { peer } = options;
-  if (peer === undefined || peer.advertise === "") return;
-  warnIfMoved(context, peer);
-  const { advertise: peerAddress } = peer;
-  // A single-node cluster that had no peer listener has no address.
-  const hasNoAddress = members.some((member) => member.id === identity.memberId && member.peerAddress === "");
-  if (peerAddress === identity.advertised?.address && !hasNoAddress) return;
-  changes.addInternal({ what: "update", id: identity.memberId, peerAddress }, (error) => {
-    if (context.phase !== "open") return;
-    if (error !== undefined) {
-      const fields = { peerAddress, reason: error.message };
-      return log("warn", "the cluster rejected this member's new peer address", fields);
-    }
-    log("info", "updated this member's peer address in the cluster", { peerAddress });
-    save({ ...context.identity, advertised: toAdvertised(peer, environment) });
-  });
-}
-
-/** Warns if the configured address belonged to this machine last time but no longer does. */
-function warnIfMoved({ identity: { advertised, name }, environment, log }: NodeContext, peer: PeerListener): void {
-  if (peer.advertise !== advertised?.address || !advertised.isLocal || toAdvertised(peer, environment).isLocal) return;
-  const message =
-    "this member's advertised peer address no longer belongs to this machine: set peer.advertise to the new address, and the member will announce it";
-  const localAddresses = environment.machineAddresses?.().join(", ") ?? "";
-  log("warn", message, { name, peerAddress: peer.advertise, localAddresses });
+/** `common` is the last revision that this member shares with the winner of a claim, if that is known. */
+function describeUnsharedWrites(common: number | undefined, last: number): string {
+  if (common === undefined) return `It alone may have its writes since the two parted, such as revision ${last}`;
+  // A node that has just restarted may not have applied all of its log.
+  if (last <= common) return `It alone has whatever it has written since revision ${common}`;
+  return `It alone has revisions ${common + 1} to ${last}, and whatever else it has written since revision ${common}`;
 }

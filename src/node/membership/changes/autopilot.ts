@@ -13,10 +13,7 @@
  *     discovery, dead learners also make way when the cluster is nearly full.
  *
  * A demoted voter that returns is promoted like any other learner (member-changes.ts).
- *
- * Time accrues only while this member is leader, and a new leader starts from zero. A leader steps
- * down if it loses quorum. Each check adds only a short, capped interval, so a leader that was
- * paused for a day does not conclude that the others were down for a day.
+ * peer-liveness.ts measures how long a member has been unreachable.
  */
 import { assert } from "../../../core/assert.ts";
 import { MEMBERS_MAX } from "../../../core/limits.ts";
@@ -25,7 +22,6 @@ import type { Raft } from "../../../core/raft/raft.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
-import { isMemberActive, isPromotable } from "../liveness/member-activity.ts";
 import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 
@@ -34,18 +30,24 @@ import type { PeerLiveness } from "../liveness/peer-liveness.ts";
  * that tolerate a failure.
  */
 const AUTOPILOT_VOTERS_MIN = 3;
-/** With discovery, unreachable learners are removed early to keep this many slots free, so that a crash loop cannot block joining. */
+/** With discovery, unreachable learners are removed early to keep this many slots free, or a crash loop could block joining. */
 const AUTOPILOT_FREE_SLOTS_MIN = 8;
+
+interface Proposal {
+  readonly voters: readonly MemberId[];
+  readonly removed?: MemberId;
+  /** For the log: the members that the change is about, and what it does. */
+  readonly unreachable: readonly MemberId[];
+  readonly message: string;
+  readonly fields?: Readonly<Record<string, string | number>>;
+}
 
 export class Autopilot implements PolledComponent {
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
   readonly #ledger: LedgerLink;
   #term = 0;
-  #checkedAt = 0;
   #nextCheckAt = 0;
-  /** Unresponsive members, and how long each has been unreachable from this leader. */
-  #unreachableMs: ReadonlyMap<MemberId, number> = new Map();
 
   constructor(context: NodeContext, liveness: PeerLiveness, ledger: LedgerLink) {
     this.#context = context;
@@ -58,50 +60,34 @@ export class Autopilot implements PolledComponent {
   }
 
   poll(raft: Raft, now: number): void {
-    const { options, phase } = this.#context;
-    if (raft.term !== this.#term || now >= this.#nextCheckAt) this.#measure(raft, now);
-    // The next crash may come at any moment, so a replica that is known to be gone does not wait for the next check.
-    else if (
-      options.discovered === undefined ||
-      !(isCrowded(raft) || this.#ledger.needsRenewal(raft) || raft.configuration.incoming.some((id) => this.#isGone(raft, id)))
-    )
-      return;
+    if (raft.term !== this.#term || now >= this.#nextCheckAt) {
+      this.#term = raft.term;
+      this.#nextCheckAt = now + this.#context.options.electionTimeoutMs;
+      this.#liveness.measureUnreachable(raft, now);
+    } else if (!this.#isUrgent(raft)) return;
     // Only one change at a time. The next check comes soon.
-    if (phase === "open" && raft.ready && isConfigurationSettled(raft)) this.#reconcile(raft);
+    if (this.#context.phase === "open" && raft.ready && isConfigurationSettled(raft)) this.#reconcile(raft);
   }
 
-  #measure(raft: Raft, now: number): void {
-    if (raft.term !== this.#term) {
-      this.#term = raft.term;
-      this.#unreachableMs = new Map();
-      this.#checkedAt = now;
-    }
-    // A member is active if it was heard from within this time, so no response is missed between
-    // two checks.
-    const intervalMs = this.#context.options.electionTimeoutMs;
-    const elapsedMs = Math.min(now - this.#checkedAt, 2 * intervalMs);
-    const inactiveMembers = raft.progress().filter(({ active }) => !active);
-    this.#unreachableMs = new Map(inactiveMembers.map(({ id }) => [id, (this.#unreachableMs.get(id) ?? 0) + elapsedMs]));
-    this.#checkedAt = now;
-    this.#nextCheckAt = now + intervalMs;
-    for (const { id } of inactiveMembers) this.#liveness.onSilent(id, now);
+  /** With discovery, the next crash may come at any moment, so a known problem does not wait for the next check. */
+  #isUrgent(raft: Raft): boolean {
+    if (this.#context.options.discovered === undefined) return false;
+    const { incoming } = raft.configuration;
+    return isCrowded(raft) || this.#ledger.needsRenewal(raft) || incoming.some((id) => this.#isGone(raft, id));
   }
 
   #isGone(raft: Raft, id: MemberId): boolean {
     const { replaceAfterMs, discovered } = this.#context.options;
     if (id === raft.id) return false;
     if (this.#blocksPair(raft, id)) return true;
-    if (!raft.voters.incoming.includes(id) || (this.#unreachableMs.get(id) ?? 0) >= replaceAfterMs) return true;
+    const hasLostTiebreak = !raft.voters.incoming.includes(id);
+    if (hasLostTiebreak || this.#liveness.unreachableMs(id) >= replaceAfterMs) return true;
     return discovered !== undefined && Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id);
   }
 
+  /** Returns whether the peer's full disk keeps a pair from committing, although this member has space. */
   #blocksPair({ configuration }: Raft, id: MemberId): boolean {
     return configuration.tiebreaker !== undefined && this.#liveness.hasFullDisk(id) && !this.#context.storage.full;
-  }
-
-  /** A new leader presumes that every peer is active, so the peer must also have acknowledged an entry. */
-  #isReachable(raft: Raft, id: MemberId): boolean {
-    return isMemberActive(raft, id) && raft.progressOf(id)?.matchIndex !== 0 && !this.#liveness.isDown(id);
   }
 
   deadline(): number {
@@ -113,10 +99,12 @@ export class Autopilot implements PolledComponent {
     if (this.#renewTiebreaker(raft)) return;
     const { replaceAfterMs, removeAfterMs, discovered } = this.#context.options;
     const { incoming, learners, members } = raft.configuration;
-    const isUnreachableFor = (ms: number) => (id: MemberId) => (this.#unreachableMs.get(id) ?? 0) >= ms;
+    const isUnreachableFor = (ms: number) => (id: MemberId) => this.#liveness.unreachableMs(id) >= ms;
     const voters = incoming.filter((id) => this.#isGone(raft, id));
     if (voters.length > 0 && (this.#replaceVoter(raft, voters[0]!) || this.#demoteVoters(raft, voters))) return;
-    const left = members.find(({ id, isLeaving }) => isLeaving === true && learners.includes(id) && this.#unreachableMs.has(id));
+    const left = members.find(
+      ({ id, isLeaving }) => isLeaving === true && learners.includes(id) && this.#liveness.isUnreachable(id),
+    );
     if (left !== undefined) return this.#removeLearner(raft, left.id);
     // A learner added by an operator may not have started yet, so it does not count as lost.
     const hasStarted = (id: MemberId): boolean => members.some((member) => member.id === id && member.incarnation !== "");
@@ -131,7 +119,7 @@ export class Autopilot implements PolledComponent {
     const { incoming: voters, learners, members } = raft.configuration;
     if (!this.#ledger.needsRenewal(raft)) return false;
     const isHealthy = (id: MemberId): boolean =>
-      id === raft.id || (this.#isReachable(raft, id) && raft.progressOf(id)!.matchIndex >= raft.commitIndex);
+      id === raft.id || (this.#liveness.isReachable(raft, id) && raft.progressOf(id)!.matchIndex >= raft.commitIndex);
     return (
       voters.every(isHealthy) && raft.proposeConfiguration({ voters, learners, members, renewsTiebreaker: true }) === undefined
     );
@@ -139,14 +127,16 @@ export class Autopilot implements PolledComponent {
 
   /** Swaps the roles of a learner and a voter in a single change. */
   #replaceVoter(raft: Raft, unreachable: MemberId): boolean {
-    const now = this.#context.environment.clock.now();
+    const { clock } = this.#context.environment;
+    const now = clock.now();
     const [replacement] = promotableLearners(raft)
-      .filter((id) => isPromotable(raft, id, this.#liveness, now))
+      .filter((id) => this.#liveness.isPromotable(raft, id, now))
       .sort((a, b) => this.#liveness.uptimeMs(b, now) - this.#liveness.uptimeMs(a, now));
     if (replacement === undefined) return false;
     const voters = raft.configuration.incoming.map((id) => (id === unreachable ? replacement : id));
     const fields = { learner: memberName(raft, replacement) };
-    return this.#propose(raft, { voters }, [unreachable], "replacing an unreachable voter with a learner", fields);
+    const message = "replacing an unreachable voter with a learner";
+    return this.#propose(raft, { voters, unreachable: [unreachable], message, fields });
   }
 
   /** Demotes as few unreachable voters as possible while leaving an odd number or a pair. */
@@ -159,29 +149,31 @@ export class Autopilot implements PolledComponent {
     if (!goesAlone && !isPair && (voters.length < AUTOPILOT_VOTERS_MIN || voters.length % 2 === 0)) return false;
     const isStalled = goesAlone && this.#ledger.wasPeerStalled;
     const stalled = demoted.filter((id) => isStalled && !this.#liveness.hasFullDisk(id));
-    if (!this.#propose(raft, { voters }, demoted, "demoting unreachable voters", { voters: voters.length })) return false;
-    for (const id of stalled) this.#liveness.onStalled(id, this.#context.environment.clock.now());
+    const fields = { voters: voters.length };
+    if (!this.#propose(raft, { voters, unreachable: demoted, message: "demoting unreachable voters", fields })) return false;
+    const { clock } = this.#context.environment;
+    for (const id of stalled) this.#liveness.onStalled(id, clock.now());
     return true;
   }
 
   #removeLearner(raft: Raft, unreachable: MemberId): void {
-    const change = { voters: raft.configuration.incoming, removed: unreachable };
-    this.#propose(raft, change, [unreachable], "removing an unreachable learner", {});
+    const { incoming: voters } = raft.configuration;
+    assert(!voters.includes(unreachable), "a voter is demoted before it is removed");
+    this.#propose(raft, { voters, removed: unreachable, unreachable: [unreachable], message: "removing an unreachable learner" });
   }
 
-  #propose(
-    raft: Raft,
-    { voters, removed }: { readonly voters: readonly MemberId[]; readonly removed?: MemberId },
-    unreachable: readonly MemberId[],
-    message: string,
-    fields: Readonly<Record<string, string | number>>,
-  ): boolean {
-    const reachable = voters.filter((id) => this.#isReachable(raft, id)).length;
+  /** Returns whether the change was proposed. A majority of the new voters must be reachable. */
+  #propose(raft: Raft, { voters, removed, unreachable, message, fields }: Proposal): boolean {
+    assert(
+      unreachable.every((id) => !voters.includes(id)),
+      "an unreachable member does not keep its vote",
+    );
+    const reachable = voters.filter((id) => this.#liveness.isReachable(raft, id)).length;
     if (2 * reachable <= voters.length) return false;
     const names = unreachable.map((id) => memberName(raft, id)).join(", ");
     if (!proposeVoters(raft, voters, removed)) return false;
     const { log, identity } = this.#context;
-    const unreachableMs = Math.round(Math.min(...unreachable.map((id) => this.#unreachableMs.get(id) ?? 0)));
+    const unreachableMs = Math.round(Math.min(...unreachable.map((id) => this.#liveness.unreachableMs(id))));
     log("warn", message, { name: identity.name, unreachable: names, unreachableMs, ...fields });
     return true;
   }

@@ -1,8 +1,7 @@
 /**
  * Places the voters so that the cluster survives the loss of a whole failure domain. Members report theirs to the voters.
  *
- *   - While two releases overlap, a platform may kill either. No majority survives that, but a pair with one voter in each
- *     does, so the other members become learners (releases.ts).
+ *   - While two releases overlap, each of them is a failure domain, and gets one vote (release-pairing.ts).
  *   - Otherwise the leader swaps a voter with a learner whose availability zone has at least two voters fewer. Every swap
  *     makes the spread more even, so the swaps end. Members that declare no zone are left alone.
  */
@@ -10,16 +9,13 @@ import type { MemberId } from "../../../core/raft/configuration.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import type { NodeContext } from "../../context/node-context.ts";
-import { decodePlacement, encodePlacement, type PlacementFrame } from "../../frames/member-frames.ts";
+import { decodePlacement, encodePlacement } from "../../frames/member-frames.ts";
 import { RELEASE_READY_WAIT_TIMEOUTS } from "../../limits.ts";
 import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
-import { isMemberActive, isPromotable } from "../liveness/member-activity.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import type { Probation } from "../../../discovery/node/probation.ts";
-import { findOverlap, type Overlap } from "../../../discovery/node/releases.ts";
-
-type Placement = Omit<PlacementFrame, "uptimeMs"> & { readonly startedAt: number };
+import { ReleasePairing, type MemberPlacement } from "../../../discovery/node/release-pairing.ts";
 
 interface Dependencies {
   readonly liveness: PeerLiveness;
@@ -30,11 +26,12 @@ interface Dependencies {
 }
 
 export class FailureDomains implements PolledComponent {
+  readonly releases: ReleasePairing;
   readonly #context: NodeContext;
   readonly #dependencies: Dependencies;
-  readonly #own: Placement;
+  readonly #own: MemberPlacement;
   /** What the connected peers have reported. */
-  readonly #reported = new Map<MemberId, Placement>();
+  readonly #reported = new Map<MemberId, MemberPlacement>();
   #reportedIndex = 0;
   #reportAt = 0;
   #checkAt = 0;
@@ -44,6 +41,7 @@ export class FailureDomains implements PolledComponent {
     this.#dependencies = dependencies;
     const { zone, release } = context.options;
     this.#own = { zone, release, isNew: dependencies.isNew, startedAt: context.environment.clock.now() };
+    this.releases = new ReleasePairing(context, { ...dependencies, placementOf: (id) => this.#placementOf(id) });
   }
 
   onPlacement(from: MemberId, frame: Uint8Array, now: number): void {
@@ -58,25 +56,6 @@ export class FailureDomains implements PolledComponent {
   onConnectionChanged(peer: MemberId): void {
     this.#reported.delete(peer);
     this.#reportAt = 0;
-  }
-
-  /** Returns whether the leader must keep to a pair of voters. */
-  needsPair(raft: Raft, now: number): boolean {
-    // The other voter may have died with its whole release or zone. A learner that has died with it would then complete a dead majority.
-    const { incoming } = raft.configuration;
-    const hasLostPartner =
-      incoming.length === 2 && incoming.some((id) => id !== raft.id && !this.#dependencies.liveness.isConnected(id));
-    return hasLostPartner || this.#findOverlap(raft, now) !== undefined;
-  }
-
-  /** Returns whether the cluster would stop if the platform now killed all releases but this member's. */
-  dependsOnOtherRelease(raft: Raft): boolean {
-    const { incoming, members } = raft.configuration;
-    const mayVote = incoming.includes(raft.id) || members.some(({ id, promotable }) => id === raft.id && promotable);
-    if (this.#own.release === undefined || !mayVote || !this.#dependencies.ledger.canBreakTies) return false;
-    if (!isConfigurationSettled(raft) || this.#placementOf(raft.leader) === undefined) return true;
-    const matches = incoming.flatMap((id) => this.#placementOf(id) ?? []).map(({ release }) => release === this.#own.release);
-    return matches.includes(false) && !(incoming.length === 2 && matches.includes(true));
   }
 
   isIdle(raft: Raft): boolean {
@@ -96,9 +75,11 @@ export class FailureDomains implements PolledComponent {
     // A new replica is not ready until its release has a vote.
     this.#checkAt = now + (raft.configuration.learners.length > 0 ? options.heartbeatMs : options.electionTimeoutMs);
     if (phase !== "open" || !raft.ready || !isConfigurationSettled(raft)) return;
-    const overlap = this.#findOverlap(raft, now);
-    if (overlap !== undefined) this.#pairReleases(raft, overlap, now);
-    else this.#balanceZones(raft, now);
+    const overlap = this.releases.findOverlap(raft, now);
+    if (overlap === undefined) return this.#balanceZones(raft, now);
+    const step = this.releases.formPair(raft, overlap, now);
+    // A transfer that fails holds back writes for an election timeout, so it is not repeated at once.
+    if (step === "transfer") this.#checkAt = now + RELEASE_READY_WAIT_TIMEOUTS * options.electionTimeoutMs;
   }
 
   #report({ id: self, configuration: { members, incoming }, configurationIndex }: Raft, now: number): void {
@@ -106,73 +87,30 @@ export class FailureDomains implements PolledComponent {
     this.#reportAt = now + options.electionTimeoutMs;
     this.#reportedIndex = configurationIndex;
     const { startedAt, ...placement } = this.#own;
-    for (const { id } of members)
-      if (id !== self && (incoming.includes(self) || incoming.includes(id)) && this.#dependencies.liveness.isConnected(id))
+    const { liveness } = this.#dependencies;
+    for (const { id } of members) {
+      const isEitherVoter = incoming.includes(self) || incoming.includes(id);
+      if (id !== self && isEitherVoter && liveness.isConnected(id))
         send(id, "urgent", encodePlacement({ ...placement, uptimeMs: Math.floor(now - startedAt) }));
+    }
   }
 
-  #placementOf(id: MemberId | undefined): Placement | undefined {
+  #placementOf(id: MemberId | undefined): MemberPlacement | undefined {
     return id === this.#context.identity.memberId ? this.#own : this.#reported.get(id!);
   }
 
-  #findCandidates(raft: Raft, now: number): readonly MemberId[] {
-    return promotableLearners(raft).filter((id) => isPromotable(raft, id, this.#dependencies.liveness, now));
-  }
-
-  #findOverlap(raft: Raft, now: number): Overlap | undefined {
-    const { ledger, probation } = this.#dependencies;
-    if (!ledger.canBreakTies) return undefined;
-    const { incoming } = raft.configuration;
-    const members = [...incoming, ...this.#findCandidates(raft, now)].flatMap((id) => {
-      const placement = this.#placementOf(id);
-      if (placement === undefined) return [];
-      // Starting times are weak evidence, so they neither cut a probation short nor undo the replacement of a voter.
-      const isSurplus = incoming.includes(id) ? incoming.length <= 2 : probation.remainingMs(id, now) === 0;
-      return [{ ...placement, id, isNewcomer: placement.isNew && isSurplus }];
-    });
-    return findOverlap(members, now, this.#context.options.electionTimeoutMs);
-  }
-
-  #pairReleases(raft: Raft, { older, newer }: Overlap, now: number): void {
-    const { incoming, members } = raft.configuration;
-    const isFit = (id: MemberId): boolean =>
-      id === raft.id ||
-      (incoming.length === 2 && incoming.includes(id)) ||
-      isPromotable(raft, id, this.#dependencies.liveness, now);
-    // Different zones matter most, then keeping the leader, and then keeping the other voters.
-    const rank = (pair: readonly MemberId[]): number =>
-      4 * new Set(pair.map((id) => this.#placementOf(id)!.zone ?? this.#own.zone)).size +
-      2 * Number(pair.includes(raft.id)) +
-      pair.filter((id) => incoming.includes(id)).length / 2;
-    const pairs = older.filter(isFit).flatMap((old) => newer.filter(isFit).map((id) => [old, id]));
-    const [pair] = pairs.sort((a, b) => rank(b) - rank(a));
-    if (pair === undefined || (incoming.length === 2 && pair.every((id) => incoming.includes(id)))) return;
-    const nextLeader = pair.includes(raft.id) ? undefined : pair.find((id) => incoming.includes(id));
-    if (nextLeader !== undefined) {
-      raft.transferLeadership(nextLeader);
-      // A transfer that fails holds back writes for an election timeout.
-      this.#checkAt = now + RELEASE_READY_WAIT_TIMEOUTS * this.#context.options.electionTimeoutMs;
-      return;
-    }
-    // A leader that must make way first gives a vote to its successor.
-    const partner = older.includes(raft.id) ? pair[1]! : pair[0]!;
-    if (!proposeVoters(raft, [raft.id, partner])) return;
-    const fields = { partner: members.find(({ id }) => id === partner)!.name };
-    this.#context.log("info", "two releases overlap; giving each of them one vote", fields);
-  }
-
   #balanceZones(raft: Raft, now: number): void {
+    const { liveness, probation } = this.#dependencies;
     const { incoming } = raft.configuration;
     // A cluster that has lost a voter is the autopilot's concern.
-    if (!incoming.every((id) => isMemberActive(raft, id))) return;
+    if (!incoming.every((id) => liveness.isActive(raft, id))) return;
     const zoneOf = (id: MemberId): string | undefined => this.#placementOf(id)?.zone;
     const votersWith = (id: MemberId): number => incoming.filter((voter) => zoneOf(voter) === zoneOf(id)).length;
     const leastCrowdedFirst = (ids: readonly MemberId[]): readonly MemberId[] =>
       ids.filter((id) => zoneOf(id) !== undefined).sort((a, b) => votersWith(a) - votersWith(b));
     const demoted = leastCrowdedFirst(incoming.filter((id) => id !== raft.id)).at(-1);
-    const [promoted] = leastCrowdedFirst(
-      this.#findCandidates(raft, now).filter((id) => this.#dependencies.probation.remainingMs(id, now) === 0),
-    );
+    const candidates = promotableLearners(raft).filter((id) => liveness.isPromotable(raft, id, now));
+    const [promoted] = leastCrowdedFirst(candidates.filter((id) => probation.remainingMs(id, now) === 0));
     if (demoted === undefined || promoted === undefined || votersWith(demoted) - votersWith(promoted) < 2) return;
     const voters = incoming.map((id) => (id === demoted ? promoted : id));
     if (!proposeVoters(raft, voters)) return;

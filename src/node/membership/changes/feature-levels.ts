@@ -23,7 +23,7 @@ import type { Hello } from "../../../transport/transport.ts";
 import type { FeatureLevelState } from "../../../protocol/messages.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
-import { isMemberActive } from "../liveness/member-activity.ts";
+import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import { PEER_REJECTION_VALID_MS } from "../../limits.ts";
 
 const REJECTION_PREFIX = "level: ";
@@ -34,7 +34,10 @@ const REJECTION_PREFIX = "level: ";
  */
 export function describeLevelMismatch(required: number, supported: number): string {
   const { since } = featureLevelOf(required);
-  return `the cluster is at feature level ${required}, which requires d-engine ${since} or later; this version supports only level ${supported}`;
+  return (
+    `the cluster is at feature level ${required}, which requires d-engine ${since} or later; ` +
+    `this version supports only level ${supported}`
+  );
 }
 
 /** Returns the highest feature level among a message's entries. */
@@ -44,20 +47,23 @@ export function levelOfEntries(message: Message): number {
 
 export class FeatureLevels implements PolledComponent {
   readonly #context: NodeContext;
+  readonly #liveness: PeerLiveness;
   /** Each member's last reported level, and since when it has been unchanged. */
   readonly #reportedLevels = new Map<MemberId, { readonly level: number; readonly since: number }>();
   /** Members that reject this one for not supporting the level, and when each last did so. */
   readonly #rejectedAt = new Map<MemberId, number>();
   readonly #openedAt: number;
 
-  constructor(context: NodeContext) {
+  constructor(context: NodeContext, liveness: PeerLiveness) {
     this.#context = context;
+    this.#liveness = liveness;
     this.#openedAt = context.environment.clock.now();
   }
 
   /** Returns the reason for rejecting a peer, or undefined if it supports the level. */
   checkHello({ featureLevel }: Hello): string | undefined {
-    const required = this.#context.raft?.configuration.featureLevel ?? FEATURE_LEVEL_MIN;
+    const { raft } = this.#context;
+    const required = raft?.configuration.featureLevel ?? FEATURE_LEVEL_MIN;
     if (featureLevel >= required) return undefined;
     return `${REJECTION_PREFIX}${describeLevelMismatch(required, featureLevel)}`;
   }
@@ -65,8 +71,8 @@ export class FeatureLevels implements PolledComponent {
   /** Records the level from an accepted handshake. */
   onHello({ memberId, featureLevel: level }: Hello): void {
     this.#rejectedAt.delete(memberId);
-    if (this.#reportedLevels.get(memberId)?.level !== level)
-      this.#reportedLevels.set(memberId, { level, since: this.#context.environment.clock.now() });
+    const { clock } = this.#context.environment;
+    if (this.#reportedLevels.get(memberId)?.level !== level) this.#reportedLevels.set(memberId, { level, since: clock.now() });
   }
 
   /**
@@ -94,7 +100,8 @@ export class FeatureLevels implements PolledComponent {
     const { message: reason } = featureLevelError(`data from member ${peer}`, level);
     const message = "dropping data with an unsupported feature level";
     if (!this.#rejectedAt.has(peer)) this.#context.log("error", message, { reason });
-    this.#rejectedAt.set(peer, this.#context.environment.clock.now());
+    const { clock } = this.#context.environment;
+    this.#rejectedAt.set(peer, clock.now());
     return true;
   }
 
@@ -121,7 +128,7 @@ export class FeatureLevels implements PolledComponent {
    */
   propose(raft: Raft, level: number): string | undefined {
     const members = startedMembers(raft);
-    const unreachable = sortedNames(members, ({ id }) => !isMemberActive(raft, id));
+    const unreachable = sortedNames(members, ({ id }) => !this.#liveness.isActive(raft, id));
     if (unreachable.length > 0) return `cannot reach ${unreachable.join(", ")}: start or remove the members that are down`;
     const outdated = sortedNames(members, ({ id }) => this.#getLevel(id) < level);
     if (outdated.length > 0) return `an older version is still running on ${outdated.join(", ")}`;

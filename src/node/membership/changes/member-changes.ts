@@ -19,6 +19,7 @@
  *   2. B is elected with A's vote. B and C know only each other's old addresses.
  *   3. C therefore broadcasts its move, and A relays it to B.
  */
+import { assert } from "../../../core/assert.ts";
 import { MEMBERS_MAX } from "../../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
 import type { ClusterChange, ConfigurationChange, MemberChange } from "../../../core/raft/membership.ts";
@@ -30,7 +31,6 @@ import type { NodeContext } from "../../context/node-context.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../../context/node-component.ts";
 import { Departures } from "../../../discovery/node/departures.ts";
 import type { FeatureLevels } from "./feature-levels.ts";
-import { LivenessCheck } from "../liveness/liveness-check.ts";
 import {
   decodeChangeMember,
   encodeChangeMember,
@@ -39,10 +39,9 @@ import {
   CHANGE_REJECTION_LENGTH_MAX,
 } from "../../frames/member-frames.ts";
 import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
-import { hasCaughtUp, isMemberActive, isPromotable } from "../liveness/member-activity.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import type { Probation } from "../../../discovery/node/probation.ts";
-import { isConfigurationSettled } from "../voters.ts";
+import { hasCaughtUp, isConfigurationSettled } from "../voters.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import { MEMBER_REJECTIONS } from "../../../protocol/member-rejections.ts";
 
@@ -85,15 +84,13 @@ interface Dependencies {
 export class MemberChanges implements PolledComponent, PendingCalls {
   readonly #context: NodeContext;
   readonly #dependencies: Dependencies;
-  readonly #livenessCheck: LivenessCheck;
   readonly #departures: Departures;
   readonly #pending = new Map<CallId, PendingChange>();
 
   constructor(context: NodeContext, dependencies: Dependencies) {
     this.#context = context;
     this.#dependencies = dependencies;
-    this.#livenessCheck = new LivenessCheck(context);
-    this.#departures = new Departures(context, this.#livenessCheck, dependencies.ledger, dependencies.isBackupLagging);
+    this.#departures = new Departures(context, dependencies.liveness, dependencies.ledger, dependencies.isBackupLagging);
   }
 
   add({ call, change, timeoutMs }: Call<"changeMember">, now: number): void {
@@ -130,27 +127,31 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     }
   }
 
-  /** Promotes the learners that probation.ts selects. One with the same name as a voter replaces that voter, whose disk was lost. */
+  /** Promotes the learners that probation.ts selects. One with a voter's name replaces that voter, whose disk was lost. */
   #promoteLearners(raft: Raft, now: number): void {
     const { liveness, probation } = this.#dependencies;
     const { learners, incoming, members } = raft.configuration;
     if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
     const candidates: MemberId[] = [];
     for (const { id: by, name, peerAddress, promotable, isAdded } of members) {
-      if (!learners.includes(by) || peerAddress === "" || !isPromotable(raft, by, liveness, now)) continue;
+      if (!learners.includes(by) || peerAddress === "" || !liveness.isPromotable(raft, by, now)) continue;
       const replaced = members.find((member) => member.name === name && member.id !== by);
       if (replaced === undefined) {
-        if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, this.#livenessCheck);
+        if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, liveness);
         if (promotable) candidates.push(by);
-      } else if (!isMemberActive(raft, replaced.id) || liveness.isDown(replaced.id)) {
+      } else if (!liveness.isResponding(raft, replaced.id)) {
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
       } else if (this.#context.options.discovered !== undefined && (replaced.id === raft.id || hasCaughtUp(raft, replaced.id))) {
-        // The namesake was only silent. Discovery makes the newcomer join again, under a name of its own.
+        // The member with that name was only silent. Discovery makes the newcomer join again, under a name of its own.
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "remove", id: by }));
       }
     }
     const promoted = candidates.length === 0 ? [] : probation.select(raft, candidates, now);
     if (promoted.length === 0 || (incoming.length + promoted.length > 2 && this.#dependencies.needsPair(raft, now))) return;
+    assert(
+      promoted.every((id) => candidates.includes(id)),
+      "only a learner that is fit to vote is promoted automatically",
+    );
     raft.proposeConfiguration({
       voters: [...incoming, ...promoted],
       learners: learners.filter((id) => !promoted.includes(id)),
@@ -237,7 +238,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (change.what === "leave") return this.#departures.propose(raft, change, deadline);
     return change.what === "finishUpgrade"
       ? this.#dependencies.levels.propose(raft, change.featureLevel)
-      : proposeChange(raft, change, this.#livenessCheck);
+      : proposeChange(raft, change, this.#dependencies.liveness);
   }
 
   /**
@@ -294,9 +295,10 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     const error = new EngineError("REJECTED", `${summary}: ${reason}`, { reason });
     const internal = call === INTERNAL_CALL ? this.#pending.get(call) : undefined;
     if (internal === undefined) return this.#settle(call, error);
-    // The cause may be temporary. For example, another member may vacate the address that this one
+    // The cause may be temporary. For example, another member may give up the address that this one
     // now has.
-    internal.resendAt = this.#context.environment.clock.now() + INTERNAL_CHANGE_RETRY_MS;
+    const { clock } = this.#context.environment;
+    internal.resendAt = clock.now() + INTERNAL_CHANGE_RETRY_MS;
     if (internal.rejection !== reason) internal.settle(error);
     internal.rejection = reason;
   }
@@ -335,10 +337,11 @@ function isFulfilled({ incoming, learners, members, featureLevel, isSealed }: Co
 function proposeChange(
   raft: Raft,
   change: Exclude<MemberChange, { readonly what: "update" | "leave" }>,
-  livenessCheck: LivenessCheck,
+  liveness: PeerLiveness,
 ): string | undefined {
   const { configuration } = raft;
   const { what, id } = change;
+  assert(isConfigurationSettled(raft), "one membership change is in progress at a time");
   // Repairs are sent to the member itself.
   if (what === "repair") return undefined;
   if (what === "add") return proposeAddition(raft, change);
@@ -350,10 +353,10 @@ function proposeChange(
   if (configuration.members.some((member) => member.id === promoted && member.peerAddress === ""))
     return `learner ${promoted} does not listen for peers, so it cannot vote`;
   if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return MEMBER_REJECTIONS.notCaughtUp(promoted);
-  const reachable = nextConfiguration.voters.filter((voter) => isMemberActive(raft, voter)).length;
+  const reachable = nextConfiguration.voters.filter((voter) => liveness.isActive(raft, voter)).length;
   if (2 * reachable <= nextConfiguration.voters.length)
     return MEMBER_REJECTIONS.noQuorum(reachable, nextConfiguration.voters.length);
-  if (!livenessCheck.isQuorumAlive(raft, nextConfiguration.voters)) return undefined;
+  if (!liveness.confirmQuorum(raft, nextConfiguration.voters)) return undefined;
   // A departing leader transfers leadership first, so that the others need not wait for an
   // election. The request is then resent, and the new leader proposes the change.
   const tryTransfer = (): boolean =>
@@ -409,9 +412,9 @@ function applyChange(
     voters: what === "promote" ? [...incoming, id] : incoming.filter(isOther),
     learners: what === "demote" ? [...learners, id] : learners.filter(isOther),
     // A demoted member is not promoted again automatically.
-    members: members.flatMap((member) =>
-      isOther(member.id) ? [member] : what === "remove" ? [] : [{ ...member, promotable: false }],
-    ),
+    members: members
+      .filter((member) => what !== "remove" || isOther(member.id))
+      .map((member) => (isOther(member.id) ? member : { ...member, promotable: false })),
   };
 }
 

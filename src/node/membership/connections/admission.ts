@@ -7,6 +7,7 @@
  * that is down, such as an old copy of its disk with an outdated view of the others. The exception
  * is a peer that has just heard from this member's twin (twins.ts).
  */
+import { assert } from "../../../core/assert.ts";
 import { PEER_PROTOCOL } from "../../frames/peer-frames.ts";
 import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
 import type { MemberId } from "../../../core/raft/configuration.ts";
@@ -100,7 +101,10 @@ export class Admission implements PolledComponent {
       clusterId === restored?.lostCluster
         ? ", which lost its quorum and was replaced by this one: join with an empty data directory"
         : ", possibly an earlier cluster with the same members";
-    return `${OTHER_PROCESS_REJECTIONS.cluster} this member belongs to cluster ${ownClusterId}${initialMembers}. Your data directory belongs to cluster ${clusterId}${origin}`;
+    return (
+      `${OTHER_PROCESS_REJECTIONS.cluster} this member belongs to cluster ${ownClusterId}${initialMembers}. ` +
+      `Your data directory belongs to cluster ${clusterId}${origin}`
+    );
   }
 
   /**
@@ -115,6 +119,7 @@ export class Admission implements PolledComponent {
     if (!this.#unknownPeers.has(memberId)) {
       const [oldest] = this.#unknownPeers.keys();
       if (this.#unknownPeers.size >= UNKNOWN_PEERS_MAX) this.#unknownPeers.delete(oldest!);
+      assert(this.#unknownPeers.size < UNKNOWN_PEERS_MAX, "the number of unknown peers is bounded");
       this.#unknownPeers.set(memberId, peerAddress);
       this.#context.defer(() => this.setPeers());
     }

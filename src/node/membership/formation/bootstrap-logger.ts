@@ -13,7 +13,9 @@ const BOOTSTRAP_LOG_INTERVAL_MS = 5_000;
 /** Maximum number of warnings about mismatched bootstrap lists: two per possible initial member. */
 const BOOTSTRAP_WARNINGS_MAX = 2 * MEMBERS_MAX;
 const ALL_MEMBERS_REASON =
-  "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, so that one that loses its disk can never vote as if it were new. To start without a member, remove it from the list and add it later";
+  "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, " +
+  "so that one that loses its disk can never vote as if it were new. " +
+  "To start without a member, remove it from the list and add it later";
 
 export class BootstrapLogger {
   readonly #context: NodeContext;
@@ -26,7 +28,8 @@ export class BootstrapLogger {
 
   /** Starts reporting. `waitsFor` describes what this member is waiting for. */
   start(waitsFor: () => string): void {
-    this.#timer = this.#context.environment.clock.setTimer(BOOTSTRAP_LOG_INTERVAL_MS, () => {
+    const { clock } = this.#context.environment;
+    this.#timer = clock.setTimer(BOOTSTRAP_LOG_INTERVAL_MS, () => {
       const { identity, log, wake } = this.#context;
       const fields = { waitsFor: waitsFor(), members: formatBootstrapList(identity.bootstrap ?? {}), reason: ALL_MEMBERS_REASON };
       log("info", "waiting for all initial members to bootstrap the cluster", fields);

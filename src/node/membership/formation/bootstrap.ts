@@ -97,7 +97,8 @@ const OTHER_TOKEN = "a different bootstrapToken";
 function describeCluster({ bootstrap, state, restored }: Identity): string {
   const [digest = "", revisionBump] = restored?.digest.split(" ") ?? [];
   const bump = restored?.startRevision === undefined ? `by ${revisionBump}` : "to the time of the restore";
-  const backup = `, restored from backup ${digest.slice(0, 16)}${revisionBump === "0" ? "" : ` with the revision bumped ${bump}`}`;
+  const bumped = revisionBump === "0" ? "" : ` with the revision bumped ${bump}`;
+  const backup = `, restored from backup ${digest.slice(0, 16)}${bumped}`;
   const content = state === "user" ? ", with a custom state machine" : restored === undefined ? "" : backup;
   return `a cluster bootstrapped with ${formatBootstrapList(bootstrap!)}${content}`;
 }
@@ -133,6 +134,7 @@ export class ClusterBootstrap {
     this.#options = options;
     this.#identity = options.identity;
     const members = sortedInitialMembers(options.identity.bootstrap!);
+    assert(options.identity.phase !== "active", "an active member never bootstraps again");
     this.#bootstrapLeader = members[0]!.name;
     this.#peers = members
       .filter(({ name }) => name !== options.identity.name)

@@ -12,8 +12,8 @@ import type { Corruption } from "../identity/corrupt-member.ts";
 import type { BootstrapLogger } from "./bootstrap-logger.ts";
 import { respondToBootstrapRequest, ClusterBootstrap } from "./bootstrap.ts";
 import { encodeIdentity } from "../identity/identity.ts";
-import { Joiner } from "./joiner.ts";
-import type { PeerProblems } from "../liveness/peer-problems.ts";
+import { Joiner, type JoinedResponse } from "./joiner.ts";
+import type { PeerProblems } from "../peer-problems.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { createInitialLog } from "../identity/member-recovery.ts";
 import { raiseRestoredState } from "../identity/start-revision.ts";
@@ -132,7 +132,8 @@ export class ClusterFormation implements NodeComponent {
     if (this.#context.options.replacesLostDisk && restored === undefined) return this.#rejoin();
     const advice =
       restored === undefined
-        ? `Voting with an empty disk could lose acknowledged writes. Restore the old data directory, or set ifWiped: "replace" to rejoin with an empty one`
+        ? `Voting with an empty disk could lose acknowledged writes. ` +
+          `Restore the old data directory, or set ifWiped: "replace" to rejoin with an empty one`
         : `The backup was restored for a cluster that has already started. Use an empty directory, and set ifWiped: "replace"`;
     const message = `a majority of members rejected this member: ${reason}. ${advice}`;
     this.#context.fail(incompatibleError(message, "incarnation", incarnation, "the incarnation that the cluster has recorded"));
@@ -165,36 +166,40 @@ export class ClusterFormation implements NodeComponent {
       const fields = { name: this.#context.identity.name, reason: corruption.message };
       this.#context.log("error", message, fields);
     }
-    this.#joiner = new Joiner(this.#context, this.#options.peerProblems, ({ clusterId, id, index, initialBase }) => {
-      // The pending write may activate this member in a new cluster. If not, the others reject it
-      // again and it rejoins.
-      if (this.#bootstrap?.isSaving === true) {
-        this.#joiner = undefined;
-        return;
-      }
-      this.#bootstrap?.close();
-      this.#bootstrap = undefined;
-      const { removedFrom: _, ...joining } = this.#context.identity;
-      const identity: Identity = {
-        ...joining,
-        bootstrap: undefined,
-        clusterId,
-        memberId: id,
-        // The leader changes a name that is taken.
-        name: initialBase.configuration.members.find((member) => member.id === id)?.name ?? joining.name,
-        joinedIndex: index,
-        initialBase,
-        phase: "active",
-      };
-      // An active member must have a log, so create the log first.
-      const activate = async (): Promise<void> => {
-        if (corruption !== undefined) await this.#quarantineFiles();
-        const log = await createInitialLog(this.#context.storage, identity);
-        await this.#context.storage.saveIdentity(encodeIdentity(identity));
-        if (this.#context.phase === "open") this.#options.onActive(identity, log);
-      };
-      activate().catch((error: unknown) => this.#context.fail(asEngineError(error)));
-    });
+    this.#joiner = new Joiner(this.#context, this.#options.peerProblems, (response) => this.#onJoined(response));
+  }
+
+  #onJoined({ clusterId, id, index, initialBase }: JoinedResponse): void {
+    // The pending write may activate this member in a new cluster. If not, the others reject it again and it rejoins.
+    if (this.#bootstrap?.isSaving === true) {
+      this.#joiner = undefined;
+      return;
+    }
+    this.#bootstrap?.close();
+    this.#bootstrap = undefined;
+    const { removedFrom: _, ...joining } = this.#context.identity;
+    assert(joining.phase !== "active", "a data directory becomes a member of one cluster");
+    const identity: Identity = {
+      ...joining,
+      bootstrap: undefined,
+      clusterId,
+      memberId: id,
+      // The leader changes a name that is taken.
+      name: initialBase.configuration.members.find((member) => member.id === id)?.name ?? joining.name,
+      joinedIndex: index,
+      initialBase,
+      phase: "active",
+    };
+    this.#activateJoined(identity).catch((error: unknown) => this.#context.fail(asEngineError(error)));
+  }
+
+  /** An active member must have a log, so the log is created first. */
+  async #activateJoined(identity: Identity): Promise<void> {
+    if (this.#options.corruption !== undefined) await this.#quarantineFiles();
+    const { storage } = this.#context;
+    const log = await createInitialLog(storage, identity);
+    await storage.saveIdentity(encodeIdentity(identity));
+    if (this.#context.phase === "open") this.#options.onActive(identity, log);
   }
 
   async #quarantineFiles(): Promise<void> {

@@ -20,6 +20,7 @@
  *   2. C'' replaces C. The request from C' then arrives while C'' is briefly down.
  *   3. The request names C, which is no longer a member, so it has no effect.
  */
+import { assert } from "../../../core/assert.ts";
 import { PEER_PROTOCOL } from "../../frames/peer-frames.ts";
 import { MEMBERS_MAX } from "../../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
@@ -30,7 +31,6 @@ import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { describeLevelMismatch } from "../changes/feature-levels.ts";
 import type { LostDisks } from "./lost-disks.ts";
-import { isMemberActive } from "../liveness/member-activity.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import { uniqueName } from "../identity/identity.ts";
 import {
@@ -54,8 +54,6 @@ export class JoinRequests implements PolledComponent {
   readonly #context: NodeContext;
   /** Nodes that the leader is to add to the configuration, each with a deadline. */
   readonly #requests = new Map<MemberId, JoinRequest & { readonly deadline: number }>();
-  /** Members that this leader added recently, and their deadlines for connecting. */
-  readonly #connectDeadlines = new Map<MemberId, number>();
   readonly #lostDisks: LostDisks;
   readonly #liveness: PeerLiveness;
 
@@ -77,7 +75,7 @@ export class JoinRequests implements PolledComponent {
     return encodeJoinResponse(this.#decide(this.#withFreeName(request), isTrusted));
   }
 
-  /** Identical replicas may share a host name or a variable. A namesake at the applicant's own address is its predecessor. */
+  /** Identical replicas may share a host name or a variable. A member with the node's name and address is its predecessor. */
   #withFreeName(request: JoinRequest): JoinRequest {
     const { raft } = this.#context;
     const { record, isDiscovered } = request;
@@ -128,7 +126,7 @@ export class JoinRequests implements PolledComponent {
       // Discovery gives its own advice, once it has ruled out a leader elsewhere.
       return { kind: "wait", reason: request.isDiscovered ? NO_LEADER : (this.#lostDisks.advice ?? NO_LEADER + RECOVER_ADVICE) };
     }
-    if (this.#isNamesakeActive(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
+    if (this.#isNameInUse(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
     if (!listsReplacedDisks(raft.configuration, request))
       return { kind: "lost", lost: incarnationsByName(raft.configuration, record) };
     if (this.#requests.size < MEMBERS_MAX)
@@ -152,9 +150,9 @@ export class JoinRequests implements PolledComponent {
     const conflicting = members.find(
       (member) => member !== unstarted && (member.name === record.name ? !replaces : usesSameAddress(member)),
     );
-    const namesake = members.find((member) => member.name === record.name && !isDiscovered && !canReplace(record, member));
-    if (namesake !== undefined)
-      return `member ${namesake.name} already exists, and only one of the two listens; choose another name`;
+    const irreplaceable = members.find((member) => member.name === record.name && !isDiscovered && !canReplace(record, member));
+    if (irreplaceable !== undefined)
+      return `member ${irreplaceable.name} already exists, and only one of the two listens; choose another name`;
     if (conflicting !== undefined) {
       const advice = conflicting.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
       return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
@@ -164,16 +162,13 @@ export class JoinRequests implements PolledComponent {
 
   /** A member that has just joined counts as alive even though it is not responding yet, so that its address stays reserved. */
   #isAlive(raft: Raft, member: MemberId): boolean {
-    const now = this.#context.environment.clock.now();
-    for (const [id, deadline] of this.#connectDeadlines) if (now > deadline) this.#connectDeadlines.delete(id);
-    return !this.#liveness.isDown(member) && (this.#connectDeadlines.has(member) || isMemberActive(raft, member));
+    const { clock } = this.#context.environment;
+    return this.#liveness.mayBeRunning(raft, member, clock.now());
   }
 
   /** Returns whether a member of this name is still responding. Replacing it would leave two processes running under one name. */
-  #isNamesakeActive(raft: Raft, record: MemberRecord): boolean {
-    return raft.configuration.members.some(
-      ({ id, name }) => name === record.name && isMemberActive(raft, id) && !this.#liveness.isDown(id),
-    );
+  #isNameInUse(raft: Raft, record: MemberRecord): boolean {
+    return raft.configuration.members.some(({ id, name }) => name === record.name && this.#liveness.isResponding(raft, id));
   }
 
   isIdle(): boolean {
@@ -183,44 +178,54 @@ export class JoinRequests implements PolledComponent {
   poll(raft: Raft, now: number): void {
     for (const [id, request] of this.#requests) {
       const { record, deadline } = request;
-      const { incoming, learners, members } = raft.configuration;
+      const { members } = raft.configuration;
       const isMember = members.some((member) => member.id === id || member.incarnation === record.incarnation);
       const isDone = raft.role !== "leader" || now > deadline || isMember;
       // Another node may have taken the name or address since the request was validated.
       const hasConflict =
         this.#validate(raft, request) !== undefined ||
-        this.#isNamesakeActive(raft, record) ||
+        this.#isNameInUse(raft, record) ||
         !listsReplacedDisks(raft.configuration, request);
       if (isDone || hasConflict) this.#requests.delete(id);
-      else if (raft.ready && isConfigurationSettled(raft)) {
-        // A lost learner of the same name is replaced now. A voter stays until the new member can
-        // take over.
-        const lostLearner = members.find((member) => member.name === record.name && learners.includes(member.id));
-        const unstarted = findUnstartedMember(raft.configuration, record);
-        const joined =
-          unstarted === undefined
-            ? { ...record, promotable: (lostLearner?.isLeaving === true ? record : (lostLearner ?? record)).promotable }
-            : {
-                ...unstarted,
-                name: record.name,
-                incarnation: record.incarnation,
-                promotable: unstarted.promotable && record.promotable,
-              };
-        const isRetained = (other: MemberId): boolean => other !== lostLearner?.id && other !== joined.id;
-        this.#connectDeadlines.set(joined.id, now + JOIN_REQUEST_TTL_MS);
-        raft.proposeConfiguration({
-          voters: incoming,
-          learners: [...learners.filter(isRetained), joined.id],
-          members: [...members.filter((member) => isRetained(member.id)), joined],
-        });
-      }
+      else if (raft.ready && isConfigurationSettled(raft)) this.#addLearner(raft, record, now);
     }
+  }
+
+  #addLearner(raft: Raft, record: MemberRecord, now: number): void {
+    const { incoming, learners, members } = raft.configuration;
+    assert(raft.role === "leader", "only the leader admits a node");
+    assert(
+      members.every(({ incarnation }) => incarnation !== record.incarnation),
+      "a data directory joins a cluster once",
+    );
+    // A lost learner of the same name is replaced now. A voter stays until the new member can take over.
+    const lostLearner = members.find((member) => member.name === record.name && learners.includes(member.id));
+    const unstarted = findUnstartedMember(raft.configuration, record);
+    const joined = unstarted === undefined ? replacing(lostLearner, record) : starting(unstarted, record);
+    const isRetained = (other: MemberId): boolean => other !== lostLearner?.id && other !== joined.id;
+    this.#liveness.onAdded(joined.id, now + JOIN_REQUEST_TTL_MS);
+    raft.proposeConfiguration({
+      voters: incoming,
+      learners: [...learners.filter(isRetained), joined.id],
+      members: [...members.filter((member) => isRetained(member.id)), joined],
+    });
   }
 }
 
-/** A replacement inherits its namesake's role, which must not give a vote to a member that only dials, or deny one to another. */
-function canReplace(applicant: MemberRecord, member: MemberRecord): boolean {
-  return (applicant.peerAddress === "") === (member.peerAddress === "");
+/** A node that replaces a learner may be promoted only if that one could be. One that was leaving passes on no such limit. */
+function replacing(lostLearner: MemberRecord | undefined, record: MemberRecord): MemberRecord {
+  const inherits = lostLearner !== undefined && lostLearner.isLeaving !== true;
+  return inherits ? { ...record, promotable: lostLearner.promotable } : record;
+}
+
+/** A node that an operator has added beforehand takes that member's ID and address. */
+function starting(unstarted: MemberRecord, { name, incarnation, promotable }: MemberRecord): MemberRecord {
+  return { ...unstarted, name, incarnation, promotable: unstarted.promotable && promotable };
+}
+
+/** A replacement inherits the member's role, which must not give a vote to a node that only dials, or deny one to another. */
+function canReplace(joining: MemberRecord, member: MemberRecord): boolean {
+  return (joining.peerAddress === "") === (member.peerAddress === "");
 }
 
 /** Returns the incarnations of the members that share a node's name. */

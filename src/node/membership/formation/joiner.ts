@@ -2,6 +2,7 @@
  * A new node's side of the join protocol (join-requests.ts). It contacts all addresses at once, each at its own pace,
  * so that those of dead replicas do not delay the one that leads to the cluster.
  */
+import { assert } from "../../../core/assert.ts";
 import { FEATURE_LEVEL, isSupportedLevel } from "../../../core/feature-levels.ts";
 import { nextBackoff } from "../../../host/backoff.ts";
 import type { Timer } from "../../../host/clock.ts";
@@ -9,7 +10,7 @@ import { JOIN_REJECTION } from "../../../protocol/peer-problems.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { decodeJoinResponse, encodeJoinRequest, type JoinRequest, type JoinResponse } from "../../frames/join-frames.ts";
 import { JOIN_RETRY_MS } from "../../limits.ts";
-import type { PeerProblems } from "../liveness/peer-problems.ts";
+import type { PeerProblems } from "../peer-problems.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../../../transport/limits.ts";
 import { initialRecord } from "../identity/identity.ts";
 import { featureLevelError } from "../../../storage/storage-errors.ts";
@@ -22,6 +23,7 @@ const JOIN_REJECTED_RETRY_MS = REJECTED_PEER_BACKOFF_MS;
 
 export type JoinedResponse = JoinResponse & { readonly kind: "joined" };
 
+/** One of the addresses that this node was given. */
 interface Contact {
   readonly origin: string;
   /** Where the current request goes: the origin, or the leader that it has redirected to. */
@@ -48,6 +50,7 @@ export class Joiner {
     this.#onJoined = onJoined;
     const { identity, options } = context;
     const { name, state } = identity;
+    assert(identity.phase !== "active", "an active member never joins again");
     this.#request = {
       record: initialRecord(identity, options.peer?.advertise ?? "", !options.staysLearner),
       state,
@@ -146,7 +149,8 @@ export class Joiner {
   #retryIn(contact: Contact, delayMs: number, address = contact.origin): void {
     contact.address = address;
     contact.timer?.cancel();
-    contact.timer = this.#context.environment.clock.setTimer(delayMs, () => this.#sendRequest(contact));
+    const { clock } = this.#context.environment;
+    contact.timer = clock.setTimer(delayMs, () => this.#sendRequest(contact));
   }
 
   /** Logs why this node has not joined yet, if the reason has changed. Several contacts may alternate between reasons. */

@@ -45,6 +45,9 @@ export class LostDisks {
     if (raft.neededTiebreak((id) => !isLost(id)) !== undefined) return undefined;
     if (tallyVotes(raft.voters, (id) => (isLost(id) ? false : undefined)) !== "lost") return undefined;
     const names = raft.configuration.members.flatMap(({ id, name }) => (isLost(id) ? [name] : []));
-    return `the disks of ${names.toSorted().join(", ")} are lost, and the remaining members are not a quorum. Restore the disks, or start a new cluster from the most up-to-date remaining disk (\`d-engine recover\`) or from a backup`;
+    return (
+      `the disks of ${names.toSorted().join(", ")} are lost, and the remaining members are not a quorum. Restore the disks, ` +
+      `or start a new cluster from the most up-to-date remaining disk (\`d-engine recover\`) or from a backup`
+    );
   }
 }

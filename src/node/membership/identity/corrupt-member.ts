@@ -48,16 +48,20 @@ export function replacementIdentity(
 }
 
 /** Adds to a CORRUPT error what the operator can do. Returns any other error unchanged. */
-export function withRepairAdvice(error: unknown, { unsafeNoFsync, peer, replacesLostDisk }: NodeOptions): unknown {
+export function withRepairAdvice(error: unknown, options: NodeOptions): unknown {
+  const { unsafeNoFsync, peer } = options;
   // An unfinished restore has its own advice.
   if (!EngineError.is(error, "CORRUPT") || error.details.expected === RESTORED_LOG) return error;
   const cause = unsafeNoFsync ? " The directory was written with unsafeNoFsync, so a power failure can cause this." : "";
-  const advice =
-    peer === undefined
-      ? "Restore a backup into an empty directory"
-      : replacesLostDisk
-        ? "To recover from other members, set this member's `name` and list their addresses in `join`. If there are none, restore a backup into an empty directory"
-        : 'To recover from the other members, start with ifWiped: "replace". If their quorum is permanently lost, run `d-engine recover` on an intact member, or restore a backup';
+  const advice = peer === undefined ? "Restore a backup into an empty directory" : describeRecoveryFromPeers(options);
   const { details, mayHaveApplied } = error;
   return new EngineError("CORRUPT", `${error.message}.${cause} ${advice}`, details, { mayHaveApplied, cause: error });
+}
+
+function describeRecoveryFromPeers({ replacesLostDisk }: NodeOptions): string {
+  return replacesLostDisk
+    ? "To recover from other members, set this member's `name` and list their addresses in `join`. " +
+        "If there are none, restore a backup into an empty directory"
+    : 'To recover from the other members, start with ifWiped: "replace". ' +
+        "If their quorum is permanently lost, run `d-engine recover` on an intact member, or restore a backup";
 }

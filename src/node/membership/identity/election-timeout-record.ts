@@ -14,7 +14,7 @@ import type { PolledComponent } from "../../context/node-component.ts";
  */
 const UNRECORDED_ELECTION_TIMEOUT_MS = 1_000;
 
-export class TimeoutRecord implements PolledComponent {
+export class ElectionTimeoutRecord implements PolledComponent {
   readonly #context: NodeContext;
   readonly #save: (identity: Identity) => Promise<void>;
   /** When the promises of earlier processes have expired. A new member has made none. */

@@ -2,6 +2,7 @@
  * The identity of a data directory, persisted on first open so that nothing needs to be configured
  * twice and a directory is never used under another name.
  */
+import { assert } from "../../../core/assert.ts";
 import { decodeJson, encodeJson } from "../../../host/text.ts";
 import { isDialOnly, type NodeOptions } from "../../context/node-options.ts";
 import type { Identity } from "../../context/node-context.ts";
@@ -13,6 +14,7 @@ import { checkFeatureLevel } from "../../../storage/storage-errors.ts";
 import { formatBootstrapList, isSingleNodeList, listDigest } from "./bootstrap-list.ts";
 
 export function encodeIdentity(identity: Identity): Uint8Array {
+  assert(identity.incarnation !== "", "a data directory has an incarnation from its creation");
   return encodeJson(identity);
 }
 
@@ -80,7 +82,9 @@ export function checkIdentity(
     throw incompatibleError(message, "state machine", found, kinds[options.state ?? "data"]);
   }
   if (options.name !== undefined && ![options.name, uniqueName(options.name, identity.memberId)].includes(identity.name)) {
-    const message = `the data directory belongs to member ${identity.name}, not ${options.name}: open it under its own name, or give ${options.name} a separate directory`;
+    const message =
+      `the data directory belongs to member ${identity.name}, not ${options.name}: ` +
+      `open it under its own name, or give ${options.name} a separate directory`;
     throw incompatibleError(message, "member name", identity.name, options.name);
   }
   const { bootstrap: configured } = options;
@@ -90,14 +94,22 @@ export function checkIdentity(
   // Tolerate a changed list, because members join, leave and move. However, a list of only unknown members describes a
   // cluster that this directory will never be part of.
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;
-  const message =
-    stored === undefined
-      ? "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership"
-      : identity.phase === "bootstrapping"
-        ? "the data directory was created to bootstrap a multi-member cluster that has not formed yet: to start without the other members, empty the directory"
-        : "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; open it with its own list or none, or choose another directory";
   const found = stored === undefined ? "none" : formatBootstrapList(stored);
-  throw incompatibleError(message, "bootstrap list", found, formatBootstrapList(configured));
+  throw incompatibleError(describeListMismatch(identity), "bootstrap list", found, formatBootstrapList(configured));
+}
+
+function describeListMismatch({ bootstrap, phase }: Identity): string {
+  if (bootstrap === undefined)
+    return "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership";
+  if (phase === "bootstrapping")
+    return (
+      "the data directory was created to bootstrap a multi-member cluster that has not formed yet: " +
+      "to start without the other members, empty the directory"
+    );
+  return (
+    "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; " +
+    "open it with its own list or none, or choose another directory"
+  );
 }
 
 /** Returns the name under which a replica joins if another member has its own. */
@@ -110,7 +122,9 @@ export function uniqueName(name: string, id: MemberId): string {
 export function checkDialOnly(identity: Identity | undefined, options: NodeOptions): void {
   if (!isDialOnly(options) || identity === undefined || identity.phase === "joining" || identity.advertised?.address === "")
     return;
-  const message = `the data directory belongs to member ${identity.name}, which listens for peers, but this node only dials: use an empty directory, or set peer.listen`;
+  const message =
+    `the data directory belongs to member ${identity.name}, which listens for peers, but this node only dials: ` +
+    `use an empty directory, or set peer.listen`;
   throw incompatibleError(message, "member", "one that listens", "one that only dials");
 }
 

@@ -36,7 +36,8 @@ export function withClusterLease(base: SnapshotMeta, isNeeded: boolean): Snapsho
 
 function fingerprint(meta: SnapshotMeta): string {
   const { lastIncludedIndex, clockMs, configuration } = meta;
-  return `${lastIncludedIndex} ${clockMs} ${configuration.featureLevel} ${configuration.members.map(({ id, incarnation }) => `${id}:${incarnation}`).join(" ")}`;
+  const disks = configuration.members.map(({ id, incarnation }) => `${id}:${incarnation}`);
+  return [lastIncludedIndex, clockMs, configuration.featureLevel, ...disks].join(" ");
 }
 
 /** Returns whether two bootstraps list the same disks and start from the same backup. */

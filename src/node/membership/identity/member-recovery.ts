@@ -4,6 +4,7 @@
  * or a log without an identity, has therefore lost something that others may rely on, and both are
  * rejected.
  */
+import { assert } from "../../../core/assert.ts";
 import { decodeClockMark, type ClockMark } from "../../../core/raft/lease-clock.ts";
 import type { Configuration } from "../../../core/raft/configuration.ts";
 import { configurationOf } from "../../../core/raft/membership.ts";
@@ -72,7 +73,8 @@ export async function recoverMember(
       "the data directory was created to join a cluster and has not joined yet: list the members to contact",
     );
   // A single-node bootstrap has no peers to wait for.
-  if (identity.phase === "pending" && identity.initialBase!.configuration.members.length === 1) {
+  const initialMembers = identity.initialBase?.configuration.members;
+  if (identity.phase === "pending" && initialMembers?.length === 1) {
     const initialLog = await createInitialLog(storage, identity);
     const active: Identity = { ...identity, phase: "active" };
     await storage.saveIdentity(encodeIdentity(active));
@@ -143,7 +145,8 @@ export function withAdvertised(options: NodeOptions, { phase, advertised }: Iden
 
 /** Without this check, a cluster's wiped first node would bootstrap a second cluster alongside it. */
 const NO_JOIN_TARGET =
-  'the data directory is empty, and there is no member to contact. List other members in `join`. To bootstrap a new cluster, start once without ifWiped: "replace"';
+  "the data directory is empty, and there is no member to contact. List other members in `join`. " +
+  'To bootstrap a new cluster, start once without ifWiped: "replace"';
 
 async function initializeIdentity(storage: Storage, options: NodeOptions, random: Random): Promise<Identity> {
   const { bootstrap, join, peer, defaultName } = options;
@@ -172,7 +175,8 @@ async function initializeIdentity(storage: Storage, options: NodeOptions, random
  */
 export async function createInitialLog(storage: Storage, identity: Identity): Promise<RecoveredLog> {
   const { log } = storage.recovered;
-  const base = identity.initialBase!;
+  const base = identity.initialBase;
+  assert(base !== undefined, "a member knows its initial configuration before it has a log");
   if (log !== undefined && isSameInitialBase(log.base, base)) return log;
   await storage.bootstrap(base);
   return {

@@ -49,7 +49,7 @@ export interface RestoredMemberOptions {
   pause(): Promise<void>;
 }
 
-/** Describes the backup in the identity. Lease and session IDs derive from the log index, so a reserved revision advances it too. */
+/** Describes the backup in the identity. Lease and session IDs derive from the log index, so a reserved revision raises it. */
 function restoredBackup(
   { kv, digest, description, lostCluster, isReserved }: InitialState,
   bumpRevision: number,

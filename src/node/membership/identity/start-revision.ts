@@ -37,7 +37,8 @@ export function chooseRevisionBump(
   const highest = Math.max(revision + minBump, unversioned.sequence);
   const startRevision = timeRevision > highest ? timeRevision : highest + RECOVERY_REVISION_BUMP;
   const warning =
-    "this machine's clock is wrong, or the data's fencing tokens are ahead of it, so another restore of the same data may issue the same tokens; check the clock";
+    "this machine's clock is wrong, or the data's fencing tokens are ahead of it, " +
+    "so another restore of the same data may issue the same tokens; check the clock";
   const isOrdered = timeRevision > Math.max(highest, START_REVISION_MIN);
   return { bumpRevision: startRevision - revision, warnings: isOrdered ? [] : [warning] };
 }

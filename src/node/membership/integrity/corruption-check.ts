@@ -138,18 +138,18 @@ export class CorruptionCheck implements PolledComponent {
     this.#compareHashes(raft);
   }
 
-  #hashSlice(raft: Raft, reader: StateHasher): void {
+  #hashSlice(raft: Raft, hasher: StateHasher): void {
     const kv = this.#context.state.kv!;
     const { clock } = this.#context.environment;
     const startedAt = clock.now();
-    const isDone = reader.step(CORRUPTION_CHECK_SLICE_RECORDS);
+    const isDone = hasher.step(CORRUPTION_CHECK_SLICE_RECORDS);
     const endedAt = clock.now();
     this.#nextSliceAt = endedAt + Math.min(CORRUPTION_CHECK_PAUSE_MS_MAX, (endedAt - startedAt) * CORRUPTION_CHECK_PAUSE_FACTOR);
     if (isDone) {
       this.#hasher = undefined;
-      this.#revision = reader.revision;
-      this.#hashes.set(raft.id, reader.hash);
-      this.#broadcast(raft, reader.hash);
+      this.#revision = hasher.revision;
+      this.#hashes.set(raft.id, hasher.hash);
+      this.#broadcast(raft, hasher.hash);
       this.#compareHashes(raft);
     } else if (kv.retainedBytes > Math.max(this.#context.options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN, kv.usedBytes))
       this.#abandonRound();

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { findOverlap, type ReleaseMember } from "./releases.ts";
+import { findOverlap, type ReleaseMember } from "./release-overlap.ts";
 
 /** Each member is [ID, start in seconds, release]. An upper-case ID is a newcomer's. */
 function find(nowSeconds: number, ...members: readonly (readonly [string, number, string?])[]): string | undefined {

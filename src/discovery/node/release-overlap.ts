@@ -1,4 +1,5 @@
 /** Recognizes that a deployment is in progress (docs/decisions/149-treat-a-release-as-a-failure-domain.md). */
+import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 
 /**
@@ -45,5 +46,6 @@ export function findOverlap(members: readonly ReleaseMember[], now: number, elec
   if (gapMs === 0 || now >= newest.startedAt + overlapMs) return undefined;
   const since = newest.startedAt - Math.min(RELEASE_START_SPREAD * gapMs, overlapMs);
   const newer = select(({ startedAt, isNewcomer }) => startedAt >= since && isNewcomer);
+  assert(newer.includes(newest.id), "the newest replica belongs to the newer release");
   return { older: select(({ id }) => !newer.includes(id)), newer };
 }

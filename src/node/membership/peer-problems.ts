@@ -2,14 +2,14 @@
  * Tracks why peer connections are down. This often explains why there is no leader, so it appears
  * in the log, in the status, and in the errors of calls that waited for the cluster.
  */
-import type { MemberId } from "../../../core/raft/configuration.ts";
-import type { Timer } from "../../../host/clock.ts";
-import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
-import type { RejectedConnection } from "../../../transport/transport.ts";
-import type { FromNode } from "../../../protocol/messages.ts";
-import type { NodeContext } from "../../context/node-context.ts";
-import { sortedInitialMembers } from "../identity/bootstrap-list.ts";
-import { withPeerProblems } from "../../../protocol/peer-problems.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Timer } from "../../host/clock.ts";
+import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import type { RejectedConnection } from "../../transport/transport.ts";
+import type { FromNode } from "../../protocol/messages.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import { sortedInitialMembers } from "./identity/bootstrap-list.ts";
+import { withPeerProblems } from "../../protocol/peer-problems.ts";
 
 /** A connection problem is logged only after this delay, so that short ones, such as a member restarting, are not. */
 const PEER_PROBLEM_LOG_DELAY_MS = 3_000;
@@ -44,7 +44,8 @@ export class PeerProblems {
   onProblem(peer: MemberId, problem: string): void {
     if (this.#problems.get(peer) === problem) return;
     this.#problems.set(peer, problem);
-    this.#timer ??= this.#context.environment.clock.setTimer(PEER_PROBLEM_LOG_DELAY_MS, () => this.#logProblems());
+    const { clock } = this.#context.environment;
+    this.#timer ??= clock.setTimer(PEER_PROBLEM_LOG_DELAY_MS, () => this.#logProblems());
     this.refresh();
   }
 

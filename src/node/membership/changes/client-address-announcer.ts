@@ -13,13 +13,14 @@
  *
  * This never changes the set of voters (changeAddresses).
  */
+import { assert } from "../../../core/assert.ts";
 import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
 import { areClientAddresses, announceFrame } from "../../frames/cluster-frames.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 
-export class MemberAddresses implements PolledComponent {
+export class ClientAddressAnnouncer implements PolledComponent {
   readonly #context: NodeContext;
   /**
    * This member's addresses, as last reported by its server threads. While undefined, the recorded
@@ -67,6 +68,7 @@ export class MemberAddresses implements PolledComponent {
   }
 
   #propose(raft: Raft): void {
+    assert(raft.role === "leader", "only the leader changes a member's client addresses");
     const { memberId } = this.#context.identity;
     if (this.#localAddresses !== undefined) this.#announced.set(memberId, this.#localAddresses);
     for (const [id, clientAddresses] of this.#announced) {

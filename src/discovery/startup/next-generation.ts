@@ -1,0 +1,126 @@
+/**
+ * Starts a new generation in two steps. A replica first prepares its empty directory, with no data or from the backup, and
+ * then claims the generation in the ledger. Any number of replicas may prepare, but only one claim succeeds.
+ */
+import { assert } from "../../core/assert.ts";
+import { randomId } from "../../host/random.ts";
+import type { Identity } from "../../node/context/node-context.ts";
+import { isDialOnly } from "../../node/context/node-options.ts";
+import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
+import { describeRecovery } from "../../protocol/status-warnings.ts";
+import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
+import type { ClusterMonitor } from "./cluster-monitor.ts";
+import { describeIncompleteBackup } from "./operator-advice.ts";
+import { isPrepared, preparedRevision, type StartingState } from "./replica-directory.ts";
+import type { StartupContext } from "./startup-context.ts";
+import { createLearnerWait, describeBootstrap } from "./wait-reporter.ts";
+import { Wait, waitOnFailure } from "./wait.ts";
+
+/** A successor waits up to this long after the fence for the upload of a copy that was offered. */
+const FENCE_COPY_WAIT_MS = 120_000;
+
+interface PrepareOptions {
+  readonly restoreToMs: number | undefined;
+  /** The state of the sealed predecessor, if it has been read already. */
+  readonly sealedState: StartingState | undefined;
+}
+
+/** Methods that cannot go on yet throw Wait. */
+export class NextGeneration {
+  /** Set when a claim has been written. The caller clears it. */
+  hasJustClaimed = false;
+  readonly #context: StartupContext;
+  readonly #monitor: ClusterMonitor;
+  readonly #ledger: Ledger;
+
+  constructor(context: StartupContext, monitor: ClusterMonitor, ledger: Ledger) {
+    this.#context = context;
+    this.#monitor = monitor;
+    this.#ledger = ledger;
+  }
+
+  /** Prepares the empty directory for the generation after `newest`. */
+  async prepare(newest: Generation | undefined, options: PrepareOptions): Promise<void> {
+    const { host, directory, self } = this.#context;
+    if (host.node.staysLearner) throw createLearnerWait(host.node);
+    if (newest === undefined) return this.#prepareFirst();
+    const state = await this.#readStartingState(newest, options);
+    const fields = { cluster: newest.clusterId, revision: state.kv.revision };
+    if (state.recovery === undefined) {
+      assert(newest.sealedIndex !== undefined, "only a sealed cluster is succeeded without a record of the loss");
+      host.log({ level: "info", message: "continuing from the sealed backup", fields });
+    } else {
+      const message = describeRecovery(state.recovery);
+      host.log({ level: "error", message, fields }, message);
+    }
+    await directory.saveLedgerCluster(undefined, newest.clusterId);
+    await directory.prepare(self, newest.number + 1, state);
+  }
+
+  async #prepareFirst(): Promise<void> {
+    const { host, directory, self } = this.#context;
+    if (host.backup !== undefined) {
+      // The cluster that wrote a backup may be running without discovery, or its ledger may have been deleted.
+      const predecessor = await this.#context.loadPredecessorReader(this.#ledger);
+      const clusterId = await this.#context.waitUnlessMisconfigured(predecessor.findBackedUpCluster());
+      if (clusterId !== undefined) return this.claimExisting(clusterId);
+    }
+    const { discovery, disk } = host;
+    if (discovery.dnsAddress !== undefined && !directory.takeBootstrapRequest())
+      throw new Wait(describeBootstrap(discovery, disk.path));
+    return directory.prepare(self, 1, undefined);
+  }
+
+  async #readStartingState(newest: Generation, { restoreToMs, sealedState }: PrepareOptions): Promise<StartingState> {
+    const { discovery, backup } = this.#context.host;
+    const { clusterId, sealedIndex } = newest;
+    const predecessor = await this.#context.loadPredecessorReader(this.#ledger);
+    if (sealedIndex === undefined) {
+      if (this.#monitor.fencedMs(newest) < FENCE_COPY_WAIT_MS && (await waitOnFailure(predecessor.isCopyPending(newest))))
+        throw new Wait(`a survivor of cluster ${clusterId} is uploading the most recent copy`);
+    } else if (restoreToMs === undefined) {
+      const state = sealedState ?? (await waitOnFailure(predecessor.readSealed(clusterId, sealedIndex)));
+      if (state !== undefined) return state;
+      if (clusterId !== discovery.abandonCluster) {
+        const loss = await waitOnFailure(predecessor.describeLoss(newest));
+        throw new Wait(describeIncompleteBackup(clusterId, backup?.bucket.url, loss));
+      }
+    }
+    return waitOnFailure(predecessor.readAbandoned(newest, restoreToMs));
+  }
+
+  /** Claims the generation after `newest` for the cluster that prepare() has created. */
+  async claimPrepared(newest: Generation | undefined, identity: Identity): Promise<void> {
+    const { clusterId, initialBase, recovery } = identity;
+    assert(isPrepared(identity), "a new cluster is on disk before it is claimed");
+    // A cluster that vanishes before its first heartbeat must be recoverable too.
+    if (initialBase!.configuration.needsClusterLease === true)
+      await waitOnFailure(this.#ledger.addHeartbeat(clusterId, { number: 1, term: 0, isLeased: true }));
+    return this.#claim(newest, { clusterId, revision: preparedRevision(identity), recovery });
+  }
+
+  /** Claims the generation after `newest` for a cluster that discovery did not create, whose revision is an estimate. */
+  claimAdopted(newest: Generation | undefined, { clusterId, restored }: Identity): Promise<void> {
+    const bumped = (newest?.revision ?? 0) + (restored === undefined ? 0 : RECOVERY_REVISION_BUMP);
+    return this.#claim(newest, { clusterId, revision: Math.max(bumped, restored?.startRevision ?? 0) });
+  }
+
+  /** Claims the first generation of an empty ledger for a cluster that may be running elsewhere. */
+  claimExisting(clusterId: string): Promise<void> {
+    return this.#claim(undefined, { clusterId, revision: 0 });
+  }
+
+  async #claim(newest: Generation | undefined, claim: Omit<GenerationClaim, "address" | "nonce">): Promise<void> {
+    const context = this.#context;
+    const { host, store, self } = context;
+    assert(claim.clusterId !== "", "a claim names a cluster");
+    if (newest !== undefined && newest.sealedIndex === undefined) this.#monitor.assertFenced(newest);
+    if (isDialOnly(host.node)) throw createLearnerWait(host.node);
+    await context.waitUnlessMisconfigured(store!.verifyForClaim());
+    context.throwIfAborted();
+    context.mayHaveCluster = true;
+    const number = (newest?.number ?? 0) + 1;
+    await waitOnFailure(this.#ledger.claim(number, { ...claim, address: self.peerAddress, nonce: randomId(host.random) }));
+    this.hasJustClaimed = true;
+  }
+}

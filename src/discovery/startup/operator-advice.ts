@@ -1,0 +1,97 @@
+/** The messages that say why a starting replica waits or fails because of the ledger, and what an operator can do about it. */
+import { EngineError } from "../../errors.ts";
+import { LEADER_SILENCE_MS } from "../limits.ts";
+import { expectedCluster, type FailureReason, type Observations, type WaitReason } from "./next-action.ts";
+
+const RESTORE_OPTION = "restoreTo (D_ENGINE_RESTORE_TO)";
+
+interface BucketUrls {
+  readonly ledgerUrl: string;
+  readonly backupUrl: string | undefined;
+}
+
+export function describeWait(reason: WaitReason, observed: Observations, { ledgerUrl, backupUrl }: BucketUrls): string {
+  const clusterId = observed.newest?.clusterId ?? "";
+  switch (reason) {
+    case "supersededWithoutLeader":
+      return describeSuperseded(observed, clusterId);
+    case "otherLedger":
+      return describeOtherLedger(observed, ledgerUrl);
+    case "nothingToRestore":
+      return `${ledgerUrl} has no cluster to restore. Check the URL, or remove ${RESTORE_OPTION}`;
+    case "runningBeforeRestore":
+      return (
+        `${RESTORE_OPTION} waits until cluster ${clusterId} has stopped. Stop its replicas. ` +
+        `If they were killed, also set ${abandonOption(clusterId)}, which takes 40 seconds`
+      );
+    case "fenced":
+      return (
+        `cluster ${clusterId} has been fenced; its successor waits 5 seconds, or 30 with automatic recovery, ` +
+        "for the copies of survivors and for old locks to expire"
+      );
+    case "failover":
+      return `${ledgerUrl} has failed over since the last seal, and may have forgotten a cluster that is running`;
+    case "sealedWithoutBackup":
+      return `cluster ${clusterId} was sealed, but this replica has no backup settings`;
+    case "repairDidNotHelp":
+      return `${backupUrl} cannot be restored even after a repair; check what deletes or changes its objects`;
+    case "abandonedButNotFenced":
+      return `cluster ${clusterId} may be replaced only once it has had no leader for ${LEADER_SILENCE_MS / 1_000} seconds`;
+  }
+}
+
+function describeSuperseded({ identity, phase, hasBackup }: Observations, clusterId: string): string {
+  const status = `${identity?.superseded}. Looking for the leader of cluster ${clusterId}`;
+  if (phase !== "vanished") return status;
+  // The backup has more than an outdated copy.
+  const recover = hasBackup ? "" : "run `d-engine recover --from-survivor` on this directory, and ";
+  return `${status}. If its other replicas are gone for good, ${recover}start this one once with ${abandonOption(clusterId)}`;
+}
+
+function describeOtherLedger(observed: Observations, ledgerUrl: string): string {
+  const expected = expectedCluster(observed) ?? "";
+  const remedy =
+    observed.newest === undefined
+      ? `If its contents are lost for good, start one replica once with ${abandonOption(expected)}`
+      : `To give up this directory's data and join cluster ${observed.newest.clusterId}, set ${abandonOption(expected)}`;
+  return (
+    `the data directory was used with a bucket that recorded cluster ${expected}, but ${ledgerUrl} has no record of it. ` +
+    `Check that this is the right bucket, and that it is mounted. ${remedy}`
+  );
+}
+
+/** Returns the error for a directory whose cluster the ledger cannot adopt. */
+export function foreignDirectoryError(reason: FailureReason, { identity, newest }: Observations, ledgerUrl: string): EngineError {
+  const found = identity?.clusterId ?? "";
+  const supported = newest?.clusterId ?? "";
+  const message =
+    reason === "unformedCluster"
+      ? "the data directory was created for a `bootstrap` list, and its cluster has not formed yet: " +
+        "start it without `discovery` first"
+      : `the data directory belongs to cluster ${found}, but ${ledgerUrl} belongs to cluster ${supported}. ` +
+        "To replace that cluster with this directory, as after a restore, " +
+        `stop its replicas and set ${abandonOption(supported)}. ` +
+        `To restore a time without a directory, set ${RESTORE_OPTION} on empty replicas. ` +
+        "To give up this directory's data and join, empty it";
+  return new EngineError("INCOMPATIBLE", message, { resource: "cluster", found, supported });
+}
+
+/** `loss` names the writes that abandoning the cluster would lose. */
+export function describeIncompleteBackup(clusterId: string, backupUrl: string | undefined, loss: string): string {
+  const problem = backupUrl === undefined ? "this replica has no backup settings" : `${backupUrl} lacks its last writes`;
+  return (
+    `cluster ${clusterId} was sealed, but ${problem}. Fix that, start a replica with the data directory of its last member, ` +
+    `or set ${abandonOption(clusterId)}, which loses ${loss}`
+  );
+}
+
+export function describeVanished(clusterId: string, loss: string): string {
+  return (
+    `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. ` +
+    `If its replicas are gone for good, start one with ${abandonOption(clusterId)}. That loses ${loss}`
+  );
+}
+
+function abandonOption(clusterId: string): string {
+  return `abandonCluster: "${clusterId}" (D_ENGINE_ABANDON_CLUSTER)`;
+}

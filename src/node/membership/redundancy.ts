@@ -1,0 +1,37 @@
+/** Describes how well the cluster is protected against failures, for the status, the metrics and the diagnostics. */
+import type { Raft } from "../../core/raft/raft.ts";
+import type { Redundancy } from "../../discovery/ledger-messages.ts";
+import type { LedgerLink } from "../../discovery/node/ledger-link.ts";
+import type { Probation } from "../../discovery/node/probation.ts";
+import type { NodeContext } from "../context/node-context.ts";
+import type { PeerLiveness } from "./liveness/peer-liveness.ts";
+
+interface Sources {
+  readonly ledger: LedgerLink;
+  readonly probation: Probation;
+  readonly liveness: PeerLiveness;
+}
+
+export function describeRedundancy(context: NodeContext, raft: Raft, { ledger, probation, liveness }: Sources): Redundancy {
+  const {
+    environment: { clock },
+    options,
+  } = context;
+  const { learners, members, needsClusterLease } = raft.configuration;
+  const voters = raft.voters.incoming.length;
+  const recovery = ledger.state?.recovery;
+  return {
+    copies: (voters >> 1) + 1,
+    failuresTolerated: raft.openTiebreaker !== undefined && ledger.canBreakTies ? 1 : Math.max(0, voters - 1) >> 1,
+    isDiscovered: options.discovered !== undefined,
+    probation: members
+      .filter(({ id, promotable }) => promotable && learners.includes(id) && (id === raft.id || liveness.isConnected(id)))
+      .map(({ id, name }) => ({ name, remainingMs: Math.ceil(probation.remainingMs(id, clock.now())) }))
+      .filter(({ remainingMs }) => remainingMs > 0),
+    ledgerProblem: ledger.state?.problem,
+    unsafeRegions: ledger.unsafeRegions,
+    unsafeSettings: options.unsafeSettings,
+    needsClusterLease: needsClusterLease === true,
+    recovery: recovery && { ...recovery, ageMs: Math.max(0, Math.floor(clock.wallNow()) - recovery.recoveredAtMs) },
+  };
+}
