@@ -17,7 +17,7 @@ import { sampleFailovers } from "./server/network.ts";
 import { freeAddresses } from "../src/host/test/free-addresses.ts";
 
 const BUCKET_DELAY_MS = 30;
-/** After a newcomer's probation, its loss leaves a vacancy that the next one fills at once. */
+/** After a newcomer's probation, the next one replaces it at once if it is lost. */
 const PROBATION_MS = 10_500;
 
 class Deployment {
