@@ -4,8 +4,8 @@ import { BACKUP_HEDGE_MS } from "./limits.ts";
 import type { Bucket } from "./buckets/bucket.ts";
 
 /**
- * An upload also gets the time that it takes at this rate, 1 MB/s, and more after each duplicate, so that they
- * do not crowd a slow link.
+ * The assumed upload rate, 1 MB/s. The delay before a duplicate includes the transfer time at this rate, and grows with each
+ * duplicate, so that duplicates do not congest a slow link.
  */
 const BACKUP_HEDGE_BYTES_PER_MS = 1_000;
 /** Maximum number of duplicates of one request. They cover a grace period of 30 seconds. */

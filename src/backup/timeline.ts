@@ -80,7 +80,7 @@ export class Timeline {
   readonly clusterId: string;
   /** 1, unless the cluster's log stopped matching its backup because its disks were rolled back or copied. */
   readonly branch: number;
-  /** The lowest `last` among the increments that it has forgotten. */
+  /** The lowest `last` among the increments that were dropped to save memory, or Infinity if none was. */
   forgottenFrom: number = Number.POSITIVE_INFINITY;
   readonly #incrementsKept: number;
   readonly #bases = new Map<string, Upload>();
@@ -140,7 +140,7 @@ export class Timeline {
     upload.parts = upload.parts.concat(part);
     upload.bytes += bytes;
     if (isLast) upload.partCount = part + 1;
-    // The margin makes the sorting rare.
+    // Trim only well above the limit of twice #incrementsKept, because trimming sorts all increments.
     if (this.#increments.size > 2.25 * this.#incrementsKept) this.#forgetMiddle();
     return upload;
   }
@@ -190,7 +190,10 @@ export class Timeline {
     return this.bases(keyId).findLast(({ timeMs }) => timeMs <= horizonMs);
   }
 
-  /** Returns the bases of an idle period that were renewed by `horizonMs`. The first of the period may end a gap, so it stays. */
+  /**
+   * Returns the redundant bases of an idle period, which a base with the same data had replaced by `horizonMs`. The first base of
+   * the period is kept, because it may be the first restorable point after a gap.
+   */
   renewedBases(keyId: string, horizonMs: number): readonly Upload[] {
     return this.bases(keyId).filter((base, at, bases) => {
       const [previous, next] = [bases[at - 1], bases[at + 1]];

@@ -1,2 +1,2 @@
-/** The kernel passes whole clients around. This is the only file through which it sees their features' methods. */
+/** The full client type, including the features' methods. This is the only file through which the kernel imports those types. */
 export type { Client, Features } from "../features/api.ts";

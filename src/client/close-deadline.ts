@@ -10,7 +10,7 @@ import type { CloseOptions } from "./background-work.ts";
 import { ABORT_WAIT_MS, CLOSE_TIMEOUT_MS_MAX, GRACE_MS_DEFAULT } from "./limits.ts";
 import type { ClientSettings } from "./settings.ts";
 
-/** Portion of a platform's grace period, at most a tenth, that is left for the signal to arrive and for reporting a failure. */
+/** Time reserved from a platform's grace period for signal delivery and for reporting a failure. Capped at a tenth of it. */
 const KILL_MARGIN_MS_MAX = 2_000;
 
 /** Returns undefined for an unknown platform, and for one that kills at once, where no deadline would help. */
@@ -44,7 +44,7 @@ export class CloseDeadline {
     return this.#isKnown && this.#clock.now() - this.start() >= this.graceMs;
   }
 
-  /** Only the first call has any effect. */
+  /** Starts the countdown unless it is running, and returns when it started. */
   start(at: number = this.#clock.now()): number {
     return (this.startedAt ??= at);
   }
@@ -54,7 +54,7 @@ export class CloseDeadline {
     return this.#isKnown && graceMs > this.graceMs;
   }
 
-  /** Starts the time, and returns the options with what remains of the grace period. */
+  /** Starts the countdown, and returns the options with what remains of the grace period. */
   limitGrace({ graceMs, signal }: CloseOptions): CloseOptions & { readonly graceMs: number } {
     const now = this.#clock.now();
     const defaultEnd = this.start(now) + this.graceMs;
@@ -65,8 +65,8 @@ export class CloseDeadline {
   }
 
   /**
-   * Returns the time that is left once the application's part is over. If that has overrun, as by blocking the thread, the
-   * engine still gets its share: the process is evidently alive, and giving up would save nothing.
+   * Returns the time that is left for the engine after the application's grace period. If the application has overrun its share,
+   * for example by blocking the thread, the engine still gets all of its own, because giving up early would gain nothing.
    */
   remainingMs(): number {
     return this.#timeoutMs - Math.min(this.#clock.now() - this.start(), this.graceMs + this.abortWaitMs);

@@ -35,7 +35,7 @@ export interface LeasedKey {
   readonly lease: LeaseId;
 }
 
-/** Where a lock's candidate has joined its queue. */
+/** The position at which a candidate has joined a lock's queue. */
 export interface Placement {
   readonly revision: Revision;
   /** The number of other keys in the queue, whether they are candidates or not. */

@@ -34,7 +34,7 @@ export class Shutdown {
     this.aborting.onCancel(() => this.ended.onCancel(this.ended.cancelAfter(clock, abortWaitMs, () => this.aborting.reason!)));
   }
 
-  /** Of several calls, the earliest deadline applies. Only the first call has a default. */
+  /** Starts the grace period. If called again, the earliest deadline applies, and an omitted `graceMs` changes nothing. */
   begin({ graceMs, signal }: CloseOptions, createReason: () => EngineError): void {
     graceMs ??= this.stopping.isCancelled() ? Number.POSITIVE_INFINITY : GRACE_MS_DEFAULT;
     this.stopping.cancel(createReason);

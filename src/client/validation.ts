@@ -23,13 +23,16 @@ export function checkOptions(options: object | undefined, known: ReadonlySet<str
   if (typeof options === "function") throw invalidArgument(argument, `must be an object, got a function. ${CALLBACK_ADVICE}`);
   if (typeof options !== "object" || options === null)
     throw invalidArgument(argument, `must be an object, got ${describeValue(options)}`);
-  // These have no keys, so they would pass for an empty object.
+  // A Date or an AbortSignal has no enumerable keys, so it would pass for an empty options object.
   if (options.constructor !== Object && (types.isDate(options) || options instanceof AbortSignal))
     throw invalidArgument(argument, `got ${describeValue(options)}; valid options are ${[...known].join(", ")}`);
   rejectUnknownOptions(options, known, argument);
 }
 
-/** For a call that takes no callback. If one follows the options, it replaces them, so that checkOptions() rejects it. */
+/**
+ * For a call that takes no callback. Returns a callback passed by mistake in place of the options, so that
+ * checkOptions() rejects it.
+ */
 export function optionsOrCallback<Options>(options?: Options, extra?: unknown): Options | undefined {
   return typeof extra === "function" ? (extra as Options) : options;
 }
@@ -92,7 +95,7 @@ export function describeValue(value: unknown): string {
   if (typeof value === "object") return describeObject(value);
   if (typeof value === "function") return "a function";
   if (typeof value !== "string") return `${typeof value} ${String(value)}`;
-  // A password ends within this length, and masking takes more than linear time.
+  // Truncate first, because masking takes more than linear time. Any password is assumed to end within this length.
   const text = maskPostgresPasswords(value.slice(0, 4_096));
   return JSON.stringify(text.length > 40 ? `${text.slice(0, 40)}...` : text);
 }
@@ -163,7 +166,10 @@ export function checkNonEmptyString(text: string, argument: string): string {
 /** The trailing arguments of a call whose options are optional. */
 export type CallbackLast<Options, Callback> = readonly [Callback] | readonly [Options | undefined, Callback];
 
-/** If an argument follows the callback, the callback replaces the options, so that checkOptions() rejects it. */
+/**
+ * Splits the trailing arguments into options and callback. If there are too many, it returns the callback as the options, so that
+ * checkOptions() rejects the call.
+ */
 export function withOptions<Options, Callback>(rest: CallbackLast<Options, Callback>): readonly [Partial<Options>, Callback] {
   if (rest.length === 1) return [{}, rest[0]];
   const [options = {}, callback] = rest;

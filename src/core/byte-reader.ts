@@ -79,7 +79,7 @@ export class ByteReader {
   }
 }
 
-/** Reads a sequence of what ByteWriter.bytes() wrote, such as the keys of point bytes. */
+/** Reads a sequence of what ByteWriter.bytes() wrote, such as the keys of point reads. */
 export class ByteStringReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;

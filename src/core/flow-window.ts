@@ -10,7 +10,7 @@ export class FlowWindow {
   bytes: number;
   readonly #minBytes: number;
   readonly #maxBytes: number;
-  /** The round-trip time without a queue of our own making. */
+  /** The round-trip time without the queueing delay that this window causes. */
   #baseMs = Number.POSITIVE_INFINITY;
 
   constructor(minBytes: number, maxBytes: number) {

@@ -248,7 +248,10 @@ export const SUSPENSION_MS = 50;
  * always yields a safe integer.
  */
 export const TERM_MAX: number = 2 ** 52;
-/** Wins in a configuration. A joint one can need two, and each costs every replica a request per check of the bucket. */
+/**
+ * Maximum number of tiebreak wins in a configuration. A joint configuration can need two, and each costs every replica one
+ * request whenever it checks the bucket.
+ */
 export const WINS_MAX = 3;
 
 // History retention

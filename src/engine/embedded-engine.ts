@@ -47,9 +47,9 @@ import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
 
 /** A blocked destination of the audit log must not use up `closeTimeoutMs`. */
 const AUDIT_FLUSH_MS_MAX = 1_000;
-/** Portion of `closeTimeoutMs`, at most a tenth, that leaving or sealing must leave for stopping the node. */
+/** Time reserved for stopping the node after leaving or sealing the cluster. Capped at a tenth of `closeTimeoutMs`. */
 const NODE_STOP_MS_MAX = 1_000;
-/** How often a host that is short of time checks whether the attached processes have closed too. */
+/** Interval at which a closing host with a tight deadline checks whether the attached processes have closed too. */
 const SUCCESSOR_POLL_MS = 10;
 const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 
@@ -78,7 +78,7 @@ export interface Departure {
 
 interface CloseHooks {
   onClosing?(): void;
-  /** close() waits for it, and rejects if it does. */
+  /** close() waits for this hook, and rejects with its error. */
   onClosed(): Promise<void> | void;
 }
 
@@ -256,7 +256,10 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     return this.#sharing?.hasSuccessor?.() === true ? undefined : this.#departure?.resign();
   }
 
-  /** Few platforms restart a process that is merely unhealthy. */
+  /**
+   * With `handleSignals`, exits the process of a replica whose node has stopped. Few platforms restart a
+   * process that is merely unhealthy.
+   */
   #onStopped(reason: string): void {
     if (this.#closing === undefined && this.#core.status.node.ledgerRequests !== undefined)
       this.#scope.signals?.onFailed?.(reason);
@@ -279,13 +282,13 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const { clock } = this.#core.context;
     const deadline = this.#scope.deadline!;
     const endsAt = clock.now() + deadline.remainingMs();
-    // Processes that were signaled together get here together.
-    // Closing last spares a takeover, for which the time may be too short.
+    // Processes that are signaled together close at about the same time. If the deadline is tight, let the attached ones close
+    // first, because there may be no time for one of them to take over the node.
     const waitUntil = clock.now() + (this.#departure !== undefined && deadline.isTight ? deadline.abortWaitMs : 0);
     while (clock.now() < waitUntil && this.#sharing?.hasSuccessor?.() === true)
       await new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
     const timeoutMs = Math.max(0, endsAt - clock.now());
-    // If another process goes on running the member, the backup and the membership are its concern.
+    // If another process takes over the node, the member stays in the cluster and the backup continues.
     const isHandedOver = this.#sharing?.handOver?.(options) === true;
     await (isHandedOver ? this.#core.lifecycle.close(timeoutMs) : this.#closeMember(options, timeoutMs)).catch(onError);
     for (const hooks of this.#closeHooks) await Promise.resolve(hooks.onClosed()).catch(onError);
@@ -301,7 +304,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     this.#core.status.isLeaving = leave;
     try {
       if (leave && this.#departure !== undefined) await this.#departure.leave(Math.max(0, timeoutMs - stopMs));
-      // Sealing has flushed, or has given up.
+      // A sealed cluster needs no flush: sealing has already flushed the backup, or has timed out.
       if (this.#backup !== undefined && this.#core.status.node.isSealed !== true)
         await this.#flushBackup(this.#backup, remainingMs() / 2);
       if (leave && this.#departure === undefined && !this.#core.lifecycle.isClosing) await this.#leave(remainingMs() / 2);

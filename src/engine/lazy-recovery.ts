@@ -24,7 +24,7 @@ export async function restoreLazily(
   return await (await import("./restore.ts")).restoreEngine(options);
 }
 
-/** An HTTP response has a `url` too, but is a stream. */
+/** Distinguishes a bucket's location from a stream, such as an HTTP response, which may also have a `url`. */
 function isFromBucket(options: RestoreOptions | BucketRestoreOptions): options is BucketRestoreOptions {
   const from: unknown = options?.from;
   return typeof from === "object" && from !== null && "url" in from && !(Symbol.asyncIterator in from);

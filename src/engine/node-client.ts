@@ -60,7 +60,7 @@ export abstract class NodeClient {
   }
 
   health(): ReturnType<Engine["health"]> {
-    // Otherwise, every deployment and every crash of a leader would have a moment in which no replica is ready.
+    // A leader change counts as ready. Otherwise no replica would be ready for a moment in every deployment and leader crash.
     const state: EngineState = this.#status.isChangingLeader ? { kind: "ready" } : this.#status.state.value;
     const { peerProblems, isStalled } = this.#status.node;
     const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
@@ -71,7 +71,10 @@ export abstract class NodeClient {
     return { live, ready, reasons: live ? [...reasons, ...peerProblems] : reasons };
   }
 
-  /** A full member still serves reads and deletes, unless its disk cannot take the writes that the others accept. */
+  /**
+   * Returns whether a member that is out of space lags behind its cluster, for example because its disk cannot take the writes
+   * that the others accept. If not, it still serves reads and deletes.
+   */
   #fallsBehind({ details }: EngineError<"NO_SPACE">): boolean {
     const { memberId, role, members, spaceAlarms, hasCaughtUp, ready } = this.#status.node;
     if (hasCaughtUp !== true || !ready) return true;

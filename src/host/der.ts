@@ -1,4 +1,7 @@
-/** Reads what the runtime does not expose of certificates and revocation lists. Decision 23 says why no library does. */
+/**
+ * Parses the DER fields of certificates and revocation lists that the runtime does not expose. Decision 23
+ * explains why no library is used.
+ */
 
 interface DerValue {
   readonly tag: number;

@@ -1,2 +1,4 @@
-/** All that an HTTP client learns of an internal server error. The dashboard's page recognizes the server's response by it. */
+/**
+ * The only text that an HTTP client gets for an internal server error. The dashboard's page uses it to recognize such a response.
+ */
 export const INTERNAL_ERROR_TEXT = "internal error";

@@ -28,7 +28,10 @@ const REPEATABLE_CALLS: ReadonlySet<string | undefined> = new Set([
 
 let patience: Patience = { waitMs: BUSY_FILE_WAIT_MS };
 
-/** Windows reports a held rename target and a pending deletion like a missing permission, so those count unless `isStrict`. */
+/**
+ * Returns whether an error is a sharing violation. Windows reports a rename target that is in use, and a pending deletion, as a
+ * missing permission, so those errors count too unless `isStrict` is set.
+ */
 export function isBusy(error: unknown, isStrict = false): boolean {
   if (FileError.is(error)) return error.operation !== "syncDirectory" && isBusy(error.cause, isStrict);
   const { code, syscall } = (error ?? {}) as { readonly code?: string; readonly syscall?: string };

@@ -8,7 +8,7 @@ import type { Undo } from "./cancellation.ts";
 /** Starts the work, and may return a function that blocks until it is done. All handlers start before any blocks. */
 export type ExitHandler = () => (() => void) | undefined;
 
-/** All copies of this module share one listener, because Node.js warns about the eleventh. */
+/** All copies of this module share one listener, because Node.js warns about more than ten. */
 const REGISTRY = Symbol.for("d-engine.exitHandlers");
 
 interface Registry {

@@ -21,7 +21,7 @@ const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
 export interface LivenessSocket {
   /** What checkLivenessSocket() needs. */
   readonly identity: string;
-  /** Remove the file first, or it proves an exit. */
+  /** Remove the socket file before calling this. Otherwise other processes conclude that this one has exited. */
   close(): void;
 }
 
@@ -31,7 +31,7 @@ export function openLivenessSocket(directory: string, name: string): LivenessSoc
   return bestEffort(() => {
     if (!LOCAL_FILE_SYSTEMS.has(statfsSync(directory).type >>> 0)) return undefined;
     const server = createTcpServer((socket) => socket.destroy()).on("error", () => {});
-    // Node.js removes the file that it has bound when its thread ends.
+    // Bind a temporary name and rename it, because Node.js removes the file that it has bound when its thread ends.
     const address = openSocketAddress(directory, `${name}.new`);
     try {
       // Without `exclusive`, a worker of node:cluster would have its primary listen instead. With it, this binds at once.

@@ -48,7 +48,7 @@ export function authenticatePipe(socket: Socket, path: string, onAuthenticated: 
 /** The server's side. */
 export class PipeAuthenticator {
   readonly #path: string;
-  /** Connections that have yet to send their nonce, and their proof. Oldest first. */
+  /** Connections that have not sent their nonce yet, and those that have not sent their proof yet. Both are oldest first. */
   readonly #silent = new Set<Socket>();
   readonly #challenged = new Set<Socket>();
 
@@ -57,7 +57,8 @@ export class PipeAuthenticator {
   }
 
   accept(socket: Socket, onAuthenticated: () => void): void {
-    // Evict instead of rejecting, so that idle connections keep nobody out. Other users' are read-only, and thus silent.
+    // Evict instead of rejecting, so that idle connections keep nobody out. Other users can open the pipe only for reading, so
+    // their connections stay in #silent.
     if (this.#silent.size + this.#challenged.size >= PIPE_HANDSHAKES_MAX) {
       const [oldest] = this.#silent.size > this.#challenged.size ? this.#silent : this.#challenged;
       this.#forget(oldest!.destroy());

@@ -32,7 +32,7 @@ export function connectPrivately(file: string, onConnected: () => void): Socket 
 
 /** Keeps clients away from the pipe of a dead listener, whose name another user may have taken. */
 export function retireDeadListener(file: string): void {
-  // If this fails, there was none, or authentication keeps them away.
+  // A failure is harmless: either there was no listener, or clients will fail to authenticate the impostor.
   if (IS_WINDOWS) bestEffort(() => truncateSync(file));
 }
 
@@ -71,7 +71,8 @@ export class PrivateListener {
   }
 
   #listenOnSocket(): void {
-    // libuv unlinks the path that it has bound when the thread exits, by when the final name may be a successor's.
+    // Bind a temporary name and rename it. libuv unlinks the bound path when the thread exits, and by then the final name may
+    // belong to the next listener.
     const temporary = `${this.#file}.new`;
     rmSync(temporary, { force: true });
     const address = openSocketAddress(dirname(temporary), basename(temporary));
@@ -92,7 +93,7 @@ export class PrivateListener {
 
   #publish(token: string, attempt: number): void {
     try {
-      // A rename would fail while a client reads the file. Part of a token leads to no pipe.
+      // Write in place, because a rename would fail while a client reads the file. A partial token is harmless: it names no pipe.
       writeFileSync(this.#file, token);
       this.#fileId = identifyFile(this.#file);
     } catch (error) {

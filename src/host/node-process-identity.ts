@@ -41,7 +41,7 @@ export function checkProcess({ scope, pid, startTime }: ProcessIdentity): Proces
     if ((error as NodeJS.ErrnoException).code === "ESRCH") return "exited";
   }
   const stat = self.startTime === "" || startTime === "" ? undefined : readStat(pid);
-  // A process remains a zombie until its parent collects it, but its main thread is one as soon as that thread has exited.
+  // The state is that of the main thread, which becomes a zombie while other threads may still run, so check their number too.
   return stat !== undefined && (stat.startTime !== startTime || (stat.state === "Z" && stat.threads <= 1)) ? "exited" : "running";
 }
 

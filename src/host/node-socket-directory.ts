@@ -54,7 +54,7 @@ function hasProcfs(): boolean {
 
 function createCleanup(...steps: (() => void)[]): () => void {
   return () => {
-    // If a step fails, a cleaner of temporary files was faster, or will remove what is left.
+    // Failures are harmless: the system's cleanup of temporary files has removed the file already, or will do so later.
     for (const step of steps.splice(0)) bestEffort(step);
   };
 }

@@ -79,8 +79,9 @@ class ProcessStopSignals implements StopSignals {
   };
 
   /**
-   * Work that crashes one replica moves on and crashes the next, sooner than the first can restart. The last must then seal.
-   * The monitor runs before Node.js looks for a listener, so this takes over only from the certain end of the process.
+   * Gives up this replica's vote before an uncaught exception ends the process. A job that crashes one replica moves to the next
+   * and may crash it before the first has restarted, so the last replica must get to seal the cluster. This monitor runs before
+   * the application's listeners, and does nothing if there are any, because the process may then survive.
    */
   readonly #onUncaught = (exception: unknown): void => {
     if (this.isStopping || process.listenerCount("uncaughtException") > 0 || process.hasUncaughtExceptionCaptureCallback())
@@ -113,9 +114,9 @@ class ProcessStopSignals implements StopSignals {
       process.exitCode = 1;
       printStopProblem(message);
     };
-    // Ctrl+C also ends the reader of a pipe.
+    // Ignore EPIPE: Ctrl+C also stops the process that reads this one's output.
     for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
-    // Calls fail once the cluster is sealed. One that the application does not catch must not end the upload.
+    // Calls fail once the cluster is sealed. If the application does not catch such an error, it must not abort the final upload.
     process.on("uncaughtException", (error: unknown) => {
       if (EngineError.is(error, "CLOSED") || EngineError.is(error, "UNAVAILABLE")) return;
       fail(`uncaught exception during shutdown: ${(error instanceof Error && error.stack) || messageOf(error)}`);

@@ -11,7 +11,7 @@ import { ignoreSystemError } from "./best-effort.ts";
  * node's thread, so it does not wait for a busy file. Its callers try again later.
  */
 export function loadUserSecret(): string {
-  // Not LOCALAPPDATA, which the engine's threads do not inherit.
+  // LOCALAPPDATA cannot be used, because the engine's threads do not inherit the environment.
   const file = join(homedir(), "AppData", "Local", "d-engine", "pipe-secret");
   return readSecret(file) ?? createSecret(file);
 }

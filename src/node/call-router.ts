@@ -77,7 +77,7 @@ export class CallRouter {
     this.#options.housekeeping.onCall(call.kind);
     if (phase !== "open" && call.kind !== "close" && call.kind !== "cancel") return this.reject(call);
     if (raft?.configuration.isSealed === true && !SEALING_CALLS.has(call.kind)) return this.reject(call);
-    // A leader may have emerged in this very iteration.
+    // The outage state dates from the previous iteration, so ignore it if a leader has been elected since.
     const rejection = raft?.leader === undefined ? this.outage.rejection(call, now) : undefined;
     if (rejection !== undefined && call.kind === "write") this.#options.proposals.failedCount += call.commands;
     if (rejection !== undefined) return this.#postFailure(getResponseId(call)!, rejection);
@@ -196,9 +196,9 @@ export class CallRouter {
   }
 
   /**
-   * A change is complete when the local configuration matches it, which a stale one might do by
-   * coincidence, so a linearizable read comes first. A member that has moved or diverged cannot
-   * read.
+   * A membership change is complete when the local configuration matches it. A stale configuration could match by coincidence, so
+   * a linearizable read comes first. Repairs and updates of this member's own address skip that read, because a member that has
+   * diverged or moved cannot perform it.
    */
   #changeMember(call: Call<"changeMember">, now: number): void {
     const { membership } = this.#options;

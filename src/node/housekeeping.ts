@@ -2,8 +2,9 @@
  * Runs the components that manage membership, but not in every iteration. A write takes about five iterations across a
  * cluster, and polling these components in each of them cost a tenth of one writer's throughput.
  *
- * An iteration skips them only if nothing has changed for them: the cluster is steady, its input is reads, writes and
- * replication, and no deadline of theirs has come. They see anything else, such as a peer's progress, with the next heartbeat.
+ * An iteration skips them only if nothing that concerns them has changed: the cluster is steady, the
+ * iteration's input is only reads, writes and replication, and none of their deadlines has passed. They notice
+ * other changes, such as a peer's progress, at the next heartbeat.
  */
 import type { Configuration, MemberId } from "../core/raft/configuration.ts";
 import type { Raft } from "../core/raft/raft.ts";
@@ -32,9 +33,9 @@ export class Housekeeping implements PolledComponent {
   readonly #components: readonly PolledComponent[];
   /** The cluster when the components last ran, if it was steady. */
   #steady: { readonly term: number; readonly leader: MemberId; readonly configuration: Configuration } | undefined;
-  /** When the components run even if nothing has changed. */
+  /** When the components must run even if nothing has changed. */
   #dueAt = 0;
-  /** Their earliest deadline. Undefined from when they run until it is next needed. */
+  /** The components' earliest deadline. It is cleared when they run, and computed again on demand. */
   #deadline: number | undefined;
 
   constructor(context: NodeContext, components: readonly NodeComponent[]) {
@@ -83,7 +84,7 @@ export class Housekeeping implements PolledComponent {
     return steady?.term === term && steady.leader === leader && steady.configuration === configuration;
   }
 
-  /** A learner's promotion and the next step of a change wait for progress, which every message may bring. */
+  /** A cluster with a learner or a pending membership change is not steady, because any message may allow the next step. */
   #isSteady(raft: Raft): boolean {
     const { phase, state } = this.#context;
     const isSettled = isConfigurationSettled(raft) && state.appliedIndex >= raft.configurationIndex;

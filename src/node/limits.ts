@@ -11,8 +11,8 @@ export const FORWARDED_BYTES_MAX: number = 8 << 20;
  */
 export const PINNED_HISTORY_BYTES_MIN: number = 256 << 20;
 /**
- * The margin of a restore that does not rely on the clock alone: it starts this far above the revisions and the index
- * that it knows of, so that fencing tokens and lease IDs are not reused unless a billion writes were lost.
+ * A restore that does not rely on the clock alone starts this far above the highest known revision and log index, so that fencing
+ * tokens and lease IDs are not reused unless a billion writes were lost.
  */
 export const RECOVERY_REVISION_BUMP = 1_000_000_000;
 /**
@@ -21,7 +21,8 @@ export const RECOVERY_REVISION_BUMP = 1_000_000_000;
  */
 export const CLIENT_ADDRESS_BYTES_MAX = 256;
 /**
- * A replica delays its readiness by at most this many election timeouts until its release has a vote. Several join at once then.
+ * Maximum time, in election timeouts, for which a replica delays its readiness while its release has no vote. It allows for
+ * several replicas that join at once.
  */
 export const RELEASE_READY_WAIT_TIMEOUTS = 5;
 /** Highest leadership priority. Priorities start at 0 and are sent as one byte. */

@@ -330,7 +330,7 @@ export class Node {
       return this.#bypassIteration((now) => {
         for (const call of messages) calls.route(call, now);
         services.flush(now);
-        // The peers wait for what a caller sends, so they go before its response.
+        // Flush the frames for peers before the responses to callers, because the peers are waiting for them.
         this.#transport?.flush();
       });
     }

@@ -62,7 +62,10 @@ export class StatusReporter {
     this.#sources = sources;
   }
 
-  /** Only the first call counts. Call it before applying a local write, which follows all that was committed before the start. */
+  /**
+   * Records the current revision as the one at which this node caught up, unless one is recorded already. Call it before applying
+   * a local write, which comes after every entry that was committed before the node started.
+   */
   recordCaughtUpRevision(): number {
     return (this.#caughtUpRevision ??= this.#context.state.revision);
   }
@@ -194,7 +197,8 @@ export class StatusReporter {
     if (isHeldUpByDisk) return { kind: "full", error: toWire(noSpaceError("disk", storage.diskBytes, storage.diskBytes)) };
     if (!hasCommittedInTerm) return { kind: "noQuorum" };
     const { quota } = this.#sources;
-    // A full quota counts as ready, so it must not hide that the node is catching up. A full disk may be the reason for that.
+    // Health checks treat an exhausted quota as ready, so report it only after catching up. Report a full disk at once, because
+    // it may be what keeps the node from catching up.
     if (quota.rejection !== undefined && (hasCaughtUp || quota.rejection.of === "disk"))
       return { kind: "full", error: toWire(quota.error()) };
     return hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };

@@ -15,7 +15,7 @@ export interface BackupPosition {
   readonly featureLevel: number;
   /** Changes with the membership. */
   readonly configurationIndex: number;
-  /** The last entry that a snapshot from this member replaced on its receiver, or 0. */
+  /** The last index of the latest snapshot that this member has sent to a follower, or 0. */
   readonly snapshotIndex: number;
 }
 

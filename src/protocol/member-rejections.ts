@@ -14,7 +14,7 @@ export const MEMBER_REJECTIONS = {
 
 export type MemberRejection = keyof typeof MEMBER_REJECTIONS;
 
-/** Returns which of them wrote `reason`, if any. */
+/** Returns the name of the rejection whose text matches `reason`, if any. */
 export function classifyMemberRejection(reason: string): MemberRejection | undefined {
   return (Object.keys(MEMBER_REJECTIONS) as MemberRejection[]).find((name) => {
     const template = MEMBER_REJECTIONS[name]("\0", "\0").replaceAll(/[$()*+.?[\\\]^{|}]/g, "\\$&");

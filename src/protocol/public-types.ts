@@ -1,4 +1,7 @@
-/** The types of messages that are also part of the API. They are apart, so that the package need not declare all messages. */
+/**
+ * The message types that are also public. They have their own file, so that the package's declarations need not
+ * include the others.
+ */
 
 /** How current a read must be. See docs/concepts/consistency.md. */
 export type Consistency = "linearizable" | "lease" | "eventual";

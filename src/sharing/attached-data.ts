@@ -20,12 +20,12 @@ export class AttachedData {
   /** What earlier nodes have reported. */
   #clusterId = "";
   #revision = 0;
-  /** The last of this engine's nodes that the lineage file listed. */
+  /** The ID of the last node that this engine attached to and that is listed in the lineage file. */
   #listedNodeId: string | undefined;
   readonly #isGuest: boolean;
   readonly #followsRecovery: boolean;
 
-  /** A guest is no successor. It creates no file, because it may be another user. */
+  /** `successor` is undefined for a guest, such as the CLI. A guest creates no files, because it may run as another user. */
   constructor(dataDir: string, connection: ProcessConnection, successor: { readonly followsRecovery: boolean } | undefined) {
     this.#isGuest = successor === undefined;
     this.#followsRecovery = successor?.followsRecovery === true;
@@ -48,7 +48,9 @@ export class AttachedData {
     }
   }
 
-  /** For the winner of an election, before it starts a node that would bootstrap a new cluster. */
+  /**
+   * Called by the process that takes over, before it starts the node, which would bootstrap a new cluster in an empty directory.
+   */
   checkFiles(): void {
     if (!exists(join(this.#dataDir, IDENTITY_FILE.name))) throw this.#error("no data", "a member's files");
     this.#clusterId ||= this.#connection.status.clusterId;
@@ -57,7 +59,7 @@ export class AttachedData {
     this.#checkLineage();
   }
 
-  /** For each new connection and each of its statuses, before anything relies on them. */
+  /** Called for each new connection and each status that it reports, before anything relies on them. */
   checkNode(connection: ProcessConnection): void {
     const previous = this.#connection;
     const isNewNode = connection.host.nodeId !== previous.host.nodeId;
@@ -65,7 +67,7 @@ export class AttachedData {
     this.#connection = connection;
     this.#clusterId ||= previous.status.clusterId;
     if (isNewNode) this.#revision = Math.max(this.#revision, previous.revision);
-    // Not the current revision, which new writes may already have raised again.
+    // Check the revision at which the node caught up. New writes may have raised the current one enough to hide a rollback.
     const { clusterId, caughtUpRevision = Number.POSITIVE_INFINITY } = connection.status;
     this.#checkCluster(clusterId);
     if (caughtUpRevision < this.#revision) throw this.#error(`revision ${caughtUpRevision}`, `revision ${this.#revision}`);

@@ -40,7 +40,7 @@ export async function tryBecomeHost(directory: string): Promise<DataDirectoryLoc
   if (process.platform !== "win32") return await runElection(directory);
   for (let attempt = 1; ; attempt++) {
     try {
-      // Without it, nobody could attach.
+      // Create the secret first, because no process can attach without it.
       loadUserSecret();
       return await runElection(directory);
     } catch (error) {
@@ -113,7 +113,7 @@ export async function openHost(
   const isProvisional = resolved.discovery !== undefined;
   let succession: Succession;
   let reaper: LeaseReaper | undefined;
-  /** Opening may start and stop other nodes before the one that stays. */
+  /** The port of the latest node. With discovery, opening may start and stop several nodes. */
   let current: NodePort | undefined;
   let isRejoining = false;
   const release = (): void => {
@@ -155,7 +155,7 @@ export async function openHost(
     if (isProvisional) current.acceptProcesses!();
     reaper = new LeaseReaper(directory, engine, createNodeClock(), loggerOf(engine));
     reaper.wake();
-    // Its backoff would otherwise add up to a second to the wait for a quorum.
+    // Wake the reaper as soon as there is a quorum, instead of leaving it to its backoff of up to a second.
     void (async () => {
       for await (const { kind } of engine.watchState()) if (kind === "ready") reaper.wake();
     })();

@@ -12,7 +12,7 @@ import { isOwnDirectory, tryBecomeHost } from "./hosting.ts";
  * but its node does not respond in time, and like attachToHost().
  */
 export async function openGuestEngine(dataDir: string, timeoutMs: number): Promise<Engine | undefined> {
-  // The commands that the CLI runs under a lock can outlive it.
+  // Locks must not be released on exit, because a command that the CLI runs under a lock can outlive the CLI.
   const { node, settings } = resolveOptions({ dataDir, releaseOnExit: false });
   if (node.directory === undefined) return undefined;
   const directory = join(node.directory, PROCESSES_DIRECTORY);

@@ -45,7 +45,7 @@ export const ENGINES_PER_PROCESS_MAX = 16;
 interface LocalEngine {
   readonly engine: Engine;
   readonly options: NodeOptionValues;
-  /** The engine then takes one more close(). */
+  /** Adds a reference, so that one more close() is needed to close the engine. */
   retain(): void;
 }
 
@@ -191,14 +191,17 @@ async function openOrAttach(
   throw new EngineError("IN_USE", `${at} is in use by a process ${holder}`, { resource: "dataDir", location: at });
 }
 
-/** The node usually fails for the same cause, and reports it properly. If not, it should run. */
+/**
+ * Opens the node without sharing, after the election has failed with `cause`. The node usually fails for the same reason, and
+ * reports it more clearly. If it does not, it runs with a warning.
+ */
 async function openUnshared(resolved: ResolvedOptions, cause: unknown): Promise<EmbeddedEngine> {
   const engine = await openResolvedEngine(resolved);
   internalsOf(engine)!.status.log("warn", "other processes cannot share the data directory", { reason: messageOf(cause) });
   return engine;
 }
 
-/** Returns an engine that is already open, which then takes one more close(). */
+/** Returns the newest open engine, and adds a reference to it. */
 function reopenNewest(local: LocalEngines, name: string | undefined, options: NodeOptionValues, release: () => void): Engine {
   const newest = [...local.engines].at(-1)!;
   const { engine } = newest;
@@ -219,7 +222,7 @@ async function openForBuildStep({ log: onLog, thread, workerUrl }: EngineOptions
   return engine.unref();
 }
 
-/** The locks of a replica that runs a cluster of its own exclude no other replica. */
+/** Warns if a replica seems to form a cluster of its own by mistake, in which case its locks exclude no other replica. */
 function warnIfAlone(engine: Engine, options: EngineOptions, platform: HostingPlatform | undefined): void {
   const { discovery, bootstrap, join, peer, log } = options;
   const internals = internalsOf(engine);

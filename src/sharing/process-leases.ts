@@ -39,7 +39,7 @@ const RECORD_NAME = /^leases-([\da-f]{32})\.json$/;
 
 const recordPath = (directory: string, secret: string): string => `${directory}/leases-${secret}.json`;
 
-/** Every user can see the name of a socket, so it must not reveal the secret. No lease ID encrypts this block. */
+/** Every user can see a socket's name, so it must not reveal the secret. The name encrypts a block that no lease ID uses. */
 function socketName(secret: string): string {
   const { high, low } = new SpeckCipher(secret).encrypt(1, 0);
   return `alive-${wordsToHex(high, low)}.sock`;
@@ -75,7 +75,7 @@ export class ProcessLeaseIds {
       }
       assert(this.#count < LEASE_IDS_PER_SECRET, "the reaper recognizes every ID that is issued");
       const { high, low } = this.#cipher.encrypt(0, this.#count++);
-      // etcd's clients expect a positive ID, which half of the blocks are.
+      // etcd's clients expect a positive ID, so skip the half of the blocks that are not positive.
       if (high > 0 && high < 2 ** 31) return wordsToHex(high, low);
     }
   }

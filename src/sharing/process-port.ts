@@ -39,7 +39,7 @@ export interface Successor {
   takeOver(signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined>;
   /** Loads the node's threads ahead of a takeover. */
   preload(): StandbyThread;
-  /** Whether the replica rejoins, so that a node may belong to the successor of its predecessor's cluster. */
+  /** Whether the replica rejoins after a recovery, in which case the next node may belong to a new cluster. */
   readonly followsRecovery: boolean;
 }
 
@@ -86,7 +86,10 @@ export class ProcessPort implements NodePort {
   /** Why the node has stopped permanently. Like the host's engine, this one then stays failed. */
   #failure: EngineError | undefined;
   #keepAliveTimer: Timer | undefined;
-  /** Whether a host has left it to this process to close the node, and no other has taken that on since. */
+  /**
+   * Whether a closing host has made this process responsible for the final close of the node, and no other
+   * process has taken over.
+   */
   #isLeftInCharge = false;
   #onIdle: (() => void) | undefined;
 
@@ -227,7 +230,7 @@ export class ProcessPort implements NodePort {
       assert(this.#connection.isEnded, "a process takes over only after losing its node");
       const member = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
       if (member === undefined) return false;
-      // The thread of an earlier node has crashed.
+      // An earlier member exists only if its node's thread has crashed.
       this.member?.close().catch(() => {}); // It can no longer seal, which the new node does.
       this.member = member.unref();
       return true;

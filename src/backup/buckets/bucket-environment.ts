@@ -57,7 +57,7 @@ function encryptionHeadersOf(parameters: URLSearchParams): Readonly<Record<strin
   };
 }
 
-/** The cause of an UNAUTHENTICATED that only other settings can fix, unlike the failure of a provider. */
+/** The cause of an UNAUTHENTICATED error if no credentials are configured. Unlike a provider's failure, a retry cannot fix it. */
 export class MissingCredentialsError extends Error {}
 
 /** The loader uses the callback, else the environment, else the AWS provider chain. It rejects with UNAUTHENTICATED. */
@@ -94,7 +94,7 @@ function readCredentials(env: Variables): S3Credentials {
 }
 
 async function loadProviderChain(): Promise<() => Promise<S3Credentials>> {
-  // The import serves ES module bundles, which lack require(), and otherwise reports why the package cannot be loaded.
+  // Fall back to import(), which works in ES module bundles that lack require(), and which reports why loading has failed.
   const chain = ((loadAwsCredentials as () => unknown)() ??
     (await import(/* webpackIgnore: true */ /* @vite-ignore */ PROVIDER_CHAIN_PACKAGE).catch((cause: unknown) => {
       const advice =
@@ -102,7 +102,7 @@ async function loadProviderChain(): Promise<() => Promise<S3Credentials>> {
         `or install ${PROVIDER_CHAIN_PACKAGE} to use profiles and IAM roles`;
       throw new MissingCredentialsError(advice, { cause });
     }))) as { defaultProvider(options: object): () => Promise<S3Credentials> };
-  // A provider keeps credentials without an expiration for good, and the SDK caches files for the whole process.
-  // Both would hide a rotation, and the bucket has a cache of its own.
+  // Create a new provider for each call, and bypass the SDK's file cache. Both keep credentials indefinitely, which would hide a
+  // rotation. The bucket has its own cache.
   return () => chain.defaultProvider({ ignoreCache: true, clientConfig: PROVIDER_CLIENT_CONFIG })();
 }

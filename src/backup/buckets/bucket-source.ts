@@ -24,7 +24,7 @@ export async function prepareBucket(
   return await (await import("./postgres-bucket.ts")).preparePostgresBucket(source, argument);
 }
 
-/** The application owns the store, so closing the bucket leaves it open. An error of its own counts as temporary. */
+/** Wraps an application's store. Closing the bucket leaves the store open. Errors other than EngineErrors count as temporary. */
 function borrowStore(store: ObjectStore): Bucket {
   const run = async <T>(request: () => Promise<T>): Promise<T> => {
     try {

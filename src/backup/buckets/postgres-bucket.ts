@@ -29,11 +29,11 @@ const TABLE: TableDefinition = {
 const LINEAGE = `(SELECT concat_ws('/', system_identifier, left(pg_walfile_name(pg_current_wal_lsn()), 8),
   current_database(), 'd_engine_objects'::regclass::oid) FROM pg_control_system())`;
 /**
- * Two standbys of one primary may be promoted to the same timeline, so each lineage gets a random value.
- * No bucket has the prefix "*".
+ * A random value stored for each lineage, because two standbys of one primary may be promoted to the same timeline. Its rows have
+ * the prefix "*", which no bucket uses.
  */
 const EPOCH = `(SELECT encode(body, 'hex') FROM d_engine_objects WHERE prefix = '*' AND name = ${LINEAGE})`;
-/** Otherwise a crash could undo a write that others have already read. */
+/** Forces a synchronous commit. Otherwise a crash could undo a write that others have already read. */
 const DURABLY = "set_config('synchronous_commit', 'on', true) IS NOT NULL";
 /** Fails on a standby, whose rows may be stale. */
 const OF_PRIMARY = "FROM d_engine_objects WHERE (SELECT pg_current_wal_lsn()) IS NOT NULL AND prefix = $1";
@@ -76,7 +76,7 @@ export class PostgresBucket implements Bucket {
   }
 
   async get(name: string, epoch?: string): Promise<Uint8Array | undefined> {
-    // One statement, because the next may reach another server.
+    // Read the object and the epoch in one statement, because a second one might reach another server.
     const text = `SELECT (SELECT encode(body, 'base64') ${OF_PRIMARY} AND name = $2), ${epoch === undefined ? "NULL" : EPOCH}`;
     const [body, found] = (await this.#query(name, text))[0] ?? [];
     if (epoch !== undefined && found !== epoch)

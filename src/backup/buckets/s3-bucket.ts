@@ -108,7 +108,10 @@ export class S3Bucket implements Bucket {
     this.#target = { root: address.root, region: address.region };
   }
 
-  /** Omits the condition only for a server that has never accepted one, and says twice in a row that it does not implement it. */
+  /**
+   * Sends a conditional PUT. It falls back to an unconditional one only if the server has never accepted a condition and responds
+   * with NotImplemented twice in a row.
+   */
   async create(name: string, body: Uint8Array, hold?: () => Promise<void>): Promise<boolean> {
     const headers = { ...this.#address.encryptionHeaders, ...checksumHeader(body) };
     const request: S3Request = { method: "PUT", name, body, headers, hold };
@@ -122,7 +125,7 @@ export class S3Bucket implements Bucket {
       if (this.#hasAcceptedCondition || errorField(response, "Code") !== "NotImplemented") throw this.#toError(request, response);
     }
     await this.#send(request, []);
-    // Only this success shows that the condition was to blame, and not the encryption headers.
+    // The unconditional PUT has succeeded, so the 501 was caused by the condition and not by the encryption headers.
     if (!isKnownUnsupported) this.#unconditionalUntil = this.#clock.now() + S3_CONDITIONS_RECHECK_MS;
     return true;
   }
@@ -210,7 +213,7 @@ export class S3Bucket implements Bucket {
     }).sign();
     const length = method === "PUT" ? { "content-length": body.byteLength } : {};
     const exchange = (): Promise<S3Response> => this.#exchange(url, { ...Object.fromEntries(headers), ...length }, request);
-    // A write may have taken effect, which its caller must find out.
+    // Never resend a PUT here: it may have taken effect, and its caller must handle that.
     return exchange().catch((error: unknown) => {
       if (error instanceof IdleConnectionClosed && method !== "PUT") return exchange();
       throw error;

@@ -1,4 +1,6 @@
-/** Measures the time since a timeline ended by the bucket's clock, which no host's clock can hurry (decision 136). */
+/**
+ * Measures the time since a timeline ended. It uses the bucket's clock, so a host's fast clock cannot inflate it (decision 136).
+ */
 import { EngineError } from "../../errors.ts";
 import { randomId } from "../../host/random.ts";
 import type { ListedObject } from "../buckets/bucket.ts";

@@ -1,6 +1,6 @@
 /**
- * A cluster can acknowledge writes before it takes its first base. By the names of the objects, the time of such a
- * write belongs to the previous timeline, which lacks it.
+ * Rejects a restore to a time that would silently miss writes. A cluster can acknowledge writes before it uploads its first base.
+ * Judging by object names alone, the time of such a write belongs to the previous timeline, which lacks the write.
  */
 import type { BackupTarget, ListedObject } from "../../client/backup-access.ts";
 import { dateOf } from "../../host/clock.ts";
@@ -32,7 +32,8 @@ export async function planCheckedRestore(
     const writtenAtMs = kv.lastWriteTimeAt(toTimeMs);
     const { firstWriteAtMs, lastWriteAtMs } = kv.unversioned;
     const hasRecordWrites = firstWriteAtMs > 0 && firstWriteAtMs <= toTimeMs && lastWriteAtMs > end.timeMs;
-    // Timestamps begin later in an unrelated cluster, and once the history has been compacted.
+    // If the base has no timestamp that early, either the cluster is unrelated or its history was compacted. Only an uncompacted
+    // history proves that there was no write.
     if (!hasRecordWrites && (writtenAtMs === undefined ? kv.readableFrom <= 2 : writtenAtMs <= end.timeMs)) return plan;
   }
   const later = base === undefined ? "" : `restore to ${dateOf(base.timeMs).toISOString()} or later, or `;

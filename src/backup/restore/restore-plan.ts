@@ -32,7 +32,7 @@ export function planRestore(url: string, timelines: readonly Timeline[], keyId: 
   const { toRevision, toTimeMs } = target;
   const goal =
     toTimeMs === undefined ? `revision ${toRevision ?? newestOf(timeline, "revision")}` : dateOf(toTimeMs).toISOString();
-  // Only a time identifies the state of jobs.
+  // Jobs change without a new revision, so include the time if there are unversioned records.
   const describe = ({ revision, sequence, timeMs }: Upload): string =>
     toTimeMs === undefined && sequence === 0 ? String(revision) : `${revision} (${dateOf(timeMs).toISOString()})`;
   const ranges = timeline.chains(keyId).map((each) => `${describe(each[0])} to ${describe(each.at(-1)!)}`);
@@ -60,7 +60,8 @@ function chooseTimeline(url: string, all: readonly Timeline[], { timeline: id, t
   // The successor of a sealed cluster ties with it in revision and sequence until its first write.
   const newestFirst = candidates.toSorted((a, b) => newestOf(b, "timeMs") - newestOf(a, "timeMs"));
   const best = (by: OrderField): Timeline => newestFirst.reduce((a, b) => (newestOf(b, by) > newestOf(a, by) ? b : a));
-  // A restored cluster is ahead in all three. One that started empty by mistake is newer only in time, and must not win silently.
+  // A restored cluster is ahead in time, revision and sequence. One that started empty by mistake is ahead only
+  // in time, and must not be chosen silently.
   const newest = best("timeMs");
   if (covering.length <= 1 && best("revision") === newest && best("sequence") === newest) return newest;
   const choices = candidates.map((timeline) => `${timeline.id} (through revision ${newestOf(timeline, "revision")})`);
@@ -82,7 +83,10 @@ function findChain(timeline: Timeline, keyId: string, { toRevision, toTimeMs }: 
   return hasAllWrites || tip.timeMs === toTimeMs ? chain : undefined;
 }
 
-/** Jobs change while a revision is current, so it stands for its first moment, or else the earliest that the backup has. */
+/**
+ * Jobs can change without a new revision. A revision therefore restores the moment at which it was written, or else the earliest
+ * later moment that the backup has.
+ */
 function findChainToRevision(timeline: Timeline, bases: readonly Upload[], toRevision: number): Chain | undefined {
   const before = bases.findLast(({ revision }) => revision < toRevision);
   const chain = before === undefined ? [] : timeline.chainFrom(before);

@@ -48,7 +48,7 @@ export async function claimRevision(
   const uploads = readTimelines(objects).flatMap((timeline) => timeline.uploads);
   const sequence = highestBy(uploads, "sequence")?.sequence ?? 0;
   const highest = Math.max(highestBy(uploads, "revision")?.revision ?? 0, Math.ceil(sequence / SEQUENCE_BUMP_PER_REVISION));
-  // A start revision becomes the sequence as it is.
+  // A revision derived from the time also becomes the new sequence (isStartRevision), so it must exceed the uploaded sequence.
   const uploaded = isStartRevision(Math.max(highest + request.margin, request.minRevision))
     ? Math.max(highest, sequence)
     : highest;

@@ -2,7 +2,7 @@
 import type { Bucket } from "../buckets/bucket.ts";
 import type { Chain, Timeline, Upload } from "../timeline.ts";
 
-/** Objects that such a check covers, besides the oldest. It limits the cost of a long chain. */
+/** Number of objects that checkSome() checks in addition to the oldest. It limits the cost of a long chain. */
 const BACKUP_CHECKS_PER_INTERVAL = 10;
 
 /** One part of an upload. */
@@ -11,7 +11,10 @@ export interface ChainObject {
   readonly part: number;
 }
 
-/** The chain may grow meanwhile. Each check resolves with a damaged object if it finds one, and rejects as the bucket does. */
+/**
+ * Checks one chain, which may grow meanwhile. Each check resolves with a damaged object, if any, or rejects
+ * with the bucket's error.
+ */
 export class ChainChecker {
   readonly #bucket: Bucket;
   readonly #timeline: Timeline;

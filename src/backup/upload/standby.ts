@@ -16,9 +16,9 @@ import { DAY_MS } from "../../host/time-units.ts";
  * Time between a follower's probes of a bucket that the leader fails to write. It exceeds S3_STALL_MS plus BACKUP_RETRY_MS_MAX.
  */
 const BACKUP_PROBE_MS_MIN = 30_000;
-/** That time doubles with each takeover up to this limit, so that takeovers that do not help become rare. */
+/** The time between probes doubles with each takeover up to this limit, so that takeovers that do not help become rare. */
 const BACKUP_PROBE_MS_MAX = 3_600_000;
-/** It returns to the minimum after this long without a takeover. */
+/** The time between probes returns to its minimum after this long without a takeover. */
 const BACKUP_PROBE_RESET_MS = DAY_MS;
 
 /** A period in which one leader fails without progress. */

@@ -56,14 +56,13 @@ const BACKUP_CHAIN_FACTOR = 4;
  * about 250 bytes each. It lists the bucket again after pruning the oldest. A chain is kept shorter than this.
  */
 const BACKUP_INCREMENTS_KEPT = 60_000;
-/** Objects whose existence is checked after each increment. With two, the check gains on a chain that grows by one. */
-const BACKUP_CHECKS_PER_INCREMENT = 2;
 /**
- * Time between checks that do not depend on writes. An idle cluster whose base has been renewed sends 43,000
- * HEAD requests a month.
+ * Number of objects checked after each increment. It must exceed one, or the checks would never reach the end of a growing chain.
  */
+const BACKUP_CHECKS_PER_INCREMENT = 2;
+/** Time between checks that do not depend on writes. It costs an idle cluster with a single base 43,000 HEAD requests a month. */
 const BACKUP_CHECK_INTERVAL_MS = 60_000;
-/** A flush that has not verified the chain after this long, or some 20,000 listed objects, also starts a base. */
+/** If a flush has not verified the chain within this time, enough to list some 20,000 objects, it also starts a new base. */
 const BACKUP_FLUSH_LISTING_MS = 2_000;
 /** Minimum time between log messages about routine uploads, and about a persistent failure. */
 const BACKUP_LOG_INTERVAL_MS = 600_000;
@@ -85,7 +84,7 @@ export interface UploadContext {
 }
 
 export interface FlushOptions {
-  /** Distrusts the objects of earlier terms, which a listing cannot show to be corrupt. */
+  /** Requires a base from this term, because a listing cannot reveal that the objects of earlier terms are corrupt. */
   readonly needsBase?: boolean;
   /** Whether stalled and failed requests are repeated early meanwhile. Default: true. */
   readonly isUrgent?: boolean;
@@ -176,7 +175,7 @@ export class UploadTerm {
       this.#isForkCheckDue = true;
       if (this.#checks.error === undefined) this.#checks.wakeup.notify();
     }
-    // The snapshot's receiver may lead soon, and cannot upload the entries before it.
+    // Upload the entries that a follower has skipped by receiving a snapshot. It could not upload them if it became the leader.
     if (position.snapshotIndex > this.#flushIndex) {
       this.#flushIndex = position.snapshotIndex;
       if (this.#increments.error === undefined) this.#increments.wakeup.notify();
@@ -339,7 +338,9 @@ export class UploadTerm {
     return 0;
   }
 
-  /** A failover of the store loses the newest objects, which the checks in rotation would reach last. */
+  /**
+   * Verifies the whole chain after a failover of the store. That loses the newest objects, which the rotating checks reach last.
+   */
   async #checkEpoch(): Promise<void> {
     const epoch = await this.#context.bucket.readEpoch!();
     if (epoch !== this.#epoch) [this.#epoch, this.#isVerified] = [epoch, false];
@@ -350,7 +351,9 @@ export class UploadTerm {
     for (const wake of this.#flushWaiters.splice(0)) wake();
   }
 
-  /** Nothing counts as restorable until the next base, because whatever took this object has probably taken the older ones. */
+  /**
+   * Nothing counts as restorable until the next base, because whatever deleted this object has probably deleted older ones too.
+   */
   #onDamaged({ upload, part }: ChainObject): void {
     const object = this.#timeline.objectName(upload, part, part === upload.partCount - 1);
     upload.parts = upload.parts.filter((stored) => stored !== part);
@@ -360,7 +363,9 @@ export class UploadTerm {
     this.#bases.wakeup.notify();
   }
 
-  /** Reads the timeline from the bucket, and decides where to continue unless a report has. */
+  /**
+   * Reads the timeline from the bucket, and decides where to continue unless the previous leader's report has determined that.
+   */
   async #list(): Promise<void> {
     if (this.#cursor === undefined) await this.#resume(await this.#readNewestBranch());
     else await Promise.all([this.#readTimeline(), this.#checkForFork()]);
@@ -404,7 +409,7 @@ export class UploadTerm {
     }
   }
 
-  /** Ends the term if a restore would no longer read this log's history alone. */
+  /** Ends the term if the bucket has a newer branch, or if the timeline has uploads that do not match this log. */
   async #checkForFork(): Promise<void> {
     const { configurationIndex } = this.#position;
     const newest = await this.#readNewestBranch();
@@ -563,7 +568,10 @@ export class UploadTerm {
     return store(true);
   }
 
-  /** Only another attempt can have taken the name, and a server that is not atomic may have kept half of it. */
+  /**
+   * If the name is taken, an earlier attempt of this upload took it. On a server without atomic writes, that
+   * object may be partial.
+   */
   async #create(name: string, object: Uint8Array): Promise<void> {
     const bucket = this.#bucket;
     if (await bucket.create(name, object)) return;

@@ -37,7 +37,7 @@ export class Uploader {
    * bucket fails.
    */
   async flush(options: FlushOptions = {}): Promise<boolean> {
-    // An old position would not cover the latest entries.
+    // Refresh the position first, so that the flush covers the latest entries.
     if (!(await this.#poll())) return false;
     const term = this.#term;
     return (await term?.flush(options)) === true || (term?.isForked === true && this.flush(options));

@@ -58,7 +58,7 @@ export abstract class CallSender {
   abstract beginWrite(timeoutMs: number, writeClass?: WriteClass): CommandBatch;
   /** Registers the waiter for the command just packed into the batch from beginWrite(). */
   abstract finishWrite(waiter: WriteWaiter): void;
-  /** Declares how many jobs or locks the last write acquires or settles. It may send the batch before the tick ends. */
+  /** Reports how many jobs or locks the last write acquires or releases. This may send the batch before the tick ends. */
   onCostlyWork(_count: number): void {}
   /** Reads one key, batched with the other reads of this tick. */
   abstract read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void;

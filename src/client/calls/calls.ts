@@ -103,7 +103,7 @@ export class Calls extends CallSender {
   #writes: OpenWriteBatch | undefined;
   /** A separate batch for writes that must not queue behind others, such as lease keep-alives. */
   #urgentWrites: OpenWriteBatch | undefined;
-  /** Another for writes of leased records, whose responses others must not wait for. It is in no order with the rest. */
+  /** A separate batch for writes of leased records, whose responses are delayed. It is not ordered with the other batches. */
   #leasedWrites: OpenWriteBatch | undefined;
   /** Whichever of these batches the caller is packing into. */
   #currentWrites: OpenWriteBatch | undefined;
@@ -208,8 +208,8 @@ export class Calls extends CallSender {
   }
 
   /**
-   * A job or a lock costs each thread several times as much as a put. With two batches in flight, the node applies one while this
-   * thread prepares the other. More would only add syncs.
+   * Sends the open batch early once it has PIPELINED_BATCH_WORK jobs or locks, which cost several times as much as puts. With two
+   * batches in flight, the node applies one while this thread prepares the other. More would only add syncs.
    */
   override onCostlyWork(count: number): void {
     if ((this.#openWork += count) < PIPELINED_BATCH_WORK) return;

@@ -129,7 +129,7 @@ export class StatusTracker {
     this.#electionTimer.unref?.();
   }
 
-  /** Logs a change of the node, unless another client of it does. */
+  /** Logs a change of the node's status, unless another client of the same node logs those. */
   logStatus(...record: Parameters<StatusTracker["log"]>): void {
     if (this.#context.settings.logsStatus !== false) this.log(...record);
   }

@@ -98,8 +98,8 @@ async function openStreams(
     const { revision: last } = await client.range(range, { ...options, limit: 1, keysOnly: true });
     const first = Math.min(start, last);
     const scan = client.scan(range, { ...options, revision: first, limit });
-    // The current revision stays readable even if its events are gone, as after a restore, so it is watched only
-    // for `fromRevision`, which reads nothing from the scan. If that fails, the next attempt starts beyond it.
+    // The events of the current revision may be gone although it is readable, as after a restore. Watch it only if `fromRevision`
+    // is set, in which case the scan supplies no versions. If that watch fails, the next attempt starts after it.
     const isWatched = first < last || (start === last && fromRevision !== undefined && fromRevision <= last);
     const watch = isWatched ? client.watch(target, { fromRevision: first, signal: options.signal }) : undefined;
     try {

@@ -39,7 +39,7 @@ import { ReadBatch, PointResultReader } from "../../core/kv/reads/point-reads.ts
 const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...REVISION_FILTERS]);
 const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy", "cursor"]);
 
-/** This often, a read of a leased record goes to the node, which renews its read lease only while it sees reads. */
+/** Interval at which one read of a leased record is sent to the node, which renews its read lease only while it sees reads. */
 const READ_LEASE_REPORT_INTERVAL_MS = 10_000;
 
 /** An unversioned record, or undefined if there is none, and the cluster's wall clock. */
@@ -136,7 +136,7 @@ export class LocalReads {
   revision(): number {
     if (this.seenRevision !== undefined) return this.seenRevision();
     const published = this.shared?.published() ?? 0;
-    // A repair replaces the table with one that may be behind it.
+    // Never go backwards: a repair replaces the table with one that may have an older revision.
     if (published > this.#revision) this.#revision = published;
     return this.#revision;
   }

@@ -17,7 +17,7 @@ export class LocalScan implements Scan {
   readonly #context: SenderContext;
   readonly #interval: KeyInterval;
   readonly #options: RangeOptions;
-  /** As they were at the call, because the caller may reuse its options before it reads the scan. */
+  /** Copied at the time of the call, because the caller may reuse its options object before it reads the scan. */
   readonly #limit: number;
   readonly #signal: AbortSignal | undefined;
   readonly #freshness: Freshness;
@@ -86,7 +86,7 @@ export class LocalScan implements Scan {
     const { order, keysOnly } = this.#options;
     const [limit, signal] = [this.#limit, this.#signal];
     const { maxStalenessMs: requestedMs, timeoutMs } = this.#freshness;
-    // The first page pins the revision, so its node is known to have it.
+    // Later pages can be eventual reads, because the node that served the first page has pinned its revision.
     const maxStalenessMs = requestedMs === ANY_STALENESS ? requestedMs : undefined;
     const freshness = { consistency: "eventual", minRevision: 0, maxStalenessMs, timeoutMs } as const;
     try {

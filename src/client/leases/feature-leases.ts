@@ -15,11 +15,11 @@ import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
 import type { LocalLease } from "./local-lease.ts";
 
-/** Maximum delay of an exit while its leases are revoked. That takes one write, so only an outage uses it up. */
+/** Maximum delay of an exit while its leases are revoked. Revoking takes one write, so this is reached only in an outage. */
 const EXIT_WAIT_MS_MAX = 500;
 /**
- * How long an exiting member then stays in its cluster. Its successors need a few more writes, such as the claim of a job,
- * which would otherwise wait for an election or for a pair's tiebreaker.
+ * How long an exiting member then stays in its cluster. The replicas that take over its work need a few writes, for example to
+ * claim its jobs. Without its vote, those would wait for an election or for a pair's tiebreaker.
  */
 const EXIT_LINGER_MS = 200;
 
@@ -45,7 +45,7 @@ export class FeatureLeases {
     this.#isNeededByPeers = isNeededByPeers;
   }
 
-  /** Call it before the grant is sent, and undo it once the lease has ended. */
+  /** Registers a lease. Call it before the grant is sent, and call the returned function once the lease has ended. */
   add(lease: FeatureLease): Undo {
     const { settings, isClosed } = this.#context;
     if (settings.releaseOnExit && this.#port.canRevokeAtExit === true && !isClosed)
@@ -58,7 +58,7 @@ export class FeatureLeases {
     this.#removeExitHandler?.();
   }
 
-  /** Returns the futex word that reports the end of the revocations, if there are any. */
+  /** Starts revoking all leases. Returns the futex word that signals completion, or undefined if there is nothing to revoke. */
   giveUp(): Int32Array | undefined {
     const { calls, isClosed } = this.#context;
     const leases = [...this.#leases];

@@ -58,7 +58,7 @@ export class LocalLeases implements Leases {
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     const deadline = clock.now() + timeoutMs;
     const slot = new LeaseDeadline();
-    // A feature always chooses the ID.
+    // Features always pass an ID, so `requestedId` is set.
     const entry: FeatureLease | undefined = isFeatureLease ? { id: requestedId!, caller: this.#caller, slot } : undefined;
     const onEnded = entry === undefined ? () => {} : this.#heldLeases.ofFeatures.add(entry);
     try {

@@ -60,7 +60,7 @@ export class Lister {
     this.root = mapKey(toBytes(namespace, "prefix"));
   }
 
-  /** Returns a key of this client as a listing spells it. */
+  /** Converts a key to the form used in listings: with the namespace, and one character per byte. */
   encode(key: Key, argument: string): string {
     const bytes = toBytes(key, argument);
     if (this.root.length + bytes.length > KEY_BYTES_MAX)

@@ -100,7 +100,7 @@ export class Namespace implements Client {
     return this.#parentClient;
   }
 
-  // The options are passed on with whatever follows them, so that the parent rejects a callback.
+  // These methods forward all trailing arguments, so that the parent can reject a callback passed by mistake.
 
   async get(key: Key, ...rest: [ReadOptions?]): Promise<KeyValue | undefined> {
     return this.#prefix.kv(await this.#parent.get(this.#prefix.key(key), ...rest));

@@ -9,7 +9,7 @@ export interface Declared {
 
 interface Generation {
   readonly members: Set<Declared>;
-  /** Whether the tick in which it was declared has ended. */
+  /** Whether the tick in which these declarations were made has ended. Later ones replace them. */
   isSealed: boolean;
 }
 
@@ -17,8 +17,8 @@ interface Generation {
 export type Declarations = Map<string, Generation>;
 
 /**
- * With `allowsSiblings`, declarations of one tick do not replace each other, since they cannot be a reload. Returns the
- * function that withdraws the declaration.
+ * Registers `work`, replacing earlier work with this identity, and returns a function that unregisters it. With `allowsSiblings`,
+ * declarations made in the same tick coexist, because they cannot come from a reload.
  */
 export function declare(declarations: Declarations, identity: string, work: Declared, allowsSiblings: boolean): () => void {
   const previous = declarations.get(identity);
@@ -38,7 +38,7 @@ export function declare(declarations: Declarations, identity: string, work: Decl
 
 const REGISTRY = Symbol.for("d-engine.declarations");
 
-/** Returns the declarations that all clients of this thread with this key share, for as long as it runs. */
+/** Returns the declarations shared by all of this thread's clients that pass the same key. They last as long as the thread. */
 export function sharedDeclarations(key: string): Declarations {
   const registry = ((globalThis as { [REGISTRY]?: Map<string, Declarations> })[REGISTRY] ??= new Map<string, Declarations>());
   if (!registry.has(key)) registry.set(key, new Map());

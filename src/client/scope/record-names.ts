@@ -17,7 +17,10 @@ export function toRecordPrefix(text: string): Uint8Array {
   );
 }
 
-/** Returns the text, or its hash if it is too long. A hash is not hashed again, so the CLI accepts the keys that it lists. */
+/**
+ * Returns the text, or its hash if it is too long. A hash is short enough to be returned unchanged, so a name
+ * from a listing can be passed back.
+ */
 export function shortened(text: string): string {
   const isPlain = Buffer.byteLength(text) <= RECORD_NAME_BYTES_MAX && !/\p{Surrogate}/u.test(text);
   // Unlike UTF-8, UTF-16 keeps lone surrogates distinct.

@@ -39,7 +39,7 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   readonly isEtcd?: boolean;
   /** Whether calls cross a network. */
   readonly isRemote?: boolean;
-  /** For reads that a `minRevision` makes safe at any level. Undefined if only the default may be used. */
+  /** The consistency for reads that `minRevision` already makes safe. Undefined if the client allows only its default. */
   readonly cheapestConsistency: "eventual" | undefined;
   /** What the features count for the client's metrics, if it has any. See metricsOf(). */
   readonly metrics?: Map<() => unknown, unknown>;
@@ -53,13 +53,13 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   clusterId(): string;
   /** Returns whether auth is enabled or, for a remote client, whether it has credentials. */
   usesAuth(): boolean;
-  /** Makes the cluster independent of a process that is about to crash. Returns undefined if there is nothing to do. */
+  /** Gives up this member's vote before its process crashes. Returns undefined if there is nothing to do. */
   resign?(): Promise<void> | undefined;
   /** Returns whether this client keeps the lease alive. */
   keepsAlive(lease: LeaseId): boolean;
   /** Shows that the application's thread is not hung, even though it has not returned to the event loop. */
   heartbeat(): void;
-  /** Returns the ID for a feature's lease, if another process can then recognize it once this one has died. */
+  /** Returns a lease ID that another process can recognize, and revoke, after this one has died (sharing/process-leases.ts). */
   readonly newLeaseId?: () => LeaseId | undefined;
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
   readonly declarations?: Declarations | undefined;
@@ -217,19 +217,19 @@ export class Scope implements WorkControl {
     this.signals.addCleanup(cleanup);
   }
 
-  /** The next close() is the last, and waits for `drained` as it does for background work. */
+  /** Makes the next close() take effect even if the client is shared, and makes it wait for `drained`. */
   prepareExit(drained: Promise<unknown>): void {
     this.references = 1;
     this.#drained = drained;
     this.#resources.add({ close: async () => void (await drained) });
   }
 
-  /** For work that an adapter has created. A test cluster advances its time while this is pending. */
+  /** Waits for an adapter's background work to close. A test cluster overrides this to advance virtual time meanwhile. */
   awaitClose(closing: Promise<void>): Promise<void> {
     return closing;
   }
 
-  /** A framework's shutdown begins here, so this counts toward the deadline. */
+  /** Closes only the background work. Frameworks call this as the first step of their shutdown, so it starts the deadline. */
   async closeWork(options: CloseOptions): Promise<void> {
     if (this.references <= 1) await this.#closeWork(this.#limitGrace(options));
   }

@@ -15,7 +15,10 @@ import { scopeOf } from "./scope.ts";
 export class SignalHandler implements Stoppable, SignalHandling {
   /** How long a signal waits for a client that is still opening. */
   openingTimeoutMs: number = CLOSE_TIMEOUT_MS_DEFAULT;
-  /** This thread's engines on the same data directory. One that stayed open would inherit the node, and exit without leaving. */
+  /**
+   * This thread's engines on the same data directory. They are closed too, or one would take over the node and
+   * then exit without leaving the cluster.
+   */
   siblings: Iterable<{ readonly engine: Client }> = [];
   readonly #signals = getStopSignals();
   readonly #clock = createNodeClock();
@@ -29,7 +32,10 @@ export class SignalHandler implements Stoppable, SignalHandling {
     return this.#signals.isStopping;
   }
 
-  /** Settles like `open`, but never after a signal: the application must neither start nor crash while the process stops. */
+  /**
+   * Settles like `open`, unless a signal has arrived. It then never settles, so that the application neither starts nor crashes
+   * while the process stops.
+   */
   async open<T extends Client>(signal: AbortSignal | undefined, open: (signal: AbortSignal) => Promise<T>): Promise<T> {
     checkSignal(signal);
     if (this.isStopping) await new Promise(() => {});
@@ -37,7 +43,7 @@ export class SignalHandler implements Stoppable, SignalHandling {
     const undo = onAbort(signal, () => this.#abortOpening.abort(signal!.reason));
     try {
       const client = await (this.#opening = open(this.#abortOpening.signal));
-      // Beyond a limit, Engine.open returns an engine that is already open.
+      // Beyond ENGINES_PER_PROCESS_MAX, Engine.open returns an engine that is already open and may have a handler of its own.
       if ((scopeOf(client).signals ??= this) === this) this.#client = client;
       else this.#signals.delete(this);
       return client;
@@ -55,7 +61,7 @@ export class SignalHandler implements Stoppable, SignalHandling {
     else this.#cleanups.push(cleanup);
   }
 
-  /** An engine can close by itself, and the application's server must then still stop on a signal. */
+  /** Keeps handling signals if there are onShutdown() functions, because the application's server must still be stopped. */
   onClosed(): void {
     if (this.#cleanups.length === 0) this.#signals.delete(this);
   }
@@ -100,7 +106,8 @@ export class SignalHandler implements Stoppable, SignalHandling {
       for (const result of results) if (result.status === "rejected") throw result.reason;
       return;
     }
-    // A replica that is starting may already be needed, so an aborted Engine.open leaves or seals before it rejects.
+    // The cluster may already depend on a replica that is still opening, so an aborted Engine.open leaves or seals the cluster
+    // before it rejects. Wait for that.
     const closed = this.#opening!
       .then((client) => client.close())
       .catch((error: unknown) => {

@@ -4,7 +4,9 @@ import { serializeError } from "serialize-error";
 import type { StoredError } from "../stored-error.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 
-/** Limits on a stored error with all that are nested in it, which keep it near a kilobyte. Names and codes are labels. */
+/**
+ * Limits on a stored error, including its nested errors, which keep it near a kilobyte. `maxLabelLength` is for names and codes.
+ */
 const STORED_ERROR = { maxDepth: 6, maxErrors: 8, maxCharacters: 1_000, maxLabelLength: 64, maxStackLength: 2_000 };
 
 /** What remains of the limits for one error and all that are nested in it. */
@@ -18,14 +20,17 @@ export function toStoredError(thrown: unknown): StoredError {
   try {
     if (typeof thrown !== "object" || thrown === null) return parseStoredError(thrown);
     const fields = serializeError(withSuppressedErrors(thrown), { maxDepth: STORED_ERROR.maxDepth, useToJSON: false });
-    // A Map or a Response has no fields. Custom inspection is off, because it would print the latter's cookies.
+    // A Map or a Response has no fields. Custom inspection is off, because it would print a Response's cookies.
     return parseStoredError(Object.keys(fields).length > 0 ? fields : inspect(thrown, { depth: 0, customInspect: false }));
   } catch {
     return { name: "Error", message: "the thrown value cannot be serialized" };
   }
 }
 
-/** `using` throws a SuppressedError if both a block and its disposal fail. The library drops both of those errors. */
+/**
+ * `using` throws a SuppressedError if both a block and its disposal fail. serializeError() would drop both
+ * nested errors, so list them in `errors`.
+ */
 function withSuppressedErrors(thrown: object): object {
   const { name, message, error, suppressed } = thrown as Record<string, unknown>;
   return name === "SuppressedError" ? { name, message, errors: [error, suppressed] } : thrown;

@@ -25,13 +25,13 @@ export class FailureLog {
     const count = this.#limiter.record(reason, this.#clock.now());
     if (count === 0) return;
     const message = `${describeSubject(context)} failed${count > 1 ? ` (${count} times since the last report)` : ""}: ${reason}`;
-    // A lost claim is routine after a crash, and its stack shows only the worker.
+    // Omit the stack if a worker has lost a job. That is routine after a crash, and the stack would show only the worker's code.
     const stack = EngineError.is(error, "LOST") && error.details.resource === "job" ? undefined : stackOf(error);
     if (this.#log !== undefined) this.#log({ level: "error", message, fields: { ...context, count, ...(stack && { stack }) } });
     else emitProcessWarning(Object.assign(new Error(message, { cause: error }), { name: "DEngineWarning", detail: stack }));
   }
 
-  /** `event` continues a sentence that starts with the subject. */
+  /** `event` is appended to the name of the work that `context` describes, so it must start with a verb. */
   warn(event: string, context: ErrorContext): void {
     const count = this.#limiter.record(event, this.#clock.now());
     if (count === 0) return;

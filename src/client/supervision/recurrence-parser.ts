@@ -55,7 +55,7 @@ export function describeAmbiguity(cron: string): string | undefined {
     );
   for (const [, start = "", step] of weekday.matchAll(/(?<=^\+?|,)(\w+)\/(\d+)/g)) {
     const first = WEEKDAYS.includes(start) ? WEEKDAYS.indexOf(start) : Number(start);
-    // The others count up to 7, which is also Sunday.
+    // Other libraries continue a step up to 7, which also means Sunday.
     if (first > 0 && first < 7 && (7 - first) % Number(step) === 0)
       return "excludes Sunday, whereas BullMQ and the cron package include it; list the weekdays instead";
   }

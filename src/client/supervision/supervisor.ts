@@ -81,7 +81,7 @@ export abstract class Supervisor implements BackgroundWork {
     return this.close();
   }
 
-  /** Stale code gets no grace period. */
+  /** Stops this work because a later declaration has replaced it. Its code is outdated, so it gets no grace period. */
   onReplaced(successor: Supervisor): void {
     // Work that was closed on purpose keeps its grace period.
     if (this.shutdown.stopping.isCancelled()) return;
@@ -89,7 +89,7 @@ export abstract class Supervisor implements BackgroundWork {
     const message = `${describeSubject(this)} was replaced by a later declaration${advice}`;
     const reason = new EngineError("CLOSED", message, {});
     const isSecondWorker = this.kind === "queue" && successor.scope.host === this.scope.host && !isDevelopment();
-    // These are more likely mistakes than reloads.
+    // Report the replacements that are more likely to be a mistake than a hot reload.
     if (isSecondWorker || successor.kind !== this.kind) this.report(reason);
     this.shutdown.begin({ graceMs: 0 }, () => reason);
   }
@@ -129,7 +129,10 @@ export abstract class Supervisor implements BackgroundWork {
     }
   }
 
-  /** Records an error that is being retried. A failover concerns nobody, so only an unbroken series of them is reported. */
+  /**
+   * Records an error that is being retried. A brief failover is not worth reporting, so errors are reported only once they have
+   * persisted for OUTAGE_REPORT_MS.
+   */
   noteOutage(error: unknown): void {
     const { clock, timeoutMs } = this.scope.host;
     const now = clock.now();
@@ -143,7 +146,7 @@ export abstract class Supervisor implements BackgroundWork {
 
   /** Never throws. */
   report(error: unknown, subject?: Pick<ErrorContext, "jobId" | "item">): void {
-    // The exit is what lost the work, and a report would be printed ahead of its cause.
+    // Errors in the exit handler are caused by the exit. Reporting them would bury the exception that caused it.
     if (isInExitHandler()) return;
     const context = { kind: this.kind, name: this.name, ...subject };
     const { clock, log } = this.scope.host;
@@ -152,7 +155,7 @@ export abstract class Supervisor implements BackgroundWork {
     if (onError === undefined) return write(error);
     const writeBoth = (cause: unknown): void => {
       write(error);
-      // Rethrowing the error is no second failure.
+      // If onError merely rethrew the error, log it only once.
       if (cause !== error) write(new Error("onError threw", { cause }));
     };
     invokeCallback(() => onError(error, context), writeBoth);
@@ -166,7 +169,7 @@ export abstract class Supervisor implements BackgroundWork {
 
   async #supervise(): Promise<void> {
     const { stopping } = this.shutdown;
-    // A presence key runs no function, and exists already.
+    // holdWork() does not apply to a presence key, which runs no function and has already been written.
     const held = this.kind === "presence" ? undefined : this.scope.heldUntil;
     if (held !== undefined) await stopping.race(held).catch(() => {});
     await this.repeat(stopping, () =>

@@ -133,8 +133,8 @@ export class AuthCache {
   }
 
   /**
-   * Call before the write of a caller that is restricted although auth may never have been enabled. Without a secret, it
-   * could predict the IDs of implicit leases and occupy them.
+   * Proposes the secret that makes the IDs of implicit leases unpredictable, unless one exists. Enabling auth sets it, but
+   * engine.as() restricts callers even without auth. Call this before such a caller writes, or it could occupy those IDs.
    */
   initSecret(): void {
     if (this.#hasProposedSecret || this.authStore.leaseCipher !== undefined) return;

@@ -70,7 +70,9 @@ export function applyRateLimits(
   return call;
 }
 
-/** Such polls are exempt like keep-alives. Otherwise, many idle workers would leave no operations for their claims. */
+/**
+ * A queue worker's polls are exempt, like keep-alives. Otherwise idle workers could use up the limit and leave none for claims.
+ */
 function isWorkerPoll(query: Uint8Array): boolean {
   const { kind }: { readonly kind?: unknown } = decodeJson(query) ?? {};
   return kind === "claimable" || kind === "worker";

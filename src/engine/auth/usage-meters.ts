@@ -76,7 +76,7 @@ export class UsageMeters {
     Atomics.add(this.#words, this.#claim(limit) + REJECTED, BigInt(operations));
   }
 
-  /** Returns the offset of the limit's words. The first thread to see a new limit clears them. */
+  /** Returns the offset of the limit's counters. The first thread to see a new limit in a slot resets them. */
   #claim({ slot, since }: Pick<UsageLimit, "slot" | "since">): number {
     const words = this.#words;
     const offset = slot * WORDS;

@@ -58,7 +58,7 @@ export class CertificateManager {
     this.setAuthEnabled(status.node.isAuthEnabled === true);
   }
 
-  /** The node presents them, so it is sent each renewal. */
+  /** Watches the peer certificates, and sends each renewal to the node, which owns the peer connections. */
   #addPeerCertificate(presented: PeerCertificateConfig): void {
     const present = (renewed: Partial<PeerCertificateConfig>): void => {
       presented = { ...presented, ...renewed };

@@ -15,9 +15,12 @@ import type { StoreSource } from "../../client/backup-access.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { parsePastTime } from "../../host/time-text.ts";
 
-/** How many of its machine's addresses a replica advertises per IP family. The list must fit in the name of a file. */
+/** Maximum number of addresses that a replica advertises per IP family. The list must fit in the name of a file. */
 const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
-/** Likewise, so that dead replicas do not use up MEMBERS_MAX. A replica that is removed while it runs must be restarted. */
+/**
+ * Default for peer.removeAfterMs with discovery. It is short, so that dead replicas do not use up MEMBERS_MAX. A replica that is
+ * removed while it runs must be restarted.
+ */
 const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 
 export interface ResolvedDiscovery {

@@ -5,7 +5,7 @@
 
 /** Upper limit on the default of limits.maxDataBytes, which is otherwise a quarter of the available memory. */
 const DEFAULT_DATA_BYTES_CEILING = 2 * 1024 ** 3;
-/** It includes the client's stream. */
+/** Memory per idle watch, including its client's stream. */
 const IDLE_WATCH_BYTES = 8_192;
 
 /** Each limit is a fraction of the memory, clamped to a range. */

@@ -76,7 +76,7 @@ import { HOUR_MS } from "../../host/time-units.ts";
 const JOIN_KEY_LENGTH_MIN = 32;
 /** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
 const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
-/** It leaves one day in which any member can still be downgraded. */
+/** Default for finishUpgradeAfterMs. It leaves one day in which any member can still be downgraded. */
 const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
 /** Largest size at which the WAL rolls over to a new segment. */
 const WAL_SEGMENT_BYTES_DEFAULT = 64 << 20;
@@ -88,7 +88,8 @@ const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
 /** Default for peer.replaceAfterMs, in election timeouts. Replicas that crash rarely return, and moving a vote is cheap. */
 const DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT = 5;
 /**
- * Default of `closeTimeoutMs` on an unknown platform, for a replica that may have to seal. Giving up sooner would save nothing.
+ * Default of `closeTimeoutMs` on an unknown platform, for a replica that may have to seal. It is long because nothing is gained
+ * by giving up before the process is killed.
  */
 const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
 /**

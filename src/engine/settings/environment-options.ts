@@ -43,7 +43,7 @@ export async function openWithVariables<T>(
     return await open(merged);
   } catch (error) {
     if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
-    // The option may appear nowhere in the application's code.
+    // Name the variables, because the invalid option may come from one of them and not from the application's code.
     throw invalidArgument(error.details.argument, `${error.details.reason} (the environment sets ${used.join(", ")})`);
   }
 }
@@ -72,10 +72,10 @@ function mergeVariables(
       const text = variables.get(source);
       if (text !== undefined) config.set(setting.name, { value: parseSettingValue(setting, text, source), source });
     }
-    // The option overrides this value later.
+    // A placeholder for a setting that the options provide. The option replaces it when the two are merged.
     const present = { value: "option", source: "options" };
     if (options.discovery !== undefined) config.set("discovery", present);
-    // The other variables of these two groups require them.
+    // The other backup and audit variables are rejected unless backup-url and audit-log are set.
     if (options.backup?.url !== undefined) config.set("backup-url", present);
     if (options.audit?.to !== undefined) config.set("audit-log", { value: String(options.audit.to), source: "options" });
     const settings = new SettingsReader(config);

@@ -23,8 +23,8 @@ const SLOW_SYNC_WARNING_MS = 1_000;
  */
 const INLINE_APPEND_TTL_MS_MIN = 5_000;
 /**
- * Fraction of the log's reserve that entries held back for a follower may occupy. If all disks fill
- * up, the follower must still have space for them to reach the deletions that follow.
+ * Fraction of the log's reserve that the entries retained for a lagging follower may occupy. If all disks fill up, the follower
+ * must have space to append these entries, because the deletions that free space come after them in the log.
  */
 const HELD_ENTRIES_RESERVE_FRACTION = 1 / 16;
 const URGENT_KINDS: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([

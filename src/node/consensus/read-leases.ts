@@ -25,19 +25,19 @@ import { readLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-fram
 
 /** How long other members assume that a lease lasts, and thus how long a dead holder delays a write. The same on all members. */
 export const READ_LEASE_MS = 500;
-/** How long its holder uses it. The rest allows for clock drift. */
+/** How long the holder of a lease uses it. The difference from READ_LEASE_MS allows for clock drift. */
 const READ_LEASE_USABLE_MS = 450;
-/** A lease is renewed in the first iteration after the minimum, which a heartbeat usually causes anyway. */
+/** A lease is renewed in the first iteration after `min`, usually that of a heartbeat. At `max`, a timer forces an iteration. */
 const RENEWAL_MS = { min: 190, max: 300 };
 /** A member stops renewing this long after its last read, so that an unused lease costs nothing. */
 const READ_LEASE_IDLE_MS = 30_000;
-/** The call ID of the leader's own reads, whose failures go nowhere. */
+/** The call ID of the reads with which the leader grants leases. No caller has it, so their failures are dropped. */
 const GRANT_CALL = Number.MIN_SAFE_INTEGER;
 
 /** What the leader knows about a member that holds a lease or publishes writes. */
 interface Participant {
   leaseUntil: number;
-  /** The last index that it was asked to invalidate, and the last below which it is known to serve nothing. */
+  /** The last index sent to it in "invalidate", and the last index that it is known to wait for before it serves a read. */
   invalidating: number;
   invalidated: number;
   /** The last index that it asked to publish, and the last that was confirmed to it. */
@@ -48,7 +48,7 @@ interface Participant {
 interface HeldResponse {
   readonly index: number;
   readonly results: Uint8Array;
-  /** When every lease that misses the write has ended. */
+  /** The time by which all leases that could serve the state before this write have expired. */
   readonly safeAt: number;
   readonly deadline: number;
   readonly timeoutMs: number;
@@ -60,14 +60,14 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   #lease: ReadLease = { index: 0, until: 0, wallUntil: 0 };
   #request: { readonly id: number; readonly at: number; readonly wallAt: number } | undefined;
   #requestedAt = Number.NEGATIVE_INFINITY;
-  /** It starts at a random number, so that a grant from before a restart matches no request. */
+  /** Starts at a random number, so that a grant from before a restart matches no request. */
   #nextRequestId: number;
   #usedAt = Number.NEGATIVE_INFINITY;
   /** In the order of their indexes. Bounded by the limit on callers' pending calls. */
   readonly #held = new Map<CallId, HeldResponse>();
   #heldIndex = 0;
   #publishingIndex = 0;
-  /** On the leader of #term. */
+  /** Empty unless this member is the leader of #term. */
   readonly #participants = new Map<MemberId, Participant>();
   #term = 0;
   /** When a pending publication may next advance without a message. */
@@ -79,7 +79,10 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     this.#nextRequestId = context.bootId * 2 ** 20;
   }
 
-  /** Returns the index that a read must wait for, or undefined if there is no lease. Either way, it keeps one from now on. */
+  /**
+   * Returns the index that a read must wait for, or undefined if there is no lease. In both cases, this member then requests and
+   * renews a lease until it has been idle for READ_LEASE_IDLE_MS.
+   */
   use(now: number): number | undefined {
     const { index, until, wallUntil } = this.#lease;
     this.#usedAt = now;
@@ -134,7 +137,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     else this.#context.send(to, "urgent", readLeaseFrame.encode(message));
   }
 
-  /** What a message says about an index stays true, so it does not matter how late it arrives, or in which term. */
+  /** A statement about a committed index never becomes false, so a message is valid however late it arrives, and in any term. */
   #receive(from: MemberId, { step, id, index }: ReadLeaseMessage, raft: Raft, now: number): void {
     if (step === "grant") return this.#onGrant(id, index);
     if (step === "published") return this.#release(index, now);
@@ -197,7 +200,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     });
   }
 
-  /** Invalidates the pending indexes at the holders, and confirms those that no lease can miss any more. */
+  /** Sends "invalidate" to the holders that lack a pending write, and "published" for the writes that every live lease covers. */
   #publish(raft: Raft, now: number): void {
     if (!this.#isLeader(raft)) return;
     const participants = [...this.#participants];

@@ -83,7 +83,10 @@ export interface Identity {
    * rejoin. Otherwise undefined.
    */
   readonly removedFrom?: readonly string[] | undefined;
-  /** Why this member must never run again: it is a copy, or the bucket names another in a claim that it relied on. */
+  /**
+   * Why this member must never run again: its directory is a copy, or a claim in the bucket that it relied on
+   * names another member.
+   */
   readonly superseded?: string | undefined;
   /** This member has diverged from the majority, and serves nothing until it is repaired. */
   readonly isDiverged?: true | undefined;
@@ -96,7 +99,10 @@ export interface Identity {
   readonly electionTimeoutMs?: number | undefined;
   /** The backup that the cluster was restored from. Undefined if it started empty. */
   readonly restored?: RestoredBackup | undefined;
-  /** The generation for which discovery prepared this directory. Its cluster may start only once it has claimed that. */
+  /**
+   * The generation for which discovery prepared this directory. Its cluster may start only after this member has claimed the
+   * generation in the ledger.
+   */
   readonly generation?: number | undefined;
   /** Set if that generation replaces a cluster that had vanished. */
   readonly recovery?: Recovery | undefined;
@@ -120,6 +126,8 @@ export interface RestoredBackup {
   readonly clockMs: number;
   /** The backup's feature level, at which the cluster starts. */
   readonly featureLevel: number;
-  /** Set to the ID of a cluster that lost quorum, if this is one of its members' state and not a backup. */
+  /**
+   * Set if the state came from a surviving member of a cluster that lost its quorum, and not from a backup: that cluster's ID.
+   */
   readonly lostCluster?: string | undefined;
 }

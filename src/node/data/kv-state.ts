@@ -259,7 +259,7 @@ export class KvState implements ReplicatedState {
 
   get usedBytes(): number {
     const { kv, table } = this.#machine;
-    // Granting a lease needs no permission, so leases alone must not fill the store.
+    // Only leases with keys count. Granting a lease needs no permission, so any user could otherwise exhaust the quota.
     const indexBytes = table.keys * KEY_INDEX_BYTES + kv.data.leases.countWithKeys * LEASE_INDEX_BYTES;
     return kv.usedBytes + Math.max(0, indexBytes - this.#indexBytesFree);
   }

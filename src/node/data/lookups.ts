@@ -21,7 +21,7 @@ const LOOKUP_WAITS_MAX = 50_000;
 /** A wait responds this long before its call would time out. */
 const LOOKUP_WAIT_MARGIN_MS = 1_000;
 
-/** Its `waitUntil` is 0 if it does not wait, or has waited. */
+/** `waitUntil` is 0 if the lookup is not a long poll, or if its wait has ended. */
 interface PendingLookup extends LookupWait {
   readonly feature: FeatureLookups;
   readonly deadline: number;
@@ -96,7 +96,7 @@ export class Lookups implements LookupContext {
     const startedAt = this.#context.now();
     for (const [id, lookup] of this.#pending) {
       const { call, deadline } = lookup;
-      // Until a restored cluster knows the time, it would return records that have long expired.
+      // A restored cluster defers lookups until its first time mark, because it would otherwise return records that have expired.
       if (now < deadline && (unread.freeBytes(id) <= 0 || this.machine.unversioned.hasStaleClocks)) continue;
       this.#pending.delete(id);
       if (now >= deadline) this.#context.fail(id, queueTimeoutError(`read timed out after ${call.timeoutMs} ms`, call.timeoutMs));

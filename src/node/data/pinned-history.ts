@@ -42,7 +42,8 @@ export class PinnedHistoryLimiter {
     this.#previousBytes = retainedBytes;
     const max = Math.max(this.#minBytes, usedBytes);
     if (retainedBytes <= max || isFalling) return;
-    // Most of it may be superseded unversioned records, which only snapshots pin, whatever their revision.
+    // If most retained bytes are superseded unversioned records, abort the oldest snapshot, whatever its
+    // revision. Scans do not pin such records.
     if (state.retainedHistoryBytes < retainedBytes / 2) this.#snapshots.abortOldest(Number.POSITIVE_INFINITY, max);
     else [this.#scans, this.#snapshots].some((readers) => readers.abortOldest(state.lowestPinnedRevision, max));
   }

@@ -11,7 +11,10 @@ export function lookUpRevisions(kv: KvMachine, { call, revisions, keys }: Call<"
   return { kind: "revisions", call, times, authors: findAuthors(kv, revisions, keys) };
 }
 
-/** The caller may read the keys, so it learns an author only if that revision wrote the corresponding key. */
+/**
+ * Returns the author of each revision, or "" unless that revision wrote the key at the same position in `keys`. The caller is
+ * authorized only for those keys, and must not learn who wrote others.
+ */
 function findAuthors(kv: KvMachine, revisions: readonly number[], keys: Uint8Array): readonly string[] {
   const { table } = kv;
   const decoder = new ByteStringReader(keys);

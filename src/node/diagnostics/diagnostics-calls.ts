@@ -57,7 +57,7 @@ export class DiagnosticsCalls implements PendingCalls {
     const status = this.#sources.status();
     const report = { ...this.#createReport(sinceMs), clockOffsetMs: 0, clockUncertaintyMs: 0, roundTripMs: 0 };
     const commitIndex = raft?.commitIndex ?? 0;
-    // The other half of a short timeout is left for the response to reach the caller.
+    // Wait for at most half of the timeout, so that the response reaches the caller in time.
     const waitMs = Math.min(DIAGNOSTICS_WAIT_MS, timeoutMs / 2);
     const members = new Map<MemberId, EncodedMemberDiagnostics>();
     const request = diagnosticsRequestFrame.encode({ bootId, request: call, sinceMs });

@@ -3,7 +3,10 @@
  * for a request that turns out to be slow.
  */
 
-/** Log writes and commits whose times are retained. A request older than that many has its wait counted as replication. */
+/**
+ * Number of log writes, and of commits, whose times are retained. If a request's records are gone, its wait
+ * counts as replication.
+ */
 const TIMELINE_RECORDS = 4_096;
 
 /** A period on the node's clock. `to` is Infinity until it ends. */

@@ -67,7 +67,7 @@ export class Monitor implements PolledComponent {
   readonly #traces = new Map<CallId, Trace>();
   #probe: EventLoopProbe | undefined;
   #now = 0;
-  /** The last periods in which the node's thread was blocked: for any reason, and by an inline append. */
+  /** The last period in which the node's thread was blocked for any reason, and the last in which an inline append blocked it. */
   #stall = NEVER;
   #inlineAppend = NEVER;
 
@@ -197,14 +197,15 @@ export class Monitor implements PolledComponent {
   ): Pick<EncodedSlowRequest, `${"duration" | "queue" | "sync" | "replication" | "apply"}Ms`> {
     const { appliedIndex } = this.#context.state;
     const isWrite = trace.call.kind === "write";
-    // A write's response directly follows its entry. A forwarded one that failed has waited for the next entry at least.
+    // A successful write is the entry that was just applied. The index of a failed forwarded write is unknown,
+    // so assume the next.
     const index = hasSucceeded ? appliedIndex : trace.index || appliedIndex + 1;
     const submittedAt = Math.min(trace.submittedAt, trace.indexKnownAt, now);
     const committedAt = Math.min(Math.max(isWrite ? this.timeline.findCommitTime(index) : trace.indexKnownAt, submittedAt), now);
     const queued = { from: trace.issuedAt, to: submittedAt };
     const submitted = { from: submittedAt, to: committedAt };
     const writing = intersect(submitted, (isWrite ? this.timeline.findWrite(index) : undefined) ?? NEVER);
-    // An inline append blocks the thread, but the disk is to blame.
+    // A stall that overlaps an inline append counts as disk time.
     const stalled = lengthOf(intersect(this.#stall, this.#inlineAppend)) > 0 ? NEVER : intersect(submitted, this.#stall);
     const queuedForDiskMs = lengthOf(intersect(queued, this.#inlineAppend));
     const writingMs = lengthOf(writing) - lengthOf(intersect(writing, stalled));

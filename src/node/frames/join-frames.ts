@@ -34,7 +34,7 @@ export interface JoinRequest {
   readonly clusterId?: string | undefined;
 }
 
-/** Asked by a member that has no leader, of whoever is at a discovered address (leader-search.ts). */
+/** Sent by a member without a leader to a discovered address, to find out whether it has been removed (leader-search.ts). */
 export interface MembershipQuery {
   readonly clusterId: string;
   readonly memberId: MemberId;
@@ -121,7 +121,7 @@ export const leaderQuery: YesNoQuery = yesNoQuery("leader", "clusterId", "hasLea
 /** Asks whether the node at an address runs on the data directory with this incarnation, or on a copy of it. */
 export const twinQuery: YesNoQuery = yesNoQuery("twin", "incarnation", "isTwin");
 
-/** Only a member that cannot be dialed is given the leader. */
+/** `leader` is included only for a member that accepts no connections, because the leader cannot contact it. */
 export function encodeMembershipResponse(isRemoved: boolean, leader?: PeerAddress): Uint8Array {
   return encodeJson({ isRemoved, leader });
 }

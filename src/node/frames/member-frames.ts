@@ -59,7 +59,7 @@ export function decodeChangeMember(frame: Uint8Array): ChangeMemberFrame | undef
   if (what === "finishUpgrade")
     return isFeatureLevel(featureLevel) ? { bootId, request, change: { what, featureLevel } } : undefined;
   if (!isMemberId(id)) return undefined;
-  // Only a leader seals, and only when it leaves itself.
+  // A forwarded request never seals the cluster. Only a leader that is itself leaving does that.
   if (what === "leave") return { bootId, request, change: { what, id, seals: false } };
   if (what === "replace") return isMemberId(by) ? { bootId, request, change: { what, id, by } } : undefined;
   if (what === "add" && areDialable(peerAddress) && typeof promotable === "boolean")
@@ -125,7 +125,9 @@ export const renewTiebreakerFrame: JsonFrame<{ readonly tiebreaker: string }> = 
   tiebreaker: isTiebreaker,
 });
 
-/** A request for an echo; the echo; and a request that also reports that the receiver's frames do not arrive. */
+/**
+ * Tests a peer connection. "request" asks for an "echo". "report" does too, and adds that the recipient's frames do not arrive.
+ */
 export const linkCheckFrame: JsonFrame<{ readonly step: "request" | "echo" | "report" }> = jsonFrame(FRAME_LINK_CHECK, {
   step: isOneOf(["request", "echo", "report"] as const),
 });

@@ -95,7 +95,7 @@ export class TimeMarks implements PolledComponent {
     if (agreedMs === undefined) return true;
     this.#reportSkew(wallNow - agreedMs);
     const wallMs = Math.floor(this.#isSkewed ? agreedMs : wallNow);
-    // Reports are late by a varying message delay, which is no reason for another mark.
+    // The followers' reports jitter with the message delay, so a time derived from them needs a larger tolerance.
     const toleranceMs = this.#isSkewed ? WALL_CLOCK_SKEW_MS_MAX : WALL_CLOCK_DRIFT_MS_MAX;
     if (!isWallMs(wallMs) || (isMarked && Math.abs(wallMs - replicatedMs!) <= toleranceMs)) return true;
     const mark = raft.propose(timeMarkRecord(wallMs), "empty");

@@ -1,4 +1,7 @@
-/** Lists a feature's prefixes, which count as keys. It reads their current records, whatever the listing's revision. */
+/**
+ * Lists the prefixes of a feature's records. A prefix is visible to a caller that may read it as a key. Records have no history,
+ * so the listing's revision does not apply.
+ */
 import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
 import { prefixSpan } from "../../core/key-spans.ts";
 import { splitRecordKey } from "../../core/kv/unversioned/record-format.ts";
@@ -7,7 +10,7 @@ import { SEEK_COST } from "./key-listings.ts";
 import { ITEM_OVERHEAD_BYTES, ListingPage, type ListingContext } from "./listing-page.ts";
 import type { Sliced } from "./visible-keys.ts";
 
-/** Visits one record of each prefix. `describe` returns undefined for one of another feature. */
+/** Visits one record of each prefix. `describe` returns undefined for a prefix that belongs to another feature. */
 export function* listPrefixes<Item extends object>(
   { machine: { unversioned }, keys }: ListingContext,
   query: ListingQuery,

@@ -46,7 +46,8 @@ export class BackupFeed implements PolledComponent {
   }
 
   /**
-   * Whether a working backup lacks entries that the receiver of a snapshot never got, and could not upload as the next leader.
+   * Whether a healthy backup still lacks entries that a follower has skipped by receiving a snapshot. If that follower became the
+   * leader, it could not upload them.
    */
   get lagsSnapshot(): boolean {
     const { cursor, status } = this.#report ?? {};

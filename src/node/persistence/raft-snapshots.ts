@@ -263,7 +263,8 @@ export class RaftSnapshots implements PolledComponent {
   }
 
   /**
-   * A transfer pins what is overwritten meanwhile, also while its follower is down. Starting over beats running out of memory.
+   * Restarts the snapshot transfers if they pin too much memory. A transfer pins every record that is overwritten while it lasts,
+   * even while its follower is down.
    */
   #limitPinnedHistory(): void {
     const { state, options, log } = this.#context;

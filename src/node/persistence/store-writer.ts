@@ -53,7 +53,8 @@ const STORE_BATCHES_PER_CHECKPOINT = 16;
  */
 const STORE_PREAMBLE_COST_FACTOR = 4;
 /**
- * A batch is also due once superseded unversioned records take this multiple of its log bytes. A typical job has about as much.
+ * A batch is also due once the superseded unversioned records exceed this multiple of the batch's log size threshold. A typical
+ * job supersedes about this many bytes per byte of log.
  */
 const STORE_SUPERSEDED_FACTOR = 4;
 /** Bytes of the preamble read before yielding to the node's other work. */

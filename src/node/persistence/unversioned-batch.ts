@@ -24,7 +24,10 @@ export function unversionedPositionOf({ sequence, table, supersededBytes }: Unve
   return { sequence, endEvent: table?.endEvent ?? 0, supersededBytes };
 }
 
-/** Takes a store from `stored`, which is undefined for a new one, to `target`. Yields after each record that it visits. */
+/**
+ * Writes the changes between `stored` and `target`, or all records if `stored` is undefined because the store is new. Yields
+ * after each record that it visits.
+ */
 export function* writeUnversioned(
   parts: PartWriter,
   table: Table | undefined,

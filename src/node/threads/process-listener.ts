@@ -88,14 +88,14 @@ export class ProcessListener {
   close(): void {
     this.#listener.close();
     for (const [socket, connection] of this.#connections) {
-      // It carries the last revision, which the next node must have.
+      // The pong tells the process the last revision, so that it can check that the next node has lost no writes.
       connection.pong();
       socket.destroy();
     }
   }
 }
 
-/** The successors that can be the standby. It is the one that attached first, so that only one spends the memory. */
+/** The attached processes that can be the standby. Only the one that attached first is, because a standby costs memory. */
 class StandbyCandidates {
   readonly #processes = new Set<AttachedProcess>();
 
@@ -188,7 +188,7 @@ class AttachedProcess implements AttachmentPort {
     if (isSuccessor && !this.#succession.add()) return void this.#socket.destroy();
     this.#isSuccessor = isSuccessor;
     this.#isWelcomed = true;
-    // An engine in the host's process would die with it.
+    // An engine in the host's own process cannot be the standby, because it would die with the host.
     if (pid !== undefined && pid !== this.#description.pid) this.#node.candidates.add(this);
     this.#attachIfDue();
   }

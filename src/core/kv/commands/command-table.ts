@@ -38,13 +38,16 @@ export interface CommandDeclaration extends CommandTraits {
   readonly layout: CommandLayout;
   /** What follows the header of its result (results/result.ts). */
   readonly result: "none" | "previous" | "deletion" | "counter" | "index" | "renewal" | "session" | "txn" | "record";
-  /** They may alias the command's bytes. */
+  /** Returns the required permissions, whose keys may be views of the command's bytes. */
   readonly permissions: (command: header.CommandView) => readonly RequiredPermission[];
-  /** What it can add to the store, which rejects it when full. A transaction adds what its "operations" do. */
+  /**
+   * What it can add to the store. A full store rejects commands that add anything. "operations" depends on a
+   * transaction's content.
+   */
   readonly growth: "none" | "key" | "record" | "operations";
   /** Whether it counts toward the operation limits of users and prefixes. Deletions and renewals never do. */
   readonly countsTowardRate: boolean | ((command: header.CommandView) => boolean);
-  /** Otherwise only members propose it, and a server rejects it. */
+  /** Whether clients may send it. If not, only members propose it, and a server rejects it. */
   readonly fromClients: boolean;
 }
 

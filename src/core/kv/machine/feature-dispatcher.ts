@@ -29,7 +29,7 @@ export class FeatureDispatcher {
     }
   }
 
-  /** A number that grows with the cost of unversioned writes, in records. */
+  /** The cumulative cost of all unversioned writes, in records. Only differences are meaningful. */
   get cost(): number {
     const { sequence, writtenBytes } = this.#context.data.unversioned;
     return sequence + Math.floor(writtenBytes / (1 << TXN_COPY_BYTES_PER_RECORD_LOG2));

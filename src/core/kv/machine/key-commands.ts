@@ -75,7 +75,7 @@ export function deleteKey(context: CommandContext): void {
 
 function isHeld({ commands, data }: CommandContext, key: Uint8Array): boolean {
   const ref = data.live(key);
-  // The command has no value, so this number is its expected revision.
+  // The command has an empty value, so number() reads the field after it: the expected create revision.
   return ref !== 0 && data.table.createRevision(ref) === commands.number(0) && data.table.lease(ref) === commands.lease;
 }
 

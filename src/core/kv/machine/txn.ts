@@ -282,7 +282,10 @@ export class TxnExecutor implements PreviousSink {
     else if (op.kind === "record") this.#checkRecordOp(op);
   }
 
-  /** Each command is checked against the records as they were before the transaction, whose size bounds the error. */
+  /**
+   * Checks a feature's command against the records as they were before the transaction. Several commands can therefore overshoot
+   * a limit together, but by no more than the transaction's size.
+   */
   #checkRecordOp({ key, command }: TxnRecordOp): void {
     const records = this.#context.records!;
     const rejection = records.checkInTxn(key, command);

@@ -1,8 +1,8 @@
 /**
  * Converts a backup's state into the initial state of a new cluster.
  *
- * Every lease is reset to its full TTL, because the backup may lack its last renewals. That of a sealed cluster has them
- * all, so its leases keep their remaining time, less `sealedMs`. The new cluster's first entry expires those that are due.
+ * Every lease is reset to its full TTL, because the backup may lack its last renewals. The backup of a sealed cluster has all
+ * renewals, so its leases keep their remaining time, less `sealedMs`. The new cluster's first entry expires those that are due.
  * The state has no sessions, because their clients numbered their writes for another log.
  *
  * No token of the old cluster is valid, because the backup may lack a later logout or password change.

@@ -59,7 +59,9 @@ export class MvccStore {
     return Math.floor(clockMs) + (this.times.offsetMs ?? 0);
   }
 
-  /** Returns the window clock, which also counts the time that the cluster has spent scaled to zero, or as a backup. */
+  /**
+   * Returns the window clock: the lease clock plus the time for which the cluster was scaled to zero or existed only as a backup.
+   */
   windowMsAt(clockMs: number): number {
     return Math.floor(clockMs) + this.unversioned.windowOffsetMs;
   }

@@ -1,8 +1,9 @@
 /**
- * Records that end at a deadline. Each prefix has one record, its head, in a shared list of timers, at (when it has work, its
- * ID), for as long as it has entries. These are in the prefix's own lists, at (deadline, a sequence number).
+ * Unversioned records, called entries here, that expire at a deadline. A prefix's entries are in its own lists, ordered by
+ * (deadline, sequence number). While it has entries, a prefix also has a head record in a shared list of timers, ordered by (time
+ * of its next work, prefix ID).
  *
- * An entry past its deadline counts as absent, so the timer may be late. It removes many entries at a time.
+ * An entry past its deadline counts as absent, so the timer may fire late and remove many entries at once.
  */
 import { isCount } from "../../count.ts";
 import type { RecordRef } from "../table/table.ts";
@@ -57,7 +58,7 @@ export class ExpiringEntries {
     const ref = this.#findHead(prefix);
     const header = ref === 0 ? undefined : records.header(ref);
     const id = header?.tiebreak ?? records.createPrefixId();
-    // Deadlines that keep coming forward, as when windows end at midnight, would otherwise rewrite the head each time.
+    // Move the timer only if it is much too late. Otherwise a series of ever earlier deadlines would rewrite the head each time.
     if (header === undefined || header.rank > deadline + 2 * EXPIRY_SLACK_MS)
       records.put(format.recordKey(prefix, this.#kind.headTag), this.#encodeHead(id, deadline + EXPIRY_SLACK_MS));
     return id + ENTRIES;

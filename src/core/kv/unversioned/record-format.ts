@@ -22,10 +22,10 @@ const SEPARATOR = 0xff;
 
 /** The lists that all prefixes share. */
 export const NO_LIST = 0;
-/** Ranked by when their prefix has work, on the cluster's wall clock and on the window clock. */
+/** Timers, ordered by when their prefix has work: on the cluster's wall clock, and on the window clock. */
 export const WALL_TIMERS = 1;
 export const WINDOW_TIMERS = 2;
-/** The records that depend on a lease, at (its high word, its low word). Lists 4 to 7 belong to features. */
+/** The records that depend on a lease, ordered by the two words of the lease ID. Lists 4 to 7 belong to features. */
 export const LEASED_RECORDS = 3;
 /** A prefix's ID is a multiple of this, and its own lists follow that ID. The shared lists are those of ID 0. */
 export const LISTS_PER_PREFIX = 16;

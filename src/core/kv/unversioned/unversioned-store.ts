@@ -59,7 +59,7 @@ export interface UsageRecorder {
   record(key: Uint8Array, keys: number, bytes: number): void;
 }
 
-/** The number of records in each of a prefix's lists, then the size of each, then the number in all of them. */
+/** For one prefix: the record count of each list, then the byte size of each list, then the total record count. */
 type ListTotals = Float64Array;
 
 const ALL_LISTS = 2 * LISTS_PER_PREFIX;
@@ -87,7 +87,7 @@ export class UnversionedStore implements UnversionedScalars {
   readonly #reader = new ByteReader();
   /** By prefix ID, and only for prefixes that have a record in a list. */
   readonly #totals = new Map<number, ListTotals>();
-  /** All zero. Replacing a prefix's only record would otherwise allocate. */
+  /** A zeroed array kept for reuse, so that replacing a prefix's only record does not allocate. */
   #spareTotals: ListTotals | undefined = undefined;
   readonly #bytesByType = new Float64Array(256);
   /** By `userHash << 8 | type`, and only while it is not 0. */
@@ -256,7 +256,8 @@ export class UnversionedStore implements UnversionedScalars {
     this.writtenBytes += this.table!.valueBytes(ref);
     const header = this.header(ref);
     const before = previous === 0 ? undefined : this.header(previous);
-    // Accounting for the new record first keeps the totals of a list with one record.
+    // Count the new record before removing the old one, so that the totals of a prefix with one record are not
+    // dropped in between.
     this.#account(ref, header, 1);
     if (before !== undefined) this.#account(previous, before, -1);
     const isListed = before !== undefined && before.list !== NO_LIST;
