@@ -85,7 +85,7 @@ const CHUNKS = {
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   "engine-open": ["sharing/open-shared-engine", "engine/factory"],
   engine: ["engine/embedded-engine"],
-  "data-directory": ["engine/directory-in-use", "engine/member-identity"],
+  "data-directory": ["engine/directory-lock", "engine/member-identity"],
   "server-core": ["server/serve"],
   "cli-core": [
     "cli/process-io",

@@ -28,7 +28,9 @@ export function hedge<T>(
   { bytes = 0, isUrgent = () => true }: HedgeOptions = {},
 ): Promise<T> {
   let timer: Timer | undefined;
-  let [hedges, hasProgressed, isSettled] = [0, false, false];
+  let hedges = 0;
+  let hasProgressed = false;
+  let isSettled = false;
   const onProgress = (): boolean => (hasProgressed = !isSettled);
   return new Promise<T>((resolve, reject) => {
     const attempt = (): void => void send(onProgress).then(resolve, reject);

@@ -196,7 +196,8 @@ export class Timeline {
    */
   renewedBases(keyId: string, horizonMs: number): readonly Upload[] {
     return this.bases(keyId).filter((base, at, bases) => {
-      const [previous, next] = [bases[at - 1], bases[at + 1]];
+      const previous = bases[at - 1];
+      const next = bases[at + 1];
       return previous && next && hasSameData(previous, base) && hasSameData(next, base) && next.timeMs <= horizonMs;
     });
   }

@@ -136,7 +136,8 @@ function runReplica(engine: Engine, signal: AbortSignal): void {
   });
   void repeat(3_000, async () => {
     await engine.put(`carts/${between(1_000, 9_999)}`, JSON.stringify({ items: [pick(PRODUCTS)] }), { ttlMs: 20_000 });
-    const [group, product] = [pick(TENANTS), pick(PRODUCTS)];
+    const group = pick(TENANTS);
+    const product = pick(PRODUCTS);
     const domain = Math.random() < 0.1 ? pick(["closed", "closed", "full", "slow"]) : group;
     await emails.add({ template: "receipt", to: `orders@${domain}.example` }, { group });
     await searchIndex.add({ product, stock: between(0, 99) }, { debounce: { key: product, delayMs: 8_000 } });

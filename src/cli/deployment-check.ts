@@ -25,7 +25,9 @@ const CHECK_DIAL_MS = 1_000;
 export async function* checkReplica(env: NodeJS.ProcessEnv, stop: AbortSignal | undefined): AsyncGenerator<string> {
   const { node, discovery, backup } = await withEnvironment({ env }, async (options, host) => resolveOptions(options, host));
   if (discovery?.bucketUrl === undefined) throw invalidArgument("D_ENGINE_DISCOVERY", "must be the URL of a bucket or database");
-  const [clock, random, { listen, advertise }] = [createNodeClock(), createNodeRandom(), node.peer!];
+  const clock = createNodeClock();
+  const random = createNodeRandom();
+  const { listen, advertise } = node.peer!;
   const sources = [...new Set([discovery.bucketUrl, backup?.location.url ?? discovery.bucketUrl])];
   const buckets = await Promise.all(sources.map(async (source) => (await prepareBucket(source, "env", undefined))(clock)));
   const servers: Server[] = [];

@@ -54,7 +54,9 @@ function createProcessIo(): ProcessIo {
     },
     isTerminal: { stdin: isatty(0), stdout: isTTY, stderr: process.stderr.isTTY },
     signal: controller.signal,
-    ignoreRepeatedSigterm: () => void (ignoresSigterm = true),
+    ignoreRepeatedSigterm: () => {
+      ignoresSigterm = true;
+    },
     onHangup: (callback) => {
       process.on("SIGHUP", callback);
     },

@@ -49,8 +49,10 @@ export class ClientCore {
       },
     });
     calls.featureLevel = featureLevelIn(opened.status.members);
-    const context = (this.context = new ClientContext({ calls, clock, settings }));
-    const status = (this.status = new StatusTracker(context, opened.status));
+    const context = new ClientContext({ calls, clock, settings });
+    this.context = context;
+    const status = new StatusTracker(context, opened.status);
+    this.status = status;
     this.reads = new LocalReads(context);
     this.reads.seenRevision = port.revision?.bind(port);
     this.watches = new LocalWatches(context, {

@@ -83,7 +83,9 @@ class StoredKeyValue implements KeyValue {
   }
 
   get value(): Bytes {
-    return (this.#storedValue = toOwnedBytes(this.#storedValue));
+    const value = toOwnedBytes(this.#storedValue);
+    this.#storedValue = value;
+    return value;
   }
 
   text(): string {

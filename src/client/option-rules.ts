@@ -17,7 +17,9 @@ export function readOptions<Options extends object>(
   const defined: Record<string, unknown> = {};
   for (const [name, rule] of Object.entries(rules as Record<string, OptionRule<unknown>>)) {
     const value = options?.[name as keyof Options];
-    if (value !== undefined) rule((defined[name] = value), argument === "options" ? name : `${argument}.${name}`);
+    if (value === undefined) continue;
+    defined[name] = value;
+    rule(value, argument === "options" ? name : `${argument}.${name}`);
   }
   return defined as DefinedOptions<Options>;
 }

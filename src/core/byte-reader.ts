@@ -33,7 +33,8 @@ export class ByteReader {
   close(): boolean {
     const isComplete = this.#isValid && this.#at === this.#end;
     this.#view = EMPTY_VIEW;
-    this.#end = this.#at = 0;
+    this.#end = 0;
+    this.#at = 0;
     return isComplete;
   }
 
@@ -73,7 +74,10 @@ export class ByteReader {
   }
 
   #advance(bytes: number): boolean {
-    if (this.#at + bytes > this.#end) return (this.#isValid = false);
+    if (this.#at + bytes > this.#end) {
+      this.#isValid = false;
+      return false;
+    }
     this.#at += bytes;
     return true;
   }

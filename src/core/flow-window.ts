@@ -14,7 +14,8 @@ export class FlowWindow {
   #baseMs = Number.POSITIVE_INFINITY;
 
   constructor(minBytes: number, maxBytes: number) {
-    this.bytes = this.#minBytes = minBytes;
+    this.bytes = minBytes;
+    this.#minBytes = minBytes;
     this.#maxBytes = maxBytes;
   }
 

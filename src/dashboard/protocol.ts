@@ -14,7 +14,9 @@ import type { Span } from "../core/key-spans.ts";
 import type { Finding } from "../doctor/diagnose.ts";
 import type { KeyVersion } from "../client/kv.ts";
 
-/** No form can send this type, no other origin can without a preflight, and an application's body parsers ignore it. */
+/**
+ * Prevents CSRF: no form can send this type, and another origin needs a preflight. An application's body parsers also ignore it.
+ */
 export const CALL_CONTENT_TYPE = "application/x-d-engine-call";
 
 /** Bytes as a string with one character per byte, so that any key can be compared and sliced. */

@@ -97,7 +97,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   #backup: RunningBackup | undefined;
   #departure: Departure | undefined;
 
-  /** The engine then leaves its cluster when it closes, unless it is told otherwise. */
+  /** Makes close() leave the cluster by default. */
   static setDeparture(engine: EmbeddedEngine, departure: Departure): void {
     assert(engine.#departure === undefined, "an engine belongs to one replica");
     engine.#departure = departure;
@@ -357,7 +357,8 @@ function startThreadReporter({ calls, clock }: ClientContext, reads: LocalReads)
     interval = currentInterval;
     if (reads.sharedReadCount === 0 && delayMs < THREAD_REPORT_DELAY_MS_MIN && now - reportedAt < THREAD_REPORT_IDLE_MS) return;
     calls.send({ kind: "threadReport", sender: calls.newId(), reads: reads.sharedReadCount, delayMs });
-    reads.sharedReadCount = delayMs = 0;
+    reads.sharedReadCount = 0;
+    delayMs = 0;
     reportedAt = now;
   });
 }

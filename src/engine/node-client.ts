@@ -144,8 +144,10 @@ export function openNodeClient<T extends NodeClient>(
     port.onMessages((messages) => {
       for (const message of messages) {
         if (client !== undefined) client.receive(message);
-        else if (message.kind === "opened") resolve((client = create(message)));
-        else if (message.kind === "log") {
+        else if (message.kind === "opened") {
+          client = create(message);
+          resolve(client);
+        } else if (message.kind === "log") {
           const { level, message: text, fields } = message;
           logOrWarn(log, { level, message: text, fields }, message.isUrgent && text);
         } else if (message.kind === "openFailed") {

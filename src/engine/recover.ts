@@ -27,7 +27,7 @@ import { readMemberIdentity } from "./member-identity.ts";
 import type { RecoverOptions, RecoverResult } from "./restore-options.ts";
 import { checkEmptyDirectory, yieldUnlessAborted, createMemberDirectory } from "./restore.ts";
 import { rmSync } from "../host/node-files.ts";
-import { withDirectoryLock } from "./directory-in-use.ts";
+import { withDirectoryLock } from "./directory-lock.ts";
 
 /** Describes a survivor's state, to help an operator choose between survivors. */
 export interface RecoveryCandidate extends Pick<

@@ -87,7 +87,8 @@ export function endpointsOverlap(a: string, b: string): boolean {
 
 /** Returns whether one list has all endpoints of the other. Machines may share a part of their addresses, such as an alias. */
 export function isSameListener(a: string, b: string): boolean {
-  const [first, second] = [a.split(","), b.split(",")];
+  const first = a.split(",");
+  const second = b.split(",");
   return a !== "" && (first.every((each) => second.includes(each)) || second.every((each) => first.includes(each)));
 }
 

@@ -53,7 +53,10 @@ export async function checkLivenessSocket(directory: string, name: string, ident
   const address = isSame() ? bestEffort(() => openSocketAddress(directory, name)) : undefined;
   if (address === undefined) return "unknown";
   const isRefused = await new Promise<boolean>((resolve) => {
-    const socket = connectTcp(address.path, () => (socket.destroy(), resolve(false)));
+    const socket = connectTcp(address.path, () => {
+      socket.destroy();
+      resolve(false);
+    });
     socket.on("error", (error: NodeJS.ErrnoException) => resolve(error.code === "ECONNREFUSED"));
   }).finally(address.close);
   // The listener may have removed the file and closed in the meantime.

@@ -22,13 +22,17 @@ let own: ProcessIdentity | undefined;
 export function ownProcessIdentity(): ProcessIdentity {
   if (own !== undefined) return own;
   const { pid, platform } = process;
-  if (platform !== "linux") return (own = { scope: `${platform} ${hostname()}`, pid, startTime: "" });
+  if (platform !== "linux") {
+    own = { scope: `${platform} ${hostname()}`, pid, startTime: "" };
+    return own;
+  }
   const bootId = kernelBootId();
   const [pids, times] = ["pid", "time"].map((kind) => bestEffort(() => readlinkSync(`/proc/self/ns/${kind}`)) ?? "");
   // A /proc that was mounted for another PID namespace describes other processes under the same numbers.
   const stat = readStat("self");
   const scope = bootId === "" || pids === "" ? "" : `${bootId} ${pids} ${times}`;
-  return (own = { scope, pid, startTime: stat?.pid === pid ? stat.startTime : "" });
+  own = { scope, pid, startTime: stat?.pid === pid ? stat.startTime : "" };
+  return own;
 }
 
 /** "exited" is certain. A process is "unknown" if it belongs to another container, boot or host. */

@@ -13,7 +13,9 @@ export class StandbyThread {
     this.#file = file;
     this.#changedAt = readChangeTime(file);
     // A failure only loses the head start. The thread that is started instead reports it.
-    const forget = (): void => void (this.#worker = undefined);
+    const forget = (): void => {
+      this.#worker = undefined;
+    };
     this.#worker = bestEffort(spawn)?.on("error", forget).on("exit", forget);
     this.#worker?.unref();
   }

@@ -75,7 +75,8 @@ export function parseTimetable({ cron, everyMs, timeZone }: Timetable): NextOccu
   if (cron !== undefined || everyMs === undefined)
     throw invalidArgument("timetable", "must have exactly one of cron and everyMs");
   if (timeZone !== undefined) throw invalidArgument("timeZone", "applies only to a cron expression, not to everyMs");
-  const [min, max] = [SCHEDULE_INTERVAL_MS_MIN, SCHEDULE_INTERVAL_MS_MAX];
+  const min = SCHEDULE_INTERVAL_MS_MIN;
+  const max = SCHEDULE_INTERVAL_MS_MAX;
   if (!Number.isInteger(everyMs) || everyMs < min || everyMs > max)
     throw invalidArgument("everyMs", `must be an integer from ${min} to ${max}, got ${String(everyMs)}`);
   return (after) => (Math.floor(after / everyMs) + 1) * everyMs;
@@ -123,7 +124,8 @@ function cronOccurrences(expression: string, timeZone: string | undefined): Next
     return Number.POSITIVE_INFINITY;
   };
   return (after) => {
-    const [earlier, later] = [offsetAt(after - DST_SHIFT_MS_MAX), offsetAt(after + DST_SHIFT_MS_MAX)];
+    const earlier = offsetAt(after - DST_SHIFT_MS_MAX);
+    const later = offsetAt(after + DST_SHIFT_MS_MAX);
     if (earlier <= later) return nextFirstPass(after);
     // The clocks are set back nearby, repeating the local times from `transition + later` to
     // `repeatEnd`.
@@ -164,7 +166,8 @@ function parseCron(expression: string): LocalTimes {
     const syntax = { mode: "5-or-6-parts", sloppyRanges: true } as const;
     if (expression.includes(":")) throw new Error("dates are not supported");
     const pattern = new croner.CronPattern(expression, undefined, syntax);
-    pattern.year = everyYear ??= pattern.year;
+    everyYear ??= pattern.year;
+    pattern.year = everyYear;
     const search = (within: CronPattern, after: number): number =>
       new croner.CronDate(dateOf(after), 0).increment(within, CRON_OPTIONS, false)?.getTime() ?? Number.POSITIVE_INFINITY;
     const nextLocal: NextOccurrence = (after) => search(pattern, after);
@@ -208,7 +211,8 @@ function firstInstantOf(local: number, offsetAt: OffsetAt): number {
 /** Returns the first instant in (from, to] whose offset differs from that at `from`. */
 function findTransition(from: number, to: number, offsetAt: OffsetAt): number {
   const before = offsetAt(from);
-  let [low, high] = [Math.floor(from), Math.ceil(to)];
+  let low = Math.floor(from);
+  let high = Math.ceil(to);
   while (high - low > 1) {
     const middle = Math.floor((low + high) / 2);
     if (offsetAt(middle) === before) low = middle;

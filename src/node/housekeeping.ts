@@ -45,7 +45,8 @@ export class Housekeeping implements PolledComponent {
 
   /** Makes the components run at the next opportunity. */
   expedite(): void {
-    this.#steady = this.#deadline = undefined;
+    this.#steady = undefined;
+    this.#deadline = undefined;
   }
 
   onCall(kind: ToNode["kind"]): void {

@@ -30,7 +30,7 @@ import { earliestDeadline, type PolledComponent } from "./context/node-component
 import { createOpenProgressLogger } from "./context/open-progress.ts";
 import type { ReplicatedState, StateHost, StateRestorer } from "./context/replicated-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
-import { divergedError } from "./shutdown.ts";
+import { divergedError } from "./call-errors.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
 import { GracefulShutdown } from "./graceful-shutdown.ts";
 import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./membership/identity/corrupt-member.ts";
@@ -162,7 +162,7 @@ export class Node {
       readonly post = post;
       readonly log: NodeContext["log"] = (level, message, fields) => post({ kind: "log", level, message, fields });
       readonly send: NodeContext["send"] = (to, lane, frame) => node.#membership.relay.send(to, lane, frame);
-      readonly wake = () => node.#wakeForNews();
+      readonly wake = () => node.#wakeAllComponents();
       readonly defer = defer;
       readonly fail = (error: EngineError) => node.#fail(error);
       get state() {
@@ -379,7 +379,7 @@ export class Node {
   }
 
   /** Schedules an iteration in which every component runs. */
-  #wakeForNews(): void {
+  #wakeAllComponents(): void {
     (this.#components as Components | undefined)?.housekeeping.expedite();
     this.#wake();
   }
@@ -418,7 +418,11 @@ export class Node {
     // 2. Pass the time and the input to Raft and the components.
     raft?.advance(now, this.#environment.clock.wallNow());
     if (raft !== undefined) this.#processEvents(raft, now);
-    else inbox.connected.length = inbox.disconnected.length = inbox.redialFailed.length = 0;
+    else {
+      inbox.connected.length = 0;
+      inbox.disconnected.length = 0;
+      inbox.redialFailed.length = 0;
+    }
     for (const frame of frames) this.#onFrame(frame, now);
     for (let call = inbox.nextCall(); call !== undefined; call = inbox.nextCall()) calls.route(call, now);
 
@@ -490,7 +494,7 @@ export class Node {
       } catch (error) {
         this.#fail(asEngineError(error));
       }
-      this.#wakeForNews();
+      this.#wakeAllComponents();
     });
   }
 

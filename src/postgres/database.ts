@@ -44,7 +44,7 @@ export class Database {
   readonly #factory: PoolFactory;
   readonly #clock: Clock;
   #pool: Promise<DriverPool> | undefined;
-  /** The text of each statement in flight, by the function that rejects it. */
+  /** The text of each statement in flight, keyed by the function that rejects it. */
   readonly #pending = new Map<(error: Error) => void, string>();
   #isClosed = false;
 
@@ -69,7 +69,7 @@ export class Database {
         return await this.#run(text, values, timeoutMs);
       } catch (cause) {
         const error = EngineError.is(cause) ? cause : toDatabaseError(this.url, cause, !text.startsWith("SELECT"));
-        // The address may lead to the primary by now.
+        // Reconnect, because the address may lead to the primary by now.
         if (READ_ONLY_STATES.has(sqlStateOf(error))) this.#disconnect(cause as Error);
         if (sqlStateOf(error) !== SQL_STATES.serializationFailure || attempt === POSTGRES_ATTEMPTS_MAX) throw error;
       }

@@ -102,7 +102,7 @@ async function requirePostgresJs(argument: string): Promise<CreatePostgresJs> {
 }
 
 async function loadDriver<T>(name: "pg" | "postgres"): Promise<T | undefined> {
-  // The import serves ES module bundles, which lack require().
+  // Fall back to import(), which works in ES module bundles that lack require().
   const driver = ((loadPostgresDriver as (name: string) => unknown)(name) ??
     (await import(/* webpackIgnore: true */ /* @vite-ignore */ name).catch(() => undefined))) as { default?: T } | undefined;
   return driver?.default ?? (driver as T | undefined);

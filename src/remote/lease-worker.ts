@@ -44,7 +44,8 @@ if (port !== null) {
   const emit = (event: LeaseWorkerEvent): void => port.postMessage(event, []);
   const log = (record: LogRecord): void => emit({ kind: "log", record });
   const { target } = data;
-  const [clock, random] = [createNodeClock(), createNodeRandom()];
+  const clock = createNodeClock();
+  const random = createNodeRandom();
   const listener: RouterListener = {
     onResponse: () => {},
     onUnreachable: () => {},

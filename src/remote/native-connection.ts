@@ -70,7 +70,7 @@ class NativeConnection extends ConnectionEmitter implements MemberConnection, Ca
     const { write, read, range, read_txn: txn, watch, id } = request;
     const bytes = ((write?.commands ?? read?.keys ?? range?.txn ?? txn ?? watch?.start)?.length ?? 0) + (watch?.end?.length ?? 0);
     const { maxMessageBytes } = this.limits;
-    // A request that is close to the limit goes without, so that tracing never makes a call fail.
+    // A request that is close to the limit is sent without its `traceparent`, so that tracing never makes a call fail.
     if ("traceparent" in call && bytes + 2 * REQUEST_OVERHEAD_BYTES <= maxMessageBytes)
       return this.#stream.send({ ...request, traceparent: call.traceparent as string });
     if (bytes + REQUEST_OVERHEAD_BYTES <= maxMessageBytes) return this.#stream.send(request);

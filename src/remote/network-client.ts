@@ -51,7 +51,10 @@ export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lo
   });
 }
 
-/** A development server connects again on each hot reload. Anywhere else, such as in a test, each client is a replica. */
+/**
+ * In development, clients with the same endpoints and user share their declarations, because each hot reload connects again.
+ * Anywhere else, such as in a test, each client is an independent replica.
+ */
 function findDeclarations({ endpoints, auth }: ConnectSettings): Declarations | undefined {
   if (!isDevelopment()) return undefined;
   return sharedDeclarations(JSON.stringify([endpoints, auth !== undefined && "username" in auth && auth.username]));

@@ -221,8 +221,14 @@ class RemotePort implements RouterListener {
         return await operations.lease(options);
       },
       onShutdown: (cleanup) => scope.onShutdown(cleanup),
-      ref: () => (this.ref(), client as RemoteClient),
-      unref: () => (this.unref(), client as RemoteClient),
+      ref: () => {
+        this.ref();
+        return client as RemoteClient;
+      },
+      unref: () => {
+        this.unref();
+        return client as RemoteClient;
+      },
       close,
       [Symbol.asyncDispose]: close,
     };
@@ -252,7 +258,7 @@ class RemotePort implements RouterListener {
     return client as RemoteClient;
   }
 
-  /** A request has one parent, so a traced call is not batched with others. */
+  /** A request carries only one `traceparent`, so a traced call is not batched with others. */
   #propagate<T>(calls: Calls, traceparent: string, call: () => T): T {
     calls.flush();
     this.#traceparent = traceparent;

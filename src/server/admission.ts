@@ -92,7 +92,10 @@ export class RequestAdmission implements AdmissionControl {
         peer,
         isTranslated: !headers.isGrpc,
         header: (name) => credentials.header(name),
-        onCancel: (callback) => (isReleased ? callback(CANCELLED) : (cancel = () => callback(CANCELLED))),
+        onCancel: (callback) => {
+          if (isReleased) callback(CANCELLED);
+          else cancel = () => callback(CANCELLED);
+        },
       });
       // Catch up with the leader before denying the request, because auth may just have been disabled.
       const { authCache } = backend;

@@ -9,14 +9,17 @@ import { Total, STATUS_CODE_COUNT, type CallCounters } from "./call-counters.ts"
 
 let cachedNow = 0;
 let isFresh = false;
-const invalidate = (): void => void (isFresh = false);
+const invalidate = (): void => {
+  isFresh = false;
+};
 
 /** A millisecond clock that is read at most once per event-loop tick. */
 function now(): number {
   if (isFresh) return cachedNow;
   isFresh = true;
   process.nextTick(invalidate);
-  return (cachedNow = performance.now());
+  cachedNow = performance.now();
+  return cachedNow;
 }
 
 /** A call that completes asynchronously. */

@@ -192,8 +192,10 @@ async function readBody(request: IncomingMessage): Promise<Uint8Array> {
   const body = new ByteWriter();
   let bytes = 0;
   // The excess is discarded instead of closing the connection, so that the browser receives the error.
-  for await (const chunk of request as AsyncIterable<Buffer>)
-    if ((bytes += chunk.length) <= DASHBOARD_BODY_BYTES_MAX) body.raw(chunk);
+  for await (const chunk of request as AsyncIterable<Buffer>) {
+    bytes += chunk.length;
+    if (bytes <= DASHBOARD_BODY_BYTES_MAX) body.raw(chunk);
+  }
   if (bytes > DASHBOARD_BODY_BYTES_MAX)
     throw invalidArgument("body", `exceeds ${DASHBOARD_BODY_BYTES_MAX} bytes; use the CLI instead`);
   return body.written();

@@ -129,7 +129,8 @@ export async function openHost(
   };
   const openPort: ResolvedOptions["openPort"] = (open) => {
     succession = new Succession();
-    const port = (current = open({ directory, description, succession: succession.memory, isProvisional }));
+    const port = open({ directory, description, succession: succession.memory, isProvisional });
+    current = port;
     return {
       ...port,
       onMessages: (receive) =>

@@ -12,7 +12,7 @@ import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../erro
 import { withUnrefTimers, type Clock, type Timer } from "../host/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/node-standby-thread.ts";
-import { nodeStoppedError, removedError } from "../node/shutdown.ts";
+import { nodeStoppedError, removedError } from "../node/call-errors.ts";
 import { getResponseId, type Call } from "../protocol/call-table.ts";
 import type { FromNode, NodePort, NodeStatus, ToNode } from "../protocol/messages.ts";
 import { LeaseRenewer } from "../remote/lease-renewer.ts";
@@ -143,9 +143,14 @@ export class ProcessPort implements NodePort {
     for (const message of this.#leaseRenewer.intercept(messages)) {
       if (message.kind === "close") void this.#close();
       else if (this.#failure !== undefined) this.#reject(message, this.#failure);
-      else if (message.kind === "subscribeAuth") this.#connection.send((this.#authSubscription = message));
-      else if (message.kind !== "announce") this.#router.post(message);
-      else if (this.#options.successor !== undefined) this.#connection.send((this.#announcement = message));
+      else if (message.kind === "subscribeAuth") {
+        this.#authSubscription = message;
+        this.#connection.send(this.#authSubscription);
+      } else if (message.kind !== "announce") this.#router.post(message);
+      else if (this.#options.successor !== undefined) {
+        this.#announcement = message;
+        this.#connection.send(this.#announcement);
+      }
     }
   }
 

@@ -3,17 +3,9 @@ import { mapKey } from "../core/bytes.ts";
 import { asciiJson } from "../core/ascii-json.ts";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import type { Grant } from "../core/kv/auth/grants.ts";
-import { MalformedMessage, ProtoReader } from "../wire/codec/proto-reader.ts";
+import { MalformedMessage } from "../wire/codec/proto-reader.ts";
 import { ETCD_ACCESS_TYPES } from "./format.ts";
-
-/** Calls `read` with each field's tag. A field for which it returns false is skipped. */
-export function forEachField(message: Uint8Array, read: (tag: number, reader: ProtoReader) => unknown): void {
-  const reader = new ProtoReader(message);
-  while (reader.offset < reader.end) {
-    const tag = reader.tag();
-    if (read(tag, reader) === false) reader.skip(tag);
-  }
-}
+import { forEachField } from "./proto-fields.ts";
 
 /** Takes an authpb.User. Throws MalformedMessage. */
 export function userRecordText(message: Uint8Array, warn: (text: string) => void): string {
@@ -22,12 +14,11 @@ export function userRecordText(message: Uint8Array, warn: (text: string) => void
   let hasNoPassword = false;
   const roles: string[] = [];
   forEachField(message, (tag, reader) => {
-    if (tag === 0x0a) return (user = reader.text());
-    if (tag === 0x12) return (hash = mapKey(reader.view()));
-    if (tag === 0x1a) return roles.push(reader.text());
-    return (
-      tag === 0x22 && forEachField(reader.view(), (inner, options) => inner === 0x08 && void (hasNoPassword = options.bool()))
-    );
+    if (tag === 0x0a) user = reader.text();
+    else if (tag === 0x12) hash = mapKey(reader.view());
+    else if (tag === 0x1a) roles.push(reader.text());
+    else if (tag === 0x22) hasNoPassword = readNoPassword(reader.view()) ?? hasNoPassword;
+    else reader.skip(tag);
   });
   const hasPassword = !hasNoPassword && isPasswordHash(hash);
   if (!hasNoPassword && !hasPassword)
@@ -35,19 +26,34 @@ export function userRecordText(message: Uint8Array, warn: (text: string) => void
   return asciiJson({ user, hash: hasPassword ? hash : undefined, since: 1, roles });
 }
 
+/** Returns the `no_password` field of an authpb.UserAddOptions, or undefined if it is absent. */
+function readNoPassword(message: Uint8Array): boolean | undefined {
+  let noPassword: boolean | undefined;
+  forEachField(message, (tag, reader) => {
+    if (tag === 0x08) noPassword = reader.bool();
+    else reader.skip(tag);
+  });
+  return noPassword;
+}
+
 /** Takes an authpb.Role. Throws MalformedMessage. */
 export function roleRecordText(message: Uint8Array): string {
   let role = "";
   const grants = new Map<string, Grant>();
-  forEachField(message, (tag, reader) => {
-    if (tag === 0x0a) return (role = reader.text());
-    if (tag !== 0x12) return false;
-    const [access, key, end] = readPermission(reader.view());
+  const addGrant = ([access, key, end]: Grant): void => {
+    const start = key || "\0";
     // Early versions of etcd accepted ranges that contain no key.
-    if (end === "" ? key === "" : end !== "\0" && (key || "\0") >= end) return true;
-    const range = JSON.stringify([key || "\0", end]);
+    const isEmpty = end === "" ? key === "" : end !== "\0" && start >= end;
+    if (isEmpty) return;
+    const range = JSON.stringify([start, end]);
     // etcd can hold several permissions on one range, and grants their union.
-    return grants.set(range, [(grants.get(range)?.[0] ?? access) === access ? access : "readwrite", key || "\0", end]);
+    const earlierAccess = grants.get(range)?.[0] ?? access;
+    grants.set(range, [earlierAccess === access ? access : "readwrite", start, end]);
+  };
+  forEachField(message, (tag, reader) => {
+    if (tag === 0x0a) role = reader.text();
+    else if (tag === 0x12) addGrant(readPermission(reader.view()));
+    else reader.skip(tag);
   });
   return asciiJson({ role, grants: [...grants.values()] });
 }
@@ -57,9 +63,10 @@ function readPermission(message: Uint8Array): Grant {
   let key = "";
   let end = "";
   forEachField(message, (tag, reader) => {
-    if (tag === 0x08) return (type = reader.int32());
-    if (tag === 0x12) return (key = mapKey(reader.view()));
-    return tag === 0x1a && (end = mapKey(reader.view()));
+    if (tag === 0x08) type = reader.int32();
+    else if (tag === 0x12) key = mapKey(reader.view());
+    else if (tag === 0x1a) end = mapKey(reader.view());
+    else reader.skip(tag);
   });
   const access = ETCD_ACCESS_TYPES[type];
   if (access === undefined) throw new MalformedMessage(`permission type ${type}`);

@@ -78,12 +78,13 @@ export class BboltLeaf {
     if (end > bytes.length) throw corruptSnapshotError(offset + 10, "elements that fit their page", String(this.count));
     for (let index = 0; index < this.count; index++) {
       const start = this.keyStart(index);
-      if (start !== end || this.valueStart(index) === start || (end = this.valueEnd(index)) > bytes.length)
+      if (start !== end || this.valueStart(index) === start || this.valueEnd(index) > bytes.length)
         throw corruptSnapshotError(
           offset + (index + 1) * format.PAGE_ELEMENT_BYTES,
           "consecutive entries within their page",
           "another position",
         );
+      end = this.valueEnd(index);
     }
   }
 

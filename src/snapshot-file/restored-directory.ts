@@ -6,7 +6,7 @@
 import { closeSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { decodeJson } from "../host/text.ts";
-import { forEachField } from "./auth-messages.ts";
+import { forEachField } from "./proto-fields.ts";
 import { OpenFile } from "./snapshot-input.ts";
 import { openSync } from "../host/node-files.ts";
 import { MalformedMessage } from "../wire/codec/proto-reader.ts";
@@ -52,8 +52,11 @@ function readFields(message: Uint8Array = new Uint8Array(0)): { readonly ids: st
   const ids: string[] = [];
   const parts: Uint8Array[] = [];
   forEachField(message, (tag, reader) => {
-    if (tag >= 0x80) return false;
-    return (tag & 7) === 0 ? (ids[tag >>> 3] = reader.id()) : (tag & 7) === 2 && (parts[tag >>> 3] = reader.view());
+    const fieldNumber = tag >>> 3;
+    const wireType = tag & 7;
+    if (tag < 0x80 && wireType === 0) ids[fieldNumber] = reader.id();
+    else if (tag < 0x80 && wireType === 2) parts[fieldNumber] = reader.view();
+    else reader.skip(tag);
   });
   return { ids, parts };
 }

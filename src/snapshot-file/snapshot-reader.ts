@@ -26,7 +26,7 @@ import { decodeJson } from "../host/text.ts";
 import { checkFeatureLevel, formatVersionError } from "../storage/storage-errors.ts";
 import { MalformedMessage, ProtoReader } from "../wire/codec/proto-reader.ts";
 import { NO_ID } from "../wire/schema/messages.ts";
-import { forEachField, roleRecordText, userRecordText } from "./auth-messages.ts";
+import { roleRecordText, userRecordText } from "./auth-messages.ts";
 import {
   BboltReader,
   readBboltMeta,
@@ -36,6 +36,7 @@ import {
   corruptSnapshotError,
 } from "./bbolt-reader.ts";
 import * as format from "./format.ts";
+import { forEachField } from "./proto-fields.ts";
 import { BBOLT_PAGE_BYTES_MAX, ETCD_LEASE_TTL_SECONDS_MAX, SNAPSHOT_READ_STEP_BYTES } from "./limits.ts";
 import { readUnversionedHeader } from "./unversioned-bucket.ts";
 import { JOB_RECORD_TYPES } from "../features/state.ts";
@@ -496,11 +497,14 @@ class SnapshotLoader {
     await this.#visit("lease", (leaf, index) => {
       let id = NO_ID;
       let ttl = 0;
-      forEachField(leaf.value(index), (tag, reader) =>
-        tag === 0x08 ? (id = reader.id()) : tag === 0x10 && (ttl = reader.int64()),
-      );
+      forEachField(leaf.value(index), (tag, reader) => {
+        if (tag === 0x08) id = reader.id();
+        else if (tag === 0x10) ttl = reader.int64();
+        else reader.skip(tag);
+      });
       if (leaf.key(index).length !== 8) throw this.#corrupt("a lease ID of 8 bytes", `${leaf.key(index).length} bytes`);
-      const [high, low] = [leaf.view.getUint32(leaf.keyStart(index)), leaf.view.getUint32(leaf.keyStart(index) + 4)];
+      const high = leaf.view.getUint32(leaf.keyStart(index));
+      const low = leaf.view.getUint32(leaf.keyStart(index) + 4);
       if (wordsToHex(high, low) !== id) throw this.#corrupt(`lease ${wordsToHex(high, low)}`, `lease ${id}`);
       const ttlMs = Math.min(Math.max(1, ttl), ETCD_LEASE_TTL_SECONDS_MAX) * 1_000;
       writer.u8(TAG_LEASE);

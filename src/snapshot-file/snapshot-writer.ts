@@ -148,7 +148,7 @@ function* collectRecords({ table, revision, compactRevision }: SnapshotView, cau
   // A client's record can look like a placeholder, but a real one never outlives the compact revision.
   const isSuperseded = (newest: number, ref: number): boolean =>
     revision > compactRevision && table.asOf(newest, compactRevision + 1) !== ref;
-  // Finding a key's base walks its history, so long histories leave room for fewer keys in a slice.
+  // Finding a key's base walks its history, so a slice covers fewer keys if their histories are long.
   const stepKeys = Math.ceil((SNAPSHOT_PLAN_STEP_ENTRIES * (table.keys + 1)) / (maxBase + 1));
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", compactRevision);
   for (let i = 0, newest = cursor.next(); newest !== 0 && maxBase > 0; i++, newest = cursor.next()) {

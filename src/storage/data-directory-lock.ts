@@ -34,7 +34,7 @@ export const LOCK_FILE = "lock";
 
 const IS_WINDOWS = process.platform === "win32";
 const lockFileOf = (directory: string): string => `${directory}/${LOCK_FILE}`;
-/** Nobody else can read the lock file itself. */
+/** The holder identifies itself in a separate file, because no other process can read the lock file. */
 const holderFileOf = (directory: string): string => `${directory}/lock.holder`;
 
 /**
@@ -68,7 +68,7 @@ async function lock(directory: string, random: Random, purpose: Purpose): Promis
   };
   try {
     const file = HAS_EXCLUSIVE_OPEN ? await openLock(directory, purpose) : undefined;
-    // The removal fails if the next holder has the file by then, unless that one has fallen back.
+    // Removing the file cannot break the next holder's exclusive lock, because Windows then rejects the removal.
     if (IS_WINDOWS && file!.isExclusive) undo.push(() => removeLockFile(lockFileOf(directory)));
     if (file !== undefined) undo.push(file.close);
     if (!IS_WINDOWS) undo.push(await lockSocket(directory, random, purpose === "data"));

@@ -15,7 +15,10 @@ const NETWORK_FILE_SYSTEMS: ReadonlySet<number> = new Set([
 
 const bootId = (): string => monotonicOrigin().split(" ")[0]!;
 
-/** The file matters only there. A local disk is attached to one host at a time, and must open on the next without an operator. */
+/**
+ * The holder's host matters only on a network file system. A local disk is attached to one host at a time, and must open on the
+ * next one without an operator's help.
+ */
 export function isOnNetworkFileSystem(directory: string): boolean {
   return platform() === "linux" && NETWORK_FILE_SYSTEMS.has(statfsSync(directory).type >>> 0);
 }
@@ -24,7 +27,9 @@ export function recordLockHost(file: string): void {
   writeFileSync(file, JSON.stringify({ host: hostname(), bootId: bootId() }));
 }
 
-/** Throws IN_USE if the file names another host. This machine has the same kernel, or the same name after a reboot. */
+/**
+ * Throws IN_USE if the file names another host. The host is this one if the boot ID matches, or, after a reboot, the hostname.
+ */
 export function checkLockHost(directory: string, file: string): void {
   let host: string;
   try {

@@ -129,7 +129,7 @@ async function probeSocket(directory: string, name: string): Promise<Holder> {
   const address = openSocketAddress(directory, name);
   const holder = await probe(address.path).finally(address.close);
   if (holder.state !== "missing") return holder;
-  // It may be only the alias that is gone.
+  // The socket may still exist even though its temporary alias is gone.
   const isGone = lstatSync(`${directory}/${name}`, { throwIfNoEntry: false }) === undefined;
   return { state: isGone ? "dead" : "holder", pid: undefined };
 }

@@ -15,12 +15,10 @@ export function diskError(error: FileError, usedBytes: number): EngineError {
     const details = { resource: "disk", used: usedBytes, max: usedBytes } as const;
     return new EngineError("NO_SPACE", `no space left on device: ${operation} ${path}`, details, options);
   }
-  const hint =
-    errno === "ENOENT"
-      ? " (the file is missing; was the data directory deleted while the node was running?)"
-      : errno === "EBUSY"
-        ? " (another program holds the file; exclude the data directory from virus scans and file synchronization)"
-        : "";
+  let hint = "";
+  if (errno === "ENOENT") hint = " (the file is missing; was the data directory deleted while the node was running?)";
+  else if (errno === "EBUSY")
+    hint = " (another program holds the file; exclude the data directory from virus scans and file synchronization)";
   return new EngineError(
     "DISK_FAILED",
     `disk failure: ${operation} ${path}: ${errno}${hint}`,

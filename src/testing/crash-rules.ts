@@ -133,7 +133,7 @@ export function isService(name: string | symbol): boolean {
   return Object.hasOwn(SERVICES, name);
 }
 
-/** Tells a handle, such as a lease, from the data with which other promises resolve. */
+/** Returns whether a promise has resolved with a handle, such as a lease, and not with plain data. */
 export function isResolvedHandle(value: unknown): value is ResolvedHandle {
   return typeof value === "object" && value !== null && (Symbol.asyncDispose in value || "toRevision" in value);
 }

@@ -37,7 +37,8 @@ const CASES: Readonly<Record<string, (a: ObjectStore, b: ObjectStore, root: stri
     }
   },
   "a large object appears whole or not at all": async (a, b, root) => {
-    const [name, bytes] = [`${root}large`, randomBytes(9 << 20)];
+    const name = `${root}large`;
+    const bytes = randomBytes(9 << 20);
     const write = { isDone: false };
     const read = async (): Promise<void> => {
       for (; !write.isDone; await setImmediate())
@@ -61,7 +62,8 @@ const CASES: Readonly<Record<string, (a: ObjectStore, b: ObjectStore, root: stri
   "of racing writers exactly one wins, and each then reads the winner": async (a, b, root) => {
     for (let round = 0; round < 20; round++) {
       const write = async (writer: number): Promise<readonly [boolean, number | undefined]> => {
-        const [store, name] = [writer % 2 === 0 ? a : b, `${root}${round}`];
+        const store = writer % 2 === 0 ? a : b;
+        const name = `${root}${round}`;
         const create = (): Promise<boolean> => store.create(name, Uint8Array.of(writer));
         // A server may reject the loser of a race, and expect a retry.
         return [await create().catch(create), (await store.get(name))?.[0]];

@@ -184,7 +184,8 @@ class VirtualCluster implements TestCluster {
     this.seed = seed;
     this.#maxWaitMs = maxWaitMs;
     this.#cluster = cluster;
-    const driver = (this.#driver = new TimeDriver(cluster.scheduler, time));
+    const driver = new TimeDriver(cluster.scheduler, time);
+    this.#driver = driver;
     this.#simClients = new SimClients(cluster);
     cluster.onOpened = (node, engine) => {
       this.#engines.set(node.name, createDrivenEngine(engine, driver));

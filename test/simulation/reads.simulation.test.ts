@@ -96,8 +96,8 @@ testMutants("test/simulation/read-scenarios.ts", [
     /stale session/,
     [
       LEASES,
-      "[request.at + READ_LEASE_USABLE_MS, request.wallAt + READ_LEASE_USABLE_MS]",
-      "[this.#context.environment.clock.now(), this.#context.environment.clock.wallNow()].map((at) => at + READ_LEASE_USABLE_MS)",
+      "request.at + READ_LEASE_USABLE_MS;\n    const wallUntil = request.wallAt",
+      "this.#context.environment.clock.now() + READ_LEASE_USABLE_MS;\nconst wallUntil = this.#context.environment.clock.wallNow()",
     ],
   ],
   [

@@ -12,8 +12,22 @@ const AGE = "backup/restore/backup-age.ts";
 const LATER_WRITES = "backup/restore/later-writes.ts";
 
 const MUTANTS = [
-  ["a flush does not verify the chain", "the last replica replaces", /no progress/, TERM, "this.#isVerified = false;", ""],
-  ["an unverified backup is called complete", "a damaged backup", /a false claim/, TERM, "this.#isVerified = false;", ""],
+  [
+    "a flush does not verify the chain",
+    "the last replica replaces",
+    /no progress/,
+    TERM,
+    "index;\n    this.#isVerified = false;",
+    "index;",
+  ],
+  [
+    "an unverified backup is called complete",
+    "a damaged backup",
+    /a false claim/,
+    TERM,
+    "index;\n    this.#isVerified = false;",
+    "index;",
+  ],
   ["sizes are not compared", "the last replica replaces", /no progress/, CHECKER, "!== upload.bytes", "< 0"],
   ["an idle cluster checks nothing", "an idle cluster notices", /a false claim/, TERM, "checker.checkSome()", "undefined"],
   [

@@ -49,7 +49,8 @@ export function resolveBucketAddress(text: string, env: Variables = processVaria
 }
 
 function encryptionHeadersOf(parameters: URLSearchParams): Readonly<Record<string, string>> {
-  const [algorithm, keyId] = [parameters.get("serverSideEncryption"), parameters.get("kmsKeyId")];
+  const algorithm = parameters.get("serverSideEncryption");
+  const keyId = parameters.get("kmsKeyId");
   if (algorithm === null && keyId === null) return {};
   return {
     "x-amz-server-side-encryption": algorithm ?? "aws:kms",

@@ -66,7 +66,8 @@ export class PostgresBucket implements Bucket {
     this.#prefix = prefix ?? (typeof source === "string" ? /[?&]prefix=([^&]*)/.exec(source)?.[1] : undefined) ?? "";
     if (typeof this.#prefix !== "string" || !/^[\w./-]{0,200}$/.test(this.#prefix))
       throw invalidArgument(argument, "the prefix must have at most 200 letters, digits, and the characters _ . / -");
-    [this.#discovery, this.#backup] = [new Database(address, argument, clock), new Database(address, argument, clock)];
+    this.#discovery = new Database(address, argument, clock);
+    this.#backup = new Database(address, argument, clock);
     this.url = this.#backup.url + (this.#prefix === "" ? "" : `?prefix=${this.#prefix}`);
   }
 

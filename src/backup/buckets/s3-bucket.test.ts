@@ -144,7 +144,7 @@ test("once a server has accepted a conditional create, no 501 removes the condit
   );
 });
 
-test("neither a stray 501 nor one with another cause removes the condition from the first creates", async (context) => {
+test("neither a spurious 501 nor one with another cause removes the condition from the first creates", async (context) => {
   const unimplemented: Rejection = [501, "NotImplemented"];
   const rejections: Rejection[] = [[501], unimplemented, unimplemented, unimplemented, unimplemented];
   const { open } = await serve(context, ({ headers }) => rejections.shift() ?? ("if-none-match" in headers && [412]));

@@ -295,7 +295,10 @@ export class S3Bucket implements Bucket {
       });
       const writeFrom = (offset: number): void => {
         const end = offset + S3_WRITE_BYTES;
-        if (end >= body.byteLength) return void request.end(body.subarray(offset));
+        if (end >= body.byteLength) {
+          request.end(body.subarray(offset));
+          return;
+        }
         request.write(body.subarray(offset, end), (error) => {
           if (error !== undefined && error !== null) return;
           onProgress();

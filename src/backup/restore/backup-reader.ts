@@ -81,7 +81,8 @@ export class BackupReader {
     );
     const totalBytes = uploads.reduce((sum, { bytes }) => sum + bytes, 0);
     const inFlight: Promise<Uint8Array | undefined>[] = [];
-    let [requested, doneBytes] = [0, 0];
+    let requested = 0;
+    let doneBytes = 0;
     for (const part of parts) {
       while (inFlight.length < BACKUP_DOWNLOADS_MAX && requested < parts.length) {
         const { name } = parts[requested++]!;

@@ -18,7 +18,9 @@ export async function planCheckedRestore(
   objects: readonly ListedObject[],
   target: BackupTarget,
 ): Promise<RestorePlan> {
-  const [{ bucket, codec }, { toTimeMs, timeline: chosen }, timelines] = [reader.options, target, readTimelines(objects)];
+  const { bucket, codec } = reader.options;
+  const { toTimeMs, timeline: chosen } = target;
+  const timelines = readTimelines(objects);
   const plan = planRestore(bucket.url, timelines, codec.keyId, target);
   const end = plan.chain.at(-1)!;
   if (toTimeMs === undefined || chosen !== undefined || end.timeMs > toTimeMs) return plan;

@@ -110,7 +110,8 @@ export class Replay {
         throw corruptObjectError(name, `the history through entry ${index}`, "that of another copy of the cluster");
     };
     if (upload !== this.#increment) {
-      [this.#increment, this.#nextIndex] = [upload, upload.first];
+      this.#increment = upload;
+      this.#nextIndex = upload.first;
       checkLink(upload.first - 1, metadata.follows);
     }
     // Only the last increment can pass the target revision, so only it is applied one command at a time.

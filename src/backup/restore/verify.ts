@@ -31,7 +31,9 @@ export async function verifyTimeline(reader: BackupReader, id: string | undefine
   /** The hashes that the increments led to, by index. */
   const replayed = new Map<number, number>();
   const laterBases = bases.filter((base) => !chains.some(([first]) => first === base));
-  let [objects, hashesCompared, startsChain] = [0, 0, true];
+  let objects = 0;
+  let hashesCompared = 0;
+  let startsChain = true;
   let replay: Replay | undefined;
   let newest = { revision: 0, keys: 0, hash: 0 };
   const newestUpload = chains.at(-1)!.at(-1)!;

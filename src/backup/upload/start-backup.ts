@@ -113,7 +113,8 @@ class BackupThread implements RunningBackup {
       const transferList = address.kind === "forwarded" ? [nodePort, address.port] : [nodePort];
       const workerData: BackupWorkerStart = { version: VERSION, nodePort, address, encryptionKey, policy };
       const options = { workerData, transferList, execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
-      const worker = (this.#worker = new Worker(this.#file, { ...options, resourceLimits: threadHeapLimits() }));
+      const worker = new Worker(this.#file, { ...options, resourceLimits: threadHeapLimits() });
+      this.#worker = worker;
       worker.on("message", (message: FromBackupWorker) => this.#onMessage(message));
       worker.on("error", (error) => this.#worker === worker && this.#onFailed(error));
       worker.on("exit", () => {

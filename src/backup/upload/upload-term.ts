@@ -161,7 +161,10 @@ export class UploadTerm {
     this.#progress = { restorableRevision, restorableAtMs, lastSuccessAtMs };
     this.#restorableSequence = report?.restorableSequence;
     const createLoop = (): Loop => ({ wakeup: new Wakeup(context.clock), error: undefined });
-    [this.#increments, this.#bases, this.#checks, this.#pruning] = [createLoop(), createLoop(), createLoop(), createLoop()];
+    this.#increments = createLoop();
+    this.#bases = createLoop();
+    this.#checks = createLoop();
+    this.#pruning = createLoop();
     void this.#run(this.#increments, () => this.#stepIncrements());
     void this.#run(this.#bases, () => this.#stepBases());
     void this.#run(this.#checks, () => this.#stepChecks());
@@ -343,7 +346,10 @@ export class UploadTerm {
    */
   async #checkEpoch(): Promise<void> {
     const epoch = await this.#context.bucket.readEpoch!();
-    if (epoch !== this.#epoch) [this.#epoch, this.#isVerified] = [epoch, false];
+    if (epoch !== this.#epoch) {
+      this.#epoch = epoch;
+      this.#isVerified = false;
+    }
   }
 
   #onVerified(): void {
@@ -485,7 +491,8 @@ export class UploadTerm {
       const header = { kind: "base", first: 0, last, fingerprint: fingerprintOf(clockMs), revision, sequence, timeMs } as const;
       const metadata = (): ObjectMetadata => ({ featureLevel, writtenBy: VERSION, stateHash: snapshot.stateHash });
       const base = await this.#upload(this.#bases, header, snapshot.chunks, metadata);
-      [this.#isBaseRequested, this.#hasUploadedBase] = [false, true];
+      this.#isBaseRequested = false;
+      this.#hasUploadedBase = true;
       this.#startChain(base);
       this.#onChainChanged(clock.wallNow());
       this.#onVerified();
@@ -550,7 +557,8 @@ export class UploadTerm {
     const store = async (isLast: boolean): Promise<Upload> => {
       const name = this.#timeline.objectName(header, part, isLast);
       const object = codec.encode(name, { ...metadata(), clockId: this.#context.bucket.clockId?.() }, payload);
-      [payload, payloadBytes] = [[], 0];
+      payload = [];
+      payloadBytes = 0;
       await this.#retry(loop, () => this.#create(name, object));
       return this.#timeline.add(header, part++, isLast, object.byteLength);
     };

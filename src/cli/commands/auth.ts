@@ -73,7 +73,7 @@ export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPT
     // Loaded lazily, so that other commands start faster.
     const [{ readMemberIdentity }, { checkDirectoryInUse }, { hashPassword }] = await Promise.all([
       import("../../engine/member-identity.ts"),
-      import("../../engine/directory-in-use.ts"),
+      import("../../engine/directory-lock.ts"),
       import("../../client/auth/passwords.ts"),
     ]);
     if (readMemberIdentity(directory) === undefined)

@@ -15,7 +15,8 @@ const backupList = defineCommand("backup list <url>", [OUTPUT_OPTION])
       [...new Set(timeline.uploads.map(({ keyId }) => keyId))]
         .flatMap((keyId) => timeline.chains(keyId))
         .map((chain) => {
-          const [base, tip] = [chain[0], chain.at(-1)!];
+          const base = chain[0];
+          const tip = chain.at(-1)!;
           return {
             timeline: timeline.id,
             fromRevision: base.revision,

@@ -79,7 +79,9 @@ const get = serverCommand("get [key] [end]")
     const revision = line.number("rev", { min: 0 }) || undefined;
     const consistency = ["s", "eventual"].includes(line.text("consistency") ?? "") ? "eventual" : "linearizable";
     const target = clientTargetOf(parseKeyRange(line));
-    const [json, isCountOnly, keysOnly] = [isJson(line, io), line.flag("count-only"), line.flag("keys-only")];
+    const json = isJson(line, io);
+    const isCountOnly = line.flag("count-only");
+    const keysOnly = line.flag("keys-only");
     if (line.flag("raw") && (!isKey(target) || json || isCountOnly || keysOnly))
       throw usageError("--raw requires a single KEY and cannot be combined with other output options");
     return withClient(line, io, async (client, signal) => {
@@ -124,7 +126,8 @@ const del = serverCommand("del [key] [end]")
   .addOptions(RANGE_OPTIONS)
   .option("--prev-kv", "Print the deleted key-value pairs")
   .runs(async (line, io) => {
-    const [target, prevKv] = [clientTargetOf(parseKeyRange(line)), line.flag("prev-kv")];
+    const target = clientTargetOf(parseKeyRange(line));
+    const prevKv = line.flag("prev-kv");
     const { deleted, revision, prevKvs } = await withClient(line, io, (client, signal) =>
       client.delete(target, { prevKv, signal }),
     );

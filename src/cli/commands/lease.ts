@@ -47,7 +47,8 @@ export const leaseCommands: readonly CliCommand[] = [
       );
       if (lease === undefined) return { json: null, text: "", warning: `lease ${id} not found`, isNegative: true };
       const { ttlMs, remainingMs, keys } = lease;
-      const [ttlSeconds, remainingSeconds] = [Math.ceil(ttlMs / 1_000), Math.floor(remainingMs / 1_000)];
+      const ttlSeconds = Math.ceil(ttlMs / 1_000);
+      const remainingSeconds = Math.floor(remainingMs / 1_000);
       return {
         json: { id, ttlSeconds, remainingSeconds, keys: line.flag("keys") ? keys.map(jsonBytes) : undefined },
         text: joinLines([`${remainingSeconds} of ${ttlSeconds} seconds remaining`, ...keys.map(formatBytes)]),

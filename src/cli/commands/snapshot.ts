@@ -124,7 +124,9 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
   .addOptions(RESTORE_URL_OPTIONS)
   .addOptions(IGNORED_ETCDUTL_FLAGS.map((flags) => new Option(flags).hideHelp()))
   .runs(async (line, io) => {
-    const [file, dataDir, name] = [line.positional("file"), line.text("data-dir")!, line.text("name") ?? "default"];
+    const file = line.positional("file");
+    const dataDir = line.text("data-dir")!;
+    const name = line.text("name") ?? "default";
     const bootstrap = parseBootstrapMembers(line.text("initial-cluster"), name);
     const target = { dataDir, name, bootstrap, bumpRevision: line.number("bump-revision"), signal: io.signal };
     if (isBackupUrl(file)) return restoreUrl(file, target, line, io);
@@ -147,7 +149,9 @@ async function restoreUrl(
   line: CommandLine,
   io: ProcessIo,
 ): Promise<CommandResult> {
-  const [time, toRevision, dryRun] = [line.text("to-time"), line.number("to-revision"), line.flag("dry-run")];
+  const time = line.text("to-time");
+  const toRevision = line.number("to-revision");
+  const dryRun = line.flag("dry-run");
   if (time !== undefined && toRevision !== undefined) throw usageError("--to-time cannot be combined with --to-revision");
   const toTime = time === undefined ? undefined : new Date(parsePastTime(time, "--to-time", Date.now()));
   const from = readBackupLocation(url, line, io);

@@ -39,7 +39,9 @@ async function readTree(client: Client, root: Key, maxDepth: number, signal: Abo
   const read = async (prefix: Key, depth: number): Promise<TreeNode[]> => {
     const nodes: TreeNode[] = [];
     let cursor: string | undefined;
-    while (!(isTruncated ||= remaining <= 0)) {
+    for (;;) {
+      if (remaining <= 0) isTruncated = true;
+      if (isTruncated) break;
       const page = await client.inspect.children(prefix, { cursor, revision, signal });
       ({ cursor, revision } = page);
       remaining -= page.children.length;

@@ -100,7 +100,8 @@ export const userCommands: readonly CliCommand[] = [
   serverCommand("user grant-role <name> <role>")
     .description("Grant a role to a user.")
     .runs(async (line, io) => {
-      const [user, role] = [line.nonEmptyPositional("name"), line.nonEmptyPositional("role")];
+      const user = line.nonEmptyPositional("name");
+      const role = line.nonEmptyPositional("role");
       await withClient(line, io, (client, signal) => client.auth.grantRole(user, role, { signal }));
       return { json: { user, role }, text: `granted role ${role} to user ${user}\n` };
     }),
@@ -108,7 +109,8 @@ export const userCommands: readonly CliCommand[] = [
   serverCommand("user revoke-role <name> <role>")
     .description("Revoke a role from a user.")
     .runs(async (line, io) => {
-      const [user, role] = [line.nonEmptyPositional("name"), line.nonEmptyPositional("role")];
+      const user = line.nonEmptyPositional("name");
+      const role = line.nonEmptyPositional("role");
       await withClient(line, io, (client, signal) => client.auth.revokeRole(user, role, { signal }));
       return { json: { user, role }, text: `revoked role ${role} from user ${user}\n` };
     }),

@@ -7,7 +7,7 @@ import path from "node:path";
 import { flushCompileCache } from "../../host/node-compile-cache.ts";
 import { platformCloseTimeoutMs } from "../../client/close-deadline.ts";
 import type { LogRecord } from "../../client/settings.ts";
-import { checkDirectoryInUse } from "../../engine/directory-in-use.ts";
+import { checkDirectoryInUse } from "../../engine/directory-lock.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { readMemberIdentity } from "../../engine/member-identity.ts";
 import { openEngine } from "../../engine/open-engine.ts";

@@ -84,7 +84,10 @@ export class FairQueue {
 
   #startNext(): void {
     const [next] = this.#queues;
-    if (next === undefined) return void this.#runningCount--;
+    if (next === undefined) {
+      this.#runningCount--;
+      return;
+    }
     const [source, queue] = next;
     this.#queues.delete(source);
     this.#queues.set(source, queue);

@@ -212,7 +212,8 @@ export class Calls extends CallSender {
    * batches in flight, the node applies one while this thread prepares the other. More would only add syncs.
    */
   override onCostlyWork(count: number): void {
-    if ((this.#openWork += count) < PIPELINED_BATCH_WORK) return;
+    this.#openWork += count;
+    if (this.#openWork < PIPELINED_BATCH_WORK) return;
     this.#openWork = 0;
     if (this.#writeBatchesInFlight.size < 2) this.flush();
   }
@@ -412,7 +413,9 @@ export class Calls extends CallSender {
     const urgent = this.#urgentWrites;
     const writes = this.#writes;
     const leased = this.#leasedWrites;
-    this.#urgentWrites = this.#writes = this.#leasedWrites = undefined;
+    this.#urgentWrites = undefined;
+    this.#writes = undefined;
+    this.#leasedWrites = undefined;
     this.#openWork = 0;
     if (urgent !== undefined) this.#sendWrites(urgent, true);
     if (writes !== undefined) this.#sendWrites(writes, false);

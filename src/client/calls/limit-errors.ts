@@ -1,7 +1,7 @@
 /** Errors and status formatting for per-user and per-prefix limits. */
 import { isUtf8 } from "node:buffer";
 import { mapKeyToBytes } from "../../core/bytes.ts";
-import type { LimitExcess, LimitSubject } from "../../core/kv/rejections.ts";
+import type { LimitExcess, LimitSubject, RateExcess } from "../../core/kv/rejections.ts";
 import { EngineError } from "../../errors.ts";
 import type { LimitInspection } from "../../protocol/messages.ts";
 import type { LimitStatus } from "../auth.ts";
@@ -18,13 +18,16 @@ const WATCH_QUOTA_RETRY_AFTER_MS = 1_000;
 export function limitError(excess: Omit<LimitExcess, "of"> & { readonly of: LimitSubject | undefined }): EngineError {
   const { code, used, max, of } = excess;
   const [label, subjectDetails] = describeSubject(of);
-  if (code === "operationsLimit") {
-    const details = { limit: "maxOperationsPerSecond", max, retryAfterMs: Math.max(1, used), ...subjectDetails };
-    return new EngineError("OVERLOADED", `${label} exceeded its rate limit of ${max} operations per second`, details);
-  }
   const message = `write would exceed the quota of ${label}: ${used} of ${max} ${code === "keysLimit" ? "keys" : "bytes"} used`;
   const resource = code === "keysLimit" ? "keys" : "quota";
   return new EngineError("NO_SPACE", message, { resource, used, max, ...subjectDetails });
+}
+
+export function rateLimitError(excess: Omit<RateExcess, "of"> & { readonly of: LimitSubject | undefined }): EngineError {
+  const { retryAfterMs, max, of } = excess;
+  const [label, subjectDetails] = describeSubject(of);
+  const details = { limit: "maxOperationsPerSecond", max, retryAfterMs: Math.max(1, retryAfterMs), ...subjectDetails };
+  return new EngineError("OVERLOADED", `${label} exceeded its rate limit of ${max} operations per second`, details);
 }
 
 export function watchLimitError(subject: LimitSubject, max: number): EngineError {

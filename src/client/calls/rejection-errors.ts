@@ -12,7 +12,7 @@ import {
 import { EngineError, invalidArgument, invalidValue, noSpaceError, overLimitError } from "../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { authError, isAuthRejection, type AuthRejectionCode } from "./auth-errors.ts";
-import { limitError } from "./limit-errors.ts";
+import { limitError, rateLimitError } from "./limit-errors.ts";
 import { decodeText } from "../../host/text.ts";
 import type { FeatureRejectionCode } from "../../features/commands.ts";
 
@@ -87,7 +87,7 @@ const ERRORS: { readonly [Code in KernelRejectionCode]: (rejection: Rejection & 
   diskFull: ({ max, used = max }) => noSpaceError("disk", used, max),
   keysLimit: usageLimitError,
   bytesLimit: usageLimitError,
-  operationsLimit: usageLimitError,
+  operationsLimit: ({ max, used: retryAfterMs = max, of }) => rateLimitError({ retryAfterMs, max, of }),
 
   sessionNotFound: ({ code }) =>
     unknownOutcomeError(code, "session expired: this attempt of the write was not applied, but an earlier one may have been"),

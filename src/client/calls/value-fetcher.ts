@@ -111,7 +111,10 @@ export class ValueFetcher {
         requesters.push(fetch);
       }
     }
-    if (requesters.length === 0) return void this.#clock.setTimer(VALUE_FETCH_CONGESTION_POLL_MS, resume);
+    if (requesters.length === 0) {
+      this.#clock.setTimer(VALUE_FETCH_CONGESTION_POLL_MS, resume);
+      return;
+    }
     const timeoutMs = Math.max(VALUE_FETCH_TIMEOUT_MS_MIN, ...requesters.map((fetch) => fetch.timeoutMs));
     const minRevision = Math.max(...requesters.map((fetch) => fetch.revision));
     const read = { count: batch.count, reads: batch.finish(), modRevisions, revision: 0, minRevision, timeoutMs };
@@ -141,8 +144,13 @@ export class ValueFetcher {
       if (kv === "omitted") return;
       if (!this.#fetches.has(fetch)) continue;
       const { result, omitted, values } = fetch;
-      if (kv === undefined || (fetch.bytes += kv.value.length) > fetch.maxBytes) this.#finish(fetch, withoutKvs(result));
-      else if (values.push(kv.value) === omitted!.length) this.#finish(fetch, withValues(result, omitted!, values));
+      fetch.bytes += kv?.value.length ?? 0;
+      if (kv === undefined || fetch.bytes > fetch.maxBytes) {
+        this.#finish(fetch, withoutKvs(result));
+        continue;
+      }
+      values.push(kv.value);
+      if (values.length === omitted!.length) this.#finish(fetch, withValues(result, omitted!, values));
     }
   }
 

@@ -40,7 +40,8 @@ export async function* readHistory(
   const buffered: Change[] = [];
   let bytes = 0;
   const describe = async (changes: readonly Change[]): Promise<readonly KeyVersion[]> => {
-    const [revisions, keys] = [changes.map(({ revision }) => revision), changes.map(({ keyBytes }) => keyBytes)];
+    const revisions = changes.map(({ revision }) => revision);
+    const keys = changes.map(({ keyBytes }) => keyBytes);
     const infos = await describeRevisions(context, revisions, keys, options);
     return changes.map(({ keyBytes, ...change }, at) => ({ key: decodeText(keyBytes) ?? keyBytes, ...change, ...infos[at]! }));
   };
@@ -94,7 +95,9 @@ async function openStreams(
   const range: KeyRange = isKey(target) ? (toTargetInterval(target) as KeyRange) : target;
   // With `fromRevision`, the scan only pins the history. It starts one revision earlier, so that there is something to watch.
   const limit = fromRevision === undefined ? undefined : 1;
-  for (let [attempt, start, margin] = [1, Math.max(1, (fromRevision ?? 1) - 1), 0]; ; attempt++) {
+  let start = Math.max(1, (fromRevision ?? 1) - 1);
+  let margin = 0;
+  for (let attempt = 1; ; attempt++) {
     const { revision: last } = await client.range(range, { ...options, limit: 1, keysOnly: true });
     const first = Math.min(start, last);
     const scan = client.scan(range, { ...options, revision: first, limit });

@@ -168,7 +168,10 @@ export class LocalReads {
     const { clock, isClosed } = this.#context;
     if (isClosed || shared === undefined || sharedRecords === undefined) return undefined;
     const now = clock.now();
-    if (now >= this.#leaseUsedAt + READ_LEASE_REPORT_INTERVAL_MS) return void (this.#leaseUsedAt = now);
+    if (now >= this.#leaseUsedAt + READ_LEASE_REPORT_INTERVAL_MS) {
+      this.#leaseUsedAt = now;
+      return undefined;
+    }
     if (now >= shared.shared(SHARED_READ_LEASE_UNTIL) || clock.wallNow() >= shared.shared(SHARED_READ_LEASE_WALL_UNTIL))
       return undefined;
     if (shared.shared(SHARED_READ_LEASE_INDEX) > shared.shared(SHARED_APPLIED_INDEX) || shared.shared(SHARED_OPEN) !== 1)

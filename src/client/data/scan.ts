@@ -84,7 +84,8 @@ export class LocalScan implements Scan {
 
   async *#pages(): AsyncGenerator<KeyValue, void> {
     const { order, keysOnly } = this.#options;
-    const [limit, signal] = [this.#limit, this.#signal];
+    const limit = this.#limit;
+    const signal = this.#signal;
     const { maxStalenessMs: requestedMs, timeoutMs } = this.#freshness;
     // Later pages can be eventual reads, because the node that served the first page has pinned its revision.
     const maxStalenessMs = requestedMs === ANY_STALENESS ? requestedMs : undefined;

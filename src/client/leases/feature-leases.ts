@@ -4,7 +4,7 @@
  *   1. Every lease is marked as lost, including those whose grant is in flight. A later exit listener may throw, and the
  *      program then goes on.
  *   2. Their signals abort, and with them those of the locks, tasks and jobs.
- *   3. Only then is the thread that renews the leases told to revoke them. This thread blocks until it has.
+ *   3. Only then is the thread that renews the leases asked to revoke them. This thread blocks until it has.
  */
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Undo } from "../../host/cancellation.ts";

@@ -197,7 +197,8 @@ export class Scope implements WorkControl {
 
   holdWork(): () => void {
     let release!: () => void;
-    const held = (this.#heldUntil = new Promise<void>((resolve) => (release = resolve)));
+    const held = new Promise<void>((resolve) => (release = resolve));
+    this.#heldUntil = held;
     return () => {
       if (this.#heldUntil === held) this.#heldUntil = undefined;
       release();

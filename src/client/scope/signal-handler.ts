@@ -42,9 +42,13 @@ export class SignalHandler implements Stoppable, SignalHandling {
     this.#signals.add(this);
     const undo = onAbort(signal, () => this.#abortOpening.abort(signal!.reason));
     try {
-      const client = await (this.#opening = open(this.#abortOpening.signal));
+      const opening = open(this.#abortOpening.signal);
+      this.#opening = opening;
+      const client = await opening;
       // Beyond ENGINES_PER_PROCESS_MAX, Engine.open returns an engine that is already open and may have a handler of its own.
-      if ((scopeOf(client).signals ??= this) === this) this.#client = client;
+      const scope = scopeOf(client);
+      scope.signals ??= this;
+      if (scope.signals === this) this.#client = client;
       else this.#signals.delete(this);
       return client;
     } catch (error) {

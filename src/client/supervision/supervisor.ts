@@ -112,7 +112,8 @@ export abstract class Supervisor implements BackgroundWork {
       const startedAt = clock.now();
       const backOff = (minMs: number): number => {
         const wasStable = clock.now() - startedAt >= RESTART_DELAY_MS_MAX;
-        return (backoffMs = nextBackoff(wasStable ? 0 : backoffMs, Math.max(1, minMs), RESTART_DELAY_MS_MAX));
+        backoffMs = nextBackoff(wasStable ? 0 : backoffMs, Math.max(1, minMs), RESTART_DELAY_MS_MAX);
+        return backoffMs;
       };
       try {
         const waitedMs = (await step())?.failedAndWaitedMs;

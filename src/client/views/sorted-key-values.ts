@@ -39,7 +39,10 @@ export class SortedKeyValues {
       previous.isLive = false;
       this.#added.delete(previous);
     }
-    if (kv === undefined) return void this.#slots.delete(lookupKey);
+    if (kv === undefined) {
+      this.#slots.delete(lookupKey);
+      return;
+    }
     const slot = { kv, sortKey: previous?.sortKey ?? mapKey(key), isLive: true };
     this.#slots.set(lookupKey, slot);
     this.#added.add(slot);

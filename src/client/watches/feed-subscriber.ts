@@ -122,7 +122,10 @@ export class FeedSubscription implements FeedSubscriber {
     const onAdmitted = (): void => {
       if (!isActive) return;
       // Users and roles may have changed since the watch was admitted.
-      if (!permissions.allows(required)) return void permissions.admit(required).then(onAdmitted).catch(deny);
+      if (!permissions.allows(required)) {
+        void permissions.admit(required).then(onAdmitted).catch(deny);
+        return;
+      }
       this.#releasePermissions = permissions.trackWatch(required, deny);
       this.reader = reader;
       placeholder.replay(reader);
@@ -221,7 +224,9 @@ export class FeedSubscription implements FeedSubscriber {
       this.isRestored = true;
     }
     this.#isRegistered = false;
-    this.#consumedEvents = this.#duplicateEvents = this.deliveredRevision = 0;
+    this.#consumedEvents = 0;
+    this.#duplicateEvents = 0;
+    this.deliveredRevision = 0;
     if (this.#progressRequestRevision !== undefined) this.#progressRequestRevision = 0;
     this.#registry.openFeed(this.#spec).joinFirst(this);
   }

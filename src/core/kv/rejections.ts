@@ -88,7 +88,7 @@ export interface Rejection {
   readonly code: RejectionCode;
   readonly max: number;
   readonly lease: string | undefined;
-  /** For an out-of-space rejection, how much of `max` is in use. */
+  /** For an out-of-space rejection, how much of `max` is in use. "operationsLimit" encodes its retry delay here. */
   readonly used?: number;
   /** For a rejection by a user or prefix limit, whose limit it is. */
   readonly of?: LimitSubject | undefined;
@@ -104,10 +104,17 @@ export interface CommandRejection {
 /** The user or prefix that a limit applies to. A prefix has one character per byte (mapKey). */
 export type LimitSubject = { readonly user: string } | { readonly prefix: string };
 
-/** The limit that a call would exceed. For "operationsLimit", `used` is the retry delay in milliseconds. */
+/** The key or byte limit that a write would exceed. */
 export interface LimitExcess {
-  readonly code: "keysLimit" | "bytesLimit" | "operationsLimit";
+  readonly code: "keysLimit" | "bytesLimit";
   readonly used: number;
+  readonly max: number;
+  readonly of: LimitSubject;
+}
+
+/** The limit on operations per second that a call would exceed. */
+export interface RateExcess {
+  readonly retryAfterMs: number;
   readonly max: number;
   readonly of: LimitSubject;
 }
@@ -116,7 +123,7 @@ export function isFeatureRejection(code: RejectionCode): code is FeatureRejectio
   return FEATURE_REJECTIONS.has(code);
 }
 
-export function isLimitRejection(code: RejectionCode): code is LimitExcess["code"] {
+export function isLimitRejection(code: RejectionCode): code is LimitExcess["code"] | "operationsLimit" {
   return code === "keysLimit" || code === "bytesLimit" || code === "operationsLimit";
 }
 

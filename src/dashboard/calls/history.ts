@@ -91,7 +91,8 @@ function toKeyChange({ key, value, ...version }: KeyVersion, maxBytes?: number):
 /** Returns the last versions that fit in a response, newest first. */
 async function keepNewest(history: AsyncIterable<KeyVersion>): Promise<{ versions: KeyChange[]; more: boolean }> {
   const versions: KeyChange[] = [];
-  let [bytes, more] = [0, false];
+  let bytes = 0;
+  let more = false;
   for await (const version of history) {
     versions.unshift(toKeyChange(version));
     bytes += versions[0]!.bytes;

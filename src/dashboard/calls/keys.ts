@@ -56,7 +56,8 @@ const reads: DashboardHandlers<KeyReads> = {
     const options = { keysOnly: true, revision: params.optional("number", "revision"), signal } as const;
     const first = await client.range(range, { ...options, limit: DASHBOARD_PAGE_ROWS });
     const revision = options.revision ?? first.revision;
-    let [managed, examined] = [0, 0];
+    let managed = 0;
+    let examined = 0;
     for await (const { keyBytes, lease } of client.scan(range, { ...options, revision, limit: DASHBOARD_SUMMARY_KEYS_MAX })) {
       if (lease !== undefined || mapKey(keyBytes).includes(RESERVED_SEGMENT)) managed++;
       examined++;

@@ -154,7 +154,8 @@ function recordResult(audit: AuditLog, caller: Caller | undefined, call: CallDes
   const keys = call.writtenKeys?.[reader?.succeeded === true ? "success" : "failure"];
   if (call.isRoutine === true || keys?.length === 0) return;
   const { operation, about } = call;
-  const [user, address] = [caller?.user || undefined, caller?.address];
+  const user = caller?.user || undefined;
+  const address = caller?.address;
   audit.record({ user, address, operation, keys: keys ?? call.keys, about, revision: reader?.revision, outcome: "ok" });
 }
 

@@ -206,9 +206,14 @@ export class AuthCache {
     });
   }
 
+  #waiterKind(caller: Caller | undefined): keyof typeof AUTH_CACHE_WAITING_MAX {
+    if (caller === undefined) return "logins";
+    if (this.isAdmin(caller)) return "admins";
+    return caller.user === "" ? "unauthenticated" : "users";
+  }
+
   async #limitWaiters(caller: Caller | undefined, wait: () => Promise<void>): Promise<void> {
-    const kind =
-      caller === undefined ? "logins" : this.isAdmin(caller) ? "admins" : caller.user === "" ? "unauthenticated" : "users";
+    const kind = this.#waiterKind(caller);
     const max = AUTH_CACHE_WAITING_MAX[kind];
     if (this.#waiterCounts[kind] >= max) {
       const message = `too many calls are waiting for authorization (limit ${max})`;
@@ -227,7 +232,8 @@ export class AuthCache {
   async #syncWithLeader(timeoutMs: number): Promise<void> {
     const { calls, clock } = this.#context;
     if (this.#staleness === undefined) await this.open();
-    const [requestedAt, requestedWallAt] = [clock.now(), clock.wallNow()];
+    const requestedAt = clock.now();
+    const requestedWallAt = clock.wallNow();
     const createRequest = (call: CallId): ToNode => ({ kind: "members", call, timeoutMs });
     const { reply } = calls.requestWithId<"members">(calls.newId(), timeoutMs, createRequest, false, RESERVED_CALLS.authCache);
     calls.flush();

@@ -8,11 +8,11 @@ import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { CommandReader } from "../../core/kv/commands/command.ts";
 import { withRejections } from "../../core/kv/commands/no-space.ts";
-import type { LimitExcess } from "../../core/kv/rejections.ts";
+import type { RateExcess } from "../../core/kv/rejections.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { ToNode } from "../../protocol/messages.ts";
-import { limitError } from "../../client/calls/limit-errors.ts";
+import { rateLimitError } from "../../client/calls/limit-errors.ts";
 import type { UserRateLimiter } from "./user-rate-limiter.ts";
 import { countMessages } from "../../protocol/channel-batch.ts";
 
@@ -22,7 +22,7 @@ function countsTowardRate(command: CommandReader): boolean {
 }
 
 /** Returns, for each packed command, the limit it exceeds, or undefined. */
-export function chargeCommands(rateLimiter: UserRateLimiter, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
+export function chargeCommands(rateLimiter: UserRateLimiter, caller: Caller, commands: Uint8Array): (RateExcess | undefined)[] {
   const reader = new CommandReader();
   reader.open(commands, FEATURE_LEVEL);
   const excesses = [];
@@ -45,7 +45,7 @@ export function applyRateLimits(
   call: ToNode,
   required: readonly RequiredPermission[],
 ): ToNode {
-  let excess: LimitExcess | undefined;
+  let excess: RateExcess | undefined;
   if (call.kind === "write") {
     const excesses = chargeCommands(rateLimiter, caller, call.record.subarray(BATCH_PREFIX_BYTES));
     if (excesses.every((commandExcess) => commandExcess === undefined)) return call;
@@ -66,7 +66,7 @@ export function applyRateLimits(
     (call.kind === "range" && call.pinned === 0)
   )
     excess = rateLimiter.charge(caller, required);
-  if (excess !== undefined) throw limitError(excess);
+  if (excess !== undefined) throw rateLimitError(excess);
   return call;
 }
 

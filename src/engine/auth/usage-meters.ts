@@ -23,7 +23,11 @@ import { assert } from "../../core/assert.ts";
 const RATE_LIMIT_BURST_MS = 1_000;
 
 /** Word offsets within a slot. SINCE identifies the limit that the other words belong to. */
-const [SINCE, PAID_AT_NS, OPERATIONS, REJECTED, WORDS] = [0, 1, 2, 3, 4];
+const SINCE = 0;
+const PAID_AT_NS = 1;
+const OPERATIONS = 2;
+const REJECTED = 3;
+const WORDS = 4;
 const ROWS = ATTACHMENTS_MAX + 1;
 const WORDS_BYTES = 8 * WORDS * USAGE_LIMITS_MAX;
 

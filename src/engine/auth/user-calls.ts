@@ -32,7 +32,7 @@ import type { Calls } from "../../client/calls/calls.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import { auditDenial, AuditedCall } from "../audit/audited-calls.ts";
 import type { AuthCache } from "./auth-cache.ts";
-import { limitError } from "../../client/calls/limit-errors.ts";
+import { rateLimitError } from "../../client/calls/limit-errors.ts";
 import { chargeCommands, applyRateLimits } from "./rate-limited-calls.ts";
 
 /** Returns a context in which the engine's calls run as `caller`. */
@@ -98,7 +98,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
     if (excess === undefined) return this.#calls.finishWrite(waiter, this.caller);
     batch.removeLast();
     // Waiters do not expect a result before finishWrite() returns.
-    void Promise.resolve().then(() => waiter.reject(limitError(excess)));
+    void Promise.resolve().then(() => waiter.reject(rateLimitError(excess)));
   }
 
   read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {
@@ -116,7 +116,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
     const send = (): void => {
       const { rateLimiter } = this.#authCache;
       const excess = rateLimiter.isActive ? rateLimiter.charge(this.caller, required) : undefined;
-      if (excess !== undefined) throw limitError(excess);
+      if (excess !== undefined) throw rateLimitError(excess);
       this.#calls.read(where, options, authorizingWaiter);
     };
     if (this.allows(required)) return send();

@@ -12,7 +12,7 @@ import type { AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { localUserOf, type Caller } from "../../core/kv/auth/caller.ts";
 import { authorize, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { USAGE_LIMITS_MAX } from "../../core/limits.ts";
-import type { LimitExcess } from "../../core/kv/rejections.ts";
+import type { RateExcess } from "../../core/kv/rejections.ts";
 import { IntervalIndex } from "../../core/kv/table/interval-index.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { LimitInspection } from "../../protocol/messages.ts";
@@ -60,12 +60,12 @@ export class UserRateLimiter {
   }
 
   /** Charges `count` operations, or returns why they are rejected, in which case nothing is charged. */
-  charge(caller: Caller, required: readonly RequiredPermission[], count = 1): LimitExcess | undefined {
+  charge(caller: Caller, required: readonly RequiredPermission[], count = 1): RateExcess | undefined {
     return this.#charge(this.#findLimits(caller, required), () => count);
   }
 
   /** Like charge(), for a batch of reads with one operation per key. All or none are rejected. */
-  chargeEach(caller: Caller, required: readonly RequiredPermission[]): LimitExcess | undefined {
+  chargeEach(caller: Caller, required: readonly RequiredPermission[]): RateExcess | undefined {
     const counts = new Map<UsageLimit, number>();
     for (const permission of required)
       if ("where" in permission)
@@ -73,7 +73,7 @@ export class UserRateLimiter {
     return this.#charge([...counts.keys()], (limit) => counts.get(limit)!);
   }
 
-  #charge(limits: readonly UsageLimit[], countOf: (limit: UsageLimit) => number): LimitExcess | undefined {
+  #charge(limits: readonly UsageLimit[], countOf: (limit: UsageLimit) => number): RateExcess | undefined {
     if (limits.length === 0) return undefined;
     const { meters } = this;
     const nowMs = this.#clock.now();
@@ -81,7 +81,7 @@ export class UserRateLimiter {
       const waitMs = meters.waitMs(limit, nowMs);
       if (waitMs === 0) continue;
       meters.recordRejected(limit, countOf(limit));
-      return { code: "operationsLimit", used: waitMs, max: limit.values.maxOperationsPerSecond!, of: limit.of };
+      return { retryAfterMs: waitMs, max: limit.values.maxOperationsPerSecond!, of: limit.of };
     }
     for (const limit of limits) meters.charge(limit, countOf(limit), nowMs);
     return undefined;

@@ -8,7 +8,7 @@ import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/
 import type { TlsConfig } from "../../transport/peer-tls.ts";
 import { deriveFromJoinKey, type JoinKeys } from "../../transport/join-key.ts";
 
-/** The name in every member's certificate. Members are not told apart by host. */
+/** The name in every member's certificate. Certificates do not name hosts. */
 const MEMBER_NAME = "member.d-engine.invalid";
 /** Like the join key, the certificates never expire. */
 const validityMs = Number.POSITIVE_INFINITY;

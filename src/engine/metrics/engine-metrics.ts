@@ -34,7 +34,8 @@ async function inspect(calls: Calls): Promise<NodeInspection> {
 
 /** Returns the metrics available on this thread without querying the node. */
 function memberMetrics(status: StatusTracker, reads: LocalReads, inspection?: NodeInspection): string[] {
-  const [{ node }, state] = [status, status.state.value];
+  const { node } = status;
+  const state = status.state.value;
   // An engine in another process has no shared memory to read the indexes from.
   const { commitIndex, appliedIndex } = inspection ?? reads.indexes();
   const server_id = formatMemberIdLabel(node.memberId);

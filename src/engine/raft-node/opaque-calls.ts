@@ -38,14 +38,16 @@ export class OpaqueCalls {
     calls.collectBatches = () => {
       this.#seal(this.#commands);
       this.#seal(this.#queries);
-      this.#commands = this.#queries = undefined;
+      this.#commands = undefined;
+      this.#queries = undefined;
     };
   }
 
   /** Copies the bytes immediately. Throws if the call must be rejected. */
   propose(command: Uint8Array, timeoutMs: number, waiter: OpaqueWaiter): void {
     this.#calls.admit();
-    const { batch, waiters } = (this.#commands = this.#batchFor(this.#commands, timeoutMs));
+    this.#commands = this.#batchFor(this.#commands, timeoutMs);
+    const { batch, waiters } = this.#commands;
     batch.add(command);
     waiters.push(waiter);
   }
@@ -53,7 +55,8 @@ export class OpaqueCalls {
   /** Like propose(), for a query. */
   read(query: Uint8Array, { consistency, maxStalenessMs, timeoutMs }: Freshness, waiter: OpaqueWaiter): void {
     this.#calls.admit();
-    const { batch, waiters } = (this.#queries = this.#batchFor(this.#queries, timeoutMs, consistency, maxStalenessMs));
+    this.#queries = this.#batchFor(this.#queries, timeoutMs, consistency, maxStalenessMs);
+    const { batch, waiters } = this.#queries;
     batch.add(query);
     waiters.push(waiter);
   }

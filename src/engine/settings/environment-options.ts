@@ -101,7 +101,8 @@ function mergeSettings(options: OpenOptions, settings: SettingsReader): OpenOpti
   const base: OpenOptions = { ...member, peer, join, bootstrap: join === undefined ? members : undefined };
   const merged = overlay(base, options);
   for (const name of MERGED_OPTIONS) {
-    const [fromVariables, fromCode] = [base[name], options[name]];
+    const fromVariables = base[name];
+    const fromCode = options[name];
     // A value of the wrong type stays as it is, for `open` to reject.
     if (fromVariables !== undefined && isPlainRecord(fromCode))
       Object.assign(merged, { [name]: overlay(fromVariables, fromCode) });

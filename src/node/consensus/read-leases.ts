@@ -94,7 +94,8 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   hold(call: CallId, results: Uint8Array, { deadline, timeoutMs }: Pick<HeldResponse, "deadline" | "timeoutMs">): void {
     const { state, environment } = this.#context;
     assert(state.appliedIndex >= this.#heldIndex, "responses are held in the order of the log");
-    const index = (this.#heldIndex = state.appliedIndex);
+    const index = state.appliedIndex;
+    this.#heldIndex = index;
     this.#held.set(call, { index, results, safeAt: environment.clock.now() + READ_LEASE_MS, deadline, timeoutMs });
   }
 
@@ -106,7 +107,8 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     if (now >= this.#usedAt + READ_LEASE_IDLE_MS || this.#context.phase !== "open") this.#usedAt = Number.NEGATIVE_INFINITY;
     if (now >= this.#renewAt(raft, RENEWAL_MS.min)) {
       this.#requestedAt = now;
-      const { id } = (this.#request = { id: this.#nextRequestId++, at: now, wallAt: raft.wallNow });
+      this.#request = { id: this.#nextRequestId++, at: now, wallAt: raft.wallNow };
+      const { id } = this.#request;
       this.#send(raft.leader!, { step: "request", id, index: 0 }, raft, now);
     }
     if (this.#heldIndex > this.#publishingIndex && raft.leader !== undefined) {
@@ -163,7 +165,8 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     const request = this.#request;
     if (request?.id !== id) return;
     this.#request = undefined;
-    const [until, wallUntil] = [request.at + READ_LEASE_USABLE_MS, request.wallAt + READ_LEASE_USABLE_MS];
+    const until = request.at + READ_LEASE_USABLE_MS;
+    const wallUntil = request.wallAt + READ_LEASE_USABLE_MS;
     this.#setLease({ index: Math.max(this.#lease.index, index), until, wallUntil });
   }
 

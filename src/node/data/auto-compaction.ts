@@ -80,7 +80,8 @@ export class AutoCompactor {
   oldestRevisionAgeMs({ readableFrom, clockMs, revision }: KvMachine): number {
     const samples = [...this.#samples, { clockMs, revision }];
     const at = samples.findIndex((sample) => sample.revision >= readableFrom);
-    const [before, after] = [samples[at - 1], samples[at]!];
+    const before = samples[at - 1];
+    const after = samples[at]!;
     if (before === undefined) return Math.round(clockMs - after.clockMs);
     const fraction = (after.revision - readableFrom) / (after.revision - before.revision);
     return Math.round(clockMs - after.clockMs + fraction * (after.clockMs - before.clockMs));

@@ -9,7 +9,7 @@ import { LeaseLister, type LeaseReader } from "../../core/kv/reads/lease-reads.t
 import { EngineError, overLimitError } from "../../errors.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
-import { queueTimeoutError } from "../shutdown.ts";
+import { queueTimeoutError } from "../call-errors.ts";
 import type { ReadContext } from "./read-context.ts";
 
 /** Keys of a lease read per slice, so that a large lease does not prolong an iteration. */

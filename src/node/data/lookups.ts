@@ -9,7 +9,7 @@ import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { CallId } from "../../protocol/messages.ts";
-import { queueTimeoutError } from "../shutdown.ts";
+import { queueTimeoutError } from "../call-errors.ts";
 import { NODE_FEATURES } from "../../features/node.ts";
 import type { FeatureLookups, LookupContext, LookupWaits, LookupWait } from "../feature-hooks.ts";
 import type { ReadContext } from "./read-context.ts";

@@ -19,7 +19,7 @@ import { VERSION } from "../../version.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { readRejectionError } from "./range-reads.ts";
-import { queueTimeoutError } from "../shutdown.ts";
+import { queueTimeoutError } from "../call-errors.ts";
 import type { ReadContext } from "./read-context.ts";
 import type { Call } from "../../protocol/call-table.ts";
 
@@ -193,7 +193,8 @@ export class MaintenanceCalls {
     if (this.#snapshots.size >= SNAPSHOT_EXPORTS_MAX) return this.#reject(call.call, "snapshots", SNAPSHOT_EXPORTS_MAX);
     const { machine } = this.#context;
     const { revision, compactRevision, appliedIndex: index, clockMs } = machine;
-    const [{ sequence }, featureLevel] = [machine.unversioned, this.#context.featureLevel()];
+    const { sequence } = machine.unversioned;
+    const featureLevel = this.#context.featureLevel();
     const description = { revision, sequence, compactRevision, index, clockMs, featureLevel, writtenBy: VERSION };
     const { etcdClusterId: clusterId } = call;
     const reader =

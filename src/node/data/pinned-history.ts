@@ -45,6 +45,7 @@ export class PinnedHistoryLimiter {
     // If most retained bytes are superseded unversioned records, abort the oldest snapshot, whatever its
     // revision. Scans do not pin such records.
     if (state.retainedHistoryBytes < retainedBytes / 2) this.#snapshots.abortOldest(Number.POSITIVE_INFINITY, max);
-    else [this.#scans, this.#snapshots].some((readers) => readers.abortOldest(state.lowestPinnedRevision, max));
+    else if (!this.#scans.abortOldest(state.lowestPinnedRevision, max))
+      this.#snapshots.abortOldest(state.lowestPinnedRevision, max);
   }
 }

@@ -14,7 +14,7 @@ import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { ScanPins } from "./scan-pins.ts";
 import { parseListingQuery, ListingReader } from "./listing-reader.ts";
-import { queueTimeoutError } from "../shutdown.ts";
+import { queueTimeoutError } from "../call-errors.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { ReadContext } from "./read-context.ts";
 import type { Pin } from "../../core/kv/table/pins.ts";

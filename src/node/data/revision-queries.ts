@@ -27,7 +27,8 @@ function findAuthors(kv: KvMachine, revisions: readonly number[], keys: Uint8Arr
   const positions = new Map<number, number>();
   for (let at = revisions.length - 1; at >= 0; at--) {
     if (authors[at] === "") continue;
-    const [revision, position] = [revisions[at]!, positions.get(newest[at]!) ?? 0];
+    const revision = revisions[at]!;
+    const position = positions.get(newest[at]!) ?? 0;
     const ref = table.asOf(position !== 0 && table.revision(position) >= revision ? position : newest[at]!, revision);
     positions.set(newest[at]!, ref);
     if (ref === 0 || table.revision(ref) !== revision) authors[at] = "";

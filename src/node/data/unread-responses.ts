@@ -36,7 +36,10 @@ export class UnreadResponses {
   onSent(call: CallId, bytes: number): void {
     const thread = threadOfCall(call);
     let budget = this.#budgets.get(thread);
-    if (budget === undefined) this.#budgets.set(thread, (budget = new ByteBudget(this.#maxBytes)));
+    if (budget === undefined) {
+      budget = new ByteBudget(this.#maxBytes);
+      this.#budgets.set(thread, budget);
+    }
     budget.forceReserve(bytes);
   }
 

@@ -43,7 +43,8 @@ export class LogTimeline {
 
   onCommitted(index: number, now: number): void {
     const slot = this.#commitCount++ % TIMELINE_RECORDS;
-    this.#commitIndexes[slot] = this.commitIndex = index;
+    this.#commitIndexes[slot] = index;
+    this.commitIndex = index;
     this.#commitTimes[slot] = now;
   }
 

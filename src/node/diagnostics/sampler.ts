@@ -11,7 +11,7 @@ const SAMPLE_INTERVAL_MS = 5_000;
 export const SAMPLES_MAX = 720;
 /** Samples over which a thread's longest delay is reported: one minute, so that no scrape interval misses a blockage. */
 const THREAD_DELAY_SAMPLES = 12;
-/** Minutes of WAL syncs from which a disk is judged. */
+/** Number of minutes for which WAL sync latencies are reported. */
 const RECENT_SYNC_MINUTES = 5;
 export const DISK_THREAD = "disk";
 
@@ -138,7 +138,10 @@ class Percentiles {
   quantile(fraction: number): number | undefined {
     if (this.count === 0) return undefined;
     let remaining = this.count * fraction;
-    const bucket = this.#buckets.findIndex((count) => (remaining -= count) <= 0);
+    const bucket = this.#buckets.findIndex((count) => {
+      remaining -= count;
+      return remaining <= 0;
+    });
     return Number((2 ** (LOWEST_POWER + (bucket + 0.5) / BUCKETS_PER_DOUBLING)).toPrecision(3));
   }
 

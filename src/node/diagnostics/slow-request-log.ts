@@ -30,7 +30,8 @@ export class SlowRequestLog {
     this.total++;
     if (now >= this.#windowEndsAt) {
       this.#windowEndsAt = now + SLOW_REQUEST_WINDOW_MS;
-      this.#loggedInWindow = this.#slowestInWindowMs = 0;
+      this.#loggedInWindow = 0;
+      this.#slowestInWindowMs = 0;
     }
     if (this.#loggedInWindow >= SLOW_REQUESTS_PER_WINDOW && durationMs <= 2 * this.#slowestInWindowMs) {
       this.#unrecorded++;
@@ -43,7 +44,8 @@ export class SlowRequestLog {
     if (this.recent.push({ ...request, suppressed: this.#unrecorded }) > SLOW_REQUESTS_MAX) this.recent.shift();
     const entries = Object.entries({ ...request, recordedAtMs: undefined, suppressed: this.#unlogged || undefined });
     const fields = Object.fromEntries(entries.filter(([, value]) => value !== undefined)) as Record<string, string | number>;
-    this.#unrecorded = this.#unlogged = 0;
+    this.#unrecorded = 0;
+    this.#unlogged = 0;
     this.#post({ kind: "log", level: "warn", message: "slow request", fields, isRoutine: true });
   }
 

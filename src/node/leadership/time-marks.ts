@@ -118,7 +118,8 @@ export class TimeMarks implements PolledComponent {
       .toSorted((a, b) => a - b);
     const majority = (voters.length >> 1) + 1;
     if (times.length < majority) return undefined;
-    const [earliest, latest] = [times.at(-majority)!, times[majority - 1]!];
+    const earliest = times.at(-majority)!;
+    const latest = times[majority - 1]!;
     return Math.min(Math.max(replicatedMs ?? earliest, earliest), latest);
   }
 

@@ -44,7 +44,7 @@ export function* listChildren(
 function* sumSizes(keys: VisibleKeys, start: string, end: string): Sliced<{ readonly keys: number; readonly bytes: number }> {
   const total = { keys: 0, bytes: 0 };
   const walk = keys.walk(start, end);
-  for (let [ref, visited] = [walk.next(), 1]; ref !== 0; ref = walk.next(), visited++) {
+  for (let ref = walk.next(), visited = 1; ref !== 0; ref = walk.next(), visited++) {
     if (ref !== ABSENT) {
       total.keys++;
       total.bytes += keys.sizeOf(ref);

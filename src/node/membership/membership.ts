@@ -13,7 +13,7 @@ import type { Call } from "../../protocol/call-table.ts";
 import type { LedgerReport, Redundancy } from "../../discovery/ledger-messages.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { FrameHandlers, NodeComponent } from "../context/node-component.ts";
-import { removedError, divergedError } from "../shutdown.ts";
+import { removedError, divergedError } from "../call-errors.ts";
 import { FRAME_ANNOUNCE } from "../frames/cluster-frames.ts";
 import {
   FRAME_CHANGE_MEMBER,

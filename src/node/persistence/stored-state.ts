@@ -145,7 +145,10 @@ class StoreLoader {
         const { high, low } = readNumberKey(key)!;
         revision = high;
         if (high <= this.#compactRevision) page[offset] = TAG_BASE;
-        if (runFrom === runEnd) runFrom = runEnd = offset;
+        if (runFrom === runEnd) {
+          runFrom = offset;
+          runEnd = offset;
+        }
         const start = runEnd;
         page.copyWithin(start, offset, end);
         runEnd += end - offset;

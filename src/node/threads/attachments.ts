@@ -129,7 +129,8 @@ export class Attachment {
 
   constructor(firstCall: CallId, port: AttachmentPort, receive: Receive, onClose: (lastId: CallId) => void) {
     this.thread = threadOfCall(firstCall);
-    this.#firstCall = this.#lastId = firstCall;
+    this.#firstCall = firstCall;
+    this.#lastId = firstCall;
     this.#port = port;
     this.#receive = receive;
     this.#onClose = onClose;

@@ -67,7 +67,10 @@ export class ProcessListener {
     this.#isAccepting = !options.isProvisional;
     const onConnection = (socket: Socket): void => {
       // Leave capacity to respond to those that exceed the limit.
-      if (this.#connections.size >= 2 * PROCESS_ATTACHMENTS_MAX) return void socket.destroy();
+      if (this.#connections.size >= 2 * PROCESS_ATTACHMENTS_MAX) {
+        socket.destroy();
+        return;
+      }
       const connection = new AttachedProcess(socket, options.description, succession, { ...node, candidates });
       this.#connections.set(socket, connection);
       socket.once("close", () => this.#connections.delete(socket));
@@ -179,13 +182,19 @@ class AttachedProcess implements AttachmentPort {
   }
 
   #onHello({ kind, protocol, isSuccessor, pid }: ProcessHello): void {
-    if (kind !== "hello" || this.#isWelcomed) return void this.#socket.destroy();
+    if (kind !== "hello" || this.#isWelcomed) {
+      this.#socket.destroy();
+      return;
+    }
     const options = Object.fromEntries(
       Object.entries(this.#description.options).map(([name, text]) => [name, digestOption(text)]),
     );
     this.#send([{ kind: "welcome", protocol: PROCESS_PROTOCOL, ...this.#description, options }]);
     if (protocol !== PROCESS_PROTOCOL) return this.close();
-    if (isSuccessor && !this.#succession.add()) return void this.#socket.destroy();
+    if (isSuccessor && !this.#succession.add()) {
+      this.#socket.destroy();
+      return;
+    }
     this.#isSuccessor = isSuccessor;
     this.#isWelcomed = true;
     // An engine in the host's own process cannot be the standby, because it would die with the host.
@@ -211,11 +220,15 @@ class AttachedProcess implements AttachmentPort {
 
   post(messages: readonly FromNode[]): void {
     const sent: FromNode[] = [];
-    let [reader, bytes] = [0, 0];
+    let reader = 0;
+    let bytes = 0;
     for (const message of messages) {
       if (message.kind === "shared" || message.kind === "sharedGrowth") continue;
       sent.push(message.kind === "opened" ? { ...message, shared: undefined } : message);
-      if ("call" in message) [reader, bytes] = [message.call, bytes + getUnreadBytes(message)];
+      if ("call" in message) {
+        reader = message.call;
+        bytes += getUnreadBytes(message);
+      }
     }
     // A response that the kernel has accepted no longer takes this process's memory.
     this.#send(sent, bytes === 0 ? undefined : () => this.#attachment?.receive([{ kind: "consumed", reader, bytes }]));
@@ -224,7 +237,10 @@ class AttachedProcess implements AttachmentPort {
   #send(messages: readonly ToProcess[], onWritten?: () => void): void {
     const socket = this.#socket;
     if (!socket.writable) return;
-    if (socket.writableLength > PROCESS_UNSENT_BYTES_MAX) return void socket.destroy();
+    if (socket.writableLength > PROCESS_UNSENT_BYTES_MAX) {
+      socket.destroy();
+      return;
+    }
     const revision = this.#node.revision();
     socket.cork();
     for (const [i, message] of messages.entries())

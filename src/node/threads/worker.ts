@@ -74,7 +74,10 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
   /** "opened" waits for the listener, so that other processes can attach as soon as Engine.open has resolved. */
   let opening: readonly FromNode[] = [];
   const deliver = (messages: readonly FromNode[]): void => {
-    if (node === undefined && messages[0]?.kind === "opened") return void (opening = messages);
+    if (node === undefined && messages[0]?.kind === "opened") {
+      opening = messages;
+      return;
+    }
     attachments.deliver(messages);
     if (messages.some(({ kind }) => kind === "closed")) closeParentPort(port);
   };

@@ -86,7 +86,8 @@ export class UserSnapshotSource implements SnapshotSource {
 
   cancel(): void {
     if (this.#exhausted) return;
-    this.#ended = this.#exhausted = true;
+    this.#ended = true;
+    this.#exhausted = true;
     try {
       const returned = this.#chunks.return?.();
       if (returned instanceof Promise) returned.catch(() => {}); // The snapshot is no longer needed.

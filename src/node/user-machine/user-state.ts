@@ -23,7 +23,7 @@ import { writeOpaqueResult } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
 import { UserRestorer } from "./user-snapshot.ts";
-import { queueTimeoutError } from "../shutdown.ts";
+import { queueTimeoutError } from "../call-errors.ts";
 import { encodeText } from "../../host/text.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 import { ByteStringReader } from "../../core/byte-reader.ts";

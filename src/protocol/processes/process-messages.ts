@@ -23,7 +23,7 @@ export interface ProcessHello {
   readonly pid?: number | undefined;
 }
 
-/** Tells a successor whether it is the standby, which preloads the node's threads and takes over first. */
+/** Notifies a successor whether it is the standby, which preloads the node's threads and takes over first. */
 export interface StandbyNotice {
   readonly kind: "standby";
   readonly standby: "self" | "other";

@@ -90,6 +90,7 @@ export async function readEtcdLease(etcd: EtcdCalls, { call, lease, keys: wantsK
 export async function readEtcdLeases(etcd: EtcdCalls, { call }: Call<"leases">): Promise<FromNode> {
   await etcd.catchUp();
   const ids = (await etcd.request("Lease", "LeaseLeases", {})).leases.map(({ ID }) => ID);
-  const [idHigh, idLow] = [Uint32Array.from(ids, leaseHigh), Uint32Array.from(ids, leaseLow)];
+  const idHigh = Uint32Array.from(ids, leaseHigh);
+  const idLow = Uint32Array.from(ids, leaseLow);
   return { kind: "leases", call, count: ids.length, idHigh, idLow };
 }

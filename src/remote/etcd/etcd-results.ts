@@ -52,7 +52,10 @@ export function packEtcdTxn(response: ProtoMessage<"etcdserverpb.TxnResponse">):
 /** A nested transaction has no revision of its own in etcd, so it gets the outer transaction's. */
 function writeOpResult(writer: ByteWriter, op: ProtoMessage<"etcdserverpb.ResponseOp">, outerRevision: number): void {
   const { response_range: range, response_put: put, response_delete_range: deletion, response_txn: txn } = op;
-  const kind = txn !== undefined ? KIND_TXN : range !== undefined ? KIND_RANGE : put !== undefined ? KIND_PUT : KIND_DELETE;
+  let kind: number = KIND_DELETE;
+  if (txn !== undefined) kind = KIND_TXN;
+  else if (range !== undefined) kind = KIND_RANGE;
+  else if (put !== undefined) kind = KIND_PUT;
   const offset = openOpResult(writer, kind);
   const kvs = range?.kvs ?? deletion?.prev_kvs ?? (put?.prev_kv === undefined ? [] : [put.prev_kv]);
   writeEtcdKvs(writer, kvs);

@@ -7,7 +7,10 @@ import { bestEffort } from "../../host/best-effort.ts";
 
 /** For a token without a known expiry. A JWT is refreshed halfway through its remaining lifetime instead. */
 const TOKEN_REFRESH_INTERVAL_MS = 60_000;
-/** It also applies after the token function has failed, but not after a server has rejected the token. */
+/**
+ * Minimum interval between refreshes, also after the token function has failed. A token that a server rejects
+ * is replaced at once.
+ */
 const TOKEN_REFRESH_INTERVAL_MS_MIN = 500;
 /** A rejected password is retried with backoff, because the server throttles an address that keeps sending a wrong one. */
 const LOGIN_BACKOFF_MS_MIN = 1_000;

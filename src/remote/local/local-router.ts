@@ -13,7 +13,7 @@ export interface ReconnectOptions extends ProcessConnectionOptions {
   readonly clock: Clock;
   /** Called whenever no node listens. Throws to end the wait. */
   readonly check?: () => void;
-  /** Called after that. Resolves with true if it has started one. */
+  /** Called after `check`. Resolves with true if it has started a node. */
   readonly takeOver?: (() => Promise<boolean>) | undefined;
   /** Minimum delay before each call of `takeOver`. Default: 0. */
   readonly takeOverIntervalMs?: number;
@@ -59,7 +59,8 @@ export function createLocalRouter(
     const connection = await connect();
     // A restarted node passes through states that the caller has already seen, which would look like a restore.
     if (current !== undefined) await waitUntilCaughtUp(connection);
-    return (current = connection);
+    current = connection;
+    return current;
   };
   const never = Number.POSITIVE_INFINITY;
   const options = { clock, random, dial, addresses, pingTimeoutMs: never, connectTimeoutMs: never, log: () => {} };

@@ -127,7 +127,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     queueMicrotask(() => this.emit({ kind: "failed", call: call.call, error }));
   }
 
-  /** The router would drop a silent connection, but a node that hangs has no replacement. See monitor(). */
+  /** Does nothing. The router's pings serve to switch to another member, but there is no other node here. See monitor(). */
   ping(): void {}
 
   /**
@@ -140,7 +140,8 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
       if (this.#silentIntervals === 0) this.#write({ kind: "ping" });
       if (this.#silentIntervals++ === LOCAL_SILENT_INTERVALS_MAX) {
         const problem = `process ${this.host.pid}, which runs the node, does not respond; resume or kill it`;
-        const status = (this.#statusBeforeSilence = this.status);
+        const status = this.status;
+        this.#statusBeforeSilence = status;
         onSilent(problem);
         this.#setStatus({ ...leaderlessStatus(status, { kind: "noQuorum" }), peerProblems: [problem] });
       }
@@ -216,7 +217,10 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     return { ...call, call: id };
   }
 
-  /** Calls keep their IDs from node to node, but each node assigns a range. The caller's and the router's IDs alternate in it. */
+  /**
+   * Maps a call's ID, which stays the same across takeovers, into the range that the current node has assigned. The caller's IDs
+   * take the even offsets, and the router's own the odd ones.
+   */
   #toNodeId(id: CallId): CallId {
     return this.#firstCall + (id < INTERNAL_CALL_ID_FIRST ? 2 * id : 2 * (id - INTERNAL_CALL_ID_FIRST) + 1);
   }

@@ -20,7 +20,9 @@ import { assert } from "../../core/assert.ts";
 const RECONNECT_BACKOFF_MS_MIN = 20;
 /** Short, because calls wait while the client has no member with a leader. */
 const RECONNECT_BACKOFF_MS_MAX = 500;
-/** The limit while a follower serves calls. It can be long, because the leader only saves a hop. */
+/**
+ * Maximum backoff between searches for the leader while a follower serves calls. It is long, because the leader only saves a hop.
+ */
 const LEADER_SEARCH_BACKOFF_MS_MAX = 30_000;
 /**
  * How long a switch to the leader waits for writes on the old connection to drain before it is

@@ -46,7 +46,7 @@ export class RoutedCall implements DeadlineItem {
     this.timeoutAt = now + call.timeoutMs;
     this.deadline = this.timeoutAt;
     this.isChange = call.kind === "write" ? call.isUrgent !== true : call.kind === "moveLeader" || call.kind === "changeMember";
-    // A message is sent at most once, and the response to a poll may have been lost with its messages.
+    // Never retry a publish, which is at most once, or a poll, whose lost response may have carried messages.
     this.isRetryable = !this.isChange && call.kind !== "publish" && call.kind !== "receive";
   }
 

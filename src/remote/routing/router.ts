@@ -276,7 +276,10 @@ export class Router implements ConnectionConsumer {
     if (routed.call.kind === "moveLeader") routed.isRetryable = routed.call.to !== undefined;
     if (routed.call.kind !== "write" || routed.sequence !== undefined) return true;
     // A server in an attached process relays writes that are already numbered in its clients' sessions.
-    if (routed.call.inSessions === true) return (routed.isRetryable = true);
+    if (routed.call.inSessions === true) {
+      routed.isRetryable = true;
+      return true;
+    }
     assert(!routed.isInDoubt, "a write that may have been applied never gets new sequence numbers");
     const numbers = this.#session.assignSequence(routed.call);
     if (numbers === "closed") this.#openSession();
@@ -320,10 +323,11 @@ export class Router implements ConnectionConsumer {
     if (connection.revision < this.revision && "minRevision" in call)
       call.minRevision = Math.max(call.minRevision, this.revision);
     if (call.kind === "publish") this.#inFlightPublishes++;
-    // An attached process has only one path, and may relay the messages of remote clients under their IDs.
+    // A local connection keeps messages in order by itself, and may relay those of remote clients, whose IDs must be preserved.
     if (call.kind === "publish" && connection.protocol !== "local") {
       const { random } = this.#options;
-      call.publisher = this.#publisher ??= random.uint32() * 2 ** 20 + (random.uint32() >>> 12) + 1;
+      this.#publisher ??= random.uint32() * 2 ** 20 + (random.uint32() >>> 12) + 1;
+      call.publisher = this.#publisher;
     }
     connection.send(call);
   }

@@ -38,7 +38,9 @@ export function parseGrpcHead(block: HeaderBlock): GrpcHead {
     else if (kind === HeaderName.grpcStatus) status = /^[0-9]{1,5}$/.test(value) ? Number(value) : GrpcStatus.UNKNOWN;
     else if (kind === HeaderName.grpcMessage) message = value;
   }
-  return (block.parsed = { path, method, httpStatus, isGrpc, timeoutMs, encoding, status, message });
+  const head: GrpcHead = { path, method, httpStatus, isGrpc, timeoutMs, encoding, status, message };
+  block.parsed = head;
+  return head;
 }
 
 /**

@@ -28,7 +28,10 @@ const peers = new WeakMap<Socket, CallPeer>();
  */
 export function getCallPeer(socket: Socket): CallPeer {
   let peer = peers.get(socket);
-  if (peer === undefined) peers.set(socket, (peer = new SocketPeer(socket)));
+  if (peer === undefined) {
+    peer = new SocketPeer(socket);
+    peers.set(socket, peer);
+  }
   return peer;
 }
 

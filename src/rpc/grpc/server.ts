@@ -115,7 +115,10 @@ export class RpcServer {
 
   /** Serves a connection. Any TLS handshake must already be complete. */
   accept(socket: Socket): void {
-    if (this.#isClosing) return void socket.destroy();
+    if (this.#isClosing) {
+      socket.destroy();
+      return;
+    }
     // Capture the peer now, while its address is known and its certificate is the verified one.
     getCallPeer(socket);
     this.#sweepTimer ??= setInterval(
@@ -194,7 +197,10 @@ export class RpcServer {
 
   /** `received` holds the bytes already read from the socket. */
   #serveHttp1(socket: Socket, received: Buffer | undefined): void {
-    if (this.#http1 === undefined) return void socket.destroy();
+    if (this.#http1 === undefined) {
+      socket.destroy();
+      return;
+    }
     // Let the node:http server handle a half-close by the client.
     socket.allowHalfOpen = true;
     this.#http1Sockets.add(socket);

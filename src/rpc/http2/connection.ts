@@ -449,7 +449,10 @@ export class Http2Connection implements StreamConnection {
 
   #onSocketEnd(): void {
     // The peer has closed its side, and HTTP/2 cannot use a half-closed connection.
-    if (this.isClosed) return void this.socket.destroy();
+    if (this.isClosed) {
+      this.socket.destroy();
+      return;
+    }
     const reason = this.#goawayReason || "connection closed by peer";
     this.#shutdown(Http2ErrorCode.NO_ERROR, "", new Http2Error(Http2ErrorCode.NO_ERROR, "network", reason));
   }

@@ -37,7 +37,10 @@ export class Http2FrameReader {
   push(chunk: Buffer): void {
     const end = chunk.length;
     for (let offset = 0; offset < end && !this.#stopped;) {
-      if (this.#unreadChunks !== undefined) return void this.#unreadChunks.push(chunk.subarray(offset));
+      if (this.#unreadChunks !== undefined) {
+        this.#unreadChunks.push(chunk.subarray(offset));
+        return;
+      }
       if (this.#partial === undefined) {
         // Without its whole header, a frame's size is not known yet.
         const size = end - offset < HTTP2_FRAME_HEADER_BYTES ? HTTP2_FRAME_HEADER_BYTES : this.#readSize(chunk, offset);

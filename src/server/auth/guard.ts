@@ -23,7 +23,7 @@ import { etcdError, toWireError, isEtcdError } from "../grpc/etcd-errors.ts";
 import type { Login, Authenticator } from "./authenticator.ts";
 import { AbortableCall } from "./abortable-call.ts";
 import type { Rule } from "./rule.ts";
-import { limitError } from "../../client/calls/limit-errors.ts";
+import { rateLimitError } from "../../client/calls/limit-errors.ts";
 
 /** The handler of any method. Its request and call types agree per method, which a shared table cannot express. */
 export type CallerHandler = (request: any, call: any, caller: Caller) => unknown;
@@ -174,7 +174,7 @@ export class Guard {
   #enforceRateLimit(request: unknown, caller: Caller, required: Permissions | undefined): void {
     if (this.#rule.isOperation?.(request, this.#backend.maxTxnOps) !== true) return;
     const excess = this.#authCache.rateLimiter.charge(caller, required ?? this.#requiredPermissions(request));
-    if (excess !== undefined) throw this.#toWireError(limitError(excess));
+    if (excess !== undefined) throw this.#toWireError(rateLimitError(excess));
   }
 
   #runRead(request: unknown, call: CallContext, caller: Caller, required: Permissions | undefined): unknown {

@@ -67,7 +67,8 @@ export async function readDocument(body: Readable): Promise<JsonDocument> {
   const chunks: Buffer[] = [];
   let bytes = 0;
   for await (const chunk of body as AsyncIterable<Buffer>) {
-    if ((bytes += chunk.length) > OIDC_DOCUMENT_BYTES_MAX) throw new Error(`document exceeds ${OIDC_DOCUMENT_BYTES_MAX} bytes`);
+    bytes += chunk.length;
+    if (bytes > OIDC_DOCUMENT_BYTES_MAX) throw new Error(`document exceeds ${OIDC_DOCUMENT_BYTES_MAX} bytes`);
     chunks.push(chunk);
   }
   try {

@@ -53,7 +53,7 @@ export class SimpleTokens implements TokenProvider {
   readonly #authCache: AuthCache;
   readonly #clock: Clock;
   readonly #ttlMs: number;
-  /** Both hold digests, least recently announced first. */
+  /** Both maps hold the digests of tokens, least recently announced first. */
   readonly #tokens = new Map<string, SimpleToken>();
   readonly #digestsByUser = new Map<string, Set<string>>();
   readonly #unknownLogouts = new FairQueue({ limit: "unknownLogouts", maxRunning: 1, maxWaiting: UNKNOWN_LOGOUTS_WAITING_MAX });
@@ -87,7 +87,8 @@ export class SimpleTokens implements TokenProvider {
     if (!this.#isValid(this.#tokens.get(digest))) await this.#authCache.catchUp();
     const token = this.#tokens.get(digest);
     if (!this.#isValid(token)) throw invalidTokenError("token is unknown or has expired");
-    const [clock, ttlMs] = [this.#clock, this.#ttlMs];
+    const clock = this.#clock;
+    const ttlMs = this.#ttlMs;
     return {
       caller: token.caller,
       get expiresAtMs() {

@@ -111,7 +111,8 @@ export class Backend {
     this.clock = clock;
     this.maxTxnOps = settings.maxTxnOps;
     this.maxResponseBytes = settings.maxResponseBytes;
-    this.maxWatchesBytes = internals.watches.maxBytes = memory.maxClientWatchesBytes;
+    this.maxWatchesBytes = memory.maxClientWatchesBytes;
+    internals.watches.maxBytes = memory.maxClientWatchesBytes;
     this.waitingRequests = new PendingRequestBudget(Math.max(memory.maxClientRequestsBytes, 4 * settings.maxRequestBytes));
     this.#responseBudget = new ResponseBudget(memory.maxClientResponsesBytes, memory.maxResponseBytes);
   }
@@ -148,7 +149,10 @@ export class Backend {
   /** Returns a client whose calls are authorized as `caller`. It must not be closed. */
   clientFor(caller: Caller): Client {
     let client = this.#clients.get(caller);
-    if (client === undefined) this.#clients.set(caller, (client = createUserClient(this.client, caller)));
+    if (client === undefined) {
+      client = createUserClient(this.client, caller);
+      this.#clients.set(caller, client);
+    }
     return client;
   }
 

@@ -89,7 +89,8 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
         resolve(value as ServiceResponse<MessageName> | LongMessage);
       }, reject);
     }).finally(() => clearTimeout(this.#timer));
-    const [call, name] = [this.#call, this.#method.response];
+    const call = this.#call;
+    const name = this.#method.response;
     if (!(response instanceof LongMessage))
       return call.respond(200, JSON_TYPE, messageToJsonBytes(name, decodeResponse(name, response)));
     call.writeHead(200, JSON_TYPE);
@@ -131,7 +132,8 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
    * chunk may continue in the next. Rejects if a chunk fails, or if the call is canceled.
    */
   async #writeLong(message: LongMessage): Promise<void> {
-    const [call, name] = [this.#call, this.#method.response];
+    const call = this.#call;
+    const name = this.#method.response;
     /** The name of the list that may continue in the next chunk. */
     let openList = "";
     let isFirst = true;

@@ -75,8 +75,10 @@ export class Gateway {
     this.#run(method, call, (stream) => {
       let queuedBytes = 0;
       let requestCount = 0;
-      const addQueuedBytes = (bytes: number): void =>
-        call.setReading((queuedBytes += bytes) <= WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH);
+      const addQueuedBytes = (bytes: number): void => {
+        queuedBytes += bytes;
+        call.setReading(queuedBytes <= WEB_SOCKET_QUEUED_REQUEST_BYTES_HIGH);
+      };
       stream.onConsumed = (bytes): void => addQueuedBytes(-bytes);
       call.onMessage = (text): void => {
         try {

@@ -153,8 +153,11 @@ export function readHttp1Request(
     const total = bytes + chunk.length;
     if (ticket !== undefined && total > ticket.maxBytes) return deny();
     isBodyDropped ||= total > budget.maxBodyBytes && memory.mayDropBody?.(target) === true;
-    // The call waits for the rest, because many clients read no response until they have sent it.
-    if (isBodyDropped) return void chunks.splice(0);
+    // Keep reading and discarding the body, because many clients read no response until they have sent all of it.
+    if (isBodyDropped) {
+      chunks.splice(0);
+      return;
+    }
     if (total > budget.maxBodyBytes) return reject(413, `request body exceeds ${budget.maxBodyBytes} bytes`);
     if (ticket !== undefined) ticket.charge(TICKET_ITEM_BYTES + chunk.length);
     else if (!budget.grow(bytes, total)) return reject(503, "too many large requests in flight");

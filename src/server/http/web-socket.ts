@@ -76,7 +76,8 @@ function limitFrames(webSocket: WebSocket, socket: Duplex, ticket: Ticket): void
   let bytes = 0;
   const charge = (count: number): void => {
     ticket.charge(count);
-    if ((bytes += count) > 2 * WEB_SOCKET_MESSAGE_BYTES_MAX) socket.destroy();
+    bytes += count;
+    if (bytes > 2 * WEB_SOCKET_MESSAGE_BYTES_MAX) socket.destroy();
   };
   socket.on("data", (chunk: Buffer) => charge(chunk.length));
   webSocket.on("ping", () => charge(TICKET_ITEM_BYTES));

@@ -112,7 +112,7 @@ export function toJsonRoutes(service: ServiceName, operations: OperationTable, m
     assert(served !== undefined, "a translated operation is a method of its service");
     return toRoute(name, operation, "write", async ({ call, context }, parameters) => {
       const isDropped = call.isBodyDropped === true;
-      // A report must end its attempt even if its message, such as a program's output, is not UTF-8.
+      // An operation with a fallback body, such as the report of a failed job, must succeed even if its text is not valid UTF-8.
       const decoded = operation.fallbackBody === undefined ? decodeText(call.body) : new TextDecoder().decode(call.body);
       const text = call.body.length === 0 ? "{}" : (decoded ?? "");
       const body = isDropped ? operation.fallbackBody : readJsonRequest(operation.body, text);

@@ -199,7 +199,10 @@ export class RemoteStream {
     }
   }
 
-  /** A client notices that a cluster was recovered only when it connects. */
+  /**
+   * Whether the stream must end. That includes a change of the cluster ID, because a client detects a recovery
+   * only when it connects.
+   */
   get #hasEnded(): boolean {
     const { state, node } = this.#engine.status;
     return (
@@ -222,8 +225,8 @@ export class RemoteStream {
         ? call.key.length + call.query.length
         : ((request.read?.keys ?? request.range?.txn ?? request.read_txn ?? request.listing ?? request.publish?.batch)?.length ??
           0);
-    // Calls with reserved capacity bypass the budget, which other clients' reads may have exhausted. So do the polls of a
-    // subscription, which has paid for one.
+    // Calls with reserved capacity bypass the budget, which other clients' reads may have exhausted. So does a subscription's
+    // poll, because the subscription has reserved memory for it.
     const isPrepaid = call.kind === "receive" && this.#calls.get(call.subscription)?.call.kind === "subscribe";
     const overheadBytes = (call.kind === "subscribe" ? 2 : 1) * RELAYED_CALL_OVERHEAD_BYTES;
     const bytes = reserveForCall(call) === RESERVED_CALLS.none && !isPrepaid ? overheadBytes + requestBytes : 0;
@@ -423,7 +426,7 @@ export class RemoteStream {
     if (!this.#options.send(packRemoteResponse(response, this.#engine.reads.revision()))) this.#isCongested = true;
   }
 
-  /** If it is not, the watch is woken once it is. */
+  /** Returns whether the stream is writable. If not, the watch is woken once it is. */
   isWritableFor(watch: RelayedWatch): boolean {
     if (this.#isCongested) this.#blockedWatches.add(watch);
     return !this.#isCongested;

@@ -171,7 +171,7 @@ function parseWrite(
     isAuthChange &&= AUTH_OPS.has(reader.op);
   }
   ensure(commands > 0, "write contains no commands");
-  // It can come from the pool, because it is copied again when its caller is added.
+  // A pooled buffer is safe here, because the record is copied again when its caller is added.
   const record = Buffer.allocUnsafe(BATCH_PREFIX_BYTES + bytes.length).fill(0, 0, BATCH_PREFIX_BYTES);
   record.set(bytes, BATCH_PREFIX_BYTES);
   if (session !== undefined) {

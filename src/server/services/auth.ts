@@ -35,15 +35,13 @@ export function authService(context: ServiceContext, authenticator: Authenticato
   }
   const auditLogin = (name: string, { peer }: CallContext, error: unknown): void => {
     if (!authCache.authStore.isEnabled) return;
-    const isAuthFailed = isEtcdError(error, "authFailed");
-    const isRateLimited = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
     authCache.audit?.record({
       // Omit an unknown user name, which may be a password typed into the wrong field.
       user: authCache.authStore.user(name)?.name,
       address: peer.address,
       operation: "Authenticate",
       outcome: error === undefined ? "ok" : "unauthenticated",
-      code: error === undefined ? undefined : isAuthFailed ? "UNAUTHENTICATED" : isRateLimited ? "OVERLOADED" : "UNAVAILABLE",
+      code: error === undefined ? undefined : loginErrorCode(error),
     });
   };
   return {
@@ -105,7 +103,9 @@ export function authService(context: ServiceContext, authenticator: Authenticato
     RoleDelete: change(({ role }) => ({ kind: "deleteRole", role: roleName(role) })),
     RoleGrantPermission: change(({ name, perm }) => ({ kind: "grantPermission", grant: parseGrant(perm), role: roleName(name) })),
     RoleRevokePermission: change((request) => {
-      const [role, key, end] = [roleName(request.role), mapKey(request.key), mapKey(request.range_end)];
+      const role = roleName(request.role);
+      const key = mapKey(request.key);
+      const end = mapKey(request.range_end);
       if (!isKeyBound(key) || !isKeyBound(end)) throw etcdError("permissionNotGranted");
       return { kind: "revokePermission", role, key, end };
     }),
@@ -154,4 +154,10 @@ function parseGrant(permission: ProtoMessage<"authpb.Permission"> | undefined): 
 
 function permissionMessage([access, key, end]: Grant): MessageInit<"authpb.Permission"> {
   return { permType: PERMISSION_TYPES.indexOf(access), key: mapKeyToBytes(key), range_end: mapKeyToBytes(end) };
+}
+
+/** Returns the code under which the audit log records a failed login. */
+function loginErrorCode(error: unknown): "UNAUTHENTICATED" | "OVERLOADED" | "UNAVAILABLE" {
+  if (isEtcdError(error, "authFailed")) return "UNAUTHENTICATED";
+  return RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED ? "OVERLOADED" : "UNAVAILABLE";
 }

@@ -55,7 +55,7 @@ export function txn(context: ServiceContext, request: TxnMessage, call: CallCont
   context.checkLeader(call);
   const ops = [...request.success, ...request.failure];
   if (ops.every((op) => op.request_range !== undefined)) {
-    // It needs no quorum if every range is serializable.
+    // A read-only transaction needs no quorum if every range is serializable.
     const isSerializable = ops.length > 0 && ops.every((op) => op.request_range!.serializable);
     const result = readOnlyTxn(context.backend, command, isSerializable ? "eventual" : "linearizable", caller);
     return result.then((reader) => encodeTxnResult(context, request, reader));

@@ -26,7 +26,7 @@ import type { RequestHeaders } from "../../rpc/grpc/admission.ts";
 import { createLoginRoutes } from "../http/browser-login.ts";
 import { createDashboardRoutes } from "../http/dashboard-routes.ts";
 import { createKvRoutes } from "../http/kv-routes.ts";
-import { createMonitoringRoutes } from "../http/probes.ts";
+import { createMonitoringRoutes } from "../http/monitoring-routes.ts";
 import type { ServerThreadLog } from "../server-thread-log.ts";
 
 /** Maximum memory per server thread for unauthenticated requests. It holds about 3,500 logins. */
@@ -86,21 +86,25 @@ export class ServerStack {
     const collectGarbage = createBufferCollector();
     const { calls } = backend.internals.context;
     calls.onAcknowledged = collectGarbage;
-    const authenticator = (this.#authenticator = new Authenticator(backend, options.auth, thread.serverThreads, log));
-    const context = (this.#context = new ServiceContext(backend, clientUrls, options.watchProgressNotifyMs));
+    const authenticator = new Authenticator(backend, options.auth, thread.serverThreads, log);
+    this.#authenticator = authenticator;
+    const context = new ServiceContext(backend, clientUrls, options.watchProgressNotifyMs);
+    this.#context = context;
     const guarded = createMethods(context, authenticator, options.maxRequestBytes);
     this.counters = thread.counters ?? createCallCounters(guarded.length, thread.serverThreads);
     const counters = new CallCounters(this.counters, thread);
     const metricsAccess = options.http?.metrics ?? "open";
-    const metrics = (this.metrics = new Metrics(backend, counters, metricsAccess));
+    const metrics = new Metrics(backend, counters, metricsAccess);
+    this.metrics = metrics;
     const methods = guarded.map((method) => traceMethod(metrics.instrument(method), backend.tracing));
-    const routes = (this.routes = new Routes(backend, authenticator, [
+    const routes = new Routes(backend, authenticator, [
       ...createDashboardRoutes(backend, options.dashboard, counters),
       ...createKvRoutes(backend),
       ...createFeatureRoutes(context, methods),
       ...createLoginRoutes(authenticator, methods),
       ...createMonitoringRoutes(backend, metrics, metricsAccess),
-    ]));
+    ]);
+    this.routes = routes;
 
     // This thread's share of the memory for clients fits at least four maximum-size requests. One connection may use half.
     const maxRequestsBytes = Math.max(4 * options.maxRequestBytes, Math.ceil(options.maxRequestsBytes / thread.serverThreads));

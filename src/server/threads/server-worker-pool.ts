@@ -128,7 +128,7 @@ export class ServerWorkerPool {
           if (!this.#isClosing) this.#restart(threadIndex, String(error));
         });
       } catch (error) {
-        // The application that closed the engine will close this server too.
+        // If the engine is closed, do not retry: the application is about to close this server too.
         if (!EngineError.is(error, "CLOSED")) this.#restart(threadIndex, String(error));
       }
     }, SERVER_THREAD_RESTART_MS).unref();

@@ -84,7 +84,7 @@ export class StreamWatch implements WatchReader {
       interval,
       fromRevision: startRevision === 0 ? undefined : startRevision,
       prevKv: request.prev_kv,
-      only: this.#filtersAllEvents ? undefined : noPuts ? ("deletes" as const) : noDeletes ? ("puts" as const) : undefined,
+      only: this.#filtersAllEvents ? undefined : selectedKind(noPuts, noDeletes),
       progressMs: wantsProgress ? jitteredProgressMs(interval, stream.context.watchProgressMs) : 0,
       initial: false,
       ifCompacted: "throw" as const,
@@ -252,4 +252,10 @@ function jitteredProgressMs({ start }: KeyInterval, progressMs: number): number 
   let hash = 0;
   for (const byte of start) hash = (hash * 31 + byte) % 65_521;
   return progressMs + (hash % Math.max(1, Math.floor(progressMs / 10)));
+}
+
+/** Converts etcd's filters, which exclude a kind of event, to the kind that remains. */
+function selectedKind(noPuts: boolean, noDeletes: boolean): "puts" | "deletes" | undefined {
+  if (noPuts) return "deletes";
+  return noDeletes ? "puts" : undefined;
 }

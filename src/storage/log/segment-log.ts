@@ -376,7 +376,10 @@ export class SegmentLog {
     this.#full = false;
     if (!this.#zeroFill(false)) {
       this.#full ||= this.#needsProbe && !this.#probe();
-      if (!this.#full) this.#hasReleasedSpace = this.#needsProbe = false;
+      if (!this.#full) {
+        this.#hasReleasedSpace = false;
+        this.#needsProbe = false;
+      }
       return false;
     }
     this.#full = true;

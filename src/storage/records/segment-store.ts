@@ -41,7 +41,10 @@ import type { SegmentOptions } from "../log/segment-creation.ts";
 const STORE_OTHER_KEYS_MAX = 65_536;
 /** Size of a small store's segments. Each segment costs a few syncs to create and remove. */
 const STORE_SEGMENT_BYTES_SMALL = 1024 * 1024;
-/** Between those sizes, a segment is this fraction of the live records, so that unreclaimed space is proportional to the data. */
+/**
+ * Between STORE_SEGMENT_BYTES_SMALL and the maximum, a segment's size is this fraction of the live records' size, so that
+ * unreclaimed space is proportional to the data.
+ */
 const STORE_SEGMENT_LIVE_FRACTION = 0.25;
 /** The store syncs automatically at about this many unsynced bytes, which keeps every sync short. */
 const STORE_UNSYNCED_BYTES_MAX = 1024 * 1024;

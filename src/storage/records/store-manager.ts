@@ -128,7 +128,10 @@ export class StoreManager {
         // The remainder of an aborted batch must not become part of another.
         if (request.first && store.isInBatch) store.abort();
         if (!request.first && !store.isInBatch) throw invalidArgument("part", "its batch was aborted");
-        return andThen(store.write(request.part, request.last), () => void (open.isOutOfSpace = false));
+        return andThen(store.write(request.part, request.last), () => {
+          open.isOutOfSpace = false;
+          return undefined;
+        });
       case "syncStore":
         return andThen(store.sync(), () => undefined);
       case "openCursor":

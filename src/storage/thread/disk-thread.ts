@@ -48,7 +48,7 @@ export async function openDiskThread(
   worker.once("exit", () => requestPort.close());
   const sender = new RequestSender(memory, (message) => requestPort.postMessage(message, getTransferList(message)));
   return new Promise((resolve, reject) => {
-    // Once the thread is ready, these have no effect, and the port reports its end.
+    // These listeners have no effect once the thread is ready. From then on, the port reports the thread's exit.
     worker.on("error", (error: Error) => reject(threadExitedError(directory, error)));
     worker.once("exit", () => reject(threadExitedError(directory, undefined)));
     worker.once("message", (startup: DiskWorkerStartup) => {

@@ -125,7 +125,9 @@ export class SimClients {
   #createPipe(from: SimProcess, to: SimProcess, onBroken: () => void): (deliver: () => void, bytes?: number) => void {
     const { network, scheduler } = this.#cluster;
     const pending: (() => void)[] = [];
-    let [arrivesAt, busyUntil, pendingBytes] = [0, 0, 0];
+    let arrivesAt = 0;
+    let busyUntil = 0;
+    let pendingBytes = 0;
     const transmit = (losses: number): void => {
       const { cut, lossRate, delayMinMs, delayMaxMs, bytesPerMs } = network.linkFaults(from.machine.name, to.machine.name);
       if (cut || this.#random.chance(lossRate)) {

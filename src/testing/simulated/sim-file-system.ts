@@ -305,7 +305,8 @@ export class SimFileSystem implements FileSystem {
     }
     inode.pending.clear();
     inode.phantom.clear();
-    inode.bytes = inode.durableBytes = length;
+    inode.bytes = length;
+    inode.durableBytes = length;
     inode.durable.length = Math.min(inode.durable.length, sectorCount(length));
   }
 
@@ -326,7 +327,10 @@ function parentOf(path: string): string {
 }
 
 function apply(entries: Map<string, SimInode>, operation: EntryOperation): void {
-  if (operation.kind === "remove") return void entries.delete(operation.path);
+  if (operation.kind === "remove") {
+    entries.delete(operation.path);
+    return;
+  }
   if (operation.kind === "rename" && entries.get(operation.from) === operation.inode) entries.delete(operation.from);
   entries.set(operation.path, operation.inode);
 }

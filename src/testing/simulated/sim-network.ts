@@ -401,7 +401,7 @@ export class SimEndpoint implements Transport {
     const remote = this.#network.endpointAt(address);
     if (remote === undefined || !remote.isOpen || !this.#canReach(remote)) {
       this.#redial(connection);
-      // A cut may also refuse connections, so followers sometimes suspect a leader that is running.
+      // A cut may also refuse connections, so followers sometimes conclude that a running leader has exited.
       if (remote !== undefined && connection.bootId !== 0)
         this.process.deliverAfter(this.#minRoundTripMs(remote), () => {
           if (!this.#closed) this.events.onRedialFailed?.(connection.peer.id, !remote.isOpen && this.#canReach(remote));

@@ -61,7 +61,8 @@ export class ProtoWriter {
   /** Returns the offset of this many new bytes in the buffer, which it may replace. */
   #prepend(bytes: number): number {
     if (bytes > this.#start) this.#grow(bytes);
-    return (this.#start -= bytes);
+    this.#start -= bytes;
+    return this.#start;
   }
 
   #grow(bytes: number): void {

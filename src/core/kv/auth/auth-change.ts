@@ -89,7 +89,8 @@ export function readAuthChange(bytes: Uint8Array): AuthChange | undefined {
     case "revokePermission":
       return isAuthName(role) && isKeyBound(key) && isKeyBound(end) ? { kind, role, key, end } : undefined;
     case "setLimits": {
-      const [subject, limitValues] = [readLimitSubject(of), readLimitValues(values)];
+      const subject = readLimitSubject(of);
+      const limitValues = readLimitValues(values);
       return subject && limitValues && { kind, of: subject, values: limitValues };
     }
     case "revokeIssuerToken":

@@ -30,7 +30,8 @@ export class KeyRangeSet {
   /** The grants must be sorted. */
   constructor(grants: readonly Grant[], requiredAccess: "read" | "write") {
     const bounds = mergeBounds(grants, requiredAccess);
-    const [first = "", last = ""] = [bounds[0], bounds.at(-1)];
+    const first = bounds[0] ?? "";
+    const last = bounds.at(-1) ?? "";
     const prefixLength = commonLength(first, last);
     const starts = bounds.filter((_, index) => index % 2 === 0);
     this.#stemBytes = Math.min(first.length, ...starts.map((start, at) => commonLength(start, bounds[2 * at + 1] ?? "")));

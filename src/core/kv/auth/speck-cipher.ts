@@ -21,7 +21,8 @@ export class SpeckCipher {
   }
 
   encrypt(high: number, low: number): { readonly high: number; readonly low: number } {
-    let [x, y] = [high, low];
+    let x = high;
+    let y = low;
     for (let round = 0; round < ROUNDS; round++) {
       x = mix(x, y, this.#roundKeys[round]!);
       y = rotateLeft(y, 3) ^ x;
@@ -30,7 +31,8 @@ export class SpeckCipher {
   }
 
   decrypt(high: number, low: number): { readonly high: number; readonly low: number } {
-    let [x, y] = [high, low];
+    let x = high;
+    let y = low;
     for (let round = ROUNDS - 1; round >= 0; round--) {
       y = rotateLeft(y ^ x, 29);
       x = rotateLeft((x ^ this.#roundKeys[round]!) - y, 8);

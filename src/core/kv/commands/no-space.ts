@@ -11,7 +11,7 @@
  *   value of OP_NO_SPACE:  f64 position in CODES, from 1 | f64 used | f64 max | [subject as JSON]
  */
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers } from "../../batch.ts";
-import type { LimitExcess, LimitSubject, RejectionCode } from "../rejections.ts";
+import type { RateExcess, LimitSubject, RejectionCode } from "../rejections.ts";
 import { readTxn } from "./txn-codec.ts";
 import { hasOp, type TxnCommandOp } from "./txn-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
@@ -100,15 +100,17 @@ export function rejectGrowth(record: Uint8Array, count: number, { of, used, max 
  * Returns a copy of the batch with each command that exceeds a limit replaced by its rejection. The
  * batch must have no callers.
  */
-export function withRejections(record: Uint8Array, excesses: readonly (LimitExcess | undefined)[]): Uint8Array<ArrayBuffer> {
+export function withRejections(record: Uint8Array, excesses: readonly (RateExcess | undefined)[]): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   const out = new ByteWriter(record.length);
   out.raw(record.subarray(0, BATCH_PREFIX_BYTES));
   let at = BATCH_PREFIX_BYTES;
   for (const excess of excesses) {
-    const command = record.subarray(at, (at += commandLengthAt(view, at)));
+    const command = record.subarray(at, at + commandLengthAt(view, at));
+    at += command.length;
     if (excess === undefined) out.raw(command);
-    else writeStub(out, excess);
+    // OP_NO_SPACE has no field for a retry delay, so that takes the place of the usage.
+    else writeStub(out, { code: "operationsLimit", used: excess.retryAfterMs, max: excess.max, of: excess.of });
   }
   return out.written().slice();
 }

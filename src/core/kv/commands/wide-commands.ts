@@ -32,7 +32,8 @@ export class WideWindow {
   readonly #minSize: number;
 
   constructor(minSize: number) {
-    this.size = this.#minSize = minSize;
+    this.size = minSize;
+    this.#minSize = minSize;
   }
 
   onResult(bytes: number): void {

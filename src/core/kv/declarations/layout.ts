@@ -86,7 +86,8 @@ export function listField<T>(max: number, layout: Layout<T>, item: Codec<T> = co
     layout,
     max,
     read(reader) {
-      const [count, items] = [reader.u32(), [] as T[]];
+      const count = reader.u32();
+      const items: T[] = [];
       reader.check(count <= max);
       while (items.length < count && count <= max) items.push(item.read(reader));
       return items;

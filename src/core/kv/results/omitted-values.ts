@@ -79,7 +79,8 @@ export function withAllValues(
     for (const { kv } of omitted) {
       const value = getValue(kv);
       if (value === undefined) break;
-      if ((bytes += value.length) > maxBytes) return undefined;
+      bytes += value.length;
+      if (bytes > maxBytes) return undefined;
       values.push(value);
     }
     if (values.length < omitted.length) writer.raw(withoutKvs(result));

@@ -111,7 +111,8 @@ export class RevisionTimes {
       return true;
     }
     if (!isListOf(times, 2 * TIME_PAGE_RUNS, isCount) || times.length % 2 !== 0) return false;
-    let [revision, timeMs] = [0, 0];
+    let revision = 0;
+    let timeMs = 0;
     for (let at = 0; at < times.length; at += 2) {
       revision += times[at]!;
       timeMs += times[at + 1]!;
@@ -152,7 +153,8 @@ export class RevisionTimes {
     const position = this.#pages.findLastIndex((page) => page[field] <= value);
     if (position < 0) return undefined;
     const deltas = this.#deltasOf(this.#pages[position]!);
-    let [revision, timeMs] = [0, 0];
+    let revision = 0;
+    let timeMs = 0;
     for (let at = 0; at < deltas.length; at += 2) {
       revision += deltas[at]!;
       const nextTimeMs = timeMs + deltas[at + 1]!;

@@ -7,8 +7,8 @@ import { equalBytes, mapKeyToBytes } from "../../bytes.ts";
 import type { RecordRef, Table } from "./table.ts";
 
 /**
- * A placeholder has this lease and this value, because the record formats have no room for a flag. The lease alone
- * is not enough: clients may choose any lease ID, and a lock's key has an empty value.
+ * A placeholder has this lease and this value, because the record formats have no space for a flag. The lease alone is not
+ * enough: clients may choose any lease ID, and a lock's key has an empty value.
  */
 export const PLACEHOLDER_LEASE = "8000000000000000";
 export const PLACEHOLDER_VALUE: Uint8Array = mapKeyToBytes("\0d-engine: compacted by etcd\0");

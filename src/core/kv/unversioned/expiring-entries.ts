@@ -91,7 +91,9 @@ export class ExpiringEntries {
     const records = this.#records;
     let live = 0;
     for (let list = firstList, deleted = 0; list < firstList + this.#kind.lists; list++)
-      for (let ref; deleted < maxEntries && (ref = records.seek(list)) !== 0; deleted++) {
+      for (; deleted < maxEntries; deleted++) {
+        const ref = records.seek(list);
+        if (ref === 0) break;
         const deadline = records.header(ref).rank;
         if (deadline > throughMs) break;
         if (deadline > nowMs) live++;

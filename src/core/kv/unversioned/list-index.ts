@@ -81,7 +81,8 @@ export class ListIndex {
   /** Returns the number of the list's records with this rank. It takes one step per chunk of them. */
   countRank(list: number, rank: number): number {
     this.#locate(list, rank, -Infinity);
-    const [first, start] = [this.#chunk, this.#offset];
+    const first = this.#chunk;
+    const start = this.#offset;
     this.#locate(list, rank, Infinity);
     let length = this.#offset - start;
     for (let at = first; at < this.#chunk; at++) length += this.#chunks[at]!.length;
@@ -116,7 +117,8 @@ export class ListIndex {
       if (isBefore(entries, middle * STRIDE, list, rank, tiebreak)) low = middle + 1;
       else high = middle;
     }
-    const at = (this.#offset = low * STRIDE);
+    const at = low * STRIDE;
+    this.#offset = at;
     return at < length && entries[at] === list && entries[at + 1] === rank && entries[at + 2] === tiebreak;
   }
 

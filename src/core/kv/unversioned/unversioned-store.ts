@@ -284,11 +284,15 @@ export class UnversionedStore implements UnversionedScalars {
     if (list === NO_LIST) return;
     const id = prefixIdOf(list);
     let totals = this.#totals.get(id);
-    if (totals === undefined) this.#totals.set(id, (totals = this.#spareTotals ?? new Float64Array(ALL_LISTS + 1)));
+    if (totals === undefined) {
+      totals = this.#spareTotals ?? new Float64Array(ALL_LISTS + 1);
+      this.#totals.set(id, totals);
+    }
     if (totals === this.#spareTotals) this.#spareTotals = undefined;
     totals[list - id]! += sign;
     totals[LISTS_PER_PREFIX + list - id]! += sign * (bytes + extraBytes);
-    if ((totals[ALL_LISTS]! += sign) > 0) return;
+    totals[ALL_LISTS]! += sign;
+    if (totals[ALL_LISTS]! > 0) return;
     this.#totals.delete(id);
     this.#spareTotals = totals;
   }

@@ -276,7 +276,8 @@ export class WatchCohort {
     const writer = new ByteWriter(part.packedBytes);
     while (positions.length > 0) writeWatchEvent(writer, table, table.event(positions.pop()!), withPrevious);
     this.#packedParts.push(part);
-    return (part.packed = writer.take());
+    part.packed = writer.take();
+    return part.packed;
   }
 }
 

@@ -77,7 +77,8 @@ export function Chart({ title, timesMs, series, windowMs, format, steps, colors 
       ],
       hooks: { setCursor: [({ cursor }) => setHovered(cursor.idx ?? undefined)] },
     };
-    const chart = (plot.current = new uPlot(options, columns as uPlot.AlignedData, element));
+    const chart = new uPlot(options, columns as uPlot.AlignedData, element);
+    plot.current = chart;
     const observer = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: HEIGHT }));
     observer.observe(element);
     return () => {

@@ -71,13 +71,12 @@ function Summary({ cluster: { members, leader, memberId, findings }, isStale }: 
   const report = leading?.report ?? members.find(({ id }) => id === memberId)?.report;
   const up = members.filter(({ errorKind }) => errorKind === undefined).length;
   const isDegraded = up < members.length || findings.some(({ severity }) => severity === "critical");
-  const [status, tone]: [string, Tone] = isStale
-    ? ["Unknown", "neutral"]
-    : leading === undefined
-      ? ["No leader", "bad"]
-      : isDegraded
-        ? ["Degraded", "warn"]
-        : ["Healthy", "good"];
+  const summarize = (): [string, Tone] => {
+    if (isStale) return ["Unknown", "neutral"];
+    if (leading === undefined) return ["No leader", "bad"];
+    return isDegraded ? ["Degraded", "warn"] : ["Healthy", "good"];
+  };
+  const [status, tone] = summarize();
   return (
     <dl class="tiles">
       <Tile name="Status" value={status} tone={tone}>

@@ -117,7 +117,9 @@ export function Dialog({ title, confirm, dismiss = "Cancel", action, isDestructi
 export function SearchBox({ param, label }: { param: string; label: string }) {
   const input = useRef<HTMLInputElement>(null);
   const value = route.use().params[param] ?? "";
-  useLayoutEffect(() => void (input.current!.value = value), [value]);
+  useLayoutEffect(() => {
+    input.current!.value = value;
+  }, [value]);
   const apply = () => navigate(linkWith({ [param]: input.current!.value, cursor: undefined }));
   const applyIfEmpty = () => input.current!.value === "" && apply();
   return (

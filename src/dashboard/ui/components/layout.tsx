@@ -65,7 +65,7 @@ export function Empty({ icon, title, example, children }: Children & { icon: Ico
   );
 }
 
-/** Shows a placeholder, an error or the data. After a failed poll it shows both of the latter. */
+/** Shows a placeholder, an error or the data. After a failed poll it shows the error along with the last data. */
 export function Loaded<T>({ query: { data, error }, children }: { query: Query<T>; children: (data: T) => ComponentChildren }) {
   // The shell reports a lost connection once for the whole page.
   const showsError = error !== undefined && (data === undefined || !hasCode(error, "UNREACHABLE"));
@@ -213,9 +213,11 @@ export function RelativeTime({ time, isElapsed }: { time: number | string | unde
   const ageMs = serverNowMs() - new Date(time).getTime();
   const seconds = Math.max(1, Math.round(Math.abs(ageMs) / 1_000));
   const text = formatDuration(1_000 * (seconds < 60 ? seconds : seconds - (seconds % 60)));
+  let relative = ageMs < 0 ? `in ${text}` : `${text} ago`;
+  if (Math.abs(ageMs) < 1_000) relative = "now";
   return (
     <span class="nowrap" title={formatTime(time)}>
-      {isElapsed ? text : Math.abs(ageMs) < 1_000 ? "now" : ageMs < 0 ? `in ${text}` : `${text} ago`}
+      {isElapsed ? text : relative}
     </span>
   );
 }

@@ -30,7 +30,8 @@ export const isKubernetes = (bytes: Uint8Array) => mapKey(bytes.subarray(0, MAGI
 export function decodeKubernetes(bytes: Uint8Array, schema: KubernetesSchema): object {
   const envelope = new Map(readFields(bytes.subarray(MAGIC.length)));
   const type = new Map(readFields(envelope.get(1)));
-  const [apiVersion, kind] = [toText(type.get(1)), toText(type.get(2))];
+  const apiVersion = toText(type.get(1));
+  const kind = toText(type.get(2));
   return { apiVersion, kind, ...decodeMessage(envelope.get(2), schema.messages[schema.kinds[`${apiVersion} ${kind}`] ?? 0]!, 0) };
 
   function decodeMessage(message: WireValue | undefined, fields: KubernetesSchema["messages"][number], depth: number): object {
@@ -89,21 +90,25 @@ function toInteger(wire: WireValue | undefined): number | bigint {
   return Number.isSafeInteger(Number(signed)) ? Number(signed) : signed;
 }
 
+const FIXED_BYTES_BY_WIRE_TYPE: Readonly<Record<number, number>> = { 1: 8, 5: 4 };
+
 function readFields(bytes: WireValue = EMPTY): (readonly [number, WireValue])[] {
   const malformed = () => new Error("the value is not valid protobuf");
   if (typeof bytes === "bigint") throw malformed();
   let offset = 0;
   const readVarint = (): bigint => {
-    for (let [value, shift] = [0n, 0n]; shift < 70n && offset < bytes.length; shift += 7n) {
+    let value = 0n;
+    for (let shift = 0n; shift < 70n && offset < bytes.length; shift += 7n) {
       value |= BigInt(bytes[offset]! & 0x7f) << shift;
       if (bytes[offset++]! < 0x80) return value;
     }
     throw malformed();
   };
   const readBytes = (wireType: number): Uint8Array => {
-    const length = wireType === 2 ? Number(readVarint()) : wireType === 1 ? 8 : wireType === 5 ? 4 : Infinity;
+    const length = wireType === 2 ? Number(readVarint()) : (FIXED_BYTES_BY_WIRE_TYPE[wireType] ?? Infinity);
     if (offset + length > bytes.length) throw malformed();
-    return bytes.subarray(offset, (offset += length));
+    offset += length;
+    return bytes.subarray(offset - length, offset);
   };
   const fields: (readonly [number, WireValue])[] = [];
   while (offset < bytes.length) {

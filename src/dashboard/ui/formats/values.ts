@@ -37,7 +37,8 @@ async function loadKubernetesSchema(): Promise<KubernetesSchema> {
   if (kubernetesSchema !== undefined) return kubernetesSchema;
   const response = await fetch("?file=kubernetes.json");
   if (!response.ok) throw new Error(`cannot load the Kubernetes schema (status ${response.status})`);
-  return (kubernetesSchema = (await response.json()) as KubernetesSchema);
+  kubernetesSchema = (await response.json()) as KubernetesSchema;
+  return kubernetesSchema;
 }
 
 /** Changes only white space. JSON.parse() would round large numbers and reorder numeric keys. */

@@ -23,7 +23,8 @@ interface Feed {
 
 export function ChangesScreen() {
   const { params } = route.use();
-  const [prefix, internal] = [parseKey(params.prefix ?? ""), params.internal !== undefined];
+  const prefix = parseKey(params.prefix ?? "");
+  const internal = params.internal !== undefined;
   const [isPaused, setPaused] = useState(false);
   const load = async (signal: AbortSignal, feed: Feed | undefined): Promise<Feed> => {
     if (isPaused && feed) return feed;

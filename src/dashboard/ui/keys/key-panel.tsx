@@ -98,7 +98,8 @@ function History({ name, canWrite }: { name: ByteString; canWrite: boolean }) {
       {({ versions, more }) => {
         const selected = versions.findIndex(({ revision }) => String(revision) === version);
         const at = Math.max(0, selected);
-        const [shown, before] = [versions[at], versions[at + 1]];
+        const shown = versions[at];
+        const before = versions[at + 1];
         if (shown === undefined)
           return (
             <Empty icon="clock" title="No history">

@@ -36,7 +36,10 @@ export function useQuery<T>(
       controller = new AbortController();
       if (pollMs !== undefined) timer = window.setTimeout(() => controller.abort(), POLL_TIMEOUT_MS);
       const outcome = await load(controller.signal, data).then(
-        (result) => ({ data: (data = result) }),
+        (result) => {
+          data = result;
+          return { data: result };
+        },
         (error: Error) => ({ data, error }),
       );
       clearTimeout(timer);

@@ -1,4 +1,4 @@
-/** Errors for the callers of a node that is stopping or cannot serve. */
+/** Errors for calls that a node cannot serve, because it has stopped, was removed or has diverged, or because they timed out. */
 import { EngineError } from "../errors.ts";
 
 /**
