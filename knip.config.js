@@ -10,7 +10,7 @@ export default {
     "test/**/*-process.ts",
     "test/support/faulty/*.ts",
     "test/{chaos,evidence,fixtures,chaos/soak}/main.ts",
-    "scripts/{bundle,check-layers,check-mutants,codecs,kubernetes-schema,schema,test-group}.mjs",
+    "scripts/{bundle,check-layers,check-mutants,check-width,codecs,kubernetes-schema,schema,test-group}.mjs",
     "scripts/executable/{build,main,thread-files}.mjs",
     "examples/*.ts",
     "examples/{bank,bundle}/*.ts",

@@ -45,6 +45,7 @@ const checks = {
   layers: () => run([process.execPath, path.join(root, "scripts/check-layers.mjs")]),
   mutants: () => run([process.execPath, path.join(root, "scripts/check-mutants.mjs")]),
   format: () => run([...tool("oxfmt/bin/oxfmt"), "--check"]),
+  width: () => run([process.execPath, path.join(root, "scripts/check-width.mjs")]),
   // Git ignores the generated sources, which are the only users of some exports.
   "dead code": () => run([...tool("knip/bin/knip.js"), "--no-gitignore"]),
   api: async () =>

@@ -7,8 +7,8 @@ import { filesUnder, root } from "./prepare.mjs";
 /**
  * Each tier is a kind of test; CONTRIBUTING.md defines them. `filesPerCore` exceeds 1 where tests spend much of their time
  * waiting for timers and sockets. `isRealTime` is false for tests that only compute, and so give the same result however
- * slowly they run. `maxFileMinutes` only guards against hangs at the default depth, and allows for a machine that is several times slower.
- * `peers` are the arguments of scripts/install-peers.sh, which installs all peers if there are none.
+ * slowly they run. `maxFileMinutes` only guards against hangs at the default depth, and allows for a machine that is several
+ * times slower. `peers` are the arguments of scripts/install-peers.sh, which installs all peers if there are none.
  */
 export const TIERS = {
   quick: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 10 },

@@ -49,7 +49,7 @@ function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = 
   const release = control.holdWork();
   control.signals?.addCleanup(() => app.close());
   app.addHook("onReady", (done) => {
-    // This settles after the last onReady hook. Whoever started the application gets its error.
+    // ready() settles after the last onReady hook. Its error is reported to whoever started the application.
     if (backgroundWork) app.ready().then(release, () => {});
     done();
   });

@@ -20,7 +20,9 @@ export function checkWorkSettings({ backgroundWork, graceMs }: WorkSettings): vo
   checkCloseOptions({ graceMs });
 }
 
-/** After a signal, the framework's shutdown is part of the client's own, and so must not wait for it. */
+/**
+ * After a signal, the client is already closing and waits for the framework's shutdown, so waiting for it here would deadlock.
+ */
 export async function closeWithFramework(client: Client | void, { graceMs }: WorkSettings): Promise<void> {
   if (client !== undefined && workControlOf(client).signals?.isStopping !== true) await client.close({ graceMs });
 }

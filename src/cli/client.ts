@@ -143,7 +143,7 @@ function toConnectOptions(line: CommandLine, io: ProcessIo): ConnectOptions {
     discoverMembers: false,
     // A CLI command never blocks its event loop, so lease renewals need no separate thread.
     thread: "inline",
-    // The commands that the CLI runs under a lock can outlive it.
+    // Locks must not be released on exit, because a command that the CLI runs under a lock can outlive the CLI.
     releaseOnExit: false,
     // Without a logger, the features would emit process warnings for errors that the commands report themselves.
     log: () => {},

@@ -206,7 +206,7 @@ export class CliCommand<Action = never> extends Command {
       if (name === undefined && operands++ === maxOperands) break;
       const arg = rest.shift()!;
       const option = this.options.find((each) => each.name() === name || each.short === arg);
-      // Without the value of an unknown option, which may be a password, and spoils the suggestion.
+      // Drop the value of an unknown option. It may be a password, and it would spoil commander's "did you mean" suggestion.
       if (option === undefined) own.push(name === undefined || !arg.startsWith("--") ? arg : `--${name}`);
       else if (option.required) own.push(option.long!, ...(value === undefined ? rest.splice(0, 1) : [value]));
       else if (option.optional) own.push(`${option.long}=${value ?? "true"}`);

@@ -74,7 +74,10 @@ export function connectionOf(
   };
 }
 
-/** The variable applies only if nothing points to a server. `serve` reads it too, but does not share its directory. */
+/**
+ * Returns --data-dir, or else D_ENGINE_DATA_DIR if no endpoints or TLS options are given and an application shares that
+ * directory. `serve` reads the same variable, but never shares its directory.
+ */
 export function dataDirOf(line: CommandLine, environment: ProcessIo["environment"]): string | undefined {
   if (line.has("data-dir")) return line.text("data-dir");
   const { D_ENGINE_DATA_DIR: dataDir, D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS } = environment;

@@ -16,7 +16,7 @@ import { StoreProbe } from "../discovery/ledger/store-probe.ts";
 
 /** Checks that run at the same time publish their addresses under this cluster ID. */
 const CHECK_CLUSTER_ID = "0000000000000000";
-/** Timeout for reaching a check, and the interval at which others are looked for. */
+/** Timeout for reaching another replica's check, and the interval between searches for such checks. */
 const CHECK_DIAL_MS = 1_000;
 
 /**

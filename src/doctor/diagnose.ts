@@ -2,7 +2,10 @@
 import type { Diagnostics, MemberDiagnostics, MemberReport } from "../client/diagnostics.ts";
 import { warningsOfKind } from "../protocol/warning-kinds.ts";
 
-/** p99 of WAL syncs. Above the first, every write is slow; above the second, writes begin to time out under load. */
+/**
+ * Thresholds for the p99 of WAL syncs. Above the warning, every write is slow. Above the critical one, writes
+ * time out under load.
+ */
 const DOCTOR_SYNC_WARNING_MS = 100;
 const DOCTOR_SYNC_CRITICAL_MS = 1_000;
 /** Leases do not depend on wall clocks, but schedules, tokens, certificates and revision timestamps do. */
@@ -18,7 +21,7 @@ const DOCTOR_CERTIFICATE_CRITICAL_MS = 3 * 86_400_000;
 const DOCTOR_BACKUP_LAG_WARNING_MS = 600_000;
 /** Above the level at which a leader compacts history early, so that history alone never causes a finding. */
 const DOCTOR_QUOTA_WARNING_FRACTION = 0.92;
-/** The default election timeout. */
+/** Equal to the default election timeout, beyond which a blocked node loses its leadership. */
 const DOCTOR_EVENT_LOOP_WARNING_MS = 1_000;
 
 export interface Finding {

@@ -40,7 +40,7 @@ import { RaftSnapshots } from "./persistence/raft-snapshots.ts";
 import { FeatureServices } from "./feature-services.ts";
 import { ReadLeases } from "./consensus/read-leases.ts";
 import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
-import { isObserved } from "../core/kv/commands/no-space.ts";
+import { isObserved } from "../core/kv/commands/observed-commands.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import { Applier } from "./consensus/applier.ts";
 import { KvState } from "./data/kv-state.ts";

@@ -46,7 +46,7 @@ type RuleFor<Result> = [Extract<Result, PromiseLike<unknown>>] extends [never]
       ? "local" | { readonly result: Result }
       : "handle" | "self"
   : never;
-/** Nor does one fit a promise of a handle that isResolvedHandle() would miss. */
+/** No rule fits a promise of a handle that isResolvedHandle() would not recognize. */
 type NeedingRule<M> = M extends [unknown, PromiseLike<infer Value>] ? ([Handles<Value>] extends [ResolvedHandle] ? never : M) : M;
 type NameOf<Member> = Member extends [infer Name extends PropertyKey, unknown] ? Name : never;
 type ResultOf<M, Name> = M extends [Name, infer Result] ? Result : never;

@@ -1,4 +1,6 @@
-/** A peer with several addresses. Those that hang need network namespaces (test/integration/private-networks.integration.test.ts). */
+/**
+ * A peer with several addresses. Those that hang need network namespaces (test/integration/private-networks.integration.test.ts).
+ */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { freePorts } from "../host/node-free-ports.ts";

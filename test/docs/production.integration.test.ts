@@ -246,7 +246,7 @@ test(
     const pods = [first, ...Array.from({ length: replicas - 1 }, (_, at) => startPod(at + 1))];
     await waitReady(pods);
     for (const pod of pods.keys()) {
-      assert.equal(await probe(container.livenessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- intentionally sequential
+      assert.equal(await probe(container.livenessProbe, pod), 200);
       assert.equal(await probe(container.readinessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- the same
     }
 

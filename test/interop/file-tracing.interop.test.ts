@@ -82,7 +82,7 @@ test(
       const standaloneDir = path.join(temporaryDirectory(), name);
       cpSync(path.join(directory, ".next/standalone"), standaloneDir, { recursive: true, verbatimSymlinks: true });
       if ("serverExternalPackages" in config) assertTraced(standaloneDir);
-      assert.equal(await fetchFromApp(standaloneDir), "served", name); // oxlint-disable-line no-await-in-loop -- one build at a time
+      assert.equal(await fetchFromApp(standaloneDir), "served", name);
       rmSync(path.join(directory, ".next"), { recursive: true });
     }
   },

@@ -37,7 +37,7 @@ export const userCommands: readonly CliCommand[] = [
     .description("Add a user with no roles. NAME may be given as NAME:PASSWORD.")
     .notes(...PASSWORD_NOTES)
     .addOptions(PASSWORD_OPTIONS)
-    // Not the negation of --password.
+    // Keep commander from treating this option as the negation of --password.
     .addOption(
       Object.assign(
         new Option("--no-password", "Create the user without a password, for authentication by certificate or signed token"),

@@ -111,3 +111,11 @@ export function siblingsOf(key: Uint8Array): KeyInterval {
   for (let i = 0; i < length; i++) start[i] = key[i]!;
   return { start, end: prefixEnd(start) };
 }
+
+/** Returns the length of the command at this offset, or 0 if there is none. */
+export function commandLengthAt(view: DataView, at: number): number {
+  const remaining = view.byteLength - at;
+  if (remaining < COMMAND_HEADER_BYTES) return 0;
+  const length = view.getUint32(at, true);
+  return length < COMMAND_HEADER_BYTES || length > remaining ? 0 : length;
+}

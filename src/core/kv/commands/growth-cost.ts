@@ -8,7 +8,7 @@
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { TXN_DEPTH_MAX } from "../../limits.ts";
-import { GROWTH_OVERHEAD_BYTES, commandLengthAt } from "./no-space.ts";
+import { GROWTH_OVERHEAD_BYTES } from "./no-space.ts";
 import {
   COMPARE_HEADER_BYTES,
   KIND_INCREMENT,
@@ -18,7 +18,7 @@ import {
   TXN_HEADER_BYTES,
   KIND_RECORD,
 } from "./txn-codec.ts";
-import { COMMAND_HEADER_BYTES, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_TTL } from "./command-header.ts";
+import { commandLengthAt, COMMAND_HEADER_BYTES, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_TTL } from "./command-header.ts";
 import { declarationOf, commandSetOf } from "./command-table.ts";
 import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 

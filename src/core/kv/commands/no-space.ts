@@ -18,7 +18,7 @@ import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { ByteWriter, mapKeyToBytes, EMPTY_BYTES } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
-import { COMMAND_HEADER_BYTES, NO_SPACE_BYTES, OP_NO_SPACE } from "./command-header.ts";
+import { COMMAND_HEADER_BYTES, commandLengthAt, NO_SPACE_BYTES, OP_NO_SPACE } from "./command-header.ts";
 import { commandSetOf, declarationOf } from "./command-table.ts";
 import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 
@@ -64,14 +64,6 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
   }
   if (growing === 0) return "none";
   return others === 0 ? "all" : "some";
-}
-
-/** Returns whether a watch or a long poll may be waiting for one of the batch's commands. Safe on arbitrary bytes. */
-export function isObserved(record: Uint8Array, count: number): boolean {
-  const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
-  for (let at = BATCH_PREFIX_BYTES, length; count > 0 && (length = commandLengthAt(view, at)) > 0; count--, at += length)
-    if (commandSetOf(view.getUint8(at + 4))?.declaration.isUnobserved !== true) return true;
-  return false;
 }
 
 /**
@@ -140,14 +132,6 @@ function writeStub(out: ByteWriter, { code, used, max, of }: NoSpaceResult): voi
   for (const word of [COMMAND_HEADER_BYTES + valueBytes, OP_NO_SPACE, 0, valueBytes, 0]) out.u32(word);
   for (const number of [CODES.indexOf(code) + 1, used, max]) out.f64(number);
   out.raw(subject);
-}
-
-/** Returns the length of the command at this offset, or 0 if there is none. */
-export function commandLengthAt(view: DataView, at: number): number {
-  const remaining = view.byteLength - at;
-  if (remaining < COMMAND_HEADER_BYTES) return 0;
-  const length = view.getUint32(at, true);
-  return length < COMMAND_HEADER_BYTES || length > remaining ? 0 : length;
 }
 
 function canGrow(view: DataView, at: number): boolean {

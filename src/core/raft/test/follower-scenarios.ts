@@ -1,7 +1,7 @@
 /**
- * Scripted scenarios for a follower that is a quorum with its leader: its request confirms its read (decision 161), and it commits
- * by itself (decision 162). follower-commit.test.ts runs them against the shipped code, and raft.mutants.property.test.ts
- * against mutants.
+ * Scripted scenarios for a follower that is a quorum with its leader: its request confirms its read (decision
+ * 161), and it commits by itself (decision 162). follower-commit.test.ts runs them against the shipped code,
+ * and raft.mutants.property.test.ts against mutants.
  */
 import assert from "node:assert/strict";
 import type { Message } from "../message.ts";
