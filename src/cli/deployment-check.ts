@@ -24,11 +24,12 @@ const CHECK_DIAL_MS = 1_000;
  */
 export async function* checkReplica(env: NodeJS.ProcessEnv, stop: AbortSignal | undefined): AsyncGenerator<string> {
   const { node, discovery, backup } = await withEnvironment({ env }, async (options, host) => resolveOptions(options, host));
-  if (discovery?.bucketUrl === undefined) throw invalidArgument("D_ENGINE_DISCOVERY", "must be the URL of a bucket or database");
+  if (discovery?.storeSource === undefined)
+    throw invalidArgument("D_ENGINE_DISCOVERY", "must be the URL of a bucket or database");
   const clock = createNodeClock();
   const random = createNodeRandom();
   const { listen, advertise } = node.peer!;
-  const sources = [...new Set([discovery.bucketUrl, backup?.location.url ?? discovery.bucketUrl])];
+  const sources = [...new Set([discovery.storeSource, backup?.location.url ?? discovery.storeSource])];
   const buckets = await Promise.all(sources.map(async (source) => (await prepareBucket(source, "env", undefined))(clock)));
   const servers: Server[] = [];
   try {

@@ -53,10 +53,10 @@ const ERRORS: { readonly [Code in KernelRejectionCode]: (rejection: Rejection & 
   notCounter: () => invalidValue("", [{ message: "a counter must be a decimal integer of at most 16 digits" }]),
   counterRange: () =>
     invalidValue("", [{ message: `a counter must stay between ${Number.MIN_SAFE_INTEGER} and ${Number.MAX_SAFE_INTEGER}` }]),
-  compacted: ({ max }) => compactedError(max),
-  future: ({ max }) => {
-    const message = `requested revision is a future revision: the current revision is ${max}`;
-    return new EngineError("FUTURE_REVISION", message, { currentRevision: max });
+  compacted: ({ revision }) => compactedError(revision!),
+  future: ({ revision }) => {
+    const message = `requested revision is a future revision: the current revision is ${revision}`;
+    return new EngineError("FUTURE_REVISION", message, { currentRevision: revision! });
   },
 
   ttlMs: ({ max }) => invalidArgument("ttlMs", `must be an integer from 1 to ${max}`),
@@ -87,7 +87,7 @@ const ERRORS: { readonly [Code in KernelRejectionCode]: (rejection: Rejection & 
   diskFull: ({ max, used = max }) => noSpaceError("disk", used, max),
   keysLimit: usageLimitError,
   bytesLimit: usageLimitError,
-  operationsLimit: ({ max, used: retryAfterMs = max, of }) => rateLimitError({ retryAfterMs, max, of }),
+  operationsLimit: ({ max, retryAfterMs = 0, of }) => rateLimitError({ retryAfterMs, max, of }),
 
   sessionNotFound: ({ code }) =>
     unknownOutcomeError(code, "session expired: this attempt of the write was not applied, but an earlier one may have been"),
@@ -95,8 +95,8 @@ const ERRORS: { readonly [Code in KernelRejectionCode]: (rejection: Rejection & 
     const outcome = "this attempt was not applied, but an earlier one may have been";
     return unknownOutcomeError(code, `write is outside its session's deduplication window: ${outcome}`);
   },
-  resultNotCached: ({ max }) => {
-    const message = `write was applied at revision ${max}, but its result was too large to retain`;
+  resultNotCached: ({ revision }) => {
+    const message = `write was applied at revision ${revision}, but its result was too large to retain`;
     const details = { limit: "responseBytes", max: CACHED_RESULT_BYTES_MAX, retryAfterMs: 0 };
     return new EngineError("OVERLOADED", message, details, { mayHaveApplied: true });
   },

@@ -76,20 +76,22 @@ export const REJECTION_CODES: readonly RejectionCode[] = [...FEATURE_REJECTIONS]
     [...KERNEL_CODES],
   );
 
-/**
- * Why a command was rejected.
- *
- * `max` is the limit that was exceeded, or 0 if the code has none. It is the oldest readable
- * revision for "compacted", the current revision for "future", and the revision at which the
- * command was first applied for "resultNotCached".
- * `lease` is the lease that was not found or already exists.
- */
+/** Why a command was rejected. */
 export interface Rejection {
   readonly code: RejectionCode;
+  /** The limit that was exceeded, or 0 if the code has none. */
   readonly max: number;
+  /** The lease that was not found or already exists. */
   readonly lease: string | undefined;
-  /** For an out-of-space rejection, how much of `max` is in use. "operationsLimit" encodes its retry delay here. */
+  /**
+   * The oldest readable revision for "compacted", the current revision for "future", and the revision at which the command
+   * was first applied for "resultNotCached".
+   */
+  readonly revision?: number;
+  /** For an out-of-space rejection, how much of `max` is in use. */
   readonly used?: number;
+  /** For "operationsLimit". */
+  readonly retryAfterMs?: number;
   /** For a rejection by a user or prefix limit, whose limit it is. */
   readonly of?: LimitSubject | undefined;
 }
@@ -99,6 +101,8 @@ export interface CommandRejection {
   readonly code: RejectionCode;
   readonly max?: number | undefined;
   readonly lease?: string | undefined;
+  /** As in Rejection. */
+  readonly revision?: number | undefined;
 }
 
 /** The user or prefix that a limit applies to. A prefix has one character per byte (mapKey). */
@@ -121,6 +125,10 @@ export interface RateExcess {
 
 export function isFeatureRejection(code: RejectionCode): code is FeatureRejectionCode {
   return FEATURE_REJECTIONS.has(code);
+}
+
+export function isRevisionRejection(code: RejectionCode): boolean {
+  return code === "compacted" || code === "future" || code === "resultNotCached";
 }
 
 export function isLimitRejection(code: RejectionCode): code is LimitExcess["code"] | "operationsLimit" {

@@ -68,11 +68,11 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
     encryptionKey: location.encryptionKey,
     retentionMs: options.backup!.policy.retentionMs,
   };
-  const bucket = discovery.bucketUrl === undefined ? backup?.bucket : await connect(discovery.bucketUrl, "discovery");
+  const bucket = discovery.storeSource === undefined ? backup?.bucket : await connect(discovery.storeSource, "discovery");
   // The leader could renew its lease on a new primary while a successor fences it on the old one.
   if (discovery.recoversAutomatically && bucket!.readEpoch !== undefined)
     throw invalidArgument("ifQuorumLost", `"recover" could run two clusters if ${bucket!.url} fails over; use "wait" or S3`);
-  const url = discovery.bucketUrl ?? location?.url;
+  const url = discovery.storeSource ?? location?.url;
   const regions = typeof url === "string" ? watchRegions({ bucket: bucket!, url, clock, log: settings.log }) : undefined;
   const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());
   const openStorage = async (): Promise<Storage> => {

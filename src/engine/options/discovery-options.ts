@@ -25,7 +25,7 @@ const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 
 export interface ResolvedDiscovery {
   /** Exactly one of the two is set. `dnsAddress` is "name:port". */
-  readonly bucketUrl: StoreSource | undefined;
+  readonly storeSource: StoreSource | undefined;
   readonly dnsAddress: string | undefined;
   readonly defaultName: string;
   readonly abandonCluster: string | undefined;
@@ -102,11 +102,11 @@ function checkCombination({ dataDir, bootstrap, join, ifWiped, store, peer }: Re
     throw invalidArgument("peer", `must be an object, got ${describeValue(peer)}`);
 }
 
-function parseDiscoveryUrl(url: StoreSource, port: number): Pick<ResolvedDiscovery, "bucketUrl" | "dnsAddress"> {
+function parseDiscoveryUrl(url: StoreSource, port: number): Pick<ResolvedDiscovery, "storeSource" | "dnsAddress"> {
   const isBucket = typeof url !== "string" || isPortableBucket(url) || isPostgresUrl(url);
   const problem = isBucket ? findBucketProblem(url) : undefined;
   if (problem !== undefined) throw invalidArgument("discovery", problem);
-  if (isBucket) return { bucketUrl: url, dnsAddress: undefined };
+  if (isBucket) return { storeSource: url, dnsAddress: undefined };
   const [, name, givenPort = port] = /^dns:([\w.-]{1,253})(?::([1-9]\d*))?$/.exec(url) ?? [];
   const dnsAddress = `${name}:${givenPort}`;
   // The value is not shown, because a URL of another scheme may contain a password.
@@ -115,7 +115,7 @@ function parseDiscoveryUrl(url: StoreSource, port: number): Pick<ResolvedDiscove
       "discovery",
       "must be s3://BUCKET/PREFIX, postgres://HOST/DATABASE, file:///DIRECTORY or dns:NAME[:PORT]",
     );
-  return { bucketUrl: undefined, dnsAddress };
+  return { storeSource: undefined, dnsAddress };
 }
 
 function withMachineAddresses(listen: string, platform: HostingPlatform | undefined): string {

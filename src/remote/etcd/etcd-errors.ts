@@ -54,7 +54,7 @@ function translateRejection({ message, code }: RpcError, etcd: EtcdCalls, call: 
   if (mentions("lease not found")) return rejectionError({ code: "leaseNotFound", max: 0, lease });
   if (mentions("lease already exists")) return rejectionError({ code: "leaseExists", max: 0, lease });
   if (mentions("key not found")) return rejectionError({ code: "keyNotFound", max: 0, lease });
-  if (mentions("future revision")) return rejectionError({ code: "future", max: etcd.connection.revision, lease });
+  if (mentions("future revision")) return rejectionError({ code: "future", max: 0, revision: etcd.connection.revision, lease });
   if (mentions("member not found")) return new EngineError("NOT_FOUND", message, { resource: "member", id: "" });
   if (mentions("permission denied")) return new EngineError("PERMISSION_DENIED", message, { access });
   if (mentions("too many requests")) return overLimitError(message, "etcd", 0, RETRY_AFTER_QUEUE_MS);

@@ -101,36 +101,36 @@ export function withRejections(record: Uint8Array, excesses: readonly (RateExces
     const command = record.subarray(at, at + commandLengthAt(view, at));
     at += command.length;
     if (excess === undefined) out.raw(command);
-    // OP_NO_SPACE has no field for a retry delay, so that takes the place of the usage.
-    else writeStub(out, { code: "operationsLimit", used: excess.retryAfterMs, max: excess.max, of: excess.of });
+    else writeStub(out, { code: "operationsLimit", ...excess });
   }
   return out.written().slice();
 }
 
 /** The result of an OP_NO_SPACE. `used` and `max` count bytes, or keys for "keysFull". */
-export interface NoSpaceResult {
-  readonly code: RejectionCode;
-  readonly used: number;
-  readonly max: number;
-  readonly of?: LimitSubject | undefined;
-}
+export type NoSpaceResult =
+  | { readonly code: RejectionCode; readonly used: number; readonly max: number; readonly of?: LimitSubject }
+  | (RateExcess & { readonly code: "operationsLimit" });
 
 /** Decodes the value of an OP_NO_SPACE. Returns undefined if it is malformed. */
 export function readNoSpace(value: Uint8Array): NoSpaceResult | undefined {
   const view = new DataView(value.buffer, value.byteOffset, value.byteLength);
   const code = CODES[view.getFloat64(0, true) - 1];
   if (code === undefined) return undefined;
-  const rejection = { code, used: view.getFloat64(8, true), max: view.getFloat64(16, true) };
-  if (code !== "operationsLimit") return value.length === NO_SPACE_BYTES ? rejection : undefined;
+  const max = view.getFloat64(16, true);
+  if (code !== "operationsLimit")
+    return value.length === NO_SPACE_BYTES ? { code, used: view.getFloat64(8, true), max } : undefined;
   const of = readLimitSubject(parseAsciiJson(value.subarray(NO_SPACE_BYTES)));
-  return of && { ...rejection, of };
+  return of && { code, retryAfterMs: view.getFloat64(8, true), max, of };
 }
 
-function writeStub(out: ByteWriter, { code, used, max, of }: NoSpaceResult): void {
+function writeStub(out: ByteWriter, rejection: NoSpaceResult): void {
+  const { code, max, of } = rejection;
   const subject = of === undefined ? EMPTY_BYTES : mapKeyToBytes(asciiJson(of));
   const valueBytes = NO_SPACE_BYTES + subject.length;
   for (const word of [COMMAND_HEADER_BYTES + valueBytes, OP_NO_SPACE, 0, valueBytes, 0]) out.u32(word);
-  for (const number of [CODES.indexOf(code) + 1, used, max]) out.f64(number);
+  out.f64(CODES.indexOf(code) + 1);
+  out.f64("used" in rejection ? rejection.used : rejection.retryAfterMs);
+  out.f64(max);
   out.raw(subject);
 }
 

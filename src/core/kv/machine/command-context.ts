@@ -84,7 +84,12 @@ export class CommandContext implements WritePosition, RecordContext {
   }
 
   reject(code: RejectionCode, lease?: string, max?: number): void {
-    if (this.wantsRejection) this.results.reject(this.commands.op, this.revision, code, lease, max);
+    if (this.wantsRejection) this.results.reject(this.commands.op, this.revision, { code, lease, max });
+  }
+
+  /** `revision` is the current one for "future", and the oldest readable one for "compacted". */
+  rejectRevision(code: "future" | "compacted", revision: number): void {
+    if (this.wantsRejection) this.results.reject(this.commands.op, this.revision, { code, revision });
   }
 
   rejectExcess(excess: LimitExcess): void {

@@ -37,10 +37,10 @@ export function compact(context: CommandContext): void {
   const { history } = context.data;
   const revision = context.commands.number(0);
   if (!Number.isSafeInteger(revision) || revision < 0) return context.reject("malformed");
-  if (revision > context.revision) return context.reject("future", undefined, context.revision);
+  if (revision > context.revision) return context.rejectRevision("future", context.revision);
   // If nothing has ever been compacted, a no-op compaction is not an error.
   if (revision <= history.compactRevision + 1 && history.compactRevision > 0)
-    return context.reject("compacted", undefined, context.readableFrom);
+    return context.rejectRevision("compacted", context.readableFrom);
   history.compact(Math.max(0, revision - 1));
   context.complete(OP_COMPACT);
 }

@@ -363,10 +363,10 @@ export class EntryApplier {
     if (executor.rejection === undefined) {
       results.endTxn(context.revision, executor);
     } else {
-      const { code, lease, max, excess } = executor.rejection;
+      const { excess } = executor.rejection;
       results.discardTxn();
       if (excess !== undefined) results.rejectNoSpace(context.revision, excess);
-      else results.reject(header.OP_TXN, context.revision, code, lease, max);
+      else results.reject(header.OP_TXN, context.revision, executor.rejection);
     }
     return budget;
   }

@@ -48,7 +48,7 @@ export class ReadOnlyTxn {
     else if (executor.rejection !== undefined) {
       this.#rejection = {
         rejected: executor.rejection.code === "future" ? "future" : "compacted",
-        revision: executor.rejection.max ?? executor.revision,
+        revision: executor.rejection.revision ?? executor.revision,
       };
     } else this.#results.endTxn(executor.revision, { succeeded: executor.succeeded });
     return true;

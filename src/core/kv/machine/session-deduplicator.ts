@@ -79,7 +79,7 @@ export class SessionDeduplicator {
     if (verdict === SESSION_NONE) return true;
     if (!this.#hasWaiter) return false;
     if (verdict === SESSION_DUPLICATE) this.#replay(table);
-    else results.reject(command.op, revision, verdictToRejectionCode(verdict), undefined);
+    else results.reject(command.op, revision, { code: verdictToRejectionCode(verdict) });
     return false;
   }
 
@@ -126,7 +126,7 @@ export class SessionDeduplicator {
     // The caller of a transaction must still learn which branch was taken, and so whether it has written.
     if (isLost && op === OP_TXN)
       this.#results.replay(op, 0, (flags & OUTCOME_FLAGS) | FLAG_RESULT_TRUNCATED, revision, EMPTY_BYTES);
-    else if (isLost) this.#results.reject(op, revision, "resultNotCached", undefined, revision);
+    else if (isLost) this.#results.reject(op, revision, { code: "resultNotCached", revision });
     else this.#results.replay(op, rejection, flags & ~(FLAG_BODY_CACHED | FLAG_BODY_DROPPED), revision, body);
   }
 }

@@ -237,7 +237,7 @@ test("everything on the path is checked before anything is written", () => {
       [put("first"), nested({ success: [op] })],
     ]) {
       const { rejection } = run(machine, { success: ops });
-      assert.deepEqual([rejection?.code, rejection?.max], [code, max]);
+      assert.deepEqual([rejection?.code, rejection?.revision ?? rejection?.max], [code, max]);
       assert.equal(machine.revision, 7);
       assert.equal(machine.table.find(bytesOf("first")), 0, "nothing was written");
     }
@@ -587,10 +587,10 @@ describe("compaction", () => {
   test("is rejected for a future or already compacted revision, and reports the valid one", () => {
     const machine = create();
     for (let i = 0; i < 5; i++) run(machine, { success: [put("a", String(i))] });
-    assert.deepEqual(compact(machine, 7).rejection, { code: "future", max: 6, lease: undefined });
+    assert.deepEqual(compact(machine, 7).rejection, { code: "future", max: 0, lease: undefined, revision: 6 });
     assert.equal(compact(machine, 6).rejection, undefined);
-    assert.deepEqual(compact(machine, 6).rejection, { code: "compacted", max: 6, lease: undefined });
-    assert.deepEqual(compact(machine, 2).rejection, { code: "compacted", max: 6, lease: undefined });
+    assert.deepEqual(compact(machine, 6).rejection, { code: "compacted", max: 0, lease: undefined, revision: 6 });
+    assert.deepEqual(compact(machine, 2).rejection, { code: "compacted", max: 0, lease: undefined, revision: 6 });
     assert.equal(compact(create(), 1).rejection, undefined, "an empty store can be compacted");
   });
 

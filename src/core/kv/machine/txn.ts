@@ -11,7 +11,7 @@
 import { assert } from "../../assert.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import { TXN_KEYS_MAX, TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
-import type { LimitExcess, RejectionCode, CommandRejection } from "../rejections.ts";
+import type { LimitExcess, CommandRejection } from "../rejections.ts";
 import { LEASE_IMPLICIT, type NewLease } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { isOmitted, writeResultKv, writeUnpackedKv } from "../table/packed-kv.ts";
@@ -117,7 +117,7 @@ export class TxnExecutor implements PreviousSink {
   #scanCost: TxnScanCost | undefined = undefined;
 
   /** The error for the first range that requests an unreadable revision. */
-  #revisionError: { readonly code: "future" | "compacted"; readonly max: number } | undefined = undefined;
+  #revisionError: { readonly code: "future" | "compacted"; readonly revision: number } | undefined = undefined;
 
   readonly #growth: TxnGrowth | undefined;
 
@@ -160,7 +160,7 @@ export class TxnExecutor implements PreviousSink {
     let budget = initialBudget;
     if (this.#phase === "plan") {
       budget = this.#planner.step(budget);
-      if (this.#blocksLog && this.#planner.keys > TXN_KEYS_MAX) this.#reject("txnKeys");
+      if (this.#blocksLog && this.#planner.keys > TXN_KEYS_MAX) this.#reject({ code: "txnKeys" });
       else if (!this.#planner.isDone) return 0;
       else this.#begin("check");
     }
@@ -218,7 +218,7 @@ export class TxnExecutor implements PreviousSink {
       op.kind === "put"
         ? writer.preparePut(op.ignoreValue ? undefined : op.value, op.ignoreLease)
         : writer.prepareIncrement(op.by);
-    if (rejectionCode !== undefined) this.#reject(rejectionCode);
+    if (rejectionCode !== undefined) this.#reject({ code: rejectionCode });
     return rejectionCode === undefined;
   }
 
@@ -240,16 +240,16 @@ export class TxnExecutor implements PreviousSink {
     const { data } = this.#context;
     switch (this.#phase) {
       case "check":
-        if (this.#revisionError !== undefined) return this.#reject(this.#revisionError.code, undefined, this.#revisionError.max);
+        if (this.#revisionError !== undefined) return this.#reject(this.#revisionError);
         if (this.#scanCost !== undefined && this.#scanCost.keys + this.#planner.keys > TXN_KEYS_MAX)
-          return this.#reject("txnKeys");
+          return this.#reject({ code: "txnKeys" });
         if (data.checkCapacity(this.#keys, this.#bytes) === undefined) return this.#onCapacityChecked();
         this.#keys = 0;
         this.#bytes = 0;
         return this.#begin("measure");
       case "measure": {
         const rejection = data.checkCapacity(this.#keys, this.#bytes);
-        return rejection === undefined ? this.#onCapacityChecked() : this.#reject(rejection);
+        return rejection === undefined ? this.#onCapacityChecked() : this.#reject({ code: rejection });
       }
       default:
         this.#phase = "done";
@@ -266,12 +266,12 @@ export class TxnExecutor implements PreviousSink {
     if (!growth.isDone) return 0;
     const excess = growth.excess();
     if (excess === undefined) this.#begin("run");
-    else this.#reject(excess.code, undefined, excess.max, excess);
+    else this.#reject({ code: excess.code }, excess);
     return budget;
   }
 
-  #reject(code: RejectionCode, lease?: string, max?: number, excess?: LimitExcess): void {
-    this.rejection = { code, max, lease, excess };
+  #reject(rejection: CommandRejection, excess?: LimitExcess): void {
+    this.rejection = { ...rejection, excess };
     this.#phase = "done";
   }
 
@@ -289,7 +289,7 @@ export class TxnExecutor implements PreviousSink {
   #checkRecordOp({ key, command }: TxnRecordOp): void {
     const records = this.#context.records!;
     const rejection = records.checkInTxn(key, command);
-    if (rejection !== undefined) return this.#reject(rejection.code, rejection.lease, rejection.max);
+    if (rejection !== undefined) return this.#reject(rejection);
     const growth = this.#growth && records.growthInTxn(key, command);
     if (growth !== undefined) this.#growth!.add(growth.key, growth);
   }
@@ -312,8 +312,8 @@ export class TxnExecutor implements PreviousSink {
     const context = this.#context;
     const revision = request.revision ?? context.revision;
     // Defer the error until all puts have been checked, because etcd reports put errors first.
-    if (revision > context.revision) this.#revisionError ??= { code: "future", max: context.revision };
-    else if (revision < context.readableFrom) this.#revisionError ??= { code: "compacted", max: context.readableFrom };
+    if (revision > context.revision) this.#revisionError ??= { code: "future", revision: context.revision };
+    else if (revision < context.readableFrom) this.#revisionError ??= { code: "compacted", revision: context.readableFrom };
     else if (this.#blocksLog) {
       this.#scanCost ??= new TxnScanCost(context.data, context.revision);
       this.#scanCost.add(request);
@@ -328,9 +328,9 @@ export class TxnExecutor implements PreviousSink {
     // Charge a kept value in full for now. The "measure" phase corrects this if necessary.
     this.#bytes += RECORD_OVERHEAD_BYTES + writer.key.length + writer.value.length + writer.keptBytes;
     this.#plannedKeptBytes += writer.keptBytes;
-    if (this.#plannedKeptBytes > this.#context.maxKeptBytes) return this.#reject("keptBytes");
+    if (this.#plannedKeptBytes > this.#context.maxKeptBytes) return this.#reject({ code: "keptBytes" });
     const rejection = writer.checkLease();
-    if (rejection !== undefined) return this.#reject(rejection.code, rejection.lease, rejection.max);
+    if (rejection !== undefined) return this.#reject(rejection);
     const id = writer.lease;
     if (id === undefined) return;
     const { leases } = this.#context.data;

@@ -25,7 +25,15 @@
  * end, there are fewer results than commands, and the commands without a result were not applied.
  */
 import { RESULT_BYTES_MAX, RESULT_BYTES_GUARANTEED, RESULT_INLINE_BYTES } from "../../limits.ts";
-import { isLimitRejection, limitForCode, REJECTION_CODES, type Rejection, type RejectionCode } from "../rejections.ts";
+import {
+  isLimitRejection,
+  isRevisionRejection,
+  type CommandRejection,
+  limitForCode,
+  REJECTION_CODES,
+  type Rejection,
+  type RejectionCode,
+} from "../rejections.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import { shortageOf, type NoSpaceResult } from "../commands/no-space.ts";
 import { leaseFromWords, writeLease } from "../table/lease-id.ts";
@@ -195,17 +203,20 @@ export class ResultWriter {
     this.#close(revision, 0);
   }
 
-  reject(op: number, revision: number, code: RejectionCode, lease: string | undefined, max: number = limitForCode(code)): void {
+  reject(op: number, revision: number, rejection: CommandRejection): void {
+    const { code, lease } = rejection;
     this.#open(op, REJECTION_CODES.indexOf(code) + 1);
-    this.#writer.f64(max);
+    // No code has both a revision and a limit, so they share a slot.
+    this.#writer.f64(rejection.revision ?? rejection.max ?? limitForCode(code));
     writeLease(this.#writer, lease);
     this.#close(revision, 0);
   }
 
-  rejectNoSpace(revision: number, { code, used, max, of }: NoSpaceResult): void {
+  rejectNoSpace(revision: number, rejection: NoSpaceResult): void {
+    const { code, max, of } = rejection;
     this.#open(OP_NO_SPACE, REJECTION_CODES.indexOf(code) + 1);
     this.#writer.f64(max);
-    this.#writer.f64(used);
+    this.#writer.f64("used" in rejection ? rejection.used : rejection.retryAfterMs);
     if (of !== undefined) this.#writer.raw(mapKeyToBytes(asciiJson(of)));
     this.#close(revision, 0);
   }
@@ -422,12 +433,14 @@ export class ResultReader {
   #readRejection(code: RejectionCode): Rejection {
     const view = this.#view;
     const at = this.#bodyOffset;
+    if (isRevisionRejection(code)) return { code, max: 0, lease: undefined, revision: view.getFloat64(at, true) };
     const max = view.getFloat64(at, true);
-    if (!isLimitRejection(code) && shortageOf(code) === undefined)
+    if (shortageOf(code) !== undefined) return { code, max, lease: undefined, used: view.getFloat64(at + 8, true) };
+    if (!isLimitRejection(code))
       return { code, max, lease: leaseFromWords(view.getUint32(at + 8, true), view.getUint32(at + 12, true)) };
-    const excess = { code, max, lease: undefined, used: view.getFloat64(at + 8, true) };
-    if (!isLimitRejection(code)) return excess;
-    return { ...excess, of: readLimitSubject(parseAsciiJson(this.#bytes.subarray(at + 16, this.#at))) };
+    const of = readLimitSubject(parseAsciiJson(this.#bytes.subarray(at + 16, this.#at)));
+    if (code === "operationsLimit") return { code, max, lease: undefined, retryAfterMs: view.getFloat64(at + 8, true), of };
+    return { code, max, lease: undefined, used: view.getFloat64(at + 8, true), of };
   }
 
   #has(body: CommandDeclaration["result"]): boolean {

@@ -221,7 +221,7 @@ export class ModelHarness {
       const { rejection, revision, succeeded, deleted, counter } = reader;
       if (rejection?.code === "resultNotCached") {
         assert.deepEqual(
-          [result.rejection, revision, rejection.max],
+          [result.rejection, revision, rejection.revision],
           [undefined, result.revision, result.revision],
           "the response was too large to cache",
         );
