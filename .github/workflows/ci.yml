@@ -18,13 +18,20 @@ jobs:
   ci:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 24
           cache: npm
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: test/interop/robustness/driver/go.mod
+          cache: false
+      - uses: mamba-org/setup-micromamba@v2
+      # Some tests need network namespaces, which Ubuntu denies to other users by default.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
 
   platforms:
@@ -55,7 +62,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        tests: ["--tier simulation", "--tier interop", "--nodes"]
+        tests: ["--tier property", "--tier simulation", "--tier integration,chaos", "--tier interop", "--nodes"]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -63,8 +70,9 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 24
           cache: npm
+      - uses: mamba-org/setup-micromamba@v2
       - if: matrix.tests == '--tier interop'
         uses: actions/setup-go@v6
         with:

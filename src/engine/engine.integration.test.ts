@@ -6,9 +6,11 @@ import { Engine, EngineError, type EngineOptions } from "../index.ts";
 import { createTestCluster } from "../testing/test-cluster.ts";
 import { clientSuite } from "../client/test/client-suite.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { unlessShort } from "../../test/support/depth.ts";
 
 const modes: readonly { readonly name: string; options(directory: string): EngineOptions }[] = [
-  { name: "disk, inline", options: (dataDir) => ({ dataDir, thread: "inline" }) },
+  // The short form covers the inline engine in engine.memory.integration.test.ts.
+  ...unlessShort([{ name: "disk, inline", options: (dataDir: string) => ({ dataDir, thread: "inline" }) as const }]),
   { name: "disk, in worker threads", options: (dataDir) => ({ dataDir }) },
 ];
 

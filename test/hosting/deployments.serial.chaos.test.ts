@@ -9,12 +9,16 @@ import { LinuxNamespace } from "../chaos/namespaces.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { Outcome } from "./deployments-process.ts";
 import { PLATFORMS } from "./platforms.ts";
-import { scaled } from "../support/depth.ts";
+import { IS_SHORT, scaled } from "../support/depth.ts";
 
 const DEPLOYMENTS = scaled(2);
 const skip = (await namespacesUnavailableReason()) ?? false;
 
-for (const [name, { graceMs, order }] of Object.entries(PLATFORMS)) {
+/** One platform for each order in which replicas are replaced without an outage. */
+const SHORT_FORM = ["Fly.io", "Kubernetes", "Railway"];
+const platforms = Object.entries(PLATFORMS).filter(([name]) => !IS_SHORT || SHORT_FORM.includes(name));
+
+for (const [name, { graceMs, order }] of platforms) {
   test(`${name}: repeated deployments need no operator, and lose no write, session or job`, { skip }, async (context) => {
     const router = await LinuxNamespace.open();
     context.after(() => router.close());

@@ -3,12 +3,11 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { PROFILES } from "./profiles.ts";
 import { simulate } from "./simulation.ts";
-
-const PROFILE_SEEDS = 2;
+import { seeds } from "../support/depth.ts";
 
 for (const [name, profile] of Object.entries(PROFILES)) {
   test(`the mutant profile ${name} finds nothing in the unchanged code`, async () => {
-    for (let seed = 1; seed <= PROFILE_SEEDS; seed++) {
+    for (const seed of seeds(1)) {
       // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       const result = await simulate({ seed, profile });
       assert.ok(result.operations.succeeded > 50, `only ${result.operations.succeeded} responses`);

@@ -9,7 +9,7 @@ import pg from "pg";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { ROOT } from "./paths.ts";
 
-/** Only the interop tier gets the variables of the peers, so the others read them from the file. */
+/** Only the test runner sets the variables of the peers, so the benchmarks and `npm run chaos` read them from the file. */
 export function findPeer(variable: string, peer = "postgres"): string | undefined {
   const file = path.join(ROOT, ".peers", peer, "env");
   return (

@@ -1,6 +1,6 @@
 /**
  * Damages a generated snapshot and checks the outcome. The integration tier samples the offsets, and the
- * simulation tier tries all.
+ * property tier tries all.
  */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";

@@ -1,4 +1,4 @@
-/** Explores the interleavings of a reader and a writer with a small index. The simulation tier uses the real size. */
+/** Explores the interleavings of a reader and a writer with a small index. The property tier uses the real size. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";

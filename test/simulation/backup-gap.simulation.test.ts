@@ -1,4 +1,4 @@
-/** One cheap scenario of continuous backup for the quick tier. The simulation tier has the others. */
+/** A continuous backup that loses one of its objects. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { startBackedUpCluster } from "./backup-fixture.ts";
