@@ -69,7 +69,6 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
       // take a port that an earlier address specifies.
       const isShared = serverThreads > 1 && address.kind === "tcp" && !addresses.some((bound) => sharePort(bound, address));
       // The first server thread picks the port that the others will share.
-      // oxlint-disable-next-line no-await-in-loop -- at most sixteen
       addresses.push(await mainStack.listeners.open(isShared ? await findSharedPort(address) : address, isShared));
     }
     if (serverThreads > 1) {

@@ -56,7 +56,6 @@ for (const operation of ["create", "write", "dataSync"] as const) {
     await storage.append({ vote: undefined, entries: [entry(1, 1), entry(2, 1)] });
     for (let after = 0; ; after++) {
       fileSystem.fail({ operation, errno: "ENOSPC", pathPart: "store-", after });
-      // oxlint-disable-next-line no-await-in-loop -- one snapshot at a time
       const outcome = await commitTestSnapshot(storage, { index: 1, bytes: new Uint8Array(3 << 20) }).catch(
         (error: unknown) => error,
       );
@@ -67,7 +66,6 @@ for (const operation of ["create", "write", "dataSync"] as const) {
         fileSystem.paths().filter((path) => path.includes("store-")),
         [],
       );
-      // oxlint-disable-next-line no-await-in-loop -- as above
       await storage.append({ vote: undefined, entries: [entry(storage.lastIndex + 1, 1)] });
       assert.equal(storage.store, undefined);
     }

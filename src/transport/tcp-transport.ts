@@ -153,7 +153,6 @@ export class TcpTransport implements Transport {
       if (endpoints === undefined) throw invalidArgument("peer.listen", `${JSON.stringify(text)} is not of the form "host:port"`);
       const bound: MemberEndpoint[] = [];
       for (const endpoint of endpoints) {
-        // oxlint-disable-next-line no-await-in-loop -- there are few endpoints, and they are bound in order
         const listening = await this.#listener.listen(
           "path" in endpoint ? endpoint : { ...endpoint, host: await this.#resolveListen(endpoint) },
         );

@@ -13,9 +13,7 @@ import { CLI } from "../support/paths.ts";
 test("the CLI exits cleanly if its reader closes the pipe: get --all | head -1", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
   const value = "v".repeat(20_000);
-  for (let i = 0; i < 20; i += 1)
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
-    await run(["put", `k${i}`, value, "--endpoints", address]);
+  for (let i = 0; i < 20; i += 1) await run(["put", `k${i}`, value, "--endpoints", address]);
   const script = `"$0" "$1" get --all --endpoints ${address} | head -1; echo "codes \${PIPESTATUS[0]}"`;
   const piped = spawnSync("bash", ["-c", script, process.execPath, CLI], { encoding: "utf8", timeout: 30_000 });
   assert.deepEqual([piped.stdout, piped.stderr], ["k0\ncodes 0\n", ""]);
@@ -60,9 +58,7 @@ test("a watch and its command exit cleanly on the first signal", { timeout: 60_0
 test("a slow reader receives all of a large output", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
   const value = "v".repeat(1_000_000);
-  for (let i = 0; i < 5; i += 1)
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
-    await run(["put", `k${i}`, "-", "--endpoints", address], { stdin: value });
+  for (let i = 0; i < 5; i += 1) await run(["put", `k${i}`, "-", "--endpoints", address], { stdin: value });
   const reading = new CliProcess(context, ["get", "--all", "--endpoints", address]);
   assert.equal(await reading.exited, EXIT.ok);
   assert.equal(reading.stdout, Array.from({ length: 5 }, (_, i) => `k${i}\n${value}\n`).join(""));

@@ -25,7 +25,6 @@ before(async () => {
 after(async () => {
   // Clean up sequentially in reverse order, so that each process exits before its directory is
   // removed.
-  // oxlint-disable-next-line no-await-in-loop -- see above
   for (const cleanup of cleanups) await cleanup();
 });
 
@@ -130,7 +129,6 @@ test("get reads ranges with an order, a limit, a count or a past revision", asyn
 test("get prints multiple pages at a single revision", async () => {
   const lines = Array.from({ length: 2_500 }, (_, i) => `many/${String(i).padStart(5, "0")}`);
   for (let i = 0; i < lines.length; i += 100)
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await expectOutput(["txn"], /^SUCCESS/, EXIT.ok, {
       stdin: `\n${lines
         .slice(i, i + 100)

@@ -235,14 +235,10 @@ test(
     assert.equal(await stopped.exited, EXIT.ok);
     for (const signal of ["SIGKILL", "SIGTERM"] as const) {
       const next = start("1m");
-      // oxlint-disable-next-line no-await-in-loop -- one process at a time
       await next.waitForOutput(/waiting for it to be released/);
-      // oxlint-disable-next-line no-await-in-loop -- as above
       assert.equal((await runAt(`127.0.0.1:${client}`, "put", "k", signal)).code, EXIT.ok);
       serving.child.kill(signal);
-      // oxlint-disable-next-line no-await-in-loop -- as above
       await next.waitForOutput(READY);
-      // oxlint-disable-next-line no-await-in-loop -- as above
       assert.match((await runAt(`127.0.0.1:${client}`, "get", "k")).stdout, new RegExp(signal));
       serving = next;
     }

@@ -100,7 +100,6 @@ async function assertNoWarnings(machines: Machines): Promise<void> {
 
 async function stop(members: readonly CliProcess[]): Promise<void> {
   for (const { child } of members) child.kill("SIGTERM");
-  // oxlint-disable-next-line no-await-in-loop -- the members exit concurrently
   for (const { exited, stderr } of members) assert.equal(await exited, 0, stderr);
 }
 
@@ -109,7 +108,6 @@ test(
   { skip, timeout: 300_000 },
   async (context) => {
     const machines = await Machines.create(context);
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     for (const command of cliCommands("TLS between members")) await machines.run(command);
     const unit = readText("deploy/d-engine.service");
     const [, args = ""] = /^ExecStart=\S+\/d-engine (.*)$/m.exec(unit) ?? [];
@@ -123,7 +121,6 @@ test(
         .replace("name: n1", `name: n${member}`)
         .replace(/^(listen-.*)10\.0\.0\.1/gm, `$110.0.0.${member}`);
       writeFileSync(machines.localize(file, member), machines.localize(memberSettings, member));
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       assert.match(await machines.run(args.replace("serve", "config check"), member), /^ok$/m);
     }
     const start = (): readonly CliProcess[] =>
@@ -144,7 +141,6 @@ test(
     for (const member of numbers) {
       const data = machines.localize("/var/lib/d-engine/member", member);
       renameSync(data, `${data}-aside`);
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await machines.run(restore.replace("--name n1", `--name n${member}`), member);
     }
     const restored = start();
@@ -216,7 +212,6 @@ test(
     assert.equal(set.spec.podManagementPolicy, "Parallel");
 
     const machines = await Machines.create(context);
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     for (const command of cliCommands("Kubernetes")) await machines.run(command);
     const startPod = (pod: number): CliProcess => {
       const member = pod + 1;
@@ -247,7 +242,7 @@ test(
     await waitReady(pods);
     for (const pod of pods.keys()) {
       assert.equal(await probe(container.livenessProbe, pod), 200);
-      assert.equal(await probe(container.readinessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- the same
+      assert.equal(await probe(container.readinessProbe, pod), 200);
     }
 
     const metrics = await (await fetch(machines.localize("http://0.0.0.0:2381/metrics"))).text();

@@ -37,7 +37,6 @@ async function runTransfers(
     const from = i % ACCOUNTS;
     const to = (i * 7 + 3) % ACCOUNTS;
     try {
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       const receipt = await node.request<{ readonly done: boolean }>({
         kind: "propose",
         command: { kind: "transfer", from: account(from), to: account(to), amount: 1 },
@@ -53,7 +52,6 @@ async function runTransfers(
         totals.maybeIn[to]!++;
       }
       // The node is down or has no leader yet.
-      // oxlint-disable-next-line no-await-in-loop -- as above
       await new Promise((resolve) => setTimeout(resolve, 20));
     }
   }
@@ -67,7 +65,6 @@ test(
     await withCluster({ nodes: 3, program: "raft-process.js" }, async (cluster) => {
       const [first] = cluster.nodes as [TestNode];
       for (let at = 0; at < ACCOUNTS; at++) {
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         await first.request({ kind: "propose", command: { kind: "deposit", to: account(at), amount: 1_000 } });
       }
       const zeros = (): number[] => Array.from({ length: ACCOUNTS }, () => 0);
@@ -78,16 +75,11 @@ test(
         runTransfers(node, totals, control, at + 5),
       ]);
       for (let kill = 0; kill < KILLS; kill++) {
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         const leader = await cluster.leader();
-        // oxlint-disable-next-line no-await-in-loop -- as above
         await leader.kill();
         // Wait for a new leader before restarting the killed one.
-        // oxlint-disable-next-line no-await-in-loop -- as above
         await cluster.leader();
-        // oxlint-disable-next-line no-await-in-loop -- as above
         await leader.start();
-        // oxlint-disable-next-line no-await-in-loop -- as above
         await leader.request({ kind: "leader" });
       }
       control.stopped = true;

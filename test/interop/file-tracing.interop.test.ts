@@ -36,10 +36,9 @@ async function fetchFromApp(directory: string, main = "server.js"): Promise<stri
   const exited = once(server, "exit");
   try {
     for (let attempts = 0; attempts < 600 && server.exitCode === null; attempts++) {
-      // oxlint-disable-next-line no-await-in-loop -- polling is sequential
       const response = await fetch(`http://127.0.0.1:${port}/api/value`).catch(() => undefined);
       if (response !== undefined) return await response.text();
-      await sleep(100); // oxlint-disable-line no-await-in-loop -- the server is starting
+      await sleep(100);
     }
     return "no response";
   } finally {

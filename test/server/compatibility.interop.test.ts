@@ -46,7 +46,6 @@ void test("the matrix in docs/compatibility.md matches a comparison with etcd", 
   const failures: string[] = [];
   for (const row of ROWS) {
     try {
-      // oxlint-disable-next-line no-await-in-loop -- each row depends on the earlier ones
       const result = await verdict(row, ours, theirs);
       if (!row.option.startsWith("for ")) linesByRpc.get(`${row.service}.${row.method}`)!.push(`${row.option} | ${result}`);
     } catch (error) {

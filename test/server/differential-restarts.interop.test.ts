@@ -70,7 +70,6 @@ void test("the comparison detects a server that loses an acknowledged write when
 async function retryWhileUnavailable<T>(call: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       return await call();
     } catch (error) {
       if (attempt === 20 || !RpcError.is(error) || error.code !== GrpcStatus.UNAVAILABLE) throw error;

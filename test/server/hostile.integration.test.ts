@@ -61,7 +61,6 @@ void test("no random request to any method crashes a handler or the server", { t
         recordFailure(path, error);
       }
     });
-    // oxlint-disable-next-line no-await-in-loop -- one method at a time
     await Promise.all(calls);
   }
   assert.deepEqual(failures, []);
@@ -119,7 +118,6 @@ void test("no HTTP path, method or body crashes the server", { timeout: 60_000 }
         await response?.body?.cancel();
       }),
     );
-    // oxlint-disable-next-line no-await-in-loop -- one path at a time
     await Promise.all(requests);
   }
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200);

@@ -17,7 +17,6 @@ async function fill(engine: Engine, keys: number): Promise<void> {
   for (let i = 0; i < keys; i++) {
     const value = Buffer.alloc(VALUE_BYTES, "v");
     value.write(String(keys - i).padStart(3, "0"));
-    // oxlint-disable-next-line no-await-in-loop -- limits the bytes in flight
     await engine.put(`a${String(i).padStart(3, "0")}`, value);
   }
 }
@@ -114,7 +113,6 @@ void test("a revision of any size is one response, so a disconnected client miss
     return call[Symbol.asyncIterator]();
   };
   const [whole, fragmented] = [watch(false), watch(true)];
-  // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
   for (const stream of [whole, fragmented]) assert.equal((await stream.next()).value!.created, true);
   const { revision } = await engine.delete({ prefix: "a" });
   await engine.put("a", "behind it");
@@ -123,7 +121,6 @@ void test("a revision of any size is one response, so a disconnected client miss
   assert.deepEqual([all.events.length, all.fragment, all.header!.revision], [keys, false, revision]);
   const fragmentKeys: string[] = [];
   for (let hasMore = true; hasMore;) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const response = (await fragmented.next()).value as ProtoMessage<"etcdserverpb.WatchResponse">;
     hasMore = response.fragment;
     fragmentKeys.push(...response.events.map(({ kv }) => text(kv!.key)));
@@ -139,7 +136,6 @@ void test("a revision of any size is one response, so a disconnected client miss
   const reader = (await fetch(`http://${address}/v3/watch`, { method: "POST", body })).body!.getReader();
   const parts: Buffer[] = [];
   for (let remainingLines = 3; remainingLines > 0;) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const { value } = (await reader.read()) as { readonly value: Uint8Array };
     parts.push(Buffer.from(value));
     for (const byte of value) if (byte === 10) remainingLines--;

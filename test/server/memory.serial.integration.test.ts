@@ -194,7 +194,6 @@ function waitForLock(context: TestContext, address: string, observed: Observatio
   const lock = (lease: number): Buffer => framed(Buffer.concat([field(0x0a, LONG_NAME), Buffer.from([0x10, lease])]));
   const run = async (): Promise<void> => {
     for (const ID of [7, 8]) {
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await fetch(`http://${address}/v3/lease/grant`, { method: "POST", body: JSON.stringify({ ID, TTL: 10_000 }) });
     }
     for (let i = 0; i < CONNECTIONS; i++) {
@@ -217,7 +216,6 @@ function floodPaced(path: string, message: readonly number[]): Attack {
     const run = async (): Promise<void> => {
       for (let call = 0; call < CONNECTIONS * CALLS; call++) {
         sendCall(sessions[call % CONNECTIONS]!, path, framed(Buffer.from(message)), { observed });
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         await setTimeout(1);
       }
     };
@@ -236,7 +234,6 @@ function floodLeaseKeys(context: TestContext, address: string, observed: Observa
     fetch(`http://${address}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
   const run = async (): Promise<void> => {
     await send("lease/grant", { ID: 7, TTL: 10_000 });
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     for (let i = 0; i < 190; i++) await send("kv/put", { key: btoa(`${i}${LONG_NAME.toString()}`), lease: 7 });
     floodGrpc("/etcdserverpb.Lease/LeaseTimeToLive", [0x08, 7, 0x10, 1])(context, address, observed);
   };
@@ -253,7 +250,6 @@ function deleteAll(context: TestContext, address: string, observed: Observations
     const deletion = framed(Buffer.from([0x0a, 2, first, last, 0x12, 2, first, last + 1, 0x18, 1]));
     const run = async (): Promise<void> => {
       for (let call = 0; call < CALLS; call++) {
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         await fetch(`http://${address}/kv/${key}`, { method: "PUT", body });
         sendCall(session, "/etcdserverpb.KV/DeleteRange", deletion, { observed });
       }
@@ -332,7 +328,6 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
     }
     const write = async (): Promise<void> => {
       const body = new Uint8Array(100_000);
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       for (let i = 0; i < 300; i++) await fetch(`http://${address}/kv/k${i % 200}`, { method: "PUT", body });
     };
     write().catch(() => {});
@@ -437,7 +432,6 @@ test(
           let next = 0;
           const write = async (): Promise<void> => {
             const session = open(context, address, 65_535);
-            // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
             while (next < PUTS) assert.equal(await callForStatus(session, "/etcdserverpb.KV/Put", largePut(next++)), "0");
           };
           await Promise.all(Array.from({ length: clients }, write));

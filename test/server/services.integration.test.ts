@@ -26,7 +26,6 @@ function put(client: WireClient, key: string, value: string): Promise<ProtoMessa
 async function take<T>(iterator: AsyncIterator<T>, count: number): Promise<T[]> {
   const items: T[] = [];
   while (items.length < count) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const { value, done } = await iterator.next();
     if (done === true) throw new Error("the stream ended early");
     items.push(value);
@@ -122,7 +121,6 @@ void test("progress is sent after all events up to its revision, and only on a s
   call.send({ progress_request: {} });
   let eventCount = 0;
   for (;;) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const [response] = await take(responses, 1);
     if (response!.watch_id === NO_WATCH) {
       assert.ok(response!.header!.revision >= header!.revision);
@@ -144,7 +142,6 @@ void test("progress does not overtake the old events of a watch created just aft
   call.send({ create_request: { key: bytes("k"), start_revision: 2 } });
   const revisions: number[] = [];
   for (;;) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const [response] = await take(responses, 1);
     if (response!.watch_id === NO_WATCH) {
       assert.equal(response!.header!.revision, 51);
@@ -235,7 +232,6 @@ void test("a stalled client's watch resumes from history and loses no event", { 
   for (let i = 0; i < writes; i++) await put(client, "k", `${i}${value}`);
   const events = [];
   while (events.length < writes) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const [response] = await take(responses, 1);
     events.push(...response!.events);
   }

@@ -17,14 +17,12 @@ void test("1,000 watches on a stalled connection use almost no memory, then resu
   const responses: AsyncIterator<ProtoMessage<"etcdserverpb.WatchResponse">> = call[Symbol.asyncIterator]();
   for (let i = 0; i < WATCHES; i++) call.send({ create_request: { key: bytes("k") } });
   for (let i = 0; i < WATCHES; i++) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const { value } = await responses.next();
     assert.equal((value as ProtoMessage<"etcdserverpb.WatchResponse">).created, true);
   }
   const before = process.memoryUsage().rss;
   let written = 0;
   const writer = async (): Promise<void> => {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     while (written < WRITES) await engine.put("k", `${written++}${VALUE}`);
   };
   await Promise.all([writer(), writer(), writer()]);
@@ -34,7 +32,6 @@ void test("1,000 watches on a stalled connection use almost no memory, then resu
 
   const revisions = new Map<string, number[]>();
   for (let events = 0; events < WATCHES * WRITES;) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const response = (await responses.next()).value as ProtoMessage<"etcdserverpb.WatchResponse">;
     let seen = revisions.get(response.watch_id);
     if (seen === undefined) revisions.set(response.watch_id, (seen = []));

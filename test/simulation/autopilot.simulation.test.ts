@@ -34,7 +34,6 @@ class AutopilotFixture {
     const deadline = scheduler.now + withinMs;
     while (!condition()) {
       assert.ok(scheduler.now < deadline, `timed out after ${withinMs} ms: ${this.roles()}`);
-      // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
       await scheduler.advance(50);
     }
   }
@@ -137,7 +136,6 @@ test("a new leader restarts its timers, even if it has led before", async () => 
   const second = fixture.follower();
   for (const next of [second, first]) {
     next.process!.deliver(() => void next.engine!.cluster.moveLeader(next.memberId));
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await fixture.waitUntil(() => fixture.leader === next);
   }
   await cluster.scheduler.advance(15_000);

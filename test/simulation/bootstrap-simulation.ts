@@ -124,11 +124,9 @@ class BootstrapSimulation {
     }
     await this.#waitUntil("all eligible members are ready", () => this.#isBootstrapped());
     for (const node of nodes) {
-      // oxlint-disable-next-line no-await-in-loop -- one after the other
       if (!this.#isRejected(node)) await this.#put(node);
     }
     for (const node of nodes) {
-      // oxlint-disable-next-line no-await-in-loop -- one after the other
       if (this.#restored !== undefined && !this.#isRejected(node)) await this.#checkRestored(node, this.#restored);
     }
     return {
@@ -385,7 +383,6 @@ class BootstrapSimulation {
         });
         throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${description}\n  ${states.join("\n  ")}`);
       }
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);
     }
   }

@@ -16,7 +16,6 @@ const SEEDS = 30;
 test("a cluster is bootstrapped only once, from the surviving disks, even if others are lost meanwhile", async (context) => {
   const totals = { wipes: 0, bootstrapsLost: 0, rejected: 0, retried: 0 };
   for (let seed = 1; seed <= SEEDS; seed++) {
-    // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
     const { wipes, bootstrapsLost, rejected, rounds } = await simulate({ seed });
     totals.wipes += wipes;
     totals.bootstrapsLost += bootstrapsLost;
@@ -30,7 +29,6 @@ test("a cluster is bootstrapped only once, from the surviving disks, even if oth
 test("a coordinator that loses power after starting its log bootstraps again with another member's new disk", async () => {
   let retried = 0;
   for (let seed = 1; seed <= 10; seed++) {
-    // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
     const { rejected, rounds } = await simulate({ seed, crashesCoordinator: true });
     // The coordinator's disk may already have recorded its log as final. In that case there was
     // only one round, and the member with the new disk is rejected.
@@ -77,7 +75,6 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
         const node = random.pick(nodes);
         cluster.crash(node);
         scheduler.after(random.below(100), () => cluster.start(node));
-        // oxlint-disable-next-line no-await-in-loop -- one fault after the other
         await scheduler.advance(random.below(600));
       }
       await scheduler.advance(10_000);
@@ -88,7 +85,6 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
       cluster.wipe(node);
     };
     for (const node of nodes) cluster.start(node);
-    // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
     await run();
     assert.deepEqual(nodes.map(stateOf), ["ready", "ready", "ready"]);
     const [first] = clusterIds();
@@ -97,15 +93,12 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
     const oldDisk = survivor.disk.fileSystem.durableCopy();
     for (const node of others) wipe(node);
     // The remaining member learns that it has no leader.
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await scheduler.advance(1_000);
     for (const node of others) cluster.start(node);
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await run();
     assert.deepEqual([stateOf(survivor), ...others.map(stateOf)], ["noQuorum", "starting", "starting"]);
     wipe(survivor);
     cluster.start(survivor);
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await run();
     assert.deepEqual(nodes.map(stateOf), ["ready", "ready", "ready"]);
     const ids = new Set(clusterIds());
@@ -113,7 +106,6 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
     cluster.crash(survivor);
     survivor.disk.fileSystem.restore(oldDisk);
     cluster.start(survivor);
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await run();
     assert.deepEqual([stateOf(survivor), ...others.map(stateOf)], ["noQuorum", "ready", "ready"]);
     assert.equal(cluster.identity(survivor)!.clusterId, first);
@@ -126,7 +118,6 @@ test("if all disks are lost in turn, the members bootstrap a new cluster even th
     const cluster = new FaultyCluster({ seed, nodes: 3, engine });
     const { nodes, scheduler } = cluster;
     for (const node of nodes) cluster.start(node);
-    // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
     await scheduler.advance(3_000);
     const before = cluster.identity(nodes[0]!)!.clusterId;
     const [first, ...others] = seed % 2 === 0 ? nodes : nodes.toReversed();
@@ -134,14 +125,11 @@ test("if all disks are lost in turn, the members bootstrap a new cluster even th
     cluster.wipe(first!);
     cluster.start(first!);
     // The first has learned that its disk was lost, but is not a member yet.
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await scheduler.advance(5);
     for (const node of others) cluster.crash(node);
     for (const node of others) cluster.wipe(node);
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await scheduler.advance(seed * 500);
     for (const node of others) cluster.start(node);
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await scheduler.advance(20_000);
     for (const node of nodes) {
       assert.equal(node.engine?.state.kind, "ready", `seed ${seed}: ${node.name}`);
@@ -246,7 +234,6 @@ for (const { name, edits, options, maxSeeds } of unlessShort(MUTANTS)) {
     try {
       for (let seed = 1; seed <= maxSeeds; seed++) {
         try {
-          // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
           await simulateMutant({ seed, ...options });
         } catch (error) {
           context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);

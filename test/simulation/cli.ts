@@ -170,10 +170,8 @@ async function run({
   let exitCode = 0;
   for (let seed = from; seed < from + seeds && performance.now() < deadline; seed++) {
     try {
-      // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       const result = await simulate({ seed, ...options });
       if (seed % DETERMINISM_CHECK_EVERY === 0) {
-        // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
         const replay = await simulate({ seed, ...options });
         if (replay.traceHash !== result.traceHash)
           throw new Error(`seed ${seed} is not deterministic: a second run produced a different trace`);

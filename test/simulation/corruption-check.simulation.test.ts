@@ -219,7 +219,6 @@ test("members that are repeatedly repaired while others fail lose nothing and up
     },
   ]);
   try {
-    // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
     for (let seed = 1; seed <= 5; seed++) await simulate({ seed, profile: CORRUPTION_CHECKS });
   } finally {
     await close();

@@ -19,7 +19,6 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
   const { scheduler, network, nodes } = cluster;
   const waitUntil = async (description: string, condition: () => boolean): Promise<void> => {
     const deadline = scheduler.now + 60_000;
-    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     while (!condition()) await scheduler.advance(20).then(() => assert.ok(scheduler.now < deadline, description));
   };
   const leader = (): FaultyNode => nodes.find(({ engine }) => engine?.isLeader() === true)!;
@@ -35,7 +34,6 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
     process!.deliver(() => {
       for (let i = 0; i < 10; i++) engine!.put(`k${i}`, `${round} ${"x".repeat(200)}`).catch(() => {});
     });
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await scheduler.advance(50);
   }
   follower.disk.fileSystem.limit(0);

@@ -51,7 +51,6 @@ class Installation {
     while (!condition()) {
       if (this.#failure !== undefined) throw this.#failure;
       assert.ok(scheduler.now < deadline, `timed out after a minute with the ${this.#store} store`);
-      // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
       await scheduler.advance(1);
     }
   }
@@ -87,7 +86,6 @@ class Installation {
     cluster.network.partition(names, [names.filter((name) => name !== follower.name), [follower.name]]);
     for (let round = 0; round < ROUNDS; round++) {
       this.write();
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await cluster.scheduler.advance(50);
     }
     await this.waitUntil(() => cluster.inspect(this.#leader)!.raft!.firstIndex > cluster.inspect(follower)!.raft!.lastIndex + 1);
@@ -185,7 +183,6 @@ async function crashAt(store: "segments" | "memory", operations: number): Promis
 for (const store of ["segments", "memory"] as const) {
   test(`a follower that loses power at any file operation of an installation catches up, with the store ${store}`, async (context) => {
     const outcomes: string[] = [];
-    // oxlint-disable-next-line no-await-in-loop -- one crash after the other
     for (let crashPoint = 0; crashPoint < OPERATIONS_MAX && outcomes.at(-1) !== "completed"; crashPoint++)
       outcomes.push(await crashAt(store, crashPoint));
     const count = (expected: string): number => outcomes.filter((outcome) => outcome === expected).length;

@@ -26,7 +26,6 @@ test("if a single member restarts every second, unrenewed leases expire on time 
   assert.deepEqual(RESTARTS.leaseGuarantees, { maxLateMs: 3_000, keepAliveHolds: false });
   let restarts = 0;
   for (let seed = 1; seed <= 10; seed++) {
-    // oxlint-disable-next-line no-await-in-loop -- one simulation at a time
     const { faults } = await simulate({ seed, profile: RESTARTS });
     restarts += Object.values(faults).reduce((sum, count) => sum + count, 0);
   }
@@ -45,7 +44,6 @@ class SingleMember {
 
   async start(): Promise<void> {
     this.cluster.start(this.node);
-    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     while (this.node.engine?.state.kind !== "ready") await this.cluster.scheduler.advance(5);
   }
 
@@ -74,7 +72,6 @@ class SingleMember {
       const { kvs } = await engine.range({ prefix: "ttl/" });
       ttls = kvs.map(({ key }) => Number(Buffer.from(key).toString().slice(4))).toSorted((a, b) => a - b);
     });
-    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     while (ttls === undefined) await this.cluster.scheduler.advance(5);
     return ttls;
   }

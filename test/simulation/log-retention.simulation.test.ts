@@ -39,7 +39,6 @@ class Fixture {
     let peak = 0;
     for (let i = 0; i < entries; i++) {
       leader.process!.deliver(() => void leader.engine!.put("k", VALUE).catch(() => {}));
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await cluster.scheduler.advance(20);
       const { firstIndex, lastIndex } = cluster.inspect(leader)!.raft!;
       peak = Math.max(peak, lastIndex - firstIndex + 1);

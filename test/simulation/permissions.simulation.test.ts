@@ -9,7 +9,6 @@ for (const { name, edits, profile, firstSeed = 1, maxSeeds } of AUTH_MUTANTS) {
     context.after(() => simulator.close());
     let seed = firstSeed;
     await assert.rejects(async () => {
-      // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       for (; seed < firstSeed + maxSeeds; seed++) await simulator.simulate({ seed, profile });
     }, /^CheckFailure: permissions: /);
     context.diagnostic(`seed ${seed}`);

@@ -46,7 +46,6 @@ test("leadership does not flap if the highest-priority voter cannot keep it", as
     for (let second = 0; second < 60; second++) {
       const node = cluster.node("n1");
       node.process!.deliver(() => void node.engine!.put("k", String(second)).catch(() => {}));
-      // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
       await cluster.scheduler.advance(1_000);
     }
   }

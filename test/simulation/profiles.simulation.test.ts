@@ -8,7 +8,6 @@ import { seeds } from "../support/depth.ts";
 for (const [name, profile] of Object.entries(PROFILES)) {
   test(`the mutant profile ${name} finds nothing in the unchanged code`, async () => {
     for (const seed of seeds(1)) {
-      // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       const result = await simulate({ seed, profile });
       assert.ok(result.operations.succeeded > 50, `only ${result.operations.succeeded} responses`);
     }

@@ -32,7 +32,6 @@ for (let seed = 1; seed <= SEEDS; seed++) {
 for (const [name, profile] of Object.entries({ elections: ELECTIONS, disks: DISKS, lossy: LOSSY })) {
   test(`under the profile ${name}, each acknowledged command is applied exactly once`, async () => {
     for (let seed = 1; seed <= PROFILE_SEEDS; seed++) {
-      // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       const { acknowledged } = await simulate({ seed, profile });
       assert.ok(acknowledged > 50, `only ${acknowledged} were acknowledged`);
     }
@@ -42,7 +41,6 @@ for (const [name, profile] of Object.entries({ elections: ELECTIONS, disks: DISK
 test("state machines are restored from their own snapshots and the leader's, with no command lost or applied twice", async () => {
   let restored = 0;
   for (let seed = 1; seed <= 4; seed++) {
-    // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
     restored += (await simulate({ seed, profile: SNAPSHOTS })).restored;
   }
   assert.ok(restored > 10, `only ${restored} restores`);
@@ -109,7 +107,6 @@ for (const { name, edits, profile, maxSeeds } of unlessShort(MUTANTS)) {
     try {
       for (let seed = 1; seed <= maxSeeds; seed++) {
         try {
-          // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
           await simulateMutant({ seed, profile });
         } catch (error) {
           context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);

@@ -295,7 +295,6 @@ class RaftSimulation {
         );
         throw new LivenessFailure(`timed out after ${allowedMs} ms waiting until ${description}\n  ${states.join("\n  ")}`);
       }
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);
     }
   }

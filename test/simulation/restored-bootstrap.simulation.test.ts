@@ -73,7 +73,6 @@ async function takeBackup(seed: number, store: "segments" | "memory"): Promise<B
       if (hasEnoughData && elapsedMs % 100 === 0 && node.engine !== undefined)
         node.process.deliver(() => void backUp(node).catch(ignoreEngineError));
     }
-    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     await scheduler.advance(10);
   }
   nemesis.stop();
@@ -96,12 +95,10 @@ async function* toChunks(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
 for (const store of ["segments", "memory"] as const) {
   test(`a new cluster starts with a backup's data even if it loses disks meanwhile, with the store ${store}`, async (context) => {
     for (let seed = 1; seed <= 3; seed++) {
-      // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       const restored = await takeBackup(seed, store);
       const { revision, compactRevision } = restored.backup.description;
       assert.ok(restored.backup.keys > 3 && revision > 20);
       for (let run = 1; run <= 3; run++) {
-        // oxlint-disable-next-line no-await-in-loop -- as above
         const { wipes, rejected, rounds } = await simulate({ seed: seed * 10 + run, restored });
         context.diagnostic(
           `backup of revisions ${compactRevision + 1} to ${revision}: ${wipes} disks lost, ${rejected} members rejected, ${rounds} rounds`,

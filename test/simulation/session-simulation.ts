@@ -331,7 +331,6 @@ class SessionSimulation {
     const deadline = scheduler.now + HEAL_MS;
     while (!condition()) {
       if (scheduler.now > deadline) throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${description}`);
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);
     }
   }

@@ -23,7 +23,6 @@ const SNAPSHOTS: SwarmProfile = {
 for (const [name, profile] of Object.entries({ elections: ELECTIONS, lossy: LOSSY, snapshots: SNAPSHOTS })) {
   test(`a counter has the right value after many retried transactions, under the profile ${name}`, async (context) => {
     for (let seed = 1; seed <= 3; seed++) {
-      // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       const { increments, retries, repeated } = await simulate({ seed, profile });
       context.diagnostic(`seed ${seed}: ${increments} increments, ${retries} retries, ${repeated} duplicate responses`);
       assert.ok(increments > 20 && retries > 10 && repeated > 0);
@@ -96,7 +95,6 @@ test("the simulation detects the mutant: a write overtaken by a snapshot is retr
   try {
     for (let seed = 1; seed <= 10; seed++) {
       try {
-        // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
         await simulateMutant({ seed, profile: OVERTAKEN });
       } catch (error) {
         context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
@@ -118,7 +116,6 @@ for (const { name, edits, profile } of unlessShort(MUTANTS)) {
     try {
       for (let seed = 1; seed <= 10; seed++) {
         try {
-          // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
           await simulateMutant({ seed, profile });
         } catch (error) {
           context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);

@@ -287,7 +287,6 @@ class Simulation {
     while (!condition()) {
       if (scheduler.now > deadline)
         throw new LivenessFailure(`timed out after ${allowedMs} ms waiting until ${description}\n  ${this.#describeNodes()}`);
-      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);
     }
   }

@@ -46,7 +46,6 @@ export async function simulate(options: SlowDisksOptions): Promise<SlowDisksResu
     const { engine: writer, process } = nodes[random.below(voters)]!;
     if (writer !== undefined && Number.isFinite(writeIntervalMs))
       process!.deliver(() => void writer.put(`k/${random.below(50)}`, "x".repeat(1_000)).catch(() => failedWrites++));
-    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     await scheduler.advance(Math.min(DURATION_MS, (0.1 + 1.8 * random.fraction()) * writeIntervalMs));
   }
   return { terms: term() - firstTerm, hasLeader: leader() !== undefined, failedWrites };

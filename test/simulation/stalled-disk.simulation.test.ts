@@ -31,7 +31,6 @@ class StallFixture {
     const deadline = scheduler.now + 60_000;
     while (!condition()) {
       assert.ok(scheduler.now < deadline, "timed out after a minute");
-      // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
       await scheduler.advance(5);
     }
   }
@@ -112,7 +111,6 @@ test("a leader keeps leading and serving reads while its disk takes five seconds
       stall.call(`a historical read at ${member.name}`, member, (engine) => engine.get("k/1", { revision: 20 }));
     }
     stall.call("an eventual read at the lagging follower", lagging, (engine) => engine.get("k/1", { consistency: "eventual" }));
-    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     await cluster.scheduler.advance(50);
   }
   assert.ok(leader.disk.isHung);
@@ -149,7 +147,6 @@ test("a member whose disk takes five seconds to open does not delay the others, 
     stall.readEverywhere();
     for (const node of [leader, ...cluster.nodes.filter(({ engine }) => engine !== undefined)])
       stall.call(`put at ${node.name}`, node, (engine) => engine.put("k/1", "1"));
-    // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
     await cluster.scheduler.advance(50);
   }
   assert.ok(opening.disk.isHung);
@@ -163,20 +160,16 @@ test("a member whose disk takes five seconds to open does not delay the others, 
 test("a former leader with a stalled disk learns from the new leader what is committed, and responds to its callers", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const stall = new StallFixture(seed);
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await stall.ready();
     const { cluster, leader } = stall;
     leader.disk.hang();
     // A leader steps down only after waiting an election timeout for a write, so it needs one.
     stall.call("the first write", leader, (engine) => engine.put("k/0", "0"));
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await stall.waitUntil(() => stall.leader !== undefined && stall.leader !== leader);
-    // oxlint-disable-next-line no-await-in-loop -- as above
     await cluster.scheduler.advance(TIMING.heartbeatMs);
     for (let elapsedMs = 0; elapsedMs < STALL_MS; elapsedMs += 47) {
       for (const node of cluster.nodes) stall.call(`put at ${node.name}`, node, (engine) => engine.put("k/1", String(elapsedMs)));
       stall.readEverywhere();
-      // oxlint-disable-next-line no-await-in-loop -- virtual time advances in steps
       await cluster.scheduler.advance(47);
     }
     assert.ok(leader.disk.isHung);
@@ -184,7 +177,6 @@ test("a former leader with a stalled disk learns from the new leader what is com
     stall.assertUnder(TIMING.heartbeatMs + 20);
     assert.equal(cluster.inspect(leader)?.raft?.role, "follower");
     leader.disk.release();
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await cluster.scheduler.advance(2_000);
     for (const node of cluster.nodes) assert.equal(cluster.inspect(node)?.appliedIndex, cluster.inspect(leader)?.appliedIndex);
   }
@@ -196,7 +188,6 @@ async function assertSettles(run: typeof simulate, voters: number): Promise<void
     for (const restartsLeader of [false, true])
       for (const writeIntervalMs of [Number.POSITIVE_INFINITY, 100]) {
         const options = { seed: 2, voters, electionTimeoutMs, writeIntervalMs, restartsLeader };
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         const result = await run(options);
         const hasSettled = result.terms <= (restartsLeader ? 2 : 0) && result.hasLeader && result.failedWrites === 0;
         assert.ok(hasSettled, `leadership has not settled: ${JSON.stringify({ ...options, ...result })}`);
@@ -237,14 +228,12 @@ for (const [name, isHung, others, voterCounts, withinMs] of [
   test(`a leader with ${name} transfers leadership`, async () => {
     for (const voters of voterCounts) {
       const stall = new StallFixture(1, {}, voters);
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await stall.ready();
       const { cluster, leader } = stall;
       const term = stall.terms[0]!;
       for (const node of cluster.nodes) node.disk.speed = node === leader ? SLOW_SYNCS : others;
       if (isHung) leader.disk.hang();
       stall.call("a write", leader, (engine) => engine.put("k/0", "0"));
-      // oxlint-disable-next-line no-await-in-loop -- as above
       await cluster.scheduler.advance(withinMs);
       assert.ok(stall.leader !== undefined && stall.leader !== leader, `${voters} voters`);
       // One of two voters may campaign several times while it waits for the vote of the slow disk.

@@ -37,7 +37,6 @@ test("the feature level rises while members crash and join, and all members hold
     for (let seed = 1; seed <= SEEDS; seed++) {
       const putsByOperation = new Array<number>(NEXT_PUT + 1).fill(0);
       Object.assign(globalThis, { putsByOperation });
-      // oxlint-disable-next-line no-await-in-loop -- seeds run sequentially
       await simulate({ seed, profile: JOINS });
       const [before, after] = [putsByOperation[1]!, putsByOperation[NEXT_PUT]!];
       t.diagnostic(`seed ${seed}: the members applied ${before} old-version puts and ${after} new-version puts`);

@@ -41,7 +41,6 @@ test(
     let isDone = false;
     const writing = (async () => {
       for (; !isDone; written += 1) {
-        // oxlint-disable-next-line no-await-in-loop -- each has its own connection
         const put = await cluster.call("put", `k${written}`, "v");
         assert.equal(put.code, EXIT.ok, put.stderr);
       }

@@ -86,7 +86,6 @@ test("members are named after their hosts, and errors identify missing DNS recor
       /initial-cluster and discovery-srv are mutually exclusive/,
     ],
   ] as const) {
-    // oxlint-disable-next-line no-await-in-loop -- one process at a time
     const [exitCode, errorText] = await check(...args);
     assert.deepEqual([exitCode, message.test(errorText)], [expected, true], errorText);
   }

@@ -98,7 +98,6 @@ export class LocalLeases implements Leases {
       const id = requestedId ?? randomLeaseId(this.#random);
       const sentAt = readClocks(clock);
       try {
-        // oxlint-disable-next-line no-await-in-loop -- retries only after an ID collision
         await this.#context.command({ signal, timeoutMs }, (batch) => batch.grantLease(id, ttlMs));
         return { id, sentAt };
       } catch (error) {

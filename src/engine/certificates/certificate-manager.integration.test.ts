@@ -33,7 +33,6 @@ test(
       mkdirSync(path.join(directory, name), { recursive: true });
       for (const [file, text] of Object.entries({ key, cert, clientKey, clientCert, ca: ca.cert })) {
         writeFileSync(path.join(directory, name, `${file}.pem`), text);
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         await sleep(20);
       }
     };
@@ -64,9 +63,7 @@ test(
     let isDone = false;
     const writing = (async () => {
       for (; !isDone; written += 1) {
-        // oxlint-disable-next-line no-await-in-loop -- stops at the first failure
         await engines[0]!.put(`k${written}`, "v");
-        // oxlint-disable-next-line no-await-in-loop -- as above
         await sleep(5);
       }
     })();

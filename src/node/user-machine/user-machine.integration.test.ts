@@ -50,7 +50,6 @@ async function open(
 
 async function fill(node: EmbeddedRaftNode, count: number): Promise<void> {
   // Propose sequentially so that each command gets its own entry.
-  // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
   for (let i = 0; i < count; i++) await node.propose(bytes(`${i} ${"x".repeat(100)}`));
 }
 

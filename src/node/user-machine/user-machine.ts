@@ -112,7 +112,6 @@ export class UserMachine {
       let chunk: Uint8Array;
       try {
         if (this.#closing) throw new EngineError("CLOSED", "the node is closed", {});
-        // oxlint-disable-next-line no-await-in-loop -- one chunk at a time
         const page = await pages.next();
         const result = page.done === true ? reader.finish() : reader.write(page.value);
         if (typeof result === "string") throw corrupt(result);

@@ -53,7 +53,6 @@ export class UserSnapshotSource implements SnapshotSource {
     }
     const deadline = this.#now() + USER_SNAPSHOT_SLICE_MS_MAX;
     while (!this.#exhausted && offset < maxBytes) {
-      // oxlint-disable-next-line no-await-in-loop -- chunks are requested sequentially
       const chunk = this.#chunkRemainder ?? (await this.#nextChunk());
       if (chunk === undefined) continue;
       const copied = chunk.subarray(0, maxBytes - offset);

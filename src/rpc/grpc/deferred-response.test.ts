@@ -80,7 +80,6 @@ test("a three-part message arrives as one, whatever the part sizes", async (cont
       for (const size of SIZES) {
         if (call.sendParts(...parts(size))) continue;
         waits++;
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         await call.drained();
       }
     }

@@ -70,6 +70,5 @@ test("a call whose response cannot be allocated gets an error that says so", asy
   server.add(Unencodable, () => EMPTY);
   const client = startClient(context, port);
   for (const method of [Unary, Unencodable])
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await assert.rejects(client.unary(method, EMPTY, { timeoutMs: 10_000 }), { code: GrpcStatus.RESOURCE_EXHAUSTED });
 });

@@ -45,7 +45,6 @@ async function readLines(response: Response, count: number): Promise<string[]> {
   const reader = response.body!.getReader();
   let text = "";
   while (text.split("\n").length <= count) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const { value, done } = await reader.read();
     if (done) break;
     text += Buffer.from(value).toString();

@@ -75,15 +75,12 @@ void test("paths are not normalized: a key can contain dots, both kinds of slash
     ["g%00h", "g\0h"],
   ] as const;
   for (const [path, key] of keys) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     assert.equal((await sendRequest(address, `/kv/${path}`, { method: "PUT", body: key })).status, 200, path);
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     assert.deepEqual(await sendRequest(address, `/kv/${path}`), { status: 200, body: key });
   }
   const { kvs } = await engine.range({ all: true });
   assert.deepEqual(new Set(kvs.map((kv) => kv.key)), new Set(keys.map(([, key]) => key)));
   for (const path of ["//elsewhere/kv/a", "/livez/../metrics", "/kv/../metrics/", "*"])
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     assert.equal((await sendRequest(address, path)).status, 404, path);
 });
 
@@ -220,7 +217,6 @@ void test("invalid numbers and methods are rejected", async (context) => {
     "[localhost]",
   ];
   for (const host of invalidHosts)
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     assert.equal((await sendRequest(address, "/version", { headers: { host } })).status, 400, host);
   const crossSiteHeaders = { origin: `http://${address}`, "sec-fetch-site": "cross-site" };
   assert.equal((await sendRequest(address, "/version", { headers: crossSiteHeaders })).status, 403);
@@ -234,13 +230,10 @@ void test("the gateway rejects invalid enum names, truncated base64, and text be
   };
   const key = Buffer.from("k").toString("base64");
   for (const name of ["constructor", "toString", "__proto__"])
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     assert.match(await post("/v3/kv/range", JSON.stringify({ key, sort_order: name })), /^400 sort_order/);
   for (const truncated of ["a", "YQ=", "YWJjZ"])
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     assert.equal(await post("/v3/kv/range", JSON.stringify({ key: truncated })), "400 key: expected a base64 string");
   for (const body of ["}{", 'x{"ID":"1"}', '{"ID":"1"},{"ID":"2"}', '{"ID":"1"}y'])
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     assert.equal(await post("/v3/lease/keepalive", body), "400 body is not valid JSON", body);
 });
 
@@ -295,7 +288,6 @@ void test(
  */
 async function retryUntilStatus(send: () => Promise<RawResponse>, status: number): Promise<RawResponse> {
   for (;;) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     const response = await send();
     if (response.status === status) return response;
   }

@@ -25,7 +25,6 @@ class JsonSocket {
 
   async next(): Promise<any> {
     while (this.#messages.length === 0) {
-      // oxlint-disable-next-line no-await-in-loop -- waits for the next message
       await new Promise<void>((resolve) => (this.#wake = resolve));
     }
     return JSON.parse(this.#messages.shift()!);

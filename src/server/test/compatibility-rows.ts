@@ -91,13 +91,11 @@ function watched(
     });
     for (const [i, request] of requests.entries()) {
       call.send(request);
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       if (request.create_request !== undefined) await until(() => responses.length >= (responsesBefore[i] ?? i + 1));
     }
     for (const key of writes) {
       const isDelete = key.startsWith("-");
       const request = { key: bytes(isDelete ? key.slice(1) : key) };
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await client.outcome(
         "etcdserverpb.KV",
         isDelete ? "DeleteRange" : "Put",

@@ -16,7 +16,6 @@ class CleanupStack implements CleanupScope {
   }
 
   async run(): Promise<void> {
-    // oxlint-disable-next-line no-await-in-loop -- stopped in reverse order
     for (const callback of this.#callbacks.toReversed()) await callback();
   }
 }

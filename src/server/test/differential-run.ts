@@ -198,7 +198,6 @@ export async function shrink(
       if (performance.now() > deadlineMs) return { steps: best, difference };
       const candidate = [...best.slice(0, from), ...best.slice(from + size, best.length - 1), best.at(-1)!];
       if (candidate.length >= best.length) break;
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       const result = await compare(open, candidate, new Map());
       if (result === undefined) continue;
       best = candidate.slice(0, result.steps);

@@ -46,7 +46,6 @@ export function collectEvents(client: WireClient): { readonly received: unknown[
 export async function waitForKeyCount(client: WireClient, prefix: string, count: number): Promise<void> {
   const range = { key: bytes(`${prefix}/`), range_end: bytes(`${prefix}0`), count_only: true };
   const deadlineMs = performance.now() + 10_000;
-  // oxlint-disable-next-line no-await-in-loop -- polling is sequential
   while ((await client.call("etcdserverpb.KV", "Range", range)).count !== count) {
     assert.ok(performance.now() < deadlineMs, `timed out waiting for ${count} keys under ${prefix}`);
   }

@@ -206,11 +206,9 @@ export class Side {
       // Non-leaders reject the call.
       for (const connection of this.#connections) {
         if (connection === undefined) continue;
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         const outcome = await connection.client.outcome("etcdserverpb.Maintenance", "MoveLeader", { targetID: target });
         outcomes.push(typeof outcome === "string" ? outcome : "");
         if (typeof outcome !== "object") continue;
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         await this.#waitReady();
         return;
       }
@@ -224,7 +222,6 @@ export class Side {
     for (const connection of this.#connections) {
       if (connection === undefined) continue;
       for (;;) {
-        // oxlint-disable-next-line no-await-in-loop -- polling is sequential
         const problem = await checkReadiness(connection.client);
         if (problem === "") break;
         if (performance.now() > deadlineMs) throw new Error(`timed out waiting for a member to become ready: ${problem}`);

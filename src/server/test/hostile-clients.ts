@@ -100,7 +100,6 @@ async function callOverGrpc(address: string, random: SimRandom, bursts: number):
     const [service, name, row] = rows.pop()!;
     for (let burst = random.below(8); burst >= 0; burst--)
       calls.push(callOnce({ rpc, grpcJs }, `/${service}/${name}`, row, random));
-    // oxlint-disable-next-line no-await-in-loop -- the next burst comes in a later tick or after a short delay
     await pause(random.chance(0.9) ? 0 : random.below(10));
   }
   if (random.chance(0.5)) await Promise.all(calls);
@@ -178,7 +177,6 @@ async function callOverHttp(address: string, random: SimRandom, bursts: number):
     const bytes = Buffer.concat(parts.map((part) => Buffer.from(part)));
     socket.write(random.chance(0.2) ? bytes.subarray(0, random.below(bytes.length)) : bytes);
     setTimeout(() => (random.chance(0.5) ? socket.resetAndDestroy() : socket.destroy()), random.pick([1, 10, 50, 200]));
-    // oxlint-disable-next-line no-await-in-loop -- the next connection comes a little later
     await pause(random.below(10));
   }
   await Promise.all(sockets);

@@ -46,7 +46,6 @@ async function fill(): Promise<string> {
   const failures = new Set<string>();
   acknowledgedAt = performance.now();
   for (let written = 0; written < FILL_BYTES; written += VALUE.length) {
-    // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
     await engine.put("k", VALUE, { timeoutMs: 60_000 }).catch((error: unknown) => failures.add(String(error)));
     acknowledgedAt = performance.now();
     // The node may have closed a file since last time, and would reuse that descriptor.

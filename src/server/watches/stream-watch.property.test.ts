@@ -149,7 +149,6 @@ class Client {
 }
 
 async function until(condition: () => boolean): Promise<void> {
-  // oxlint-disable-next-line no-await-in-loop -- polling is sequential
   while (!condition()) await turn();
 }
 
@@ -234,7 +233,6 @@ void test("each watch receives every event after its start revision once and in 
         };
         for (const step of plan) {
           const client = clients[("client" in step ? step.client : 0) % Math.max(1, clients.length)];
-          // oxlint-disable no-await-in-loop -- one step at a time
           if (step.kind === "put") await putAll(KEYS[step.key]!, step.count, step.bytes);
           else if (step.kind === "txn") {
             const { revision } = await engine.txn({ success: KEYS.map((key) => ({ put: key, value: "t" })) });
@@ -263,7 +261,6 @@ void test("each watch receives every event after its start revision once and in 
           }
         }
         for (const client of clients) client.addCredits(1_000_000);
-        // oxlint-enable no-await-in-loop
         written.sort((a, b) => a.revision - b.revision);
         for (const client of clients) {
           await until(() => client.createdRevision !== undefined);
@@ -297,7 +294,6 @@ void test("queued revisions are batched, and no multi-revision response exceeds 
     const [slow, fast] = [new Client(context, "a", { credits: 1 }), new Client(context, "a")];
     await until(() => slow.createdRevision !== undefined && fast.createdRevision !== undefined);
     for (let i = 0; i < 200; i++) {
-      // oxlint-disable-next-line no-await-in-loop -- each put needs its own revision
       await engine.put("a", `${i}${"v".repeat(300)}`);
     }
     await until(() => fast.sent.length === 200 && slow.sent.length > 0);
@@ -314,7 +310,6 @@ void test("unconsumed events are dropped at the limit, and the watch resumes fro
     await until(() => stuck.createdRevision !== undefined && other.createdRevision !== undefined);
     let peakBytes = 0;
     for (let i = 0; i < 100; i++) {
-      // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
       await engine.put("a", `${i}${"v".repeat(10_000)}`);
       peakBytes = Math.max(peakBytes, watches.bytes);
     }
@@ -356,7 +351,6 @@ void test("a revision that the node sends in parts reaches clients whole, from a
 async function putLarge(engine: Engine, keys: number): Promise<void> {
   for (let i = 0; i < keys; i += 100) {
     const batch = Array.from({ length: Math.min(100, keys - i) }, (_, j) => `a${String(i + j).padStart(5, "0")}`);
-    // oxlint-disable-next-line no-await-in-loop -- see above
     await Promise.all(batch.map((key) => engine.put(key, "v".repeat(20_000))));
   }
 }
@@ -376,7 +370,6 @@ void test("a revision too large for memory reaches each client whole, even if co
       await engine.delete({ prefix: "a" });
       // That revision exceeds the history limit, so these writes compact it.
       for (let i = 0; i < 4; i++) {
-        // oxlint-disable-next-line no-await-in-loop -- each put needs its own revision
         await engine.put("a", `${i}${"v".repeat(200_000)}`);
       }
       await until(() => all.every(({ sent, closeReason }) => sent.length === keys + 4 || closeReason !== undefined));
@@ -399,7 +392,6 @@ void test("up to 1,000 historical revisions are sent in one response", async () 
   await withServices(undefined, async ({ engine, context }) => {
     const { revision } = await engine.put("x", "");
     for (let i = 0; i < 1_200; i++) {
-      // oxlint-disable-next-line no-await-in-loop -- each put needs its own revision
       await engine.put("a", String(i));
     }
     await engine.put("x", "");
@@ -424,20 +416,17 @@ void test("a watch that joins a feed during writes receives exactly the events a
       const joined: Client[] = [];
       let written = 0;
       const writer = async (): Promise<void> => {
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         while (written < WRITES) await engine.put("a", String(written++));
       };
       const writers = Promise.all(Array.from({ length: 8 }, writer));
       while (written < WRITES) {
         if (written >= 40 * joined.length) joined.push(new Client(context, "a"));
-        // oxlint-disable-next-line no-await-in-loop -- between writes
         await turn();
       }
       await writers;
       await until(() => first.sent.length === written);
       for (const { createdRevision, sent } of joined) {
         const expected = first.sent.filter(({ revision }) => revision > createdRevision!);
-        // oxlint-disable-next-line no-await-in-loop -- intentionally sequential
         await until(() => sent.length >= expected.length);
         assert.deepEqual(sent, expected);
       }

@@ -51,16 +51,13 @@ for (const withSnapshot of [false, true]) {
     const incarnations = new Set<string | undefined>();
     for (let operations = 0; ; operations++) {
       const fileSystem = template.clone();
-      // oxlint-disable-next-line no-await-in-loop -- one crash at a time
       const { storage, port } = await openSim(fileSystem, { background: false });
       fileSystem.crashAfterOperations(operations);
-      // oxlint-disable-next-line no-await-in-loop -- as above
       const isDone = await Promise.race([
         storage.bootstrap(bootstrapMeta("2")).then(() => true),
         port.whenCrashed.then(() => false),
       ]);
       fileSystem.crash();
-      // oxlint-disable-next-line no-await-in-loop -- as above
       const reopened = await openSim(fileSystem);
       incarnations.add(incarnation(reopened.storage));
       if (isDone) assert.equal(incarnation(reopened.storage), "2");

@@ -219,7 +219,6 @@ for (const hasSpare of [true, false]) {
     const operations = countFileOperations(reference.fileSystem) - operationsBefore;
     assert.ok(operations > 20, `${operations} calls`);
     for (let crashPoint = 0; crashPoint < operations; crashPoint++) {
-      // oxlint-disable-next-line no-await-in-loop -- one disk at a time
       await crashAt(crashPoint, await fullLog(hasSpare));
     }
   });

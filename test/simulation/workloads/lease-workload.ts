@@ -116,9 +116,7 @@ export class LeaseWorkload {
     }
     if (roll < renewedShare) {
       for (let times = 1 + random.below(4); times > 0; times--) {
-        // oxlint-disable-next-line no-await-in-loop -- one renewal after the other
         await this.#sleep(node, random.below(ttlMs));
-        // oxlint-disable-next-line no-await-in-loop
         if (!(await this.#renew(record, client))) break;
       }
     } else if (roll < renewedShare + revokedShare) {

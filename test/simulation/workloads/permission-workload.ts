@@ -185,7 +185,6 @@ export class PermissionWorkload {
     for await (const batch of watch) if (batch.kind !== "progress") use.seenRevision = batch.revision;
   }
 
-  /* oxlint-disable no-await-in-loop -- the administrator makes one change after the other */
   async #administer(): Promise<void> {
     const { changeEveryMs, enablesAuth } = this.#plan;
     await this.#retryUntilApplied({ kind: "addRole", role: "common", grants: [["readwrite", COMMON_KEY, ""]] });
@@ -231,7 +230,6 @@ export class PermissionWorkload {
     }
     return Infinity;
   }
-  /* oxlint-enable no-await-in-loop */
 
   /** A failed grant is abandoned, because a retry might be overtaken by the first attempt. */
   async #grant(): Promise<void> {

@@ -111,7 +111,6 @@ async function settle(...members: readonly Member[]): Promise<void> {
           );
         else respond(other?.bootstrapper.handleRequest(request));
       }
-      // oxlint-disable-next-line no-await-in-loop -- one disk at a time
       await member.sync();
       member.tick();
     }
@@ -137,7 +136,6 @@ test("the coordinator generates a fresh cluster ID each time, and the others ado
   const ids = new Set<string>();
   for (let time = 0; time < 2; time++) {
     const members = openAll();
-    // oxlint-disable-next-line no-await-in-loop -- one cluster at a time
     await settle(...members);
     assert.ok(members.every(({ isActive }) => isActive));
     const [{ identity }] = members;
