@@ -22,7 +22,7 @@ import { persistedRequests } from "./persisted-requests.ts";
 import { SCHEDULES, type Mutant, type Schedule } from "./schedules.ts";
 
 /** The targeted schedules, and two of the others. */
-const DEFAULT_ROUNDS = 5;
+const ROUNDS_AT_DEPTH_ONE = 5;
 /** On an overloaded machine, a mutant's wrong response may come too late, or an election may disturb its schedule. */
 const MUTANT_ATTEMPTS_MAX = 3;
 const WORKLOADS = ["EtcdPutDeleteLease", "Kubernetes", "EtcdPut", "KubernetesCreateDelete"];
@@ -115,7 +115,7 @@ async function assertCaught(context: TestContext, plan: RoundPlan, { find, repla
 }
 
 const options = { skip: DRIVER_PATH === undefined && "ETCD_ROBUSTNESS is not set", timeout: 600_000 };
-for (const plan of seeds(DEFAULT_ROUNDS).map(planRound)) {
+for (const plan of seeds(ROUNDS_AT_DEPTH_ONE).map(planRound)) {
   const { seed, workload, schedule } = plan;
   const { name, mutant } = schedule;
   const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${seed}: ${workload}, ${name}`;

@@ -160,7 +160,7 @@ function pickMember({ cluster, random }: Round): Member {
   return random.pick(cluster.members);
 }
 
-/** The default run takes the first few, so the targeted schedules come first. */
+/** A short run takes the first few, so the targeted schedules come first. */
 export const SCHEDULES: readonly Schedule[] = [
   {
     name: "a read between a follower's commit and the leader's",
