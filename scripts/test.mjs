@@ -273,9 +273,10 @@ function parse(args) {
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
     const isMergeCheck = values["merge-check"] === true;
     const { depth = isMergeCheck ? "1" : String(DEFAULT_DEPTH), seeds } = values;
-    if (!/^[1-9]\d{0,3}$/.test(depth)) throw new Error(`--depth must be an integer from 1 to 9999, got "${depth}"`);
+    if (!/^[1-9]\d{0,3}$/.test(depth)) throw new Error(`--depth must be an integer from 1 to 9999, got "${String(depth)}"`);
     const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(seeds ?? "1") ?? [];
-    if (!(Number(first) <= Number(last))) throw new Error(`--seeds must be a number or a range such as 1-20, got "${seeds}"`);
+    if (!(Number(first) <= Number(last)))
+      throw new Error(`--seeds must be a number or a range such as 1-20, got "${String(seeds)}"`);
     return { ...values, words: positionals, depth: Number(depth), isMergeCheck };
   } catch (error) {
     process.stderr.write(`${error.message.split(". ")[0]}\n\n${USAGE}`);

@@ -33,7 +33,7 @@ export function testFiles(words) {
   const rankOf = (source) => words.findIndex((word) => source.includes(word));
   // Tests of the whole system take longest. They come first, so that the short ones in src keep all cores busy to the end.
   return ["test", "src"]
-    .flatMap((directory) => [...filesUnder(path.join(root, directory))].toSorted())
+    .flatMap((directory) => [...filesUnder(path.join(root, directory))].toSorted((a, b) => (a < b ? -1 : 1)))
     .map((file) => path.relative(root, file).replaceAll(path.sep, "/"))
     .filter((source) => source.endsWith(".test.ts") && (words.length === 0 || words.some((word) => source.includes(word))))
     .toSorted((a, b) => rankOf(a) - rankOf(b))

@@ -24,8 +24,8 @@ export function callLogger(log: ClientSettings["log"], record: LogRecord): void 
 export function warnIfTtlIsShort(ttlMs: number, electionTimeoutMs: number, log: ClientSettings["log"]): void {
   const safeMs = SAFE_TTL_ELECTION_TIMEOUTS * electionTimeoutMs;
   if (ttlMs >= safeMs) return;
-  const reason =
-    `${ttlMs} may not outlast a failover, in which healthy holders would lose their locks and jobs; ` + `use at least ${safeMs}`;
+  const risk = "healthy holders would lose their locks and jobs";
+  const reason = `${ttlMs} may not outlast a failover, in which ${risk}; use at least ${safeMs}`;
   const warning = invalidArgument("ttlMs", reason);
   if (log === undefined) emitProcessWarning(warning);
   else callLogger(log, { level: "warn", message: warning.message, fields: {} });

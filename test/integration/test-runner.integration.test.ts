@@ -134,8 +134,7 @@ test("the merge check runs every file that is not listed, and fails for a test t
     "never-starts.integration": `await new Promise(() => {}); ${PASSES}`,
     "passes.simulation": PASSES,
     "skipped.interop": `test("needs a peer", { skip: "no printer" }); ${PASSES}`,
-    "skipped-suite.interop":
-      'import { describe } from "node:test"; ' + `describe("all", { skip: "no printer" }, () => { ${PASSES} });`,
+    "skipped-suite.interop": `import { describe } from "node:test"; describe("all", { skip: "no printer" }, () => { ${PASSES} });`,
     "todo.property": 'test("later", { todo: "not written" });',
   });
   write(cwd, { ".ci/nightly-only": "# A reason.\nsrc/listed.property.test.ts\n" });

@@ -45,7 +45,7 @@ test("applications built by webpack and by Vite start the engine's threads", { t
         process.exitCode = 1;
       });`,
     "vite.config.mjs":
-      'export default { build: { ssr: "application.js", outDir: ' + "process.env.OUT }, ssr: JSON.parse(process.env.SSR) };",
+      'export default { build: { ssr: "application.js", outDir: process.env.OUT }, ssr: JSON.parse(process.env.SSR) };',
   });
   runNode(directory, "webpack.mjs");
   assert.deepEqual(readdirSync(path.join(directory, "without")), ["application.cjs"]);

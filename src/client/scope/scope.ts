@@ -239,8 +239,8 @@ export class Scope implements WorkControl {
     const { deadline } = this;
     if (deadline === undefined) return options;
     if (deadline.startedAt === undefined && this.#work.size > 0 && deadline.isExceededBy(options.graceMs)) {
-      const message =
-        `graceMs is limited to ${deadline.graceMs} to close in time; ` + "raise closeTimeoutMs if the platform allows more";
+      const remedy = "raise closeTimeoutMs if the platform allows more";
+      const message = `graceMs is limited to ${deadline.graceMs} to close in time; ${remedy}`;
       if (this.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
       else this.host.log({ level: "warn", message, fields: {} });
     }
