@@ -155,7 +155,10 @@ export class JobGroups {
     return ungrouped && Math.round((ungrouped * store.count(queue, records.ACTIVE, records.CANCELING)) / sampled);
   }
 
-  /** Counts a job that mayStart() has allowed, and moves the group behind the others. Call it after the job is written. */
+  /**
+   * Counts a job that mayStart() has allowed. That changes the group's rank, so it goes behind the others of its new rank.
+   * Call it after the job is written.
+   */
   onClaimed(queue: StoredQueue, group: Group): void {
     const { concurrency, rateMax, rateWindowMs } = limitsOf(queue, group);
     assert(group.ref !== 0, "a group is stored for as long as one of its jobs waits");
@@ -163,14 +166,14 @@ export class JobGroups {
     assert(group.pausedUntil <= this.#store.windowMs, "no job of a paused group is claimed");
     if (rateMax !== NEVER) appendClaims(group.buckets, 1, rateWindowMs, this.#store.windowMs);
     group.running++;
-    this.save(queue, group, "back");
+    this.save(queue, group, "fields");
   }
 
   /**
    * Moves the group to the list that its state calls for, or deletes it. It must follow every change to the group or to
    * its waiting jobs. `change` is "jobs" if the record's own fields are as they were read.
    */
-  save(queue: StoredQueue, group: Group, change: "jobs" | "fields" | "back"): void {
+  save(queue: StoredQueue, group: Group, change: "jobs" | "fields"): void {
     const { records: all, windowMs } = this.#store;
     const limits = this.#adaptLog(queue, group);
     const first = this.firstJobOf(queue, group);
@@ -187,7 +190,7 @@ export class JobGroups {
       rank = Math.max(group.pausedUntil, group.buckets.at(-1)?.expiresAt ?? 0);
       if (rank <= windowMs) return group.ref === 0 ? undefined : all.delete(group.ref);
     }
-    const staysInPlace = change !== "back" && list === group.list && rank === group.rank;
+    const staysInPlace = list === group.list && rank === group.rank;
     if (staysInPlace && change === "jobs") return;
     const writer = records.beginPlain(records.TYPE_QUEUE_METADATA, list, rank, staysInPlace ? group.tiebreak : all.sequence + 1);
     writer.f64(group.id);

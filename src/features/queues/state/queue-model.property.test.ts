@@ -110,7 +110,7 @@ const MODEL_MUTANTS: readonly Mutant[] = [
     "Math.min(this.sequence, this.#pins.lowestRevision)",
     "this.sequence",
   ],
-  ["a group keeps its turn after a claim", "job-groups.ts", 'change !== "back" && list', "list"],
+  ["a group keeps its turn after a claim", "job-groups.ts", "staysInPlace ? group.tiebreak :", "group.tiebreak ||"],
   ["jobs without a group never yield their turn", "queue-machine.ts", "queue.turn = store.records.sequence;", "{}"],
   ["a later job overtakes one that backs off at concurrency 1", "job-transitions.ts", "concurrency !== 1", "concurrency !== 0"],
   [
