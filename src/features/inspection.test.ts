@@ -3,12 +3,12 @@ import { test } from "node:test";
 import { KEY_BYTES_MAX } from "../core/limits.ts";
 import { toStoredError } from "../client/supervision/error-serializer.ts";
 import {
-  runLogKey,
   createRunLogState,
   TASK_LOGGED_CRON_LENGTH_MAX,
   TASK_LOGGED_RUNS,
   TASK_LOG_BYTES_MAX,
 } from "./tasks/client/run-log-state.ts";
+import { runLogKey } from "./tasks/client/task-keys.ts";
 import type { Replicas } from "../client/test/replicas.ts";
 import { createReader, openInspectedReplicas } from "../client/test/inspected-replicas.ts";
 import { NAME_LENGTH_MAX, LOCK_OWNER_BYTES_MAX } from "../client/limits.ts";

@@ -5,7 +5,7 @@ import { metricsOf } from "../../client/scope/scope.ts";
 import { scrapeRequest, publicMetric, usageMetrics, type FeatureMetric } from "../../engine/metrics/scrape.ts";
 import type { LockKind, LockInfo } from "./api.ts";
 import { readLockPage, type TaskPage } from "./client/lock-inspection.ts";
-import { createLockTimes } from "./client/candidate.ts";
+import { createLockTimes } from "./client/lock-times.ts";
 
 /** Locks, and run logs of tasks, that one scrape reads. Further ones are not counted. */
 const METRICS_LOCKS_MAX = 10_000;

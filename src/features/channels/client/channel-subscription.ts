@@ -119,8 +119,8 @@ export class ChannelSubscription<T> implements Subscription<T> {
       this.heldBytes = bytes;
       return batches;
     } catch (error) {
-      // Such a poll has not reached the backlog, so nothing is lost. A gap would make the application reload, and add to the
-      // load.
+      // A poll that is rejected for overload has not drained the backlog, so no message is lost. Reporting a gap would make
+      // the application reload its state, which adds to the load.
       if (EngineError.is(error, "OVERLOADED")) return await this.#end.sleep(clock, OVERLOADED_POLL_RETRY_MS).then(() => []);
       this.#onError(error, false);
       return GAP;

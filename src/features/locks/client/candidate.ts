@@ -10,14 +10,13 @@ import type { WatchBatch } from "../../../client/watch.ts";
 import { withoutStack } from "../../../host/caller-stack.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import type { ObservedLease } from "../../../client/scope/lease-pool.ts";
-import { metricsOf, type Scope, type FeatureHost } from "../../../client/scope/scope.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
 import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
 import { STAMP_SUFFIX } from "../../../core/feature-keys.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { formatStamp } from "./lock-values.ts";
-import { LatencyHistogram } from "../../../core/latency-histogram.ts";
-import type { LockKind } from "../api.ts";
+import { lockTimesOf } from "./lock-times.ts";
 
 /**
  * A holder starts watching its key after this delay, so that a short hold needs no watch. The watch starts at the
@@ -242,16 +241,4 @@ export class Candidate {
     const { resource, name } = this.request;
     return new EngineError("LOST", `${describeRequest(this.request)} was lost: ${reason}`, { resource, name, token: this.token });
   }
-}
-
-/** How long one client's callers wait for locks and hold them. Names are not recorded, because there may be any number. */
-type Times = Readonly<Record<"wait" | "hold", LatencyHistogram>>;
-
-export const createLockTimes = (): Map<LockKind, Times> => new Map();
-
-/** Returns undefined if the client has no metrics. */
-function lockTimesOf(host: FeatureHost, kind: LockKind): Times | undefined {
-  const byKind = metricsOf(host, createLockTimes);
-  if (byKind?.has(kind) === false) byKind.set(kind, { wait: new LatencyHistogram(), hold: new LatencyHistogram() });
-  return byKind?.get(kind);
 }

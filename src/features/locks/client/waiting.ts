@@ -6,7 +6,8 @@
  * commit that deletes the holder's key. The same watch covers the waiters' own keys, so none takes over at a revision at
  * which its key is gone.
  *
- * While even the oldest of them is far back, they watch only one key ahead, so that a release wakes few clients.
+ * While the client's oldest waiter is far from the head of the queue, its waiters watch just one of the keys ahead of them,
+ * so that a release wakes few clients.
  */
 import { EngineError, fromWire, toWire } from "../../../errors.ts";
 import type { KeyValue, Revision } from "../../../client/kv.ts";

@@ -6,9 +6,7 @@ import { decodeJson } from "../../../host/text.ts";
 import type { Timetable } from "../../../host/timetable.ts";
 import type { TaskRun } from "../../locks/api.ts";
 import type { ScheduleInfo } from "../api.ts";
-import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 
-export const RUN_LOG_NAME = "runs";
 /** Runs in a task's log. The whole log is rewritten for each run, so it is kept to about a kilobyte. */
 export const TASK_LOGGED_RUNS = 10;
 /** A larger value is not parsed as a log. It allows for the longest errors and owners with every character escaped. */
@@ -109,18 +107,4 @@ function isRun(value: unknown): value is LoggedRun {
   const { scheduledAt, startedAt, durationMs = 0, outcome, owner } = (value ?? {}) as LoggedRun;
   const isOutcome = outcome === "running" || FINAL_OUTCOMES.includes(outcome);
   return isOutcome && [scheduledAt, startedAt, durationMs].every(isCount) && typeof owner === "string";
-}
-
-// The keys in which a task keeps its history and receives an operator's requests. The permission for its lock covers them.
-
-export function runLogKey(task: string): string {
-  return `${task}/${RESERVED_SEGMENT}${RUN_LOG_NAME}`;
-}
-
-export function pausedKey(task: string): string {
-  return `${task}/${RESERVED_SEGMENT}paused`;
-}
-
-export function runRequestKey(task: string): string {
-  return `${task}/${RESERVED_SEGMENT}trigger`;
 }

@@ -10,15 +10,8 @@ import type { Candidate } from "../../locks/client/candidate.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { toStoredError } from "../../../client/supervision/error-serializer.ts";
 import type { RunResult } from "./task-tenure.ts";
-import {
-  runLogKey,
-  createRunLogState,
-  parseRunLog,
-  withLostRuns,
-  withRun,
-  type LoggedRun,
-  type RunLogState,
-} from "./run-log-state.ts";
+import { createRunLogState, parseRunLog, withLostRuns, withRun, type LoggedRun, type RunLogState } from "./run-log-state.ts";
+import { runLogKey } from "./task-keys.ts";
 import type { Timetable } from "../../../host/timetable.ts";
 import { LOCK_OWNER_BYTES_MAX, OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 

@@ -3,16 +3,8 @@ import type { CallOptions, KeyValue } from "../../../client/kv.ts";
 import { checkOptions, checkNonEmptyString, CALL_OPTIONS } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
-import {
-  pausedKey,
-  runLogKey,
-  runRequestKey,
-  parseRunLog,
-  withLostRuns,
-  RUN_LOG_NAME,
-  type RunLogState,
-  type LoggedRun,
-} from "./run-log-state.ts";
+import { parseRunLog, withLostRuns, type RunLogState, type LoggedRun } from "./run-log-state.ts";
+import { RUN_LOG_NAME, pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
 import { parseTimetableOrEmpty } from "../../../host/timetable.ts";
 import { readLock, type TaskPage } from "../../locks/client/lock-inspection.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";

@@ -12,7 +12,7 @@ import type { TaskTenure } from "./task-tenure.ts";
 import type { Timetable } from "../../../host/timetable.ts";
 import { RunLog } from "./run-log.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
-import { pausedKey } from "./run-log-state.ts";
+import { pausedKey } from "./task-keys.ts";
 
 /** Both are timestamps, and confirmed <= claimed. */
 export interface ScheduleMarks {

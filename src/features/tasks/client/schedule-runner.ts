@@ -21,7 +21,7 @@ import {
 } from "../../../host/timetable.ts";
 import { pollWallClock, SCHEDULE_CLOCK_POLL_MS } from "./wall-clock-poller.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
-import { runRequestKey } from "./run-log-state.ts";
+import { runRequestKey } from "./task-keys.ts";
 
 /**
  * Skipped occurrences beyond this count are reported as one span, so that a long outage does not
