@@ -170,7 +170,7 @@ export class Listener {
 
   checkLiveness(): void {
     for (const { connection } of this.#accepted)
-      connection.beat(false, this.#context.limits.maxSilentIntervals * INBOUND_SILENCE_FACTOR);
+      connection.beat(this.#context.limits.maxSilentIntervals * INBOUND_SILENCE_FACTOR, { sendsPings: false });
   }
 
   async close(): Promise<void> {

@@ -221,7 +221,9 @@ export class OutboundConnection {
       }
     }
     this.#pingSentAt ??= this.#context.clock.now();
-    connection.beat(true, this.#purpose === "snapshot" ? limits.maxSnapshotSilentIntervals : limits.maxSilentIntervals);
+    connection.beat(this.#purpose === "snapshot" ? limits.maxSnapshotSilentIntervals : limits.maxSilentIntervals, {
+      sendsPings: true,
+    });
   }
 
   /** Closes the connection permanently, without reporting it. */
@@ -275,10 +277,10 @@ export class OutboundConnection {
     const resolveProblem = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
     this.#resolveProblem = own.length > 0 ? undefined : resolveProblem;
     if (target === undefined) return this.#backOff(resolveProblem);
-    this.#connect(target, isDialBack ? DIAL_BACK_TIMEOUT_MS : Number.POSITIVE_INFINITY, false);
+    this.#connect(target, isDialBack ? DIAL_BACK_TIMEOUT_MS : Number.POSITIVE_INFINITY, { isFallback: false });
   }
 
-  #connect(target: DialTarget, maxTimeoutMs: number, isFallback: boolean): void {
+  #connect(target: DialTarget, maxTimeoutMs: number, { isFallback }: { readonly isFallback: boolean }): void {
     const { clock, limits } = this.#context;
     const timeoutMs = Math.min(maxTimeoutMs, limits.handshakeTimeoutMs);
     assert(this.#connection === undefined, "a dial starts after the previous connection has closed");
@@ -403,7 +405,7 @@ export class OutboundConnection {
     if (this.#rejection !== undefined) this.#backOff(this.#rejection);
     else if (!wasUp && this.#mayFallBack) {
       this.#usesPlaintext = !this.#usesPlaintext;
-      this.#connect(this.#target!, Number.POSITIVE_INFINITY, true);
+      this.#connect(this.#target!, Number.POSITIVE_INFINITY, { isFallback: true });
     } else {
       const wasTlsHandshake = !wasUp && !this.#usesPlaintext && this.#context.tls() !== undefined;
       // The peer may be restarting with TLS required, and would log a plaintext attempt.

@@ -56,7 +56,7 @@ test("a connection is closed if the peer reads nothing for several beats, even i
     assert.ok(beat <= TRANSPORT_LIMITS.maxSilentIntervals + 2, "the connection must have been closed by now");
     remote.write(encodeFrame("control", [PONG_BODY]));
     await eventually(() => received.length === beat);
-    connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
+    connection.beat(TRANSPORT_LIMITS.maxSilentIntervals, { sendsPings: true });
   }
   assert.deepEqual(closed, ["peer is not reading"]);
   assert.equal(written, offered);
@@ -78,7 +78,7 @@ test("a connection stays open while the peer reads, however slowly", TEST_TIMEOU
     remote.pause();
     remote.write(encodeFrame("control", [PONG_BODY]));
     await eventually(() => received.length === beat);
-    connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
+    connection.beat(TRANSPORT_LIMITS.maxSilentIntervals, { sendsPings: true });
   }
   assert.deepEqual(closed, []);
 });
@@ -87,13 +87,13 @@ test("a connection is closed if the peer sends nothing for several beats", TEST_
   const { connection, remote, received, closed } = await openConnection(t);
   remote.resume();
   for (let beat = 1; beat <= 20; beat += 1) {
-    connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
+    connection.beat(TRANSPORT_LIMITS.maxSilentIntervals, { sendsPings: true });
     remote.write(encodeFrame("control", [PONG_BODY]));
     await eventually(() => received.length === beat);
   }
   for (let beat = 0; beat < TRANSPORT_LIMITS.maxSilentIntervals; beat += 1)
-    connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
+    connection.beat(TRANSPORT_LIMITS.maxSilentIntervals, { sendsPings: true });
   assert.deepEqual(closed, []);
-  connection.beat(true, TRANSPORT_LIMITS.maxSilentIntervals);
+  connection.beat(TRANSPORT_LIMITS.maxSilentIntervals, { sendsPings: true });
   assert.deepEqual(closed, ["keepalive timed out"]);
 });

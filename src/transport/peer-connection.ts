@@ -94,12 +94,12 @@ export class PeerConnection {
   }
 
   /**
-   * Checks that the connection is alive. `sendsPings` is true on the dialing side, which sends the pings.
+   * Checks that the connection is alive. `sendsPings` is true on the dialing side.
    *
    * This counts beats rather than time, so a process that was paused for a minute counts one missed
    * beat instead of thirty, and first reads the bytes that have arrived.
    */
-  beat(sendsPings: boolean, maxBeatsSilent: number): void {
+  beat(maxBeatsSilent: number, { sendsPings }: { readonly sendsPings: boolean }): void {
     this.#beatsSilent += 1;
     const writesCompleted = this.queue.completedWrites;
     this.#beatsStalled = this.queue.isWriting && writesCompleted === this.#lastWritesCompleted ? this.#beatsStalled + 1 : 0;

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { eventually, TestMember } from "./test/test-member.ts";
 
 for (const order of ["before", "after"]) {
-  test(`a member that only dials receives all lanes on its connection, if it becomes a peer ${order} it dials`, async (context) => {
+  test(`a member that only dials receives all lanes, if it becomes a peer ${order} it dials`, async (context) => {
     const [listener, dialer] = [await new TestMember(1).open(), await new TestMember(2).open({ listen: undefined })];
     context.after(() => Promise.all([listener.transport.close(), dialer.transport.close()]));
     const peers = [{ id: dialer.id, address: "" }];

@@ -30,7 +30,7 @@ import type { RaftState } from "./state.ts";
  * that cannot win does not disrupt the cluster.
  */
 export function onElectionTimeout(state: RaftState): void {
-  // A learner does not campaign, but must not go on vouching for a leader that may be gone.
+  // A learner does not campaign, but must not go on reporting a leader that may be gone.
   if (state.role === "follower" && !mayCampaign(state) && !state.installingSnapshot)
     return becomeFollower(state, state.term, undefined);
   // If this member's vote in the current election has not been persisted yet, a new term would only

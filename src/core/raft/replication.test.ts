@@ -36,7 +36,7 @@ for (const [voters, learners, fastPeers] of [
   ["ABC", "D", "B"],
   ["A", "B", ""],
 ] as const) {
-  test(`the voters ${voters} commit immediately, and the remaining voters and learners "${learners}" follow after the delay`, () => {
+  test(`the voters ${voters} commit immediately, and the other voters and learners "${learners}" follow after the delay`, () => {
     const { cluster, leader, write } = startWriting(voters, learners);
     assert.deepEqual([write(), write()], [fastPeers, fastPeers]);
     assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);

@@ -129,7 +129,7 @@ export type FailureReason = "unformedCluster" | "otherCluster";
 export type ClaimReason =
   /** The directory was prepared for this generation. */
   | "prepared"
-  /** The bucket's contents were lost, and the operator vouches for the cluster that the directory has recorded. */
+  /** The bucket's contents were lost, and the operator has named the cluster that the directory has recorded. */
   | "lostLedger"
   /** Discovery did not create the directory's cluster. An operator may have restored or recovered it. */
   | "adopted";

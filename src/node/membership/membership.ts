@@ -125,7 +125,7 @@ export class Membership {
     });
     this.#admission = new Admission(context, logger, this.levels, (name) => this.formation.onDialed(name));
     this.#corruptionCheck = new CorruptionCheck(context, {
-      onChecked: (isConsistent) => this.#onCorruptionChecked(isConsistent),
+      onChecked: (isConsistent) => this.#onCorruptionChecked({ isConsistent }),
       isReceiving: () => options.isReceivingSnapshot(),
     });
     const oneWayProbe = new OneWayProbe(context, liveness);
@@ -301,7 +301,7 @@ export class Membership {
   onStateReplaced(): void {
     const { raft } = this.#context;
     if (raft !== undefined) this.#corruptionCheck.onStateReplaced(raft);
-    this.#onCorruptionChecked(true);
+    this.#onCorruptionChecked({ isConsistent: true });
   }
 
   /** Requests a change for a local caller. An upgrade without a level means the newest that a member supports. */
@@ -352,7 +352,7 @@ export class Membership {
   }
 
   /** Persists whether the data has diverged, because a restart does not fix it. */
-  #onCorruptionChecked(isConsistent: boolean): void {
+  #onCorruptionChecked({ isConsistent }: { readonly isConsistent: boolean }): void {
     const { isDiverged, ...identity } = this.#identity;
     if (isConsistent === (isDiverged !== true)) return;
     this.#save(isConsistent ? identity : { ...identity, isDiverged: true });

@@ -188,7 +188,8 @@ class ScenarioRunner {
       case "logs":
         for (const { letter, disk } of cluster.members.values()) {
           this.#out.push(
-            `${letter}: ${disk.firstIndex > 1 ? `[1-${disk.firstIndex - 1}] ` : ""}${disk.entries.map(({ term }) => term).join(" ")}`,
+            `${letter}: ${disk.firstIndex > 1 ? `[1-${disk.firstIndex - 1}] ` : ""}` +
+              disk.entries.map(({ term }) => term).join(" "),
           );
         }
         return;
@@ -218,7 +219,8 @@ class ScenarioRunner {
         const [snapshot] = this.#cluster.snapshots;
         if (snapshot === undefined) return;
         this.#out.push(
-          `${letterOf(snapshot.from)}->${letterOf(snapshot.to)} snapshot ${snapshot.meta.lastIncludedIndex}/${snapshot.meta.lastIncludedTerm}`,
+          `${letterOf(snapshot.from)}->${letterOf(snapshot.to)} snapshot ` +
+            `${snapshot.meta.lastIncludedIndex}/${snapshot.meta.lastIncludedTerm}`,
         );
         this.#cluster.deliverSnapshot();
       }
@@ -268,12 +270,18 @@ function formatMessage(message: Message): string {
       return `${head} ${preVote ? "PreVote" : "RequestVote"} ${termText} ${last}`;
     }
     case "RequestVoteReply":
-      return `${head} ${message.preVote ? "PreVoteReply" : "RequestVoteReply"} ${termText} ${message.granted ? "granted" : "refused"}`;
+      return (
+        `${head} ${message.preVote ? "PreVoteReply" : "RequestVoteReply"} ` +
+        `${termText} ${message.granted ? "granted" : "refused"}`
+      );
     case "AppendEntries": {
       const entries = message.entries
         .map(({ index, term, kind }) => `${index}/${term}${kind === "command" ? "" : `:${kind}`}`)
         .join(" ");
-      return `${head} AppendEntries ${termText} after ${message.prevLogIndex}/${message.prevLogTerm} [${entries}] commit ${message.commitIndex}`;
+      return (
+        `${head} AppendEntries ${termText} after ${message.prevLogIndex}/${message.prevLogTerm} ` +
+        `[${entries}] commit ${message.commitIndex}`
+      );
     }
     case "AppendEntriesReply": {
       const { success, index, conflictIndex, conflictTerm } = message;

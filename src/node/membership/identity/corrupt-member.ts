@@ -39,7 +39,8 @@ export function replacementIdentity(
   // Under any other name, the node would join as an additional member instead of replacing the old one.
   const name = previous?.name ?? options.name;
   if (name === "") throw corruption;
-  const initialMembers = previous?.initialBase?.configuration.members.map((member) => [member.name, member.peerAddress] as const);
+  const { configuration } = previous?.initialBase ?? {};
+  const initialMembers = configuration?.members.map((member) => [member.name, member.peerAddress] as const);
   const bootstrap = options.bootstrap ?? previous?.bootstrap ?? Object.fromEntries(initialMembers ?? []);
   if (options.join.length === 0 && Object.keys(bootstrap).every((other) => other === name)) throw corruption;
   // A crash can interrupt step 3. The same identity then finishes it, in the same subdirectory.
