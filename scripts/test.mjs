@@ -113,7 +113,7 @@ export async function runFile(file, options) {
       NODE_TEST_CONTEXT: undefined,
     },
   });
-  if (!TIERS[file.tier].isRealTime && child.pid !== undefined) runInBackground(child.pid);
+  if (options.isBackground && child.pid !== undefined) runInBackground(child.pid);
   const kill = () => {
     try {
       // Windows ends a process's children with it, and soon reuses its PID.
@@ -246,9 +246,11 @@ async function runFiles(files, options) {
   }
   const serial = files.filter(({ tier, isSerial }) => TIERS[tier].isRealTime && isSerial);
   const computing = files.filter(({ tier }) => !TIERS[tier].isRealTime);
-  const serialRun = drain(serial, { inFlight: 1 }, options);
+  // drain() empties its queue.
+  const serialRun = drain([...serial], { inFlight: 1 }, options);
   if (options.serial) await serialRun;
-  results.push(...(await drain(computing, { inFlight: inFlightOf(1), firstSlot: 1 }, options)), ...(await serialRun));
+  const beside = { ...options, isBackground: serial.length > 0 };
+  results.push(...(await drain(computing, { inFlight: inFlightOf(1), firstSlot: 1 }, beside)), ...(await serialRun));
 
   for (const { file, skipped } of results)
     if (skipped.length > 0) print(`Skipped ${skipped.length} in ${file.source}: ${[...new Set(skipped)].join("; ")}`);
