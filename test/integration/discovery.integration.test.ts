@@ -196,7 +196,8 @@ test("a replica that lacks the sealed backup's encryption key is rejected", asyn
 test("replicas that only dial wait for a cluster, reach each other, and survive the replacement of its voter", async (context) => {
   const { logs, open } = await createDeployment(context);
   const peer = { listen: false, joinKey } as const;
-  const opening = Promise.all([open(0, { peer }), open(1, { peer })]);
+  // The second closes after its cluster has ended, and then waits for its whole deadline.
+  const opening = Promise.all([open(0, { peer }), open(1, { peer, closeTimeoutMs: 3_000 })]);
   await until(() => logs.some((line) => line.includes("a replica that only dials does not start one")));
   const old = await open(2);
   const [a, b] = await opening;
