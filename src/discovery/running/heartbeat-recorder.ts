@@ -135,10 +135,13 @@ export class HeartbeatRecorder {
     for (const number of stored.slice(1, 4)) if (number > 0) ledger.removeHeartbeat(clusterId, number).catch(() => {});
   }
 
-  /** They expose a copy of a member's disk that was made before this heartbeat. */
-  #readDurableIndexes(): Promise<readonly (readonly [string, number])[]> {
+  /**
+   * They expose a copy of a member's disk that was made before this heartbeat. A closed engine throws at the call, which
+   * must become a rejection: the listing that is in flight beside it would otherwise have no handler.
+   */
+  async #readDurableIndexes(): Promise<readonly (readonly [string, number])[]> {
     const { calls } = this.#internals.context;
-    return calls.inspect(LEDGER_RETRY_MS).reply.then(
+    return await calls.inspect(LEDGER_RETRY_MS).reply.then(
       ({ inspection }) => Object.entries(inspection.durableIndexes ?? {}),
       () => [],
     );

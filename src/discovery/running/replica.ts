@@ -202,10 +202,11 @@ export class Replica implements Departure {
     if (this.status.isSealed === true && !isDialOnly(node)) await this.finishSeal();
     if (staysMember) return;
     // Nobody needs this member anymore. If the cleanup fails, the leader does it later.
-    const cleanup = Promise.allSettled([
-      ledger?.removeAddress(clusterId, node.peer!.advertise),
-      this.status.isSealed === true ? undefined : calls.changeMember({ what: "remove", id }, node.electionTimeoutMs).reply,
-    ]);
+    // It is async because a call may throw at once, which would leave the other request without a handler.
+    const removeMember = async (): Promise<void> => {
+      if (this.status.isSealed !== true) await calls.changeMember({ what: "remove", id }, node.electionTimeoutMs).reply;
+    };
+    const cleanup = Promise.allSettled([ledger?.removeAddress(clusterId, node.peer!.advertise), removeMember()]);
     await raceTimer(this.#clock, node.electionTimeoutMs, cleanup);
   }
 
