@@ -224,7 +224,9 @@ export class HttpExchange implements StreamListener {
   /** Responds without involving the listener, because the request was too slow or too large. */
   #reject(status: number, reason: string): void {
     this.#isDelivered = true;
-    this.respond(status, { "content-type": "application/json" }, Buffer.from(formatHttpRejection(status, reason)));
+    // A client treats a body in the response to HEAD as a protocol error (RFC 9110, section 9.3.2).
+    const body = this.method === "HEAD" ? NO_BODY : Buffer.from(formatHttpRejection(status, reason));
+    this.respond(status, { "content-type": "application/json" }, body);
   }
 
   /** Runs a callback. An exception ends only this exchange, not the connection. */

@@ -175,9 +175,9 @@ export class ServerSession implements CallSession {
   ): StreamListener {
     const { onHttpRequest, onHandlerFailure, maxBodyBytes, mayDropBody } = this.server;
     // Never pass on truncated headers, which the listener would assume to be complete.
-    if (block.oversized) return rejectHttp(stream, 431, "request headers are too large");
-    if (onHttpRequest === undefined) return rejectHttp(stream, 415, "only gRPC is served");
-    if (!budget.memory.reserve(budget.reservedBytes)) return rejectHttp(stream, 503, "too many requests in flight");
+    if (block.oversized) return rejectHttp(stream, block, 431, "request headers are too large");
+    if (onHttpRequest === undefined) return rejectHttp(stream, block, 415, "only gRPC is served");
+    if (!budget.memory.reserve(budget.reservedBytes)) return rejectHttp(stream, block, 503, "too many requests in flight");
     const options = { ...budget, maxBodyBytes: budget.ticket?.maxBytes ?? maxBodyBytes };
     const exchange = new HttpExchange(stream, block, { ...options, mayDropBody, onHttpRequest, onHandlerFailure });
     stream.listener = exchange;
@@ -187,8 +187,10 @@ export class ServerSession implements CallSession {
   }
 }
 
-function rejectHttp(stream: Stream, status: number, reason: string): StreamListener {
-  stream.sendHeaders(undefined, [":status", String(status), "content-type", "application/json"], false);
+function rejectHttp(stream: Stream, block: HeaderBlock, status: number, reason: string): StreamListener {
+  const isHead = block.get(":method") === "HEAD";
+  stream.sendHeaders(undefined, [":status", String(status), "content-type", "application/json"], isHead);
+  if (isHead) return IGNORING_LISTENER;
   stream.write(Buffer.from(formatHttpRejection(status, reason)));
   stream.end();
   return IGNORING_LISTENER;

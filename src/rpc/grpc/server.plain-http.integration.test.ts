@@ -170,3 +170,17 @@ test("plain requests above maxConnectionMemoryBytes get 503 or 413 and release t
   peer.destroy();
   await until(() => server.memoryBytes === 0);
 });
+
+test("the rejection of a HEAD request has no body", async (context) => {
+  for (const [status, options] of [
+    ["413", { maxConnectionMemoryBytes: 5000, onHttpRequest: () => {} }],
+    ["415", {}],
+  ] as const) {
+    const peer = await RawPeer.connect((await startServer(context, options)).port);
+    context.after(() => peer.destroy());
+    const head = peer.block(":method", "HEAD", ":scheme", "http", ":path", "/", ":authority", "x");
+    peer.send(frame(headers, 4, 1, head), frame(data, 0, 1, new Uint8Array(5000)));
+    const response = await peer.next(({ type }) => type === headers);
+    assert.equal(response!.flags & 1, 1, `the headers of the ${status} end the stream`);
+  }
+});
