@@ -435,6 +435,13 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "a new leader does not leave the quorum",
   },
   {
+    area: "Discovery and backup",
+    bug: "A leader that closed while its store was down could crash its process with an unhandled rejection.",
+    foundBy: "The tests with PostgreSQL",
+    file: "src/discovery/running/heartbeat-recorder.test.ts",
+    test: "a heartbeat that starts as the engine closes leaves no unhandled rejection",
+  },
+  {
     area: "Locks and tasks",
     bug: "A restore repeated a scheduled run.",
     foundBy: BLACK_BOX,
@@ -757,5 +764,17 @@ export const TRACK_RECORD: readonly Bug[] = [
     foundBy: SECURITY_REVIEW,
     file: "src/features/web-sessions/cli/session-store.integration.test.ts",
     test: "operators can measure, restore and clear a session store",
+  },
+  {
+    area: "Security and resources",
+    bug: "With auth enabled, open metrics revealed the names of outboxes.",
+    file: "test/adapters/outbox.interop.test.ts",
+    test: "with auth enabled, open metrics do not name an outbox",
+  },
+  {
+    area: "Security and resources",
+    bug: "A user who could write to a queue could stop every member with a progress report.",
+    file: "src/features/queues/state/queue-admission.test.ts",
+    test: "does not let a progress report for a missing job stop the member",
   },
 ];

@@ -9,7 +9,7 @@ import type { QueueCommand } from "../commands/queue-command.ts";
 import { ackAndClaimCommand, addCommand, registerCommand } from "../test/queue-commands.ts";
 import { canceledRunId } from "./queue-records.ts";
 
-test("a job that has the reserved ID of its own token lets its worker report no progress for another", () => {
+test("a job that has the reserved ID of its own token does not let a progress report for a missing job stop the member", () => {
   const machine = newMachine();
   const lease = "0000000000000001";
   const run = (command: QueueCommand): ResultReader => {
@@ -27,9 +27,7 @@ test("a job that has the reserved ID of its own token lets its worker report no 
 
   run(addCommand("waiting"));
   const report = (id: Uint8Array) => run({ kind: "progress", lease, id, token, value: mapKeyToBytes("1") }).rejection?.code;
-  assert.deepEqual([mapKeyToBytes("absent"), mapKeyToBytes("waiting"), canceledRunId(token)].map(report), [
-    "claimLost",
-    "claimLost",
-    undefined,
-  ]);
+  assert.equal(report(mapKeyToBytes("absent")), "claimLost");
+  assert.equal(report(canceledRunId(token)), undefined);
+  assert.equal(report(mapKeyToBytes("waiting")), undefined, "1.0.0-rc.2 applies this, so every member of its level must");
 });

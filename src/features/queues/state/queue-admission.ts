@@ -196,15 +196,13 @@ export class QueueAdmission {
 
   /**
    * findClaimed() also finds a run under the reserved ID of its token, whatever ID the caller names. Any client can add a job
-   * with such an ID, so a valid claim does not prove that the named job exists.
+   * with such an ID, so a valid claim does not prove that the named job exists. If it does exist, level 2 sets its progress,
+   * so rejecting that too would need a new feature level.
    */
   #checkProgress(prefix: Uint8Array, report: ProgressReport): CommandRejection | undefined {
     const rejection = this.#checkClaim(prefix, report.lease, report);
     if (rejection !== undefined) return rejection;
-    const ref = this.#store.findJob(prefix, report.id);
-    const job = ref === 0 ? undefined : this.#store.job(ref);
-    const isClaimed = job !== undefined && records.listOf(job) === records.ACTIVE && job.token === report.token;
-    return isClaimed ? undefined : { code: "claimLost" };
+    return this.#store.findJob(prefix, report.id) === 0 ? { code: "claimLost" } : undefined;
   }
 
   /** Fences what a run writes besides its outcome. */

@@ -411,9 +411,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   /** Returns false if the progress does not fit. A full queue must not fail the jobs that drain it. */
   #setProgress(queue: StoredQueue, { id, value }: ProgressReport): boolean {
     const ref = this.store.findJob(queue.prefix, id);
-    assert(ref !== 0, "progress is admitted only for a claimed job");
+    assert(ref !== 0, "progress is admitted only for a job that exists");
     const job = this.store.job(ref);
-    assert(records.listOf(job) === records.ACTIVE, "only an active job reports progress");
     const bytes = value.length - job.progress.length;
     if (bytes > 0 && (this.admission.checkSpace(queue, bytes) || !this.#isWithinUsageLimits(ref, bytes))) return false;
     job.progress = value;
