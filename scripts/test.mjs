@@ -8,7 +8,16 @@ import { createInterface } from "node:readline";
 import { parseArgs } from "node:util";
 import { onNpmExit, root } from "./prepare.mjs";
 import { MARKER } from "./test-reporter.mjs";
-import { TIERS, commandOf, groupByDirectory, installPeers, nightlyOnlyFiles, peerEnvironment, testFiles } from "./tiers.mjs";
+import {
+  TIERS,
+  commandOf,
+  groupByDirectory,
+  installPeers,
+  mergeCheckPeers,
+  nightlyOnlyFiles,
+  peerEnvironment,
+  testFiles,
+} from "./tiers.mjs";
 
 const DEFAULT_DEPTH = 2;
 
@@ -138,7 +147,8 @@ export async function runFile(file, options) {
   const fail = (what, error, { topLevel, source = file.source } = {}) => {
     const rerun = [commandOf(file.tier), source];
     if (topLevel !== undefined) rerun.push("--name", quote(topLevel));
-    if (depth !== DEFAULT_DEPTH) rerun.push("--depth", depth);
+    if (isMergeCheck) rerun.push("--merge-check");
+    else if (depth !== DEFAULT_DEPTH) rerun.push("--depth", depth);
     if (seeds !== undefined) rerun.push("--seeds", seeds);
     result.failures.push({ what: `${source}: ${what}`, error, rerun: rerun.join(" ") });
     print(`\nFAILED ${source}: ${what}\n${error.trimEnd()}\n`);
@@ -207,12 +217,12 @@ function countsOf(results) {
 }
 
 /** Runs the files of a queue, `inFlight` at a time, and prints the result of each. */
-async function drain(queue, { inFlight, firstSlot = 0 }, options) {
+async function drain(queue, inFlight, options) {
   const results = [];
   const work = async (slot) => {
     while (queue.length > 0) {
       const file = queue.shift();
-      const environment = TIERS[file.tier].peers === undefined ? {} : peerEnvironment();
+      const environment = file.tier === "quick" ? {} : peerEnvironment(options.isMergeCheck ? mergeCheckPeers() : undefined);
       const result = await runFile(file, { ...options, environment, slot });
       results.push(result);
       print(`${result.seconds.toFixed(1).padStart(7)} s  ${file.source} (${countsOf([result])})`);
@@ -222,35 +232,38 @@ async function drain(queue, { inFlight, firstSlot = 0 }, options) {
       queue.push(...file.members);
     }
   };
-  await Promise.all(Array.from({ length: inFlight }, (_, at) => work(firstSlot + at)));
+  await Promise.all(Array.from({ length: inFlight }, (_, slot) => work(slot)));
   return results;
 }
 
 /**
- * Runs the tiers that use real time one after another, and then their serial files. Those mostly wait, so the tiers
- * that only compute run beside them, at the lowest priority.
+ * Runs the tiers that use real time one after another, and then their serial files. The chaos tier and the serial files
+ * mostly wait, so the tiers that only compute run beside them, at the lowest priority. Those use no ports.
  */
 async function runFiles(files, options) {
   const startedMs = performance.now();
   const describe = (count) => `${count} test ${count === 1 ? "file" : "files"}`;
   const inFlightOf = (filesPerCore) =>
-    options.serial ? 1 : Math.min(FILES_IN_FLIGHT_MAX - 1, Math.floor(availableParallelism() * filesPerCore));
+    options.serial ? 1 : Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * filesPerCore));
   print(`Running ${describe(files.length)} on Node.js ${process.versions.node}`);
 
   const results = [];
-  for (const [tier, { filesPerCore, isRealTime }] of Object.entries(TIERS)) {
-    const concurrent = files.filter((file) => isRealTime && file.tier === tier && !file.isSerial);
-    // A name selects top-level tests, which a group would nest.
-    const queue = tier === "quick" && options.name === undefined ? groupByDirectory(concurrent) : concurrent;
-    results.push(...(await drain(queue, { inFlight: inFlightOf(filesPerCore) }, options)));
-  }
-  const serial = files.filter(({ tier, isSerial }) => TIERS[tier].isRealTime && isSerial);
-  const computing = files.filter(({ tier }) => !TIERS[tier].isRealTime);
   // drain() empties its queue.
-  const serialRun = drain([...serial], { inFlight: 1 }, options);
-  if (options.serial) await serialRun;
-  const beside = { ...options, isBackground: serial.length > 0 };
-  results.push(...(await drain(computing, { inFlight: inFlightOf(1), firstSlot: 1 }, beside)), ...(await serialRun));
+  const run = async (queue, inFlight, more) => results.push(...(await drain([...queue], inFlight, { ...options, ...more })));
+  const concurrentOf = (tier) => files.filter((file) => file.tier === tier && !file.isSerial);
+  const runTier = (tier, queue = concurrentOf(tier)) => run(queue, inFlightOf(TIERS[tier].filesPerCore));
+
+  // A name selects top-level tests, which a group would nest.
+  await runTier("quick", options.name === undefined ? groupByDirectory(concurrentOf("quick")) : undefined);
+  await runTier("integration");
+  await runTier("interop");
+
+  const serial = files.filter(({ tier, isSerial }) => TIERS[tier].isRealTime && isSerial);
+  const waiting = runTier("chaos").then(() => run(serial, 1));
+  if (options.serial) await waiting;
+  const computing = files.filter(({ tier }) => !TIERS[tier].isRealTime);
+  const isBackground = serial.length + concurrentOf("chaos").length > 0;
+  await Promise.all([waiting, run(computing, inFlightOf(1), { isBackground })]);
 
   for (const { file, skipped } of results)
     if (skipped.length > 0) print(`Skipped ${skipped.length} in ${file.source}: ${[...new Set(skipped)].join("; ")}`);

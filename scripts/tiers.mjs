@@ -13,8 +13,8 @@ import { filesUnder, root } from "./prepare.mjs";
 export const TIERS = {
   quick: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 10 },
   integration: { filesPerCore: 2, isRealTime: true, maxFileMinutes: 15 },
-  chaos: { filesPerCore: 1, isRealTime: true, maxFileMinutes: 15, peers: ["tools", "postgres"] },
   interop: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 20, peers: [] },
+  chaos: { filesPerCore: 1, isRealTime: true, maxFileMinutes: 15, peers: ["tools", "postgres"] },
   simulation: { filesPerCore: 1, isRealTime: false, maxFileMinutes: 30 },
   property: { filesPerCore: 1, isRealTime: false, maxFileMinutes: 45 },
 };
@@ -40,11 +40,16 @@ export function testFiles(words) {
     .map((source) => ({ source, compiled: path.join(root, "build", source.replace(/ts$/, "js")), ...classify(source) }));
 }
 
-/** Returns the test files that the merge check leaves out. */
-export function nightlyOnlyFiles() {
-  const lines = readFileSync(path.join(root, ".ci/nightly-only"), "utf8").split(/\r?\n/);
+function readList(name) {
+  const lines = readFileSync(path.join(root, ".ci", name), "utf8").split(/\r?\n/);
   return lines.filter((line) => line !== "" && !line.startsWith("#"));
 }
+
+/** Returns the test files that the merge check leaves out. */
+export const nightlyOnlyFiles = () => readList("nightly-only");
+
+/** Returns the peers that the merge check uses. Some tests would do more with others, so it ignores those. */
+export const mergeCheckPeers = () => readList("peers");
 
 /** The directories whose tests run whole engines, mostly in virtual time, and so load and optimize the same code. */
 const ENGINE_DIRECTORIES = ["adapters", "client", "doctor", "engine", "node", "sharing", "testing"].map((name) => `src/${name}/`);
@@ -74,11 +79,11 @@ export function installPeers(peers) {
 
 /**
  * Returns the environment variables that point the tests at the peers installed by
- * scripts/install-peers.sh.
+ * scripts/install-peers.sh, by default all of them.
  */
-export function peerEnvironment() {
+export function peerEnvironment(peers) {
   const cache = path.join(root, ".peers");
-  const files = existsSync(cache) ? readdirSync(cache).map((peer) => path.join(cache, peer, "env")) : [];
+  const files = (peers ?? (existsSync(cache) ? readdirSync(cache) : [])).map((peer) => path.join(cache, peer, "env"));
   const environment = { PATH: process.env.PATH };
   for (const file of files.filter((each) => existsSync(each))) {
     for (const [, name, value] of readFileSync(file, "utf8").matchAll(/^(\w+)=(.*)$/gm))

@@ -137,7 +137,7 @@ test("the merge check runs every file that is not listed, and fails for a test t
     "skipped-suite.interop": `import { describe } from "node:test"; describe("all", { skip: "no printer" }, () => { ${PASSES} });`,
     "todo.property": 'test("later", { todo: "not written" });',
   });
-  write(cwd, { ".ci/nightly-only": "# A reason.\nsrc/listed.property.test.ts\n" });
+  write(cwd, { ".ci/peers": "", ".ci/nightly-only": "# A reason.\nsrc/listed.property.test.ts\n" });
   const { status, output } = await shell(
     context,
     cwd,

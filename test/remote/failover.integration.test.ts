@@ -43,6 +43,8 @@ test("d-engine/client loads no node or server, starts a thread only for a lease,
   };
   const output = run(`
     const { connect } = await import("d-engine/client");
+    // Node.js 24 reports the thread of the hook, too.
+    await new Promise(setImmediate);
     let threads = 0;
     process.on("worker", () => threads++);
     const client = await connect({ endpoints: ["${addresses[0]}"], connectTimeoutMs: 10000, timeoutMs: 60000 });

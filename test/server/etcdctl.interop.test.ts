@@ -5,6 +5,7 @@ import { test, type TestContext } from "node:test";
 import { comparable, etcdctl, type Outcome } from "../../src/server/test/etcdctl.ts";
 import { startEtcd } from "../../src/server/test/servers.ts";
 import { isInstalled, startServed } from "../../src/server/test/wire.ts";
+import { IS_SHORT } from "../support/depth.ts";
 
 const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 const HAS_ETCD = isInstalled("etcd");
@@ -199,22 +200,25 @@ void test(
 /** The etcdctl from etcd 3.7 (test/interop/peers/etcd). */
 const NEWEST_ETCDCTL = process.env["NEWEST_ETCDCTL"];
 
-void test(
-  "the latest etcdctl prints a new server's status and members in every format",
-  { skip: NEWEST_ETCDCTL === undefined && "NEWEST_ETCDCTL is not set" },
-  async (context: TestContext) => {
-    const { address, engine } = await startServed(context);
-    const id = engine.memberId.replace(/^0+/, "");
-    for (const format of ["simple", "table", "json", "fields"]) {
-      const run = (...args: string[]): Promise<Outcome> =>
-        etcdctl(address, [...args, "--write-out", format], { program: NEWEST_ETCDCTL! });
-      const status = await run("endpoint", "status");
-      assert.equal(status.code, 0, status.out);
-      assert.ok(status.out.includes(address), status.out);
-      const members = await run("member", "list");
-      assert.equal(members.code, 0, members.out);
-      assert.ok(members.out.includes("http://localhost:2380"), members.out);
-      if (format === "simple") assert.ok(status.out.startsWith(`${address}, ${id}, 3.6.0, 3.6.0, `), status.out);
-    }
-  },
-);
+// The short form uses only the etcdctl that needs no build.
+if (!IS_SHORT) {
+  void test(
+    "the latest etcdctl prints a new server's status and members in every format",
+    { skip: NEWEST_ETCDCTL === undefined && "NEWEST_ETCDCTL is not set" },
+    async (context: TestContext) => {
+      const { address, engine } = await startServed(context);
+      const id = engine.memberId.replace(/^0+/, "");
+      for (const format of ["simple", "table", "json", "fields"]) {
+        const run = (...args: string[]): Promise<Outcome> =>
+          etcdctl(address, [...args, "--write-out", format], { program: NEWEST_ETCDCTL! });
+        const status = await run("endpoint", "status");
+        assert.equal(status.code, 0, status.out);
+        assert.ok(status.out.includes(address), status.out);
+        const members = await run("member", "list");
+        assert.equal(members.code, 0, members.out);
+        assert.ok(members.out.includes("http://localhost:2380"), members.out);
+        if (format === "simple") assert.ok(status.out.startsWith(`${address}, ${id}, 3.6.0, 3.6.0, `), status.out);
+      }
+    },
+  );
+}

@@ -27,6 +27,8 @@ export const counterSuite: readonly ClientCase[] = [
       const hit = (): Promise<number> => client.increment("count/window", 1, { ttlMs: 100 });
       await hit();
       for (let hits = 0; (await hit()) > 1; hits++) assert.ok(hits < 20_000, "a busy counter still expires and restarts");
+      // Its expiry would take a revision during a later case, which may share this cluster.
+      await client.delete("count/window");
     },
   },
   {

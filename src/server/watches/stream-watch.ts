@@ -84,7 +84,7 @@ export class StreamWatch implements WatchReader {
       interval,
       fromRevision: startRevision === 0 ? undefined : startRevision,
       prevKv: request.prev_kv,
-      only: this.#filtersAllEvents ? undefined : selectedKind(noPuts, noDeletes),
+      only: this.#filtersAllEvents ? undefined : selectedKind({ noPuts, noDeletes }),
       progressMs: wantsProgress ? jitteredProgressMs(interval, stream.context.watchProgressMs) : 0,
       initial: false,
       ifCompacted: "throw" as const,
@@ -255,7 +255,7 @@ function jitteredProgressMs({ start }: KeyInterval, progressMs: number): number 
 }
 
 /** Converts etcd's filters, which exclude a kind of event, to the kind that remains. */
-function selectedKind(noPuts: boolean, noDeletes: boolean): "puts" | "deletes" | undefined {
+function selectedKind({ noPuts, noDeletes }: Readonly<Record<"noPuts" | "noDeletes", boolean>>): "puts" | "deletes" | undefined {
   if (noPuts) return "deletes";
   return noDeletes ? "puts" : undefined;
 }

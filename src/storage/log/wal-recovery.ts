@@ -99,7 +99,8 @@ export function recoverLog(options: SegmentLogOptions, maxTailBytes: number): Lo
   // An entry from a newer version may look corrupt, so check this before throwing CORRUPT.
   const checkLevel = (): void => {
     // The level never decreases, so the base has the lowest one of the entries that would be replayed.
-    for (const level of [state.featureLevel, state.base.meta.configuration.featureLevel])
+    const { configuration } = state.base.meta;
+    for (const level of [state.featureLevel, configuration.featureLevel])
       checkFeatureLevel(`the log in ${directory}`, level, last.segment.head.writtenBy);
   };
   const totalBytes = chain.reduce((sum, link) => sum + link.segment.fileBytes, 0);

@@ -54,7 +54,8 @@ export function installDiskFaults(directory: string): void {
   fs.fdatasyncSync = (file) => {
     const [kind, argument] = readFault(faultFile);
     if (kind === "stall" || kind === "crash") rmSync(faultFile, { force: true });
-    if (kind === "crash" && argument === "1") process.once("uncaughtException", () => {});
+    // Not once(): a worker may emit this event twice for one error.
+    if (kind === "crash" && argument === "1") process.on("uncaughtException", () => {});
     if (kind === "crash") process.nextTick(crash);
     if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, Number(argument));
     if (kind === "failing") throw injectedError("EIO");

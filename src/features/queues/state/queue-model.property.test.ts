@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { buildSimulator, WITHOUT_ASSERTIONS } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { FUZZ_TARGETS, simulate as fuzz } from "../test/queue-fuzzer.ts";
 import { simulate } from "../test/queue-simulation.ts";
-import { scaled } from "../../../../test/support/depth.ts";
+import { scaled, unlessShort } from "../../../../test/support/depth.ts";
 
 const SEEDS = scaled(20);
 const STEPS = 800;
@@ -192,7 +192,7 @@ for (const [checker, entry, mutants] of [
   ["reference model", "queue-simulation.ts", MODEL_MUTANTS],
   ["fuzzer", "queue-fuzzer.ts", FUZZ_MUTANTS],
 ] as const) {
-  for (const [name, file, find, replace] of mutants) {
+  for (const [name, file, find, replace] of unlessShort(mutants)) {
     test(`the ${checker} detects that ${name}`, async (context) => {
       const edit = { file: path.posix.join("features/queues/state", file), find, replace };
       // The model must find a mutant by itself. The fuzzer relies on the assertions.
