@@ -69,8 +69,9 @@ export function corruptDataError(message: string, path: string, expected: string
 }
 
 const OLDER_DATA_ADVICE =
-  "An earlier development build wrote it, and there is no migration. Start with an empty data directory and backup location; " +
-  "to keep the keys, run `d-engine export` with that build and `d-engine import` with this one";
+  "An earlier development build wrote it, such as 1.0.0-rc.1, and there is no migration. Start with an empty data directory " +
+  "and backup location. To keep the keys, though not jobs or web sessions, start that build and run `d-engine export`, " +
+  "and then `d-engine import` with this one";
 
 /** Throws INCOMPATIBLE unless this build supports the level. The caller must not have modified the data. */
 export function checkFeatureLevel(data: string, level: number, writtenBy?: string): void {
