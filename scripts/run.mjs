@@ -74,7 +74,8 @@ const actions = {
 
 /** Returns whether a command runs more than the quick tests. */
 function isLongRun(command, args) {
-  if (command === "test --tier") return args[0] !== "quick";
+  if (args.includes("--help")) return false;
+  if (command === "test --tier") return parseTiers(args[0])?.some((tier) => tier !== "quick") === true;
   return ["test --coverage", "test --platforms"].includes(command) || /^(?:sim|chaos|soak|evidence|bench)\b/.test(command);
 }
 
@@ -83,11 +84,18 @@ function printUsage() {
   return 2;
 }
 
-async function test(list, args) {
+/** Returns undefined if a name is unknown. */
+function parseTiers(list = "") {
   const names = list === "all" ? Object.keys(TIERS) : list.split(",");
-  if (!names.every((name) => Object.hasOwn(TIERS, name))) return printUsage();
-  const tiers = Object.keys(TIERS).filter((tier) => names.includes(tier));
-  return (await import("./test.mjs")).test(tiers, args);
+  return names.every((name) => Object.hasOwn(TIERS, name)) ? names : undefined;
+}
+
+async function test(list, args) {
+  const tiers = parseTiers(list);
+  if (tiers !== undefined) return (await import("./test.mjs")).test(tiers, args);
+  process.stderr.write(`--tier must be all, or some of ${Object.keys(TIERS).join(", ")}; got "${list}"
+`);
+  return 2;
 }
 
 async function main(words) {

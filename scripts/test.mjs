@@ -148,7 +148,7 @@ export async function runFile(file, options) {
     const rerun = [commandOf(file.tier), source];
     if (topLevel !== undefined) rerun.push("--name", quote(topLevel));
     if (isMergeCheck) rerun.push("--merge-check");
-    else if (depth !== DEFAULT_DEPTH) rerun.push("--depth", depth);
+    if (depth !== (isMergeCheck ? 1 : DEFAULT_DEPTH)) rerun.push("--depth", depth);
     if (seeds !== undefined) rerun.push("--seeds", seeds);
     result.failures.push({ what: `${source}: ${what}`, error, rerun: rerun.join(" ") });
     print(`\nFAILED ${source}: ${what}\n${error.trimEnd()}\n`);
@@ -274,6 +274,7 @@ async function runFiles(files, options) {
 /** Returns the parsed arguments, or undefined after printing the usage. */
 function parse(args) {
   try {
+    if (args.some((arg) => /^--tier\b/.test(arg))) throw new Error("--tier must come first, as in `--tier property WORD`");
     const [text, flag] = [{ type: "string" }, { type: "boolean" }];
     const options = {
       help: flag,
@@ -315,8 +316,8 @@ export async function test(tiers, args) {
   onNpmExit(interrupt);
 
   const omitted = options.isMergeCheck ? nightlyOnlyFiles() : [];
-  const matching = testFiles(options.words).filter(({ source }) => !omitted.includes(source));
-  const files = matching.filter(({ tier }) => tiers.includes(tier));
+  const matching = testFiles(options.words);
+  const files = matching.filter(({ tier, source }) => tiers.includes(tier) && !omitted.includes(source));
   const results = [];
   // The merge check installs its own peers, which are far fewer.
   const installsPeers = options["no-install"] !== true && !options.isMergeCheck;
@@ -330,6 +331,7 @@ export async function test(tiers, args) {
   if (results.every((result) => countTests(result) === 0)) {
     const others = new Set(matching.filter(({ tier }) => !tiers.includes(tier)).map(({ tier }) => tier));
     print(`No test matches.${others.size === 0 ? "" : ` These tiers have matching files: ${[...others].join(", ")}`}`);
+    for (const { source } of matching) if (omitted.includes(source)) print(`.ci/nightly-only lists ${source}`);
     return 1;
   }
   const failures = results.flatMap((result) => result.failures);

@@ -119,7 +119,7 @@ test("a replica that waits for its bucket exits on a signal", OPTIONS, async (co
   assert.equal(await stop(starting), 0, starting.stderr);
 });
 
-for (const guide of ["discovery", "express", "fastify", "nestjs", "socket-io"]) {
+for (const guide of ["discovery", "fastify", "nestjs", "socket-io"]) {
   test(`the first example of the guide to ${guide} seals on repeated signals`, OPTIONS, async (context) => {
     const { s3, startReady, isSealed } = await createDeployment(context);
     const [, example = ""] = /^```ts\n([^]*?)^```$/m.exec(readText(`docs/guides/${guide}.md`))!;

@@ -5,6 +5,7 @@ import { CROWDED, FAILOVERS, RESTARTS } from "./profiles.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import { simulate } from "./simulation.ts";
 import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { seeds } from "../support/depth.ts";
 
 test("with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time", async (context) => {
   // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
@@ -25,7 +26,7 @@ test("with a leader lost every second for ten minutes, kept-alive leases survive
 test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {
   assert.deepEqual(RESTARTS.leaseGuarantees, { maxLateMs: 3_000, keepAliveHolds: false });
   let restarts = 0;
-  for (let seed = 1; seed <= 10; seed++) {
+  for (const seed of seeds(5)) {
     const { faults } = await simulate({ seed, profile: RESTARTS });
     restarts += Object.values(faults).reduce((sum, count) => sum + count, 0);
   }

@@ -15,7 +15,7 @@ import { simulate, type BackupWithModel } from "./bootstrap-simulation.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { simulate as simulateStart } from "./start-revision-simulation.ts";
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
-import { unlessShort } from "../support/depth.ts";
+import { seeds, unlessShort } from "../support/depth.ts";
 
 /** Takes a backup under faults, and returns it with its cluster's model. */
 async function takeBackup(seed: number, store: "segments" | "memory"): Promise<BackupWithModel> {
@@ -109,7 +109,7 @@ for (const store of ["segments", "memory"] as const) {
 }
 
 async function runSeeds(run: typeof simulateStart): Promise<void> {
-  for (let seed = 1; seed <= 30; seed++) await run({ seed });
+  for (const seed of seeds(15)) await run({ seed });
 }
 
 test("members that restored at different times agree on one state, despite power failures and lost disks", () =>

@@ -22,6 +22,11 @@ export const scaled = (amount: number): number => amount * DEPTH;
 /** Returns the seed of a test that has only one, or that derives the others from it. */
 export const firstSeed = (fallback = 1): number => FIRST_SEED ?? fallback;
 
+/** Returns the options of fast-check for a property that runs `atDepthOne` times at depth 1. */
+export function propertyRuns(atDepthOne: number): { readonly numRuns: number; readonly seed?: number } {
+  return { numRuns: scaled(atDepthOne), ...(FIRST_SEED === undefined ? {} : { seed: FIRST_SEED }) };
+}
+
 /**
  * Returns the seeds to run: those of `--seeds`, or else `DEPTH` times as many as at depth 1.
  * `atDepthOne` is either their number, or seeds that were chosen for the faults that they produce.

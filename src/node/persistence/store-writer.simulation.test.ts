@@ -24,6 +24,7 @@ import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { stateHash } from "../../core/kv/test/state-hash.ts";
 import type { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
+import { seeds } from "../../../test/support/depth.ts";
 
 const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
@@ -198,7 +199,7 @@ async function reopen(node: SimulatedNode, seed: number, context: string): Promi
 test("after a power failure, the store holds the complete state as of some entry", async () => {
   let batches = 0;
   let referencedRuns = 0;
-  for (let seed = 1; seed <= 80; seed++) {
+  for (const seed of seeds(40)) {
     const random = seededRandom(seed);
     const draw: Draw = (below) => random.uint32() % below;
     const fileSystem = createSimFileSystem(seed);

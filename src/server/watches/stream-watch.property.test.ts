@@ -18,7 +18,7 @@ import { ServiceContext } from "../grpc/service-context.ts";
 import { WatchStream, type WatchCall } from "./watch-stream.ts";
 import { ANONYMOUS } from "../../core/kv/auth/caller.ts";
 import { LargeRevision } from "../grpc/large-revision.ts";
-import { firstSeed } from "../../../test/support/depth.ts";
+import { propertyRuns } from "../../../test/support/depth.ts";
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
@@ -277,14 +277,13 @@ void test("each watch receives every event after its start revision once and in 
       });
     }),
     {
-      numRuns: 60,
+      ...propertyRuns(30),
       examples: [
         [
           [{ kind: "open", key: 1, credits: 0, revisionsBack: 0 }, { kind: "txn" }, { kind: "put", key: 0, count: 1, bytes: 1 }],
           1,
         ],
       ],
-      seed: firstSeed(),
     },
   );
 });

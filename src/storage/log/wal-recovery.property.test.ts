@@ -26,6 +26,7 @@ import {
 import { VERSION } from "../../version.ts";
 import { truncateSimFile, flipSimBit, garbleSimSector, countUnsyncedSectors } from "../../testing/test/sim-files.ts";
 import type { SectorOutcome, FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
+import { seeds } from "../../../test/support/depth.ts";
 
 /** Number of bytes in a sector before its stamp. */
 const SECTOR_DATA_BYTES = SECTOR_BYTES - 8;
@@ -190,7 +191,7 @@ describe("a torn log tail", () => {
 
   test("a large group is dropped whole when random sectors are lost, for 100 seeds", async () => {
     const { fileSystem, synced } = await unsyncedAppend(40, false);
-    for (let seed = 0; seed < 100; seed++) {
+    for (const seed of seeds(50)) {
       const copy = fileSystem.clone(seededRandom(seed));
       copy.crash();
       const { storage } = await openSim(copy, { background: false });

@@ -16,6 +16,7 @@ import type { RecordBatch } from "./record-store.ts";
 import { countFileOperations, countUnsyncedSectors, truncateSimFile, flipSimBit } from "../../testing/test/sim-files.ts";
 import type { SegmentOptions } from "../log/segment-creation.ts";
 import type { SectorOutcome, FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
+import { seeds } from "../../../test/support/depth.ts";
 
 const DIRECTORY = "/data/store";
 
@@ -199,7 +200,7 @@ describe("power failure in a store", () => {
   });
 
   test("random runs with several reopens leave whole batches, for 100 seeds", () => {
-    for (let seed = 0; seed < 100; seed++) {
+    for (const seed of seeds(50)) {
       const fileSystem = createSimFileSystem(seed);
       const model = new Model();
       let store: SegmentStore | undefined;

@@ -26,6 +26,7 @@ import {
 } from "../test/fixture.ts";
 import { countFileOperations } from "../../testing/test/sim-files.ts";
 import { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
+import { seeds } from "../../../test/support/depth.ts";
 
 interface ModelState {
   readonly vote: Vote;
@@ -338,7 +339,7 @@ describe("a crash at any file operation loses nothing acknowledged and exposes n
   });
 
   test("two crashes after each of 200 random runs", async () => {
-    for (let seed = 0; seed < 200; seed++) {
+    for (const seed of seeds(100)) {
       const fileSystem = createSimFileSystem(seed);
       const workload = (model: Model, reopen: Reopen): Promise<void> => randomWorkload(model, reopen, seededRandom(seed));
       if (seed % 4 !== 0) fileSystem.crashAfterOperations(seededRandom(seed ^ 0x5555).uint32() % 220);

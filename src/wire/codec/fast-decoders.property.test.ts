@@ -20,6 +20,7 @@ import { createEventBatch, encodeEvents, splitIntoFragments, watchIdField } from
 import { WATCH_FRAGMENT_BYTES_MAX } from "../../server/limits.ts";
 import { messageArbitrary } from "../test/message-arbitraries.ts";
 import { MalformedMessage } from "./proto-reader.ts";
+import { propertyRuns } from "../../../test/support/depth.ts";
 
 const CLUSTER = "cdf818194e3a8c32";
 const MEMBER = "000000000000002a";
@@ -44,7 +45,7 @@ for (const [name, decode] of Object.entries(DECODERS) as [MessageName, (bytes: U
           assert.deepEqual(byHand, byTable);
         },
       ),
-      { numRuns: 2_000 },
+      propertyRuns(1_000),
     );
   });
 }
@@ -144,7 +145,7 @@ void test("responses encoded directly from packed results have the same content"
         });
       },
     ),
-    { numRuns: 300 },
+    propertyRuns(150),
   );
 });
 
@@ -184,7 +185,7 @@ void test("events are encoded once and delivered with each watch's own ID", () =
         });
       }
     }),
-    { numRuns: 200 },
+    propertyRuns(100),
   );
 });
 
@@ -225,6 +226,6 @@ void test("the test helpers pack the same bytes as the node", () => {
       assert.ok(next > 0);
       assert.deepEqual({ ...decoded, next: 0 }, { ...kv });
     }),
-    { numRuns: 100 },
+    propertyRuns(50),
   );
 });

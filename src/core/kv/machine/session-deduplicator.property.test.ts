@@ -17,6 +17,7 @@ import { createSimpleTable } from "../test/simple-table.ts";
 import { packTxn } from "../commands/txn-codec.ts";
 import { OP_DELETE_KEY, OP_PUT } from "../commands/command-header.ts";
 import { stateHash } from "../test/state-hash.ts";
+import { propertyRuns } from "../../../../test/support/depth.ts";
 
 interface Id {
   readonly high: number;
@@ -399,7 +400,7 @@ test("arbitrary bytes in a session's command get a response that members agree o
         pair.restore();
       },
     ),
-    { numRuns: 500 },
+    propertyRuns(250),
   );
 });
 
@@ -449,7 +450,7 @@ test("sessions without a valid checksum are either rejected or yield a usable st
       while (!machine.step(1));
       assert.equal(new ResultReader(machine.results()).next(), true);
     }),
-    { numRuns: 2_000 },
+    propertyRuns(1_000),
   );
   assert(restoredCount > 0);
 });

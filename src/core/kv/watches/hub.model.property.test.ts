@@ -8,6 +8,7 @@ import fc from "fast-check";
 import { loadKvInternals } from "../test/load-internals.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { ModelHarness, type Action } from "../test/model-harness.ts";
+import { propertyRuns } from "../../../../test/support/depth.ts";
 
 const key = fc.constantFrom("a", "b", "ab", "c", "ba", "d");
 const watched = fc.oneof(
@@ -74,7 +75,7 @@ test("each watcher receives exactly its events or is notified of a gap, however 
     fc.property(history, parts, actions, (limits, partLimits, steps) => {
       new ModelHarness({ createTable: createSimpleTable, history: limits, parts: partLimits }).run(steps);
     }),
-    { numRuns: 1_500 },
+    propertyRuns(750),
   );
 });
 

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { buildSimulator, WITHOUT_ASSERTIONS } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { FUZZ_TARGETS, simulate as fuzz } from "../test/queue-fuzzer.ts";
 import { simulate } from "../test/queue-simulation.ts";
-import { scaled, unlessShort } from "../../../../test/support/depth.ts";
+import { scaled, seeds, unlessShort } from "../../../../test/support/depth.ts";
 
 const SEEDS = scaled(20);
 const STEPS = 800;
@@ -13,7 +13,7 @@ const MUTANT_SEEDS_MAX = 40;
 
 test("queues agree with the reference model in long runs, which reach every outcome", () => {
   const outcomes = new Set<string>();
-  for (let seed = 1; seed <= SEEDS; seed++) {
+  for (const seed of seeds(20)) {
     try {
       for (const outcome of simulate({ seed, steps: STEPS, isTight: seed % 2 === 0 }).keys()) outcomes.add(outcome);
     } catch (error) {

@@ -12,6 +12,7 @@ import { packLimiterResult, readLimiterResultAt, type LimiterResult } from "../c
 import { MAINTENANCE_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { EXPIRY_SLACK_MS, EXPIRY_STEP_ENTRIES } from "../../../core/kv/unversioned/expiring-entries.ts";
 import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
+import { propertyRuns } from "../../../../test/support/depth.ts";
 
 type Step = { readonly owner: string; readonly command: LimiterCommand; readonly afterMs: number } | "restore";
 
@@ -108,7 +109,7 @@ function agreesWithModel(sequence: readonly Step[], mutate: (machine: KvMachine)
 test("limiters agree with a model, through snapshots, and leave nothing behind", () => {
   fc.assert(
     fc.property(steps, (sequence) => agreesWithModel(sequence)),
-    { numRuns: 100 },
+    propertyRuns(50),
   );
 });
 
@@ -186,7 +187,7 @@ test("a damaged command is rejected or applied, and the state stays restorable",
     }
     assert.ok(restore(serialize(machine), machine.appliedIndex));
   });
-  fc.assert(property, { numRuns: 200 });
+  fc.assert(property, propertyRuns(100));
 });
 
 test("a snapshot with a damaged record is rejected, or restores a limiter that still works", () => {
@@ -212,7 +213,7 @@ test("a snapshot with a damaged record is rejected, or restores a limiter that s
       for (const [at, each] of after.entries()) assert.ok(run(restored, "l/", LIMITER_COMMAND_SET.pack(each), 5 + at * 900));
     },
   );
-  fc.assert(property, { numRuns: 300 });
+  fc.assert(property, propertyRuns(150));
 });
 
 test("no query and no result makes its decoder throw", () => {

@@ -19,6 +19,7 @@ import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
 import { WEB_SESSION_COMMAND_SET } from "../commands/web-session-codecs.generated.ts";
 import { WEB_SESSIONS } from "./web-session-records.ts";
+import { propertyRuns } from "../../../../test/support/depth.ts";
 
 const OWNERS = ["s/", "s/t/"];
 const text = (...values: string[]): fc.Arbitrary<Uint8Array> => fc.constantFrom(...values).map(bytesOf);
@@ -154,7 +155,7 @@ const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionComma
   });
 
 test("web sessions agree with a model, through snapshots, and leave nothing behind", () => {
-  fc.assert(agreesWithModel(), { numRuns: 100 });
+  fc.assert(agreesWithModel(), propertyRuns(50));
 });
 
 for (const [from, to] of [
@@ -210,7 +211,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
     const restored = restore(stream, machine.appliedIndex);
     if (restored !== undefined) runAll(restored, machine.clockMs);
   });
-  fc.assert(property, { numRuns: 200 });
+  fc.assert(property, propertyRuns(100));
   const field = fc.oneof(
     fc.jsonValue(),
     fc.string({ unit: "binary" }),
