@@ -29,9 +29,9 @@ const skip = process.platform === "linux" ? false : "peak memory usage is only a
 
 /** Starts the application and stops it when the test ends. */
 async function start(context: TestContext, dataDir = "memory:"): Promise<{ readonly address: string; peakMb(): number }> {
-  // The young generation takes three semi-spaces. Node.js 24 would size them for the whole machine, as no container limits it.
-  const limits = ["--max-semi-space-size=16", `--max-old-space-size=${LIMIT_MB - 48}`];
-  const child = spawn(process.execPath, [...limits, compiledPath("src/server/test/low-memory-application.ts"), dataDir], {
+  // The young generation takes 48 MB.
+  const limit = `--max-old-space-size=${LIMIT_MB - 48}`;
+  const child = spawn(process.execPath, [limit, compiledPath("src/server/test/low-memory-application.ts"), dataDir], {
     stdio: ["ignore", "pipe", "inherit"],
   });
   const closed = once(child, "close");
