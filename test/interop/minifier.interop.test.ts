@@ -1,7 +1,7 @@
 /** webpack's minifier takes minutes on this package, so the integration tier builds without it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { APPLICATION, EXPECTED_OUTPUT, WEBPACK } from "../support/bundled-application.ts";
+import { APPLICATION, BUNDLED_OUTPUT, WEBPACK } from "../support/bundled-application.ts";
 import { install, runNode, write } from "../support/toolchain.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -22,5 +22,5 @@ test("an application minified by webpack starts the engine's threads", { timeout
       });`,
   });
   runNode(directory, "webpack.mjs", isolatedDir);
-  assert.equal(runNode(isolatedDir, "application.cjs"), EXPECTED_OUTPUT);
+  assert.equal(runNode(isolatedDir, "application.cjs"), BUNDLED_OUTPUT);
 });

@@ -7,7 +7,7 @@ import { cpSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { install, run, runNode, write } from "../support/toolchain.ts";
-import { APPLICATION, EXPECTED_OUTPUT, WEBPACK } from "../support/bundled-application.ts";
+import { APPLICATION, BUNDLED_OUTPUT, EXPECTED_OUTPUT, WEBPACK } from "../support/bundled-application.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 /** The documented workaround for bundlers that omit the worker files. */
@@ -54,8 +54,8 @@ test("applications built by webpack and by Vite start the engine's threads", { t
   const isolatedDir = temporaryDirectory();
   for (const name of ["commonjs", "modules"])
     cpSync(path.join(directory, name), path.join(isolatedDir, name), { recursive: true });
-  assert.equal(runNode(isolatedDir, "commonjs/application.cjs"), EXPECTED_OUTPUT);
-  assert.equal(runNode(isolatedDir, "modules/application.mjs"), EXPECTED_OUTPUT);
+  assert.equal(runNode(isolatedDir, "commonjs/application.cjs"), BUNDLED_OUTPUT);
+  assert.equal(runNode(isolatedDir, "modules/application.mjs"), BUNDLED_OUTPUT);
 
   const build = (out: string, ssr: object): void => {
     const environment = { OUT: out, SSR: JSON.stringify(ssr) };
@@ -72,5 +72,5 @@ test("applications built by webpack and by Vite start the engine's threads", { t
   assert.equal(status, 1);
   assert.match(output, /worker\.mjs not found.* appears to be bundled/);
   copyWorkerFiles(directory, path.join(isolatedDir, "whole"));
-  assert.equal(runNode(isolatedDir, "whole/application.mjs"), EXPECTED_OUTPUT);
+  assert.equal(runNode(isolatedDir, "whole/application.mjs"), BUNDLED_OUTPUT);
 });

@@ -1,9 +1,9 @@
 /**
  * A low-memory application that prints its server's address and serves its engine until killed. Its
- * argument is the engine's `dataDir`.
+ * argument is the engine's `dataDir`. It uses the package, because the compiler's hundreds of modules take more memory.
  */
-import { Engine } from "../../index.ts";
-import { serve } from "../serve.ts";
+import { Engine } from "d-engine";
+import { serve } from "d-engine/server";
 
 const engine = await Engine.open({ dataDir: process.argv[2]! });
 const value = new Uint8Array(100_000);
