@@ -31,7 +31,7 @@ const skip = process.platform === "linux" ? false : "peak memory usage is only a
 async function start(context: TestContext, dataDir = "memory:"): Promise<{ readonly address: string; peakMb(): number }> {
   // The young generation takes 48 MB.
   const limit = `--max-old-space-size=${LIMIT_MB - 48}`;
-  const child = spawn(process.execPath, [limit, compiledPath("test/server/low-memory-application.ts"), dataDir], {
+  const child = spawn(process.execPath, [limit, compiledPath("test/server/low-memory-process.ts"), dataDir], {
     stdio: ["ignore", "pipe", "inherit"],
   });
   const closed = once(child, "close");
