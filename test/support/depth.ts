@@ -3,7 +3,7 @@
 // oxlint-disable-next-line no-restricted-globals, node/no-process-env -- only tests import this file
 const { D_ENGINE_TEST_DEPTH = "2", D_ENGINE_TEST_SEEDS } = process.env;
 
-/** The default is 2. */
+/** The multiplier that `--depth` sets. */
 export const DEPTH: number = Number(D_ENGINE_TEST_DEPTH);
 
 /** Depth 1 is the short form, which the merge check runs. */

@@ -1,6 +1,6 @@
 /**
  * Rejects a restore to a time that would silently miss writes. A cluster can acknowledge writes before it uploads its first base.
- * Judging by object names alone, the time of such a write belongs to the previous timeline, which lacks the write.
+ * By object names alone, the time of such a write falls in the previous timeline, which lacks the write.
  */
 import type { BackupTarget, ListedObject } from "../../client/backup-access.ts";
 import { dateOf } from "../../host/clock.ts";
