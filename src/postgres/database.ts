@@ -1,159 +1,108 @@
 /**
- * A PostgreSQL database, on a few connections of its own. Each statement is a transaction by itself and leaves no session state,
- * so that poolers work. Errors contain no password.
+ * One user's access to a PostgreSQL database. Each statement is a transaction by itself and leaves no session state, so that
+ * poolers work. Errors contain no password.
  */
-import { EngineError, messageOf } from "../errors.ts";
-import { raceTimer, type Clock } from "../host/clock.ts";
+import { EngineError, invalidArgument, messageOf } from "../errors.ts";
+import { ConnectionPool, POSTGRES_STATEMENT_TIMEOUT_MS, type Lane, type Statement } from "./connection-pool.ts";
 import type { PostgresConnection } from "./connection.ts";
-import { createPoolFactory, runStatement, type DriverPool, type PoolFactory, type SqlRow, type SqlValue } from "./drivers.ts";
+import { SQL_STATES, sqlStateOf, toDatabaseError } from "./database-errors.ts";
+import { resolveSource, type Connector, type DatabaseSource, type SqlRow, type SqlValue } from "./drivers.ts";
 
-/** Default timeout of a statement, including the wait for a connection. */
-const POSTGRES_STATEMENT_TIMEOUT_MS = 5_000;
 /** Maximum attempts of a statement that fails to serialize, which happens only if the default isolation level has been raised. */
 const POSTGRES_ATTEMPTS_MAX = 5;
 
-/** See "PostgreSQL Error Codes" in its manual. */
-export const SQL_STATES = {
-  serializationFailure: "40001",
-  insufficientPrivilege: "42501",
-  undefinedTable: "42P01",
-} as const;
-/** A concurrent CREATE TABLE IF NOT EXISTS fails with one of these. */
-const DUPLICATE_STATES: ReadonlySet<string | undefined> = new Set(["23505", "42P07", "42710"]);
-/** A standby rejects writes with the first, and the WAL functions with the second. */
-const READ_ONLY_STATES: ReadonlySet<string | undefined> = new Set(["25006", "55000"]);
+export interface QueryOptions {
+  /** Default: "background". */
+  readonly lane?: Lane | undefined;
+  /** Counts from when the statement is sent. */
+  readonly timeoutMs?: number | undefined;
+}
 
-/**
- * A backend that waits for a lock does not notice that its client has gone, so each timeout would use up more
- * of the server's connections.
- */
-const CANCEL = `SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event_type = 'Lock'
-  AND usename = current_user AND datname = current_database() AND $1::text::jsonb ? query`;
-
-export interface TableDefinition {
-  readonly name: string;
-  /** A CREATE TABLE IF NOT EXISTS statement. */
-  readonly sql: string;
-  /** As in GRANT. */
-  readonly privileges: string;
+interface Membership {
+  readonly pool: ConnectionPool;
+  readonly connector: Connector;
 }
 
 export class Database {
   /** For messages. It contains no secret. */
   readonly url: string;
-  readonly #factory: PoolFactory;
-  readonly #clock: Clock;
-  #pool: Promise<DriverPool> | undefined;
-  /** The text of each statement in flight, keyed by the function that rejects it. */
-  readonly #pending = new Map<(error: Error) => void, string>();
+  readonly #source: DatabaseSource;
+  readonly #argument: string;
+  #joining: Promise<Membership> | undefined;
+  #membership: Membership | undefined;
+  readonly #pending = new Set<Statement>();
   #isClosed = false;
 
   /** Loads no driver and opens no connection yet. Throws INVALID_ARGUMENT, which names `argument`. */
-  constructor(source: string | PostgresConnection, argument: string, clock: Clock) {
-    this.#factory = createPoolFactory(source, argument);
-    this.#clock = clock;
-    this.url = this.#factory.url;
+  constructor(source: string | PostgresConnection, argument: string) {
+    this.#source = resolveSource(source, argument);
+    this.#argument = argument;
+    this.url = this.#source.url;
+  }
+
+  /** Set while no new connection can be opened, although an older one may still work. */
+  get warning(): string | undefined {
+    const error = this.#membership?.pool.connectError;
+    return error === undefined ? undefined : `failed to open a new connection to ${this.#toError(error, false).message}`;
+  }
+
+  /** Rejects with INVALID_ARGUMENT if there is no driver, or if it rejects the settings. */
+  loadConnector(): Promise<Connector> {
+    return this.#source.loadConnector().catch((error: unknown) => {
+      throw EngineError.is(error) ? error : invalidArgument(this.#argument, messageOf(error));
+    });
   }
 
   /**
-   * Rejects with UNAVAILABLE if the failure may be temporary, and the statement may then still commit. Otherwise it rejects with
-   * PERMISSION_DENIED, NOT_FOUND, NO_SPACE, UNSUPPORTED, CLOSED or, without a driver, INVALID_ARGUMENT. See sqlStateOf().
+   * Rejects with UNAVAILABLE or OVERLOADED if the failure may be temporary, and the statement may then still commit. Otherwise
+   * it rejects with PERMISSION_DENIED, NOT_FOUND, NO_SPACE, UNSUPPORTED, INVALID_ARGUMENT or CLOSED. See sqlStateOf().
    */
-  async query(
-    text: string,
-    values: readonly SqlValue[] = [],
-    timeoutMs: number = POSTGRES_STATEMENT_TIMEOUT_MS,
-  ): Promise<readonly SqlRow[]> {
+  async query(text: string, values: readonly SqlValue[] = [], options: QueryOptions = {}): Promise<readonly SqlRow[]> {
+    const { lane = "background", timeoutMs = POSTGRES_STATEMENT_TIMEOUT_MS } = options;
     for (let attempt = 1; ; attempt++) {
       try {
-        return await this.#run(text, values, timeoutMs);
-      } catch (cause) {
-        const error = EngineError.is(cause) ? cause : toDatabaseError(this.url, cause, !text.startsWith("SELECT"));
-        // Reconnect, because the address may lead to the primary by now.
-        if (READ_ONLY_STATES.has(sqlStateOf(error))) this.#disconnect(cause as Error);
+        return await this.#run({ text, values, lane, timeoutMs });
+      } catch (error) {
         if (sqlStateOf(error) !== SQL_STATES.serializationFailure || attempt === POSTGRES_ATTEMPTS_MAX) throw error;
       }
     }
   }
 
-  /**
-   * Runs `use`, and again after creating the table if that is missing.
-   * If the role lacks a privilege, the error has the SQL to run.
-   */
-  async withTable<T>({ name, sql, privileges }: TableDefinition, use: () => Promise<T>): Promise<T> {
-    try {
-      return await use().catch(async (missing: unknown) => {
-        if (sqlStateOf(missing) !== SQL_STATES.undefinedTable) throw missing;
-        await this.query(sql).catch((error: unknown) => {
-          if (!DUPLICATE_STATES.has(sqlStateOf(error))) throw error;
-        });
-        return await use();
-      });
-    } catch (error) {
-      if (sqlStateOf(error) !== SQL_STATES.insufficientPrivilege) throw error;
-      const role = (await this.query("SELECT quote_ident(current_user)"))[0]![0]!;
-      const message =
-        `${messageOf(error)}. The package's deploy/postgres/tables.sql creates all tables at once. ` +
-        `For this one, run this as the owner of the database: ${sql}; GRANT ${privileges} ON ${name} TO ${role};`;
-      throw new EngineError("PERMISSION_DENIED", message, { access: "write", target: name });
-    }
-  }
-
   /** Rejects the statements in flight. An application's pool stays open. */
   close(): void {
+    if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#disconnect(new EngineError("CLOSED", `the connections to ${this.url} are closed`, {}, { mayHaveApplied: true }));
+    for (const statement of this.#pending) {
+      this.#membership!.pool.withdraw(statement);
+      statement.reject(this.#closedError(true), { wasSent: true });
+    }
+    this.#membership?.pool.release(this.#membership.connector);
   }
 
-  async #run(text: string, values: readonly SqlValue[], timeoutMs: number): Promise<readonly SqlRow[]> {
-    if (this.#isClosed) throw new EngineError("CLOSED", `the connections to ${this.url} are closed`, {});
-    const pool = (this.#pool ??= this.#factory.create());
-    const result = new Promise<readonly SqlRow[]>((resolve, reject) => {
-      this.#pending.set(reject, text);
-      pool
-        .then(({ connection }) => (this.#pool === pool ? runStatement(connection, text, values) : []))
-        .finally(() => this.#pending.delete(reject))
-        .then(resolve, reject);
-    });
-    const rows = await raceTimer(this.#clock, timeoutMs, result);
-    if (rows !== undefined) return rows;
-    // A server that has vanished leaves its connections open, and TCP takes many minutes to notice.
-    const error = new Error(`no response within ${timeoutMs} ms`);
-    const abandoned = JSON.stringify([...this.#pending.values()]);
-    this.#disconnect(error);
-    if (text !== CANCEL) this.query(CANCEL, [abandoned]).catch(() => {}); // The next timeout tries again.
-    throw error;
+  async #run(request: Omit<Statement, "resolve" | "reject">): Promise<readonly SqlRow[]> {
+    const membership = this.#isClosed ? undefined : (this.#membership ?? (await (this.#joining ??= this.#join())));
+    if (membership === undefined || this.#isClosed) throw this.#closedError(false);
+    let statement: Statement;
+    return await new Promise<readonly SqlRow[]>((resolve, reject) => {
+      const isWrite = !request.text.startsWith("SELECT");
+      statement = { ...request, resolve, reject: (error, { wasSent }) => reject(this.#toError(error, wasSent && isWrite)) };
+      this.#pending.add(statement);
+      membership.pool.enqueue(statement);
+    }).finally(() => this.#pending.delete(statement));
   }
 
-  #disconnect(reason: Error): void {
-    this.#pool?.then((pool) => pool.end()).catch(() => {}); // Its statements have reported the error.
-    this.#pool = undefined;
-    for (const reject of this.#pending.keys()) reject(reason);
-    this.#pending.clear();
+  async #join(): Promise<Membership> {
+    const connector = await this.loadConnector();
+    const pool = await ConnectionPool.acquire(connector);
+    if (this.#isClosed) pool.release(connector);
+    return (this.#membership = { pool, connector });
   }
-}
 
-/** Returns the SQLSTATE behind an error of Database, or else the code of the driver or the system, if any. */
-export function sqlStateOf(error: unknown): string | undefined {
-  return EngineError.is(error) ? (error.cause as { readonly code?: string } | undefined)?.code : undefined;
-}
-
-/** Keeps only the message and the code, because a driver's error may refer to its settings. */
-function toDatabaseError(url: string, error: unknown, mayHaveApplied: boolean): EngineError {
-  const { code } = (error ?? {}) as { readonly code?: string };
-  // A failure to connect to several addresses has no message.
-  const reason = messageOf(error) || String(code);
-  const options = { cause: Object.assign(new Error(reason), { code }) };
-  const message = `${url}: ${reason}`;
-  if (READ_ONLY_STATES.has(code)) {
-    const advice = `${url} is a standby or is read-only (${reason}); use the address of the primary`;
-    return new EngineError("PERMISSION_DENIED", advice, { access: "write" }, options);
+  #toError(error: unknown, mayHaveApplied: boolean): EngineError {
+    return toDatabaseError(error, { url: this.url, argument: this.#argument, mayHaveApplied });
   }
-  if (code === "28000" || code === "28P01" || code === SQL_STATES.insufficientPrivilege)
-    return new EngineError("PERMISSION_DENIED", message, { access: "write" }, options);
-  if (code === "3D000") return new EngineError("NOT_FOUND", message, { resource: "backup", id: url }, options);
-  if (code === "53100") return new EngineError("NO_SPACE", message, { resource: "disk", used: 0, max: 0 }, options);
-  if (code === "0A000" || code === "42883")
-    return new EngineError("UNSUPPORTED", message, { feature: reason, server: url }, options);
-  return new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" }, { ...options, mayHaveApplied });
+
+  #closedError(mayHaveApplied: boolean): EngineError {
+    return new EngineError("CLOSED", `the connections to ${this.url} are closed`, {}, { mayHaveApplied });
+  }
 }

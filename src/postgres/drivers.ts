@@ -1,44 +1,71 @@
 /** Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
 import { invalidArgument } from "../errors.ts";
 import { POSTGRES_URL_PROBLEM, redactPostgresUrl, isPostgresConnection, type PostgresConnection } from "./connection.ts";
+import { isUntrustedCertificate } from "./database-errors.ts";
 import loadPostgresDriver from "./load-postgres-driver.cts";
 
-/** Maximum connections of one pool. Small databases allow about 20 in all. */
-const POSTGRES_CONNECTIONS_MAX = 2;
-/** Connections are replaced at this age, so that they leave a deposed primary that still accepts them. */
-const POSTGRES_CONNECTION_SECONDS = 60;
-/** Timeout for connecting. It only frees the socket, because each statement has a timeout of its own. */
-const POSTGRES_CONNECT_SECONDS = 60;
+/**
+ * postgres.js sends a URL's unknown parameters to the server, which rejects those of other libraries, such as Prisma's `schema`.
+ * Our statements depend on no other setting than these.
+ */
+const STARTUP_PARAMETERS: ReadonlySet<string> = new Set(["application_name", "options", "role"]);
 
 /** The drivers encode other types differently, so a statement casts from text, as in `$1::text::jsonb`. */
 export type SqlValue = string | Uint8Array | null;
 /** An application may have replaced the parsers of other types, so a statement casts its columns to text. */
 export type SqlRow = readonly (string | null)[];
 
-export interface DriverPool {
-  readonly connection: PostgresConnection;
-  /** Also drops the connections that are in use. */
+/** One connection, which its first statement opens. */
+export interface DriverConnection {
+  /** Rejects with the driver's error. */
+  run(text: string, values: readonly SqlValue[]): Promise<readonly SqlRow[]>;
+  /** Also drops a connection that is in use, or still connecting. */
   end(): void;
 }
 
-export interface PoolFactory {
+/** Opens connections with the settings of one URL or pool. */
+export interface Connector {
+  /** Equal for connectors that log in to one database as one user. */
+  readonly target: unknown;
+  /** Undefined if a function supplies it. */
+  readonly password: string | undefined;
+  /** Whether a hook or a startup parameter may set another role than the user's. */
+  readonly mayChangeRole: boolean;
+  /** `onClosed` is called when the connection has been lost. */
+  connect(onClosed: () => void): DriverConnection;
+}
+
+/** What an option names as a database. */
+export interface DatabaseSource {
   /** For messages. It contains no secret. */
   readonly url: string;
-  create(): Promise<DriverPool>;
+  /** Rejects with INVALID_ARGUMENT if there is no driver, or with the driver's error for its settings. */
+  loadConnector(): Promise<Connector>;
 }
 
 type DriverSettings = Readonly<Record<string, unknown>>;
 
-interface PgPool {
+interface PgQueryable {
+  query(statement: object): Promise<{ readonly rows?: readonly SqlRow[] }>;
+}
+interface PgClient extends PgQueryable {
+  readonly _connected: boolean;
+  readonly connection?: { readonly stream: { destroy(): void } };
+  on(event: "error", listener: () => void): void;
+  release(): void;
+  end(): Promise<void>;
+}
+interface PgPool extends PgQueryable {
   readonly options: DriverSettings;
   readonly Client: new (settings: DriverSettings) => DriverSettings;
   readonly _clients?: readonly PgClient[];
-  query(statement: object): Promise<{ readonly rows?: readonly SqlRow[] }>;
-  listeners(event: string): ((client: PgClient) => void)[];
-  on(event: string, listener: (client: PgClient) => void): void;
+  connect(): Promise<PgClient>;
+  listeners(event: string): PgListener[];
+  listenerCount(event: string): number;
+  on(event: string, listener: PgListener): void;
   end(): Promise<void>;
 }
-type PgClient = Pick<PgPool, "end"> & { readonly _connected: boolean; readonly connection?: { stream: { destroy(): void } } };
+type PgListener = (client: PgClient) => void;
 type PgPoolClass = new (settings: DriverSettings) => PgPool;
 
 interface PostgresJs {
@@ -58,47 +85,85 @@ export async function runStatement(
   values: readonly SqlValue[] = [],
 ): Promise<readonly SqlRow[]> {
   if ("unsafe" in connection) return await (connection as PostgresJs).unsafe(text, values).values();
-  return (await (connection as PgPool).query({ text, values, rowMode: "array" })).rows ?? [];
+  return (await (connection as PgQueryable).query({ text, values, rowMode: "array" })).rows ?? [];
 }
 
 /** Takes only the settings of an application's pool, so that its load cannot delay a statement. Throws INVALID_ARGUMENT. */
-export function createPoolFactory(source: string | PostgresConnection, argument: string): PoolFactory {
+export function resolveSource(source: string | PostgresConnection, argument: string): DatabaseSource {
   if (typeof source === "string") {
     const url = redactPostgresUrl(source);
     if (url === undefined) throw invalidArgument(argument, POSTGRES_URL_PROBLEM);
-    return { url, create: () => createPoolFromUrl(source, argument) };
+    return { url, loadConnector: () => loadUrlConnector(source, argument) };
   }
   if (isPostgresConnection(source) && "unsafe" in source && "options" in source) {
     const { options } = source as PostgresJs;
-    return { url: formatUrl(options), create: async () => createPostgresJsPool(await requirePostgresJs(argument), options) };
+    const loadConnector = async (): Promise<Connector> =>
+      createPostgresJsConnector((await loadDriver<CreatePostgresJs>("postgres")) ?? rejectMissingDriver(argument), options);
+    return { url: formatUrl(options), loadConnector };
   }
   if (!(isPostgresConnection(source) && "Client" in source && "options" in source))
     throw invalidArgument(argument, "must be a URL, a Pool of pg or an instance of postgres.js, not a single connection");
   const pool = source as PgPool;
-  // The password is not enumerable.
-  const settings = { ...pool.options, ...("password" in pool.options && { password: pool.options["password"] }) };
   const { connectionString } = pool.options;
-  const url = typeof connectionString === "string" ? redactPostgresUrl(connectionString) : formatUrl(new pool.Client(settings));
-  const create = async (): Promise<DriverPool> =>
-    createPgPool(pool.constructor as PgPoolClass, settings, pool.listeners("connect"));
-  return { url: url ?? "postgres://", create };
+  const url = typeof connectionString === "string" ? redactPostgresUrl(connectionString) : formatUrl(parsePgSettings(pool));
+  return { url: url ?? "postgres://", loadConnector: async () => createPgConnector(pool) };
 }
 
 function formatUrl({ host, port, database }: DriverSettings): string {
   return `postgres://${String(host)}:${String(port)}/${String(database)}`;
 }
 
-async function createPoolFromUrl(url: string, argument: string): Promise<DriverPool> {
-  const pg = await loadDriver<{ readonly Pool: PgPoolClass }>("pg");
-  if (pg !== undefined) return createPgPool(pg.Pool, { connectionString: url }, []);
-  const postgres = await requirePostgresJs(argument);
-  return createPostgresJsPool(postgres, postgres(url).options);
+function formatTarget(settings: DriverSettings): string {
+  return `${formatUrl(settings)}?user=${String(settings["user"])}`;
 }
 
-async function requirePostgresJs(argument: string): Promise<CreatePostgresJs> {
-  const postgres = await loadDriver<CreatePostgresJs>("postgres");
-  if (postgres === undefined) throw invalidArgument(argument, "requires a PostgreSQL driver; install the package pg or postgres");
-  return postgres;
+async function loadUrlConnector(url: string, argument: string): Promise<Connector> {
+  const loadPostgresJs = async (): Promise<Connector | undefined> => {
+    const postgres = await loadDriver<CreatePostgresJs>("postgres");
+    if (postgres === undefined) return undefined;
+    const { options } = postgres(url);
+    const parameters = Object.entries(options["connection"] as object).filter(([name]) => STARTUP_PARAMETERS.has(name));
+    return createPostgresJsConnector(postgres, { ...options, connection: Object.fromEntries(parameters) });
+  };
+  const pg = await loadDriver<{ readonly Pool: PgPoolClass }>("pg");
+  if (pg === undefined) return (await loadPostgresJs()) ?? rejectMissingDriver(argument);
+  return withCertificateFallback(createPgConnector(new pg.Pool({ connectionString: url })), loadPostgresJs);
+}
+
+/**
+ * With `sslmode=require`, `pg` verifies the server's certificate, while postgres.js and libpq do not. If both drivers are
+ * installed, the application may rely on either. A certificate that has been verified once must be verified from then on.
+ */
+function withCertificateFallback(strict: Connector, loadFallback: () => Promise<Connector | undefined>): Connector {
+  let chosen: Connector | undefined;
+  const connect = (onClosed: () => void): DriverConnection => {
+    if (chosen !== undefined) return chosen.connect(onClosed);
+    let connection = strict.connect(onClosed);
+    let hasEnded = false;
+    const run: DriverConnection["run"] = async (text, values) => {
+      try {
+        const rows = await connection.run(text, values);
+        chosen ??= strict;
+        return rows;
+      } catch (error) {
+        const fallback = isUntrustedCertificate(error) ? await loadFallback() : undefined;
+        if (fallback === undefined || chosen === strict || hasEnded) throw error;
+        chosen = fallback;
+        connection = fallback.connect(onClosed);
+        return await connection.run(text, values);
+      }
+    };
+    const end = (): void => {
+      hasEnded = true;
+      connection.end();
+    };
+    return { run, end };
+  };
+  return { ...strict, connect };
+}
+
+function rejectMissingDriver(argument: string): never {
+  throw invalidArgument(argument, "requires a PostgreSQL driver; install the package pg or postgres");
 }
 
 async function loadDriver<T>(name: "pg" | "postgres"): Promise<T | undefined> {
@@ -108,42 +173,97 @@ async function loadDriver<T>(name: "pg" | "postgres"): Promise<T | undefined> {
   return driver?.default ?? (driver as T | undefined);
 }
 
-/** `onConnect` has the application's listeners, which may set the role or the search path. */
-function createPgPool(Pool: PgPoolClass, settings: DriverSettings, onConnect: ReturnType<PgPool["listeners"]>): DriverPool {
-  const pool = new Pool({
-    ...settings,
-    min: 0,
-    max: POSTGRES_CONNECTIONS_MAX,
-    allowExitOnIdle: true,
-    idleTimeoutMillis: POSTGRES_CONNECTION_SECONDS * 1_000,
-    maxLifetimeSeconds: POSTGRES_CONNECTION_SECONDS,
-    connectionTimeoutMillis: POSTGRES_CONNECT_SECONDS * 1_000,
-    query_timeout: 0,
-  });
-  for (const listener of onConnect) pool.on("connect", listener);
-  pool.on("error", () => {}); // An idle connection has closed, and the pool replaces it.
-  // No event announces a client that is still connecting. It would keep the process alive until its timeout, even after end().
-  const drop = (client: PgClient): unknown => (client._connected ? client.end() : client.connection?.stream.destroy());
-  return { connection: pool, end: () => void Promise.allSettled([pool.end(), ...(pool._clients ?? []).map(drop)]) };
+/** Adds the defaults and the environment's values. */
+function parsePgSettings({ Client, options }: PgPool): DriverSettings {
+  return new Client(options);
+}
+
+/** Each connection is a pool of one, so that the application's hooks run on it. */
+function createPgConnector(template: PgPool): Connector {
+  const { options } = template;
+  const parsed = parsePgSettings(template);
+  const startupOptions = (parsed["connectionParameters"] as DriverSettings | undefined)?.["options"];
+  const connect = (onClosed: () => void): DriverConnection => {
+    const pool = new (template.constructor as PgPoolClass)({
+      ...options,
+      // It is not enumerable.
+      ...("password" in options && { password: options["password"] }),
+      min: 0,
+      max: 1,
+      allowExitOnIdle: true,
+      // ConnectionPool has its own limits.
+      idleTimeoutMillis: 0,
+      maxLifetimeSeconds: 0,
+      maxUses: 0,
+      connectionTimeoutMillis: 0,
+      query_timeout: 0,
+    });
+    // The statement in flight reports the error of a client in use.
+    pool.on("connect", (client) => client.on("error", () => {}));
+    for (const listener of template.listeners("connect")) pool.on("connect", listener);
+    pool.on("error", onClosed);
+    // No event announces a client that is still connecting. It would keep the process alive, even after end().
+    const drop = (client: PgClient): unknown => (client._connected ? client.end() : client.connection?.stream.destroy());
+    return {
+      // The pool's own query() would close the connection after any error.
+      run: async (text, values) => {
+        const client = await pool.connect();
+        return await runStatement(client, text, values).finally(() => client.release());
+      },
+      end: () => void Promise.allSettled([pool.end(), ...(pool._clients ?? []).map(drop)]),
+    };
+  };
+  return {
+    // A function that opens the socket, like that of the Cloud SQL connector, may lead anywhere.
+    target: options["stream"] === undefined ? formatTarget(parsed) : options,
+    password: typeof parsed["password"] === "string" ? parsed["password"] : undefined,
+    mayChangeRole: Boolean(template.listenerCount("connect") || options["onConnect"] || options["verify"] || startupOptions),
+    connect,
+  };
 }
 
 /** postgres.js takes parsed options as they are, which is how it opens its own connection for LISTEN. */
-function createPostgresJsPool(postgres: CreatePostgresJs, options: DriverSettings): DriverPool {
-  const sql = postgres({
-    ...options,
-    min: 0,
-    max: POSTGRES_CONNECTIONS_MAX,
-    unref_sockets: true,
-    max_lifetime: POSTGRES_CONNECTION_SECONDS,
-    connect_timeout: POSTGRES_CONNECT_SECONDS,
-    query_timeout: 0,
-    // Some poolers hang on pipelined statements.
-    max_pipeline: 1,
-    // The default grows to 20 seconds. Callers have delays of their own.
-    backoff: () => 0.1,
-    onnotice: () => {},
-    parameters: {},
-    shared: { ...(options["shared"] as object) },
-  });
-  return { connection: sql, end: () => void Promise.allSettled([sql.end({ timeout: 0 })]) };
+function createPostgresJsConnector(postgres: CreatePostgresJs, options: DriverSettings): Connector {
+  const { role, options: startupOptions } = options["connection"] as DriverSettings;
+  const connect = (onClosed: () => void): DriverConnection => {
+    let rejectStatement: ((error: Error) => void) | undefined;
+    const sql = postgres({
+      ...options,
+      min: 0,
+      max: 1,
+      unref_sockets: true,
+      // ConnectionPool has its own limits.
+      idle_timeout: null,
+      max_lifetime: null,
+      connect_timeout: 0,
+      queue_timeout: 0,
+      query_timeout: 0,
+      fetch_types: false,
+      types: {},
+      // The driver would retry some failures to connect in silence. It reports the others before this timer fires.
+      backoff: () => {
+        setTimeout(() => rejectStatement?.(new Error("the server closed the connection, perhaps because it has too many")));
+        return 1;
+      },
+      onclose: onClosed,
+      onnotice: () => {},
+      parameters: {},
+      shared: { ...(options["shared"] as object) },
+    });
+    return {
+      run: (text, values) =>
+        new Promise((resolve, reject) => {
+          rejectStatement = reject;
+          runStatement(sql, text, values).then(resolve, reject);
+        }),
+      end: () => void Promise.allSettled([sql.end({ timeout: 0 })]),
+    };
+  };
+  const hasOwnSocket = Boolean(options["socket"] || options["path"] || options["open"]) || typeof options["user"] !== "string";
+  return {
+    target: hasOwnSocket ? options : formatTarget(options),
+    password: typeof options["pass"] === "string" ? options["pass"] : undefined,
+    mayChangeRole: Boolean(role || startupOptions),
+    connect,
+  };
 }

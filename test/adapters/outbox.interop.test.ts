@@ -229,14 +229,14 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   test("adds no second job for a row that outlives its relay and its job", async (context) => {
     const { pool, engine, outbox, commit, open, openEngine } = await setUp(context, { dataDir: temporaryDirectory() });
     await pool.query(`CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'unavailable'; END $$;
-      CREATE TRIGGER fail BEFORE DELETE ON d_engine_outbox FOR EACH ROW EXECUTE FUNCTION fail()`);
+      CREATE TRIGGER fail BEFORE DELETE ON d_engine.d_engine_outbox FOR EACH ROW EXECUTE FUNCTION fail()`);
     const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
     const worker = queue.work(() => {});
     const { id } = await commit(queue, "once");
     await until(() => worker.stats.completed === 1);
     assert.deepEqual([await queue.get(id), (await outbox.getBacklog()).rows], [undefined, 1]);
     await engine.close();
-    await pool.query("DROP TRIGGER fail ON d_engine_outbox");
+    await pool.query("DROP TRIGGER fail ON d_engine.d_engine_outbox");
     const restarted = await openEngine();
     // The receipts count even without it.
     await restarted.delete(`${PREFIX}turn`);
@@ -246,9 +246,9 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
 
   test("keeps a bounded number of receipts, which recognize the rows that a database failover brings back", async (context) => {
     const { pool, engine, outbox, commit } = await setUp(context);
-    await pool.query(`CREATE TABLE deleted (LIKE d_engine_outbox);
+    await pool.query(`CREATE TABLE deleted (LIKE d_engine.d_engine_outbox);
       CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO deleted SELECT OLD.*; RETURN OLD; END $$;
-      CREATE TRIGGER keep BEFORE DELETE ON d_engine_outbox FOR EACH ROW EXECUTE FUNCTION keep()`);
+      CREATE TRIGGER keep BEFORE DELETE ON d_engine.d_engine_outbox FOR EACH ROW EXECUTE FUNCTION keep()`);
     const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
     const worker = queue.work(() => {});
     for (let count = 1; count <= 270; count++)
@@ -256,10 +256,10 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await worker.close();
     await untilBacklog(outbox);
     assert.equal(await engine.count({ prefix: `${PREFIX}receipts/` }), 256);
-    await pool.query("INSERT INTO d_engine_outbox OVERRIDING SYSTEM VALUE SELECT * FROM deleted WHERE position > 14");
+    await pool.query("INSERT INTO d_engine.d_engine_outbox OVERRIDING SYSTEM VALUE SELECT * FROM deleted WHERE position > 14");
     // A restored database also issues its positions again.
     await untilBacklog(outbox);
-    await pool.query("ALTER TABLE d_engine_outbox ALTER position RESTART 270");
+    await pool.query("ALTER TABLE d_engine.d_engine_outbox ALTER position RESTART 270");
     await commit(queue, "new");
     await untilBacklog(outbox);
     assert.deepEqual(await payloadsOf(queue), ["new"]);
@@ -270,11 +270,11 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     const queue = engine.queue("q");
     await outbox.close();
     await commit(queue, 1);
-    await pool.query(`INSERT INTO d_engine_outbox (outbox, queue, lane, job)
-      SELECT outbox, queue, lane, job FROM d_engine_outbox, generate_series(1, 5000); ANALYZE d_engine_outbox`);
+    await pool.query(`INSERT INTO d_engine.d_engine_outbox (outbox, queue, lane, job)
+      SELECT outbox, queue, lane, job FROM d_engine.d_engine_outbox, generate_series(1, 5000); ANALYZE d_engine.d_engine_outbox`);
     // The first batch replaces the receipt of the last row.
     await commit(queue, "relayed");
-    const { rows } = await pool.query<{ id: string }>("SELECT id FROM d_engine_outbox ORDER BY position DESC LIMIT 1");
+    const { rows } = await pool.query<{ id: string }>("SELECT id FROM d_engine.d_engine_outbox ORDER BY position DESC LIMIT 1");
     await engine.put(`${PREFIX}receipts/0`, rows[0]!.id);
     for (let slot = 1; slot < 256; slot++)
       await engine.put(`${PREFIX}receipts/${slot}`, Array.from({ length: 100 }, () => randomUUID()).join());
@@ -305,7 +305,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await untilBacklog(outbox);
     await primary.kill();
     await standby.promote();
-    assert.equal((await standby.query("SELECT FROM d_engine_outbox")).length, 1);
+    assert.equal((await standby.query("SELECT FROM d_engine.d_engine_outbox")).length, 1);
     await route.switchTo(standby);
     await untilBacklog(outbox);
     await transact(pool, (tx) => outbox.add(tx, queue, "after"));
@@ -334,7 +334,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await until(() => worker.stats.completed > 0);
     await slow.close();
     await worker.close();
-    const { rowCount } = await pool.query("SELECT FROM d_engine_outbox");
+    const { rowCount } = await pool.query("SELECT FROM d_engine.d_engine_outbox");
     assert.deepEqual([await payloadsOf(queue), worker.stats.completed, rowCount], [[], 1, 0], "no row becomes two jobs");
   }
 
@@ -423,16 +423,17 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     const [full, other] = [engine.queue("full"), engine.queue("other")];
     for (const queue of [full, other]) await queue.configure({ maxBacklog: 1 }).then(() => queue.add("first"));
     await commit(full, "held", { group: "g" });
-    await pool.query(`INSERT INTO d_engine_outbox (outbox, queue, lane, held_in, job)
-      SELECT outbox, queue, lane || at, lane || at, job FROM d_engine_outbox, generate_series(1000, 2999) at`);
+    await pool.query(`INSERT INTO d_engine.d_engine_outbox (outbox, queue, lane, held_in, job)
+      SELECT outbox, queue, lane || at, lane || at, job FROM d_engine.d_engine_outbox, generate_series(1000, 2999) at`);
     // A retry moves an invalid row to a lane of its own. The second pass reaches one of these, and the twentieth the other.
-    await pool.query("UPDATE d_engine_outbox SET job = 'garbage' WHERE right(held_in, 4) IN ('1150', '2950')");
+    await pool.query("UPDATE d_engine.d_engine_outbox SET job = 'garbage' WHERE right(held_in, 4) IN ('1150', '2950')");
     await commit(other, "held");
     const outbox = await open(engine);
     await untilBacklog(outbox, 2_002);
     await other.configure({ maxBacklog: 2 });
     await untilBacklog(outbox, 2_001);
-    const countInvalid = async () => (await pool.query("SELECT FROM d_engine_outbox WHERE held_in = id::text")).rowCount!;
+    const countInvalid = async () =>
+      (await pool.query("SELECT FROM d_engine.d_engine_outbox WHERE held_in = id::text")).rowCount!;
     await until(async () => (await countInvalid()) > 0);
     assert.equal(await countInvalid(), 1);
     await full.configure({ maxBacklog: 10_000 });
@@ -463,7 +464,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     const queue = engine.queue("q");
     const { id } = await transact(pool, async (tx) => {
       for (const data of ["garbage", "delete", "elsewhere"]) await outbox.add(tx, queue, data);
-      await tx.query(`UPDATE d_engine_outbox SET added_at = added_at - interval '2 minutes',
+      await tx.query(`UPDATE d_engine.d_engine_outbox SET added_at = added_at - interval '2 minutes',
         job = CASE position WHEN 1 THEN 'garbage' WHEN 2 THEN '\\x0600' ELSE job END,
         queue = CASE position WHEN 3 THEN '__d-engine/rate-limits/r/' ELSE queue END`);
       return await outbox.add(tx, queue, "valid");
@@ -471,7 +472,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await commit(queue, "later");
     await untilBacklog(outbox, 3);
     // It would wait behind itself, and be read again without a pause.
-    await assert.rejects(pool.query("UPDATE d_engine_outbox SET lane = '', held_in = ''"), { code: "23514" });
+    await assert.rejects(pool.query("UPDATE d_engine.d_engine_outbox SET lane = '', held_in = ''"), { code: "23514" });
     assert.deepEqual([await payloadsOf(queue), (await queue.get(id))?.data], [["valid", "later"], "valid"]);
     assert.deepEqual(
       errors.map(({ code }) => code),
@@ -500,7 +501,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
 
     // The relay's read returns only after it has been deposed.
     await transact(pool, async (tx) => {
-      await tx.query("LOCK d_engine_outbox");
+      await tx.query("LOCK d_engine.d_engine_outbox");
       await standby.add(tx, queue, "once");
       await until(async () => (await pool.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount! > 0);
       await engine.leases.revoke((await engine.election(`${PREFIX}relay`).leader())!.lease!);
@@ -541,7 +542,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     const other = await open(await openEngine());
     await until(() => other.state === "running");
     await pool.query(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(1); RETURN OLD; END $$;
-      CREATE TRIGGER slow BEFORE DELETE ON d_engine_outbox FOR EACH ROW EXECUTE FUNCTION slow()`);
+      CREATE TRIGGER slow BEFORE DELETE ON d_engine.d_engine_outbox FOR EACH ROW EXECUTE FUNCTION slow()`);
     await commit(engine.queue("q"), 1);
     await until(() => warnings.some((warning) => /another cluster/.test(warning)));
     await open(engine, { database: server.url });
@@ -550,7 +551,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
 
   test("gives a role without privileges the SQL to run, and rejects bad options", async (context) => {
     const { database, pool, engine, open } = await setUp(context);
-    await pool.query(`CREATE ROLE limited LOGIN PASSWORD '${POSTGRES_PASSWORD}'; DROP TABLE d_engine_outbox`);
+    await pool.query(`CREATE ROLE limited LOGIN PASSWORD '${POSTGRES_PASSWORD}'; DROP TABLE d_engine.d_engine_outbox`);
     const limited = openPool(postgresUrl(server.port, { user: "limited", database }));
     const options = { database: limited, name: "limited" };
     await pool.query((await open(engine, options).then(() => "", String)).split("database: ")[1]!);

@@ -19,14 +19,14 @@ const TTL_MS = 2_000;
 const OPTIONS = { skip: WITHOUT_POSTGRES, timeout: 900_000 };
 /** It widens the window in which a job exists beside its row. */
 const SLOW_DELETES = `CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.05); RETURN NULL; END $$;
-  CREATE TRIGGER slow BEFORE DELETE ON d_engine_outbox EXECUTE FUNCTION slow()`;
+  CREATE TRIGGER slow BEFORE DELETE ON d_engine.d_engine_outbox EXECUTE FUNCTION slow()`;
 /** A kill may still miss that window, so the first deletions lose their connections, after their jobs have had time to run. */
 const FAILING_DELETES = `CREATE SEQUENCE deletions;
   CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
     IF nextval('deletions') <= 3 THEN PERFORM pg_sleep(0.5), pg_terminate_backend(pg_backend_pid()); END IF;
     RETURN OLD;
   END $$;
-  CREATE TRIGGER fail BEFORE DELETE ON d_engine_outbox FOR EACH ROW EXECUTE FUNCTION fail()`;
+  CREATE TRIGGER fail BEFORE DELETE ON d_engine.d_engine_outbox FOR EACH ROW EXECUTE FUNCTION fail()`;
 
 async function poll<T>(attempt: () => Promise<T | false | undefined>): Promise<T> {
   for (const deadline = performance.now() + 120_000; ; await sleep(50)) {

@@ -20,7 +20,7 @@ test("with PostgreSQL and no bucket", { skip: WITHOUT_POSTGRES, timeout: 300_000
       run(["check", "deployment"], { environment: { D_ENGINE_DISCOVERY: url, D_ENGINE_LISTEN_PEER_URLS } });
     const passed = await check(database.url);
     assert.match(passed.stdout, /^ok: postgres:.* are atomic\nok: listening/, passed.stderr);
-    assert.deepEqual(await database.query("SELECT name FROM d_engine_objects WHERE prefix <> '*'"), []);
+    assert.deepEqual(await database.query("SELECT name FROM d_engine.d_engine_objects WHERE prefix <> '*'"), []);
     const failed = await check(database.url.replace(POSTGRES_PASSWORD, `not-the-${POSTGRES_PASSWORD}`));
     assert.match(failed.stderr, /password authentication failed/);
     assert.ok(!(passed.stdout + failed.stderr).includes(POSTGRES_PASSWORD));

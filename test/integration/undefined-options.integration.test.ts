@@ -304,7 +304,7 @@ test("an engine and its calls ignore undefined options", async () => {
   createAdapter(engine, adapter);
   const emitter: Undefined<SocketIoEmitterOptions> = { name: undefined, onError: undefined };
   await createEmitter(engine, emitter).emit("event");
-  const outbox: Undefined<OutboxOptions> = { name: undefined, onError: undefined, signal: undefined };
+  const outbox: Undefined<OutboxOptions> = { name: undefined, tableSchema: undefined, onError: undefined, signal: undefined };
   // The options are checked before the database turns out to be unreachable.
   await assert.rejects(openOutbox(engine, { ...outbox, database: "postgres://127.0.0.1:1/none" }), { code: "UNAVAILABLE" });
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };

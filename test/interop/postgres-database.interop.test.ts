@@ -7,10 +7,10 @@ import pg from "pg";
 import postgres from "postgres";
 import { PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { until } from "../../src/host/test/until.ts";
-import { createNodeClock } from "../../src/host/node-clock.ts";
 import type { PostgresConnection } from "../../src/postgres/connection.ts";
-import { Database } from "../../src/postgres/database.ts";
+import { Database, type QueryOptions } from "../../src/postgres/database.ts";
 import { runStatement } from "../../src/postgres/drivers.ts";
+import { Table } from "../../src/postgres/table.ts";
 
 type Source = string | (PostgresConnection & { end(): Promise<void> });
 
@@ -31,6 +31,8 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
   before(async () => {
     server = await PostgresServer.start();
     await server.query(`CREATE ROLE "Limited" LOGIN PASSWORD '${POSTGRES_PASSWORD}'`);
+    await server.query('CREATE DATABASE "full"');
+    await server.query('ALTER DATABASE "full" SET default_transaction_read_only = on');
     [standby, bouncer] = await Promise.all([server.startStandby(), PgBouncer.start(server)]);
   });
   after(async () => {
@@ -40,15 +42,13 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
 
   for (const [index, [name, createSource]] of Object.entries(SOURCES).entries()) {
     const open = (url: string, source = createSource(url)): Database => {
-      const database = new Database(source, "database", createNodeClock());
+      const database = new Database(source, "database");
       closers.push(() => (database.close(), typeof source === "string" || source.end()));
       return database;
     };
-    const tableOf = (table: string) => ({
-      name: `${table}${index}`,
-      sql: `CREATE TABLE IF NOT EXISTS ${table}${index} (id text PRIMARY KEY)`,
-      privileges: "SELECT",
-    });
+    const tableOf = (database: Database, table: string): Table =>
+      new Table(database, { name: table, columns: "id text PRIMARY KEY", privileges: "SELECT" }, `${table}-${index}`);
+    const select = (database: Database, table: Table) => table.withTable(() => database.query(`TABLE ${table.name}`));
 
     test(`from ${name} runs concurrent statements through PgBouncer`, async () => {
       const database = open(bouncer.url);
@@ -64,19 +64,23 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
       await Promise.all(statements);
     });
 
-    test(`from ${name} creates a table while others do the same`, async () => {
-      const table = tableOf("raced");
-      const databases = Array.from({ length: 6 }, () => open(server.url));
+    test(`from ${name} creates a schema and a table while others do the same`, async () => {
+      // Each role has connections of its own.
+      const roles = Array.from({ length: 6 }, (_, at) => `racer${index}_${at}`);
+      for (const role of roles) await server.query(`CREATE ROLE ${role} SUPERUSER LOGIN PASSWORD '${POSTGRES_PASSWORD}'`);
+      const databases = roles.map((user) => open(postgresUrl(server.port, { user })));
       await Promise.all(databases.map((database) => database.query("SELECT 1")));
-      await Promise.all(databases.map((database) => database.withTable(table, () => database.query(`TABLE ${table.name}`))));
+      await Promise.all(databases.map((database) => select(database, tableOf(database, "raced"))));
+      for (const database of databases) database.close();
     });
 
     test(`from ${name} gives a role that may not create a table the SQL that does`, async () => {
-      const [table, database] = [tableOf("granted"), open(postgresUrl(server.port, { user: "Limited" }))];
-      const use = () => database.withTable(table, () => database.query(`TABLE ${table.name}`));
-      const message = await use().then(String, String);
+      const database = open(postgresUrl(server.port, { user: "Limited" }));
+      const table = tableOf(database, "granted");
+      const message = await select(database, table).then(String, String);
+      assert.match(message, /Either set tableSchema/);
       await server.query(message.split("database: ")[1]!);
-      await use();
+      await select(database, table);
     });
 
     test(`from ${name} rejects with typed errors that contain no password`, async () => {
@@ -84,9 +88,14 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
         [server.url.replace("@", "x@"), "PERMISSION_DENIED", /password authentication failed/],
         [postgresUrl(server.port, { database: "missing" }), "NOT_FOUND", /"missing" does not exist/],
         [postgresUrl(1), "UNAVAILABLE", /ECONNREFUSED/],
-        [standby.url, "PERMISSION_DENIED", /is a standby.*use the address of the primary/],
+        [standby.url, "PERMISSION_DENIED", /is a standby; use the address of the primary/],
+        [postgresUrl(server.port, { database: "full" }), "PERMISSION_DENIED", /^(?!.*standby).*is read-only/],
+        [bouncer.url.replace("@", "x@"), "PERMISSION_DENIED", /authentication failed/],
       ] as const) {
-        const failure = open(url).query("CREATE TABLE never ()");
+        const database = open(url);
+        const failure = tableOf(database, "never")
+          .findAll()
+          .then(() => database.query("CREATE TABLE never ()"));
         await assert.rejects(failure, { code, message });
         assert.ok(
           !inspect(await failure.catch((error: unknown) => error), { depth: 9, showHidden: true }).includes(POSTGRES_PASSWORD),
@@ -94,16 +103,16 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
       }
     });
 
-    test(`from ${name} replaces connections that do not respond, and aborts statements when it closes`, async () => {
-      const database = open(server.url);
-      const hang = (timeoutMs: number) => database.query("DO $$ BEGIN PERFORM pg_sleep(600); END $$", [], timeoutMs);
-      await Promise.all(
-        [300, 60_000, 60_000].map((ms) => assert.rejects(hang(ms), { code: "UNAVAILABLE", mayHaveApplied: true })),
-      );
-      await database.query("SELECT 1");
-      const aborted = hang(60_000);
+    test(`from ${name} fails only the statement that times out, and aborts the others when it closes`, async () => {
+      await server.query(`CREATE DATABASE hanging${index}`);
+      const database = open(postgresUrl(server.port, { database: `hanging${index}` }));
+      const hang = (options: QueryOptions) => database.query("DO $$ BEGIN PERFORM pg_sleep(600); END $$", [], options);
+      const aborted = assert.rejects(hang({ lane: "discovery", timeoutMs: 60_000 }), { code: "CLOSED" });
+      const timedOut = assert.rejects(hang({ timeoutMs: 300 }), { code: "UNAVAILABLE", mayHaveApplied: true });
+      // Its own timeout starts when it is sent.
+      await Promise.all([timedOut, database.query("SELECT 1")]);
       database.close();
-      await assert.rejects(aborted, { code: "CLOSED" });
+      await aborted;
     });
 
     test(`from ${name} drops a connection that the server has not answered when it closes`, async (context) => {
@@ -111,30 +120,30 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
       context.after(() => silent.close());
       await once(silent, "listening");
       const database = open(postgresUrl((silent.address() as AddressInfo).port));
-      const aborted = assert.rejects(database.query("SELECT 1", [], 60_000), { code: "CLOSED" });
+      const aborted = assert.rejects(database.query("SELECT 1"), { code: "CLOSED" });
       const [socket] = (await once(silent, "connection")) as [Socket];
       context.after(() => socket.destroy());
       socket.on("error", () => {});
       await once(socket, "data");
       database.close();
       await aborted;
-      // The drivers give up by themselves only after a minute.
+      // The attempt would time out only after 30 seconds.
       await until(() => socket.closed, 10_000);
     });
 
     test(`from ${name} leaves no backend behind that waits for a lock, and cancels nobody else's`, async (context) => {
-      const [table, database] = [tableOf("locked"), open(bouncer.url)];
+      const [table, database] = [`locked${index}`, open(bouncer.url)];
       const [holder, other] = [new pg.Client(server.url), new pg.Client(server.url)];
       context.after(() => Promise.all([holder.end(), other.end()]));
-      await Promise.all([holder.connect(), other.connect(), server.query(table.sql)]);
-      await holder.query(`BEGIN; LOCK ${table.name}`);
+      await Promise.all([holder.connect(), other.connect(), server.query(`CREATE TABLE ${table} (id text)`)]);
+      await holder.query(`BEGIN; LOCK ${table}`);
       const untilWaiting = (count: number): Promise<void> =>
         until(async () => (await holder.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount === count);
-      const unrelated = other.query(`SELECT FROM ${table.name}`);
-      const abandoned = assert.rejects(database.query(`TABLE ${table.name}`, [], 60_000), { code: "UNAVAILABLE" });
-      await untilWaiting(2);
-      await assert.rejects(database.query(`SELECT id FROM ${table.name}`, [], 200), { code: "UNAVAILABLE" });
-      await abandoned;
+      const unrelated = other.query(`SELECT FROM ${table}`);
+      await untilWaiting(1);
+      // The server shows only the first kilobyte of a statement.
+      const text = `SELECT id FROM ${table} WHERE id <> '${"x".repeat(2_000)}'`;
+      await assert.rejects(database.query(text, [], { timeoutMs: 1_000 }), { code: "UNAVAILABLE" });
       await untilWaiting(1);
       await holder.query("COMMIT");
       await unrelated;
@@ -163,7 +172,7 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
       await transaction`SET LOCAL application_name = 'inside'`;
       assert.deepEqual(await read(transaction), ["inside"]);
     });
-    assert.throws(() => new Database(client, "database", createNodeClock()), {
+    assert.throws(() => new Database(client, "database"), {
       code: "INVALID_ARGUMENT",
       message: /single connection/,
     });

@@ -99,7 +99,7 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
   test("the backup replaces the increments that a failover has lost at once", async (context) => {
     const { replicas, primary, routes, fork } = await createDeployment(context);
     const engine = await replicas.open(routes[0].url, { backup: { url: routes[0].url, intervalMs: 10 } });
-    const countObjects = async (): Promise<number> => (await primary.query("SELECT FROM d_engine_objects")).length;
+    const countObjects = async (): Promise<number> => (await primary.query("SELECT FROM d_engine.d_engine_objects")).length;
     // The checks in rotation would need many more increments to reach the gap.
     while ((await countObjects()) < 100) await engine.put("k", "0");
     const promoted = await fork();
@@ -137,8 +137,9 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     await using alone = await Engine.open({ dataDir: "memory:" });
     const errors = [await replicas.open(url).catch(String), await openOutbox(alone, { database: url }).catch(String)];
     const sql = readText("deploy/postgres/tables.sql").replaceAll(/^--.*/gm, "").replaceAll(':"role"', "limited");
-    const asked = errors.map((error) => /tables\.sql.*(CREATE TABLE.*)/.exec(error as string)![1]).join("");
-    assert.equal(sql.replaceAll(/\s/g, ""), asked.replaceAll(/\s/g, ""));
+    const statementsOf = (text: string) => new Set(text.replaceAll(/\s/g, "").split(";"));
+    const asked = errors.map((error) => /tables\.sql.*?(CREATE SCHEMA.*)/.exec(error as string)![1]).join("");
+    assert.deepEqual(statementsOf(sql), statementsOf(asked));
     await primary.query(sql);
     await (await openOutbox(await replicas.open(url), { database: url })).close();
   });
@@ -147,8 +148,8 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     const { primary, keep, fork } = await createDeployment(context);
     const readEpoch = ({ url }: PostgresServer) => keep(createPostgresStore(url)).readEpoch!();
     const epochs = [await readEpoch(primary), await readEpoch(await fork()), await readEpoch(await fork())];
-    await primary.query(`ALTER TABLE d_engine_objects RENAME TO dumped; CREATE TABLE d_engine_objects (LIKE dumped INCLUDING ALL);
-      INSERT INTO d_engine_objects TABLE dumped`);
+    await primary.query(`ALTER TABLE d_engine.d_engine_objects RENAME TO dumped; CREATE TABLE d_engine.d_engine_objects (LIKE d_engine.dumped INCLUDING ALL);
+      INSERT INTO d_engine.d_engine_objects TABLE d_engine.dumped`);
     assert.equal(new Set([...epochs, await readEpoch(primary)]).size, 4);
   });
 
@@ -165,7 +166,7 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     });
     const url = postgresUrl(primary.port, { user: "app" });
     const message = await replicas.open(url).then(() => "", String);
-    await primary.query(/CREATE TABLE.*TO app;/.exec(message)![0]);
+    await primary.query(/CREATE SCHEMA.*TO app;/.exec(message)![0]);
     await (await replicas.open(url)).close();
     await standby.catchUp(primary);
     await assert.rejects(replicas.open(standby.url), asStandby);
@@ -179,7 +180,8 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     const engine = await replicas.open(url, { backup: { url, intervalMs: 10, baseIntervalMs: 200, retentionMs: 0 } });
     assert.notEqual(engine.clusterId, other.clusterId);
     const seen = new Set<string>();
-    const readNames = () => primary.query<{ name: string }>("SELECT name FROM d_engine_objects WHERE prefix = 'staging'");
+    const readNames = () =>
+      primary.query<{ name: string }>("SELECT name FROM d_engine.d_engine_objects WHERE prefix = 'staging'");
     await until(async () => {
       await engine.put("k", "v");
       const rows = await readNames();

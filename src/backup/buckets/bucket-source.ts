@@ -42,6 +42,7 @@ function borrowStore(store: ObjectStore): Bucket {
     list: (prefix, visit) => run(() => store.list(prefix, visit)),
     delete: (name) => run(() => store.delete(name)),
     readEpoch: store.readEpoch && (() => run(() => store.readEpoch!())),
+    inspectDatabase: (store as Partial<Bucket>).inspectDatabase?.bind(store),
     close: () => {},
   };
 }

@@ -13,6 +13,13 @@ const BACKUP_OBJECTS_MAX = 4_000_000;
 
 export type { ListedObject };
 
+export interface DatabaseState {
+  /** What an operator should fix, although requests may still succeed. */
+  readonly warnings: readonly string[];
+  /** What this server cannot do, and how that is made up for. */
+  readonly limitation: string | undefined;
+}
+
 /**
  * Its methods reject with UNAVAILABLE if the failure may be temporary, and otherwise with PERMISSION_DENIED, NOT_FOUND (the
  * bucket), NO_SPACE, DISK_FAILED or REJECTED.
@@ -25,6 +32,11 @@ export interface Bucket extends ObjectStore {
    * Absent if the server has a clock of its own.
    */
   clockId?(): string;
+  /**
+   * Only for PostgreSQL. Its primary key makes conditional writes atomic, so it needs no probe. Its requests share two
+   * connections and time out by themselves, so a repeated one would only add to their queue.
+   */
+  readonly inspectDatabase?: (() => DatabaseState) | undefined;
   /** Aborts the requests in flight and releases the connections. */
   close(): void;
 }

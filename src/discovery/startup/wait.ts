@@ -28,5 +28,5 @@ export function waitOnFailure<T>(request: Promise<T>): Promise<T> {
 export function isBucketMisconfigured(error: unknown): boolean {
   if (EngineError.is(error, "UNAUTHENTICATED")) return error.cause instanceof MissingCredentialsError;
   if (EngineError.is(error, "PERMISSION_DENIED")) return !/Expired|TokenRefreshRequired|TimeTooSkewed/.test(error.message);
-  return EngineError.is(error, "NOT_FOUND");
+  return EngineError.is(error, "NOT_FOUND") || EngineError.is(error, "INVALID_ARGUMENT");
 }

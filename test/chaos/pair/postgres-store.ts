@@ -40,7 +40,7 @@ export class PostgresStore implements RoundStore {
   }
 
   async readLedger(): Promise<Ledger> {
-    const text = `SELECT name, convert_from(body, 'UTF8')::json ->> 'winner' AS winner FROM d_engine_objects
+    const text = `SELECT name, convert_from(body, 'UTF8')::json ->> 'winner' AS winner FROM d_engine.d_engine_objects
       WHERE name LIKE 'discovery/tiebreakers/%' ORDER BY stored_at`;
     const rows = await this.primary.query<{ name: string; winner: string }>(text);
     const tiebreakers = rows.map(({ name, winner }) => ({ name, winner, sentAt: this.#sentAt.get(`${name} ${winner}`)! }));

@@ -5,10 +5,12 @@ import type { AddOptions, Queue } from "../../api.ts";
 
 /** `onError` also receives each rejection that holds rows back, with the `jobId` of the first. */
 export interface OutboxOptions extends BackgroundOptions {
-  /** A URL, a `Pool` of `pg` or an instance of postgres.js, whose settings the outbox uses for two connections of its own. */
+  /** A URL, a `Pool` of `pg` or an instance of postgres.js, whose settings are used for the engine's own connections. */
   readonly database: string | PostgresConnection;
   /** Each database of a cluster needs its own name, and so does each cluster of a database. Defaults to "default". */
   readonly name?: string | undefined;
+  /** The schema of the outbox's table. Defaults to the URL's parameter of this name, or "d_engine". */
+  readonly tableSchema?: string | undefined;
 }
 
 /** A client of `pg` after BEGIN, or what postgres.js, Drizzle, Knex, Kysely or Prisma passes to the callback of a transaction. */

@@ -5,8 +5,9 @@
 import { describeValue } from "../../../../client/validation.ts";
 import { invalidArgument } from "../../../../errors.ts";
 import { isPostgresConnection } from "../../../../postgres/connection.ts";
-import type { Database, TableDefinition } from "../../../../postgres/database.ts";
+import type { Database } from "../../../../postgres/database.ts";
 import { runStatement, type SqlRow, type SqlValue } from "../../../../postgres/drivers.ts";
+import { Table, type TableDefinition } from "../../../../postgres/table.ts";
 import type { OutboxBacklog, OutboxTransaction } from "./outbox-api.ts";
 
 /** Limits on a batch, which fits into one transaction of the engine by default. It ends with the first row beyond the size. */
@@ -18,11 +19,11 @@ const OUTBOX_COUNT_TIMEOUT_MS = 60_000;
 
 const TABLE: TableDefinition = {
   name: "d_engine_outbox",
-  sql:
-    "CREATE TABLE IF NOT EXISTS d_engine_outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), outbox text NOT NULL, " +
+  columns:
+    "id uuid PRIMARY KEY DEFAULT pg_catalog.gen_random_uuid(), outbox text NOT NULL, " +
     "position bigint GENERATED ALWAYS AS IDENTITY, queue text NOT NULL, lane text NOT NULL CHECK (lane <> ''), " +
-    "held_in text NOT NULL DEFAULT '', job bytea NOT NULL, added_at timestamptz NOT NULL DEFAULT clock_timestamp(), " +
-    "UNIQUE (outbox, held_in, position))",
+    "held_in text NOT NULL DEFAULT '', job bytea NOT NULL, added_at timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp(), " +
+    "UNIQUE (outbox, held_in, position)",
   privileges: "SELECT, INSERT, UPDATE, DELETE",
 };
 
@@ -70,9 +71,11 @@ export class OutboxTable {
   readonly database: Database;
   /** The name of the outbox, with its namespace. */
   readonly #outbox: string;
+  readonly #table: Table;
 
-  constructor(database: Database, outbox: string) {
+  constructor(database: Database, outbox: string, schema: string | undefined) {
     this.database = database;
+    this.#table = new Table(database, TABLE, schema);
     this.#outbox = outbox;
   }
 
@@ -84,7 +87,7 @@ export class OutboxTable {
     row.catch(() => {}); // It is thrown below, once the connection is idle again.
     const xid = await selectValue(transaction, "SELECT pg_current_xact_id()::text");
     const { queue, lane, job } = await row;
-    const id = await selectValue(transaction, INSERT, [this.#outbox, queue, lane, job, xid!]);
+    const id = await selectValue(transaction, this.#qualify(INSERT), [this.#outbox, queue, lane, job, xid!]);
     if (id !== undefined) return id;
     const advice = "pass the client that ran BEGIN, not its pool, and await add() before the transaction ends";
     throw invalidArgument("transaction", `is not an open transaction, so no job was added; ${advice}`);
@@ -124,7 +127,11 @@ export class OutboxTable {
   }
 
   #query(text: string, values: readonly SqlValue[], timeoutMs?: number): Promise<readonly SqlRow[]> {
-    return this.database.withTable(TABLE, () => this.database.query(text, values, timeoutMs));
+    return this.#table.withTable(() => this.database.query(this.#qualify(text), values, { timeoutMs }));
+  }
+
+  #qualify(text: string): string {
+    return text.replaceAll(TABLE.name, this.#table.name);
   }
 }
 

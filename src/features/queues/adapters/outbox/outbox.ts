@@ -12,6 +12,7 @@ import { Cancellation } from "../../../../host/cancellation.ts";
 import { createNodeClock } from "../../../../host/node-clock.ts";
 import { isPostgresConnection } from "../../../../postgres/connection.ts";
 import { Database } from "../../../../postgres/database.ts";
+import { checkTableSchema, readUrlParameter } from "../../../../postgres/table.ts";
 import type { AddOptions } from "../../api.ts";
 import type { JobQueue } from "../../client/job-queue.ts";
 import type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./outbox-api.ts";
@@ -39,7 +40,7 @@ const OUTBOX_SAMPLE_MS = 10_000;
 const OUTBOX_LAG_WARNING_MS = 60_000;
 /** What the relay's transaction adds to a job: the receipt, the turn and four keys. */
 const OUTBOX_TXN_OVERHEAD_BYTES = 2_048;
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", ...BACKGROUND_OPTIONS]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", "tableSchema", ...BACKGROUND_OPTIONS]);
 
 /**
  * Opens an outbox, which adds jobs as part of PostgreSQL transactions, and creates its table if necessary. Call it once on every
@@ -52,9 +53,10 @@ export async function openOutbox(client: Client, options: OutboxOptions): Promis
   const { database: source, name = "default" } = options ?? {};
   checkSegment(name);
   if (typeof source !== "string" && !isPostgresConnection(source)) throw invalidArgument("database", "must be a URL or a pool");
+  const schema = checkTableSchema(options.tableSchema ?? readUrlParameter(source, "tableSchema"), "tableSchema");
   const { host, namespace } = scopeOf(client);
   rejectIfEtcd(host, "outbox", "etcd has no queues");
-  const table = new OutboxTable(new Database(source, "database", createNodeClock()), JSON.stringify([namespace, name]));
+  const table = new OutboxTable(new Database(source, "database"), JSON.stringify([namespace, name]), schema);
   try {
     await table.delete([]);
     await table.hold(new Map());

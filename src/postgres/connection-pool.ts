@@ -1,0 +1,268 @@
+/**
+ * The two connections that a process has to one database, which discovery, the backup and the outboxes share
+ * (docs/decisions/173-share-two-connections.md). Statements wait in two lanes, and each lane has one in flight. So discovery
+ * never waits for an upload or for the outbox, as long as both connections work.
+ */
+import { overLimitError } from "../errors.ts";
+import { nextBackoff } from "../host/backoff.ts";
+import type { Timer } from "../host/clock.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import { codeOf, isStatementError, SQL_STATES } from "./database-errors.ts";
+import type { Connector, DriverConnection, SqlRow, SqlValue } from "./drivers.ts";
+
+/** Small plans allow about 20 connections in all, and a deployment runs four replicas. */
+const POSTGRES_CONNECTIONS_MAX = 2;
+/** Connections are replaced at this age, so that they leave a deposed primary that still accepts them. */
+const POSTGRES_CONNECTION_MS = 60_000;
+/** Default timeout of a statement, from when it is sent. postgres.js takes two round trips, which may each take 3 seconds. */
+export const POSTGRES_STATEMENT_TIMEOUT_MS = 8_000;
+/** Timeout for connecting, which takes up to eight round trips. */
+const POSTGRES_CONNECT_TIMEOUT_MS = 30_000;
+/** While an attempt to connect hangs, brief ones run beside it, because the address may lead to a new primary by now. */
+const POSTGRES_CONNECT_HEDGE_MS = 4_000;
+/** First delay after a failure to connect, while another connection works. Some providers block repeated failed logins. */
+const POSTGRES_RECONNECT_MS_MIN = 1_000;
+/** Maximum number of statements that wait for a connection. */
+const POSTGRES_WAITING_MAX = 1_000;
+
+const HANDSHAKE = "SELECT current_user::text";
+/**
+ * A backend that waits for a lock does not notice that its client has gone, so each timeout would use up another of the server's
+ * connections. The server shows only the start of a long statement.
+ */
+const CANCEL = `SELECT pg_catalog.pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock'
+  AND usename = session_user AND datname = pg_catalog.current_database() AND pg_catalog.starts_with($1::text, query)`;
+
+export type Lane = "discovery" | "background";
+
+export interface Statement {
+  readonly text: string;
+  readonly values: readonly SqlValue[];
+  readonly lane: Lane;
+  readonly timeoutMs: number;
+  resolve(rows: readonly SqlRow[]): void;
+  /** Gets the driver's error. */
+  reject(error: unknown, { wasSent }: { readonly wasSent: boolean }): void;
+}
+
+interface Slot {
+  readonly connection: DriverConnection;
+  readonly startedAt: number;
+  isOpen: boolean;
+  /** When it is due to be replaced, and when the server last responded. */
+  expiresAt: number;
+  respondedAt: number;
+  /** What is in flight. The pool's own statements have no lane. */
+  busy: { readonly statement: Statement | undefined; readonly timer: Timer } | undefined;
+}
+
+const pools = new Set<ConnectionPool>();
+
+export class ConnectionPool {
+  /** Why the last attempt to connect has failed, if it has. */
+  connectError: unknown;
+  /** One for each user of the pool. The first is tried next. */
+  readonly #connectors: Connector[];
+  readonly #clock = createNodeClock();
+  readonly #slots = new Set<Slot>();
+  #waiting: Statement[] = [];
+  #retry = { at: 0, delayMs: 0 };
+  #hedge: Timer | undefined;
+
+  private constructor(connector: Connector) {
+    this.#connectors = [connector];
+  }
+
+  /** Returns the process's pool for the connector's database and role. The caller must release it. Never rejects. */
+  static async acquire(connector: Connector): Promise<ConnectionPool> {
+    for (const pool of pools) {
+      const [other] = pool.#connectors as [Connector];
+      const isSameLogin =
+        connector.target === other.target && (connector.password ?? other.password) === (other.password ?? connector.password);
+      if (!isSameLogin) continue;
+      const mayDiffer = connector.mayChangeRole || other.mayChangeRole;
+      if ((mayDiffer && !(await pool.#hasRoleOf(connector))) || !pools.has(pool)) continue;
+      pool.#connectors.unshift(connector);
+      return pool;
+    }
+    const pool = new ConnectionPool(connector);
+    pools.add(pool);
+    return pool;
+  }
+
+  /** Closes the connections after their last user. */
+  release(connector: Connector): void {
+    this.#connectors.splice(this.#connectors.indexOf(connector), 1);
+    if (this.#connectors.length > 0) return;
+    pools.delete(this);
+    this.#hedge?.cancel();
+    for (const slot of this.#slots) {
+      slot.busy?.statement?.reject(new Error("the connection was closed"), { wasSent: true });
+      this.#drop(slot);
+    }
+    this.#rejectWaiting(new Error("the connection was closed"));
+  }
+
+  enqueue(statement: Statement): void {
+    if (this.#waiting.length >= POSTGRES_WAITING_MAX) {
+      const message = `${POSTGRES_WAITING_MAX} statements are waiting for the database; try again later`;
+      return statement.reject(overLimitError(message, "postgresStatements", POSTGRES_WAITING_MAX, 0), { wasSent: false });
+    }
+    this.#waiting.push(statement);
+    this.#dispatch();
+  }
+
+  /** One that is in flight runs to its end, because dropping its connection would affect the other users. */
+  withdraw(statement: Statement): void {
+    this.#waiting = this.#waiting.filter((each) => each !== statement);
+  }
+
+  /** Takes a third connection for one statement. */
+  async #hasRoleOf(connector: Connector): Promise<boolean> {
+    const readRole = (pool: ConnectionPool): Promise<unknown> =>
+      new Promise((resolve) =>
+        pool.enqueue({ ...createStatement(HANDSHAKE, []), resolve: (rows) => resolve(rows[0]![0]), reject: () => resolve(pool) }),
+      );
+    const other = new ConnectionPool(connector);
+    const [role, otherRole] = await Promise.all([readRole(this), readRole(other).finally(() => other.release(connector))]);
+    return role === otherRole;
+  }
+
+  /** The newest comes first. */
+  get #idle(): Slot[] {
+    return [...this.#slots].filter(({ busy }) => busy === undefined).reverse();
+  }
+
+  /** Returns the oldest statement whose lane is free. */
+  #findNext(): Statement | undefined {
+    const lanes = [...this.#slots].map(({ busy }) => busy?.statement?.lane);
+    return this.#waiting.find(({ lane }) => !lanes.includes(lane));
+  }
+
+  #dispatch(): void {
+    if (this.#connectors.length === 0) return;
+    this.#replaceExpired();
+    for (const slot of this.#idle) {
+      const statement = this.#findNext();
+      if (statement === undefined) return;
+      // A NAT gateway drops an idle connection without notice.
+      if (this.#clock.now() > slot.respondedAt + POSTGRES_CONNECTION_MS) this.#ping(slot);
+      else this.#send(slot, statement);
+    }
+    if (this.#findNext() !== undefined) this.#connect();
+  }
+
+  /** The last connection that works is kept until a new one does, because the password may have been rotated since. */
+  #replaceExpired(): void {
+    const now = this.#clock.now();
+    const open = [...this.#slots].filter(({ isOpen }) => isOpen);
+    const expired = this.#idle.filter(({ expiresAt }) => now >= expiresAt);
+    if (expired.length === 0) return;
+    if (open.some(({ expiresAt }) => now < expiresAt)) return expired.forEach((slot) => this.#drop(slot));
+    if (now < this.#retry.at) return;
+    if (open.length === POSTGRES_CONNECTIONS_MAX) this.#drop(expired.toSorted((a, b) => a.respondedAt - b.respondedAt)[0]!);
+    this.#connect();
+  }
+
+  #connect(): void {
+    const now = this.#clock.now();
+    const [other] = this.#slots;
+    if (this.#slots.size >= POSTGRES_CONNECTIONS_MAX || (other?.isOpen === true && now < this.#retry.at)) return;
+    const isHedge = other?.isOpen === false;
+    if (isHedge && now < other.startedAt + POSTGRES_CONNECT_HEDGE_MS) return;
+    const connection = this.#connectors[0]!.connect(() => this.#onClosed(slot));
+    const slot: Slot = { connection, startedAt: now, isOpen: false, expiresAt: 0, respondedAt: now, busy: undefined };
+    this.#slots.add(slot);
+    this.#hedge?.cancel();
+    this.#hedge = this.#clock.setTimer(POSTGRES_CONNECT_HEDGE_MS, () => this.#dispatch());
+    this.#hedge.unref?.();
+    this.#run(slot, undefined, isHedge ? POSTGRES_CONNECT_HEDGE_MS : POSTGRES_CONNECT_TIMEOUT_MS, (error) => {
+      if (error === undefined) return this.#onConnected(slot);
+      this.#drop(slot);
+      if (!(isHedge && error instanceof Timeout)) this.#onConnectFailed(error);
+    });
+  }
+
+  #onConnected(slot: Slot): void {
+    slot.isOpen = true;
+    slot.expiresAt = this.#clock.now() + POSTGRES_CONNECTION_MS;
+    this.connectError = undefined;
+    this.#retry = { at: 0, delayMs: 0 };
+  }
+
+  #onConnectFailed(error: unknown): void {
+    const delayMs = nextBackoff(this.#retry.delayMs, POSTGRES_RECONNECT_MS_MIN, POSTGRES_CONNECTION_MS);
+    this.#retry = { at: this.#clock.now() + delayMs, delayMs };
+    this.connectError = error;
+    // Another user's pool may have a function that supplies the new password.
+    this.#connectors.push(this.#connectors.shift()!);
+    if (![...this.#slots].some(({ isOpen }) => isOpen)) this.#rejectWaiting(error);
+  }
+
+  /** A statement in flight reports the loss itself. */
+  #onClosed(slot: Slot): void {
+    if (slot.busy === undefined) this.#drop(slot);
+  }
+
+  #ping(slot: Slot): void {
+    this.#run(slot, undefined, POSTGRES_STATEMENT_TIMEOUT_MS, (error) => error !== undefined && this.#drop(slot));
+  }
+
+  #send(slot: Slot, statement: Statement): void {
+    this.withdraw(statement);
+    this.#run(slot, statement, statement.timeoutMs, (error, rows) => {
+      if (error === undefined) return statement.resolve(rows!);
+      statement.reject(error, { wasSent: true });
+      // The address may lead to the primary by now.
+      if (codeOf(error) === SQL_STATES.readOnly) for (const each of this.#slots) each.expiresAt = 0;
+      if (isStatementError(error)) return;
+      this.#drop(slot);
+      // A server that has vanished leaves its connections open, and TCP takes many minutes to notice.
+      for (const other of this.#idle) this.#ping(other);
+      if (error instanceof Timeout && statement.text !== CANCEL) this.#waiting.unshift(createStatement(CANCEL, [statement.text]));
+    });
+  }
+
+  /** Runs a statement, or else the handshake. Unless the slot is dropped first, it then calls `onDone`, and dispatches. */
+  #run(
+    slot: Slot,
+    statement: Statement | undefined,
+    timeoutMs: number,
+    onDone: (error: unknown, rows?: readonly SqlRow[]) => void,
+  ): void {
+    const finish = (error: unknown, rows?: readonly SqlRow[]): void => {
+      if (slot.busy !== busy) return;
+      busy.timer.cancel();
+      slot.busy = undefined;
+      slot.respondedAt = this.#clock.now();
+      onDone(error, rows);
+      this.#dispatch();
+    };
+    // If the event loop was blocked, the response may be waiting to be read.
+    const expire = (): void => this.#clock.defer(() => finish(new Timeout(`no response within ${timeoutMs} ms`)));
+    const busy = { statement, timer: this.#clock.setTimer(timeoutMs, expire) };
+    slot.busy = busy;
+    slot.connection.run(statement?.text ?? HANDSHAKE, statement?.values ?? []).then(
+      (rows) => finish(undefined, rows),
+      (error: unknown) => finish(error ?? new Error("the driver gave no reason")),
+    );
+  }
+
+  #drop(slot: Slot): void {
+    if (!this.#slots.delete(slot)) return;
+    slot.busy?.timer.cancel();
+    slot.busy = undefined;
+    slot.connection.end();
+  }
+
+  #rejectWaiting(error: unknown): void {
+    for (const statement of this.#waiting.splice(0)) statement.reject(error, { wasSent: false });
+  }
+}
+
+class Timeout extends Error {}
+
+/** Returns a statement whose outcome is ignored. */
+function createStatement(text: string, values: readonly SqlValue[]): Statement {
+  return { text, values, lane: "background", timeoutMs: POSTGRES_STATEMENT_TIMEOUT_MS, resolve: () => {}, reject: () => {} };
+}
