@@ -171,6 +171,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       tracing,
       metrics: new Map(),
       clusterId: () => this.clusterId,
+      ancestorId: () => status.node.ancestorId ?? this.clusterId,
       deadline: new CloseDeadline(clock, settings),
       ...settings.sharing?.features,
     };

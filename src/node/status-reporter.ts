@@ -149,6 +149,7 @@ export class StatusReporter {
     this.members = { ...this.members, leader };
     assert(raft === undefined || raft.term >= (this.#status?.term ?? 0), "the reported term never decreases");
     assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
+    const ancestorId = options.discovered?.ancestorId;
     this.#status = {
       state: this.#state({ hasCommittedInTerm, hasCaughtUp, isHeldUpByDisk }),
       name: identity.name,
@@ -172,6 +173,7 @@ export class StatusReporter {
       unreachableMembers: membership.peerProblems.unreachable,
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
+      ...(ancestorId === undefined ? {} : { ancestorId }),
       ...(isStalled ? { isStalled } : {}),
       ...(isTakingOver ? { isTakingOver } : {}),
       ...(ledgerRequests === undefined ? {} : { ledgerRequests }),

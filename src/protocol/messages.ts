@@ -316,6 +316,8 @@ export interface NodeStatus {
   readonly isTakingOver?: true;
   /** Set once the log has the cluster's seal, which may not be committed yet. */
   readonly isSealed?: true;
+  /** The earliest cluster from which this one descends without a lost write. Absent if that is this cluster itself. */
+  readonly ancestorId?: string;
   readonly members: MembersState;
   readonly durable: boolean;
   readonly listening: string | undefined;

@@ -119,7 +119,7 @@ function checkStatus(status: NodeStatus): NodeStatus {
   const { state, members } = status;
   const isMalformed = typeof state.kind !== "string" || (state.kind === "full" && typeof state.error.message !== "string");
   if (isMalformed || state.kind === "failed") throw new TypeError("member is not in a serving state");
-  checkTypes("string", [status.memberId, status.clusterId, status.role, status.leader ?? ""]);
+  checkTypes("string", [status.memberId, status.clusterId, status.role, status.leader ?? "", status.ancestorId ?? ""]);
   checkTypes("number", [status.term, members.index, members.featureLevel]);
   checkTypes("boolean", [status.ready]);
   members.members.forEach(({ id, name, role, clientAddresses }) => {

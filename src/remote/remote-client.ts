@@ -251,6 +251,7 @@ class RemotePort implements RouterListener {
       isRemote: true,
       cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,
+      ancestorId: () => this.#router.ancestorId,
       deadline,
       keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     };

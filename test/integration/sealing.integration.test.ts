@@ -5,7 +5,8 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
-import { Engine, type EngineOptions } from "d-engine";
+import { connect, Engine, type Client, type EngineOptions } from "d-engine";
+import { serve } from "d-engine/server";
 import { readBackupAt } from "../../src/backup/read-backup.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
@@ -43,6 +44,31 @@ test("a sealed disk replaces a corrupt base, and the time at zero counts toward 
   for (const file of objectsOf(second)) utimesSync(file, sealedAt, sealedAt);
   const third = await open("b");
   assert.deepEqual([await third.count({ prefix: "hour" }), await third.count({ prefix: "day" })], [0, 1]);
+});
+
+test("a task catches up after a seal, in an attached engine and through connect()", async (context) => {
+  const { open } = await createDeployment(context);
+  const runs: number[] = [];
+  const runTask = async (client: Client): Promise<void> => {
+    const startedAt = Date.now();
+    client.schedule("tick", { everyMs: 200 }, { ifMissed: "all" }, ({ scheduledAt }) => runs.push(scheduledAt.getTime()));
+    await until(() => runs.some((run) => run > startedAt));
+    await client.close();
+  };
+  await runTask(await open("a"));
+  await sleep(400);
+  const owner = await open("b");
+  await runTask(await open("b"));
+  await owner.close();
+  await sleep(400);
+  const listen = `127.0.0.1:${(await freePorts(1))[0]}`;
+  const server = await serve(await open("c"), { listen });
+  context.after(() => server.close());
+  await runTask(await connect({ endpoints: [listen] }));
+  assert.deepEqual(
+    runs,
+    runs.map((_, i) => runs[0]! + 200 * i),
+  );
 });
 
 test("a restore to a time does not fall back to the previous cluster", async (context) => {

@@ -96,6 +96,22 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     await until(async () => (await restore(promoted.url).catch(() => undefined))?.source.revision === revision);
   });
 
+  test("a task does not repeat a run of a cluster that a failover has erased", async (context) => {
+    const { replicas, primary, fork } = await createDeployment(context);
+    const runs: number[] = [];
+    const runTask = async ({ url }: PostgresServer): Promise<void> => {
+      const [engine, before] = [await replicas.open(url), runs.length];
+      engine.schedule("tick", { everyMs: 200 }, { ifMissed: "all" }, ({ scheduledAt }) => runs.push(scheduledAt.getTime()));
+      await until(() => runs.length > before);
+      await engine.close();
+    };
+    await runTask(primary);
+    const promoted = await fork();
+    await runTask(primary);
+    await runTask(promoted);
+    assert.equal(new Set(runs).size, runs.length);
+  });
+
   test("the backup replaces the increments that a failover has lost at once", async (context) => {
     const { replicas, primary, routes, fork } = await createDeployment(context);
     const engine = await replicas.open(routes[0].url, { backup: { url: routes[0].url, intervalMs: 10 } });

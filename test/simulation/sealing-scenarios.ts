@@ -10,6 +10,8 @@ import type { BackupTarget } from "../../src/client/backup-access.ts";
 import { EmbeddedEngine } from "../../src/engine/embedded-engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { EngineError } from "../../src/errors.ts";
+import type { ScheduleOptions } from "../../src/index.ts";
+import { WALL_EPOCH_MS } from "../../src/testing/simulated/sim-process.ts";
 import { startBackedUpCluster } from "./backup-fixture.ts";
 import { IMMEDIATE_CLOCK } from "./checkers/backup-checker.ts";
 import { SimDeployment, type ReplicaStart, type SimReplica } from "./discovery-deployment.ts";
@@ -18,6 +20,7 @@ import type { SimBucket } from "./sim-bucket.ts";
 type Damage = (bucket: SimBucket) => void;
 
 const DAY_MS = 86_400_000;
+const FIRST_DAY = Math.floor(WALL_EPOCH_MS / DAY_MS);
 
 export function namesOf({ objects }: SimBucket, kind: "base" | "log"): readonly string[] {
   return [...objects.keys()].filter((name) => name.includes(`/${kind}_`));
@@ -130,7 +133,65 @@ function hasKey(deployment: SimDeployment, replica: SimReplica, ttlMs: number): 
   return call(deployment, replica, async (engine) => (await engine.get(`ttl/${ttlMs}`)) !== undefined);
 }
 
+/** Runs a daily task on the replica for a while. Returns what became of each occurrence, by its day since the Unix epoch. */
+async function runDailyTask(
+  deployment: SimDeployment,
+  replica: SimReplica,
+  ifMissed: ScheduleOptions["ifMissed"],
+): Promise<readonly (readonly [day: number, outcome: string])[]> {
+  const outcomes: [number, string][] = [];
+  const record = (scheduledAt: Date, outcome: string): number => outcomes.push([scheduledAt.getTime() / DAY_MS, outcome]);
+  const options: ScheduleOptions = { ifMissed, onSkipped: ({ scheduledAt, reason }) => record(scheduledAt, reason) };
+  await call(deployment, replica, async (engine) =>
+    engine.schedule("tasks/daily", { everyMs: DAY_MS }, options, ({ scheduledAt }) => record(scheduledAt, "ran")),
+  );
+  await deployment.scheduler.advance(3_000);
+  return outcomes;
+}
+
+/** Returns an idle deployment that was sealed with a daily task. */
+async function sealWithTask(seed: number): Promise<SimDeployment> {
+  const deployment = createDeployment(seed);
+  deployment.isIdle = true;
+  await runDailyTask(deployment, await wake(deployment), "all");
+  await deployment.scaleTo(0);
+  return deployment;
+}
+
 export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>> = {
+  "a task that fell due at zero follows its ifMissed, also on a replica that joins a later cluster": async (seed) => {
+    for (const [ifMissed, expected] of [
+      ["all", ["ran", "ran"]],
+      ["latest", ["missed", "ran"]],
+      ["skip", ["missed", "missed"]],
+    ] as const) {
+      const deployment = await sealWithTask(seed);
+      for (const count of [1, 0, 1]) await deployment.scaleTo(count);
+      const replica = await wake(deployment, { wallOffsetMs: 2 * DAY_MS });
+      const outcomes = await runDailyTask(deployment, replica, ifMissed);
+      assert.deepEqual(
+        outcomes,
+        expected.map((outcome, i) => [FIRST_DAY + 1 + i, outcome]),
+        "the task did not catch up",
+      );
+    }
+  },
+
+  "a run that an abandoned cluster may have started is not repeated, even after a later seal": async (seed) => {
+    const deployment = await sealWithTask(seed);
+    const lost = await wake(deployment, { wallOffsetMs: DAY_MS });
+    deployment.bucket.maxObjectBytes = 0;
+    assert.deepEqual(await runDailyTask(deployment, lost, "all"), [[FIRST_DAY + 1, "ran"]]);
+    deployment.crash(lost);
+    await deployment.scheduler.advance(100);
+    deployment.bucket.maxObjectBytes = Number.POSITIVE_INFINITY;
+    deployment.start({ abandonCluster: deployment.clusters.at(-1) });
+    await deployment.settle();
+    await deployment.scaleTo(0);
+    const outcomes = await runDailyTask(deployment, await wake(deployment, { wallOffsetMs: DAY_MS }), "all");
+    assert.deepEqual(outcomes, [[FIRST_DAY + 1, "unconfirmed"]], "the task ran twice");
+  },
+
   "the last replica replaces what the backup has lost before it seals": async (seed) => {
     for (const damage of DAMAGES) {
       const deployment = await deploy(seed);

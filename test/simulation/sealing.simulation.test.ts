@@ -6,12 +6,15 @@ const TERM = "backup/upload/upload-term.ts";
 const CHECKER = "backup/upload/chain-checker.ts";
 const DISCOVERY = "discovery/startup/cluster-discovery.ts";
 const ACTION = "discovery/startup/next-action.ts";
+const GENERATION = "discovery/startup/next-generation.ts";
 const STARTER = "discovery/startup/node-starter.ts";
 const REPLICA = "discovery/running/replica.ts";
 const AGE = "backup/restore/backup-age.ts";
 const LATER_WRITES = "backup/restore/later-writes.ts";
 
 const MUTANTS = [
+  ["a claim names only its predecessor", "a task that fell due", /did not catch up/, GENERATION, "newest.ancestorId ?? ", ""],
+  ["a recovery counts as lossless", "a run that an abandoned", /ran twice/, GENERATION, "recovery === undefined && ", ""],
   [
     "a flush does not verify the chain",
     "the last replica replaces",

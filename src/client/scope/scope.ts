@@ -51,6 +51,8 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   loadBackupReader(): Promise<{ readonly readBackupAt: ReadBackupAt }>;
   /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
+  /** Like clusterId(), but only a restore that may have lost writes changes it. A start from a sealed backup does not. */
+  ancestorId(): string;
   /** Returns whether auth is enabled or, for a remote client, whether it has credentials. */
   usesAuth(): boolean;
   /** Gives up this member's vote before its process crashes. Returns undefined if there is nothing to do. */

@@ -31,6 +31,8 @@ export interface GenerationClaim {
   /** Random, so that a claim that was made again in an emptied bucket differs from the original. */
   readonly nonce: string;
   readonly recovery?: Recovery | undefined;
+  /** The earliest cluster from which this one descends without a lost write. Undefined if that is this cluster itself. */
+  readonly ancestorId?: string | undefined;
 }
 
 /** One of a cluster's numbered heartbeats (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). */
@@ -127,11 +129,12 @@ export class Ledger {
   }
 
   async readClaim(number: number): Promise<GenerationClaim> {
-    const { clusterId, address, revision, nonce, recovery } = await this.#read(nameOf(number, "claim"));
+    const { clusterId, address, revision, nonce, recovery, ancestorId } = await this.#read(nameOf(number, "claim"));
     if (!isMemberId(clusterId) || !areDialable(address) || !isCount(revision) || !isMemberId(nonce))
       throw this.#corruptError(nameOf(number, "claim"));
     if (parseAddress(address.split(",")[0]!) === undefined) throw this.#corruptError(nameOf(number, "claim"));
-    return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery) };
+    if (ancestorId !== undefined && !isMemberId(ancestorId)) throw this.#corruptError(nameOf(number, "claim"));
+    return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery), ancestorId };
   }
 
   /**

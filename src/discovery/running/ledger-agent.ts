@@ -237,8 +237,8 @@ export class LedgerAgent {
    */
   async #bind(epoch: string): Promise<void> {
     const ledger = new Ledger(this.ledger.bucket, epoch);
-    const { number, clusterId, address, revision, nonce, recovery } = this.generation;
-    await ledger.claim(number, { clusterId, address, revision, nonce, recovery });
+    const { number, clusterId, address, revision, nonce, recovery, ancestorId } = this.generation;
+    await ledger.claim(number, { clusterId, address, revision, nonce, recovery, ancestorId });
     if (this.#run!.number > 0) await ledger.claimRun(this.#run!);
     // This read rejects if the writes may have gone to another server.
     await ledger.readClaim(number);

@@ -96,7 +96,10 @@ export class NextGeneration {
     // A cluster that vanishes before its first heartbeat must be recoverable too.
     if (initialBase!.configuration.needsClusterLease === true)
       await waitOnFailure(this.#ledger.addHeartbeat(clusterId, { number: 1, term: 0, isLeased: true }));
-    return this.#claim(newest, { clusterId, revision: preparedRevision(identity), recovery });
+    // A failover since the seal may have erased a whole generation in between.
+    const isLossless = newest !== undefined && recovery === undefined && newest.sealedEpoch === this.#monitor.epoch;
+    const ancestorId = isLossless ? (newest.ancestorId ?? newest.clusterId) : undefined;
+    return this.#claim(newest, { clusterId, revision: preparedRevision(identity), recovery, ancestorId });
   }
 
   /** Claims the generation after `newest` for a cluster that discovery did not create, whose revision is an estimate. */

@@ -77,6 +77,7 @@ export class NodeStarter {
     const heartbeat = identity && this.#monitor.heartbeat;
     return {
       clusterId: generation?.clusterId,
+      ancestorId: generation?.ancestorId,
       durableIndex: identity && heartbeat?.durableIndexes?.[identity.memberId],
       configurationIndex: heartbeat?.configurationIndex,
     };

@@ -50,7 +50,7 @@ export interface SkippedRun {
    *   - "missed": no replica could start it in time.
    *   - "overlap": an earlier run was still in progress.
    *   - "unconfirmed": a replica failed right after claiming it, the schedule's keys were deleted, or the
-   *     cluster was restored or scaled from zero. It may already have been started or reported.
+   *     cluster was restored from a backup that was not sealed. It may already have been started or reported.
    */
   readonly reason: "missed" | "overlap" | "unconfirmed";
 }

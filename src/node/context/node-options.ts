@@ -15,6 +15,8 @@ export interface PeerListener {
 
 interface DiscoveredCluster {
   readonly clusterId: string | undefined;
+  /** As in the ledger's claim. */
+  readonly ancestorId?: string | undefined;
   /** An index that the ledger knows to be in this member's log. A shorter log is an outdated copy. */
   readonly durableIndex?: number | undefined;
   /** The index of a configuration that the ledger knows to be committed. */

@@ -97,6 +97,10 @@ export class Router implements ConnectionConsumer {
     return this.#connectionManager.clusterId;
   }
 
+  get ancestorId(): string {
+    return this.#connectionManager.connection?.status.ancestorId ?? this.clusterId;
+  }
+
   /** The highest revision that this client has seen. */
   get revision(): number {
     return this.#connectionManager.revision;

@@ -36,12 +36,14 @@ export interface ScheduleOrigin {
 interface StoredRecord extends ScheduleMarks {
   readonly timetable?: Timetable;
   readonly cluster?: string;
+  /** 1.0.0-rc.2 neither writes nor reads this, and takes any other `cluster` for a restore. */
+  readonly ancestor?: string;
 }
 
 export class ScheduleRecord {
   /** The stored timetable, if it differs from this replica's. */
   otherTimetable: Timetable | undefined;
-  /** Whether the stored record was written by a different cluster. */
+  /** Whether the stored record comes from a backup that may lack later claims. */
   isRestored = false;
   /** Whether an operator had paused the schedule at the last write. */
   isPaused = false;
@@ -112,6 +114,7 @@ export class ScheduleRecord {
       token: holder.token,
       timetable: this.#origin.timetable,
       cluster: this.#host.clusterId(),
+      ancestor: this.#host.ancestorId(),
     });
     const logWrite = this.#isLogLoaded ? this.runLog.pendingWrite() : undefined;
     const reads = [{ get: pausedKey(holder.request.name) }, ...(this.#isLogLoaded ? [] : [{ get: this.runLog.key }])];
@@ -140,9 +143,9 @@ export class ScheduleRecord {
     return stored?.text() === value;
   }
 
-  #adopt({ claimed, confirmed, timetable = {}, cluster }: StoredRecord): void {
+  #adopt({ claimed, confirmed, timetable = {}, cluster, ancestor }: StoredRecord): void {
     this.otherTimetable = JSON.stringify(timetable) === JSON.stringify(this.#origin.timetable) ? undefined : timetable;
-    this.isRestored = cluster !== this.#host.clusterId();
+    this.isRestored = cluster !== this.#host.clusterId() && ![cluster, ancestor].includes(this.#host.ancestorId());
     // After a restore, any occurrence since the backup may already have run in the old cluster.
     this.#marks = { claimed: this.isRestored ? Math.max(claimed, Math.floor(this.#host.clock.wallNow())) : claimed, confirmed };
   }
