@@ -23,5 +23,5 @@ const server = createServer((request, response) => {
 // With discovery, this waits for the cluster, and the log says why.
 const log = (record) => record.level === "debug" || console.log(JSON.stringify(record));
 engine = await Engine.open({ log, handleSignals: true });
-engine.onShutdown(() => new Promise((resolve) => server.close(resolve)));
+engine.onShutdown(server);
 engine.schedule("tasks/report", "* * * * *", () => console.log(`${engine.name} runs this minute's report`));

@@ -50,6 +50,8 @@ redis       micromamba
 libraries   micromamba
 postgres    micromamba
 outbox      npm
+shutdown    npm
+nextjs      npm
 tinyproxy   apt-get
 dnsmasq     apt-get
 chromium    apt-get
@@ -144,6 +146,17 @@ install_outbox() {
   printf 'model Order {\n  id Int @id\n  @@map("orders")\n}\n' >>schema.prisma
   CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=$(type -P true) node_modules/.bin/prisma generate --schema schema.prisma
   provide "OUTBOX_LIBRARIES=$PWD"
+}
+
+# Libraries that install signal handlers.
+install_shutdown() {
+  npm install --prefix . --ignore-scripts --no-audit --no-fund close-with-grace@2.5.0 signal-exit@4.1.0
+  provide "SHUTDOWN_LIBRARIES=$PWD"
+}
+
+install_nextjs() {
+  npm install --prefix . --ignore-scripts --no-audit --no-fund next@16.5.3 react@19.3.1 react-dom@19.3.1
+  provide "NEXTJS=$PWD"
 }
 
 # d-engine 1.0.0-rc.2, from this repository's history. Its optional peer dependencies resolve to the repository's own.

@@ -113,9 +113,5 @@ io.on("connection", (socket) => {
 });
 
 // Closes the sockets, and waits for the requests in flight.
-engine.onShutdown(() => {
-  // A connection that is busy now would be kept alive after its response.
-  setInterval(() => server.closeIdleConnections(), 100);
-  return io.close();
-});
+engine.onShutdown(() => io.close());
 server.listen(Number(PORT), () => console.log(`listening on port ${PORT}`));

@@ -47,7 +47,7 @@ async function register(app: FastifyInstance, options: DEnginePluginOptions): Pr
 function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = true, graceMs }: WorkSettings): void {
   const control = workControlOf(client);
   const release = control.holdWork();
-  control.signals?.addCleanup(() => app.close());
+  control.signals?.addServer(() => app.close());
   app.addHook("onReady", (done) => {
     // ready() settles after the last onReady hook. Its error is reported to whoever started the application.
     if (backgroundWork) app.ready().then(release, () => {});

@@ -13,8 +13,14 @@ export interface CloseOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The application's own cleanup. `signal` aborts when the grace period ends, at most a second before the client closes. */
+/** The application's own cleanup. `signal` aborts when time is up, less than a second before the client closes. */
 export type ShutdownHandler = (context: { readonly signal: AbortSignal }) => unknown;
+
+/** A server of `node:http`, `node:https`, `node:http2` or `node:net`. */
+export interface ShutdownServer {
+  readonly listening: boolean;
+  close(callback: () => void): unknown;
+}
 
 /** Where an error in background work occurred. */
 export interface ErrorContext {

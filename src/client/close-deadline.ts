@@ -22,6 +22,8 @@ export function platformCloseTimeoutMs(env: Readonly<Record<string, string | und
 export class CloseDeadline {
   /** Undefined until closing has begun. */
   startedAt: number | undefined;
+  /** Called when closing begins. */
+  onStart: (() => void) | undefined;
   /** How long aborted functions have to settle. */
   readonly abortWaitMs: number;
   /** The default grace period, which is also the longest if the deadline is known. */
@@ -46,7 +48,20 @@ export class CloseDeadline {
 
   /** Starts the countdown unless it is running, and returns when it started. */
   start(at: number = this.#clock.now()): number {
-    return (this.startedAt ??= at);
+    if (this.startedAt !== undefined) return this.startedAt;
+    this.startedAt = at;
+    this.onStart?.();
+    return at;
+  }
+
+  /** When the application's half ends. Starts the countdown. */
+  get halfwayAt(): number {
+    return this.start() + this.graceMs + this.abortWaitMs;
+  }
+
+  /** When the platform may kill the process, which is a guess unless the deadline is known. Starts the countdown. */
+  get endsAt(): number {
+    return this.halfwayAt + this.graceMs + this.abortWaitMs;
   }
 
   /** Returns whether limitGrace() shortens this grace period. */

@@ -6,6 +6,8 @@ import type { Primitives } from "./primitives.ts";
 export interface SignalHandling {
   /** Whether a signal has arrived. The client then closes by itself, once the cleanup has finished. */
   readonly isStopping: boolean;
+  /** `close` runs as soon as a signal arrives, and resolves when the requests in flight have finished. */
+  addServer(close: () => unknown): void;
   addCleanup(cleanup: ShutdownHandler): void;
   /** Called when only a restart of the process can make a replica serve again. */
   onFailed?(reason: string): void;

@@ -3,7 +3,7 @@
  * has: reads from shared memory, authorization, the audit log, certificates and metrics.
  */
 import { SharedTableReader } from "../core/kv/table/shared-reader.ts";
-import type { BackupHost, RunningBackup } from "../backup/upload/start-backup.ts";
+import type { BackupHost, ExitSealOptions, RunningBackup } from "../backup/upload/start-backup.ts";
 import type { FlushOptions } from "../backup/upload/upload-term.ts";
 import { EngineError } from "../errors.ts";
 import { type Clock, raceTimer } from "../host/clock.ts";
@@ -34,7 +34,7 @@ import { checkFlag } from "../client/validation.ts";
 import { ClientCore } from "../client/client-core.ts";
 import { CertificateManager } from "./certificates/certificate-manager.ts";
 import { defineMethods } from "../client/define-methods.ts";
-import type { ShutdownHandler } from "../client/background-work.ts";
+import type { ShutdownHandler, ShutdownServer } from "../client/background-work.ts";
 import { CloseDeadline } from "../client/close-deadline.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/node-tracing.ts";
@@ -49,8 +49,10 @@ import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
 const AUDIT_FLUSH_MS_MAX = 1_000;
 /** Time reserved for stopping the node after leaving or sealing the cluster. Capped at a tenth of `closeTimeoutMs`. */
 const NODE_STOP_MS_MAX = 1_000;
-/** Interval at which a closing host with a tight deadline checks whether the attached processes have closed too. */
+/** Interval at which a closing host checks whether the attached processes have closed too. */
 const SUCCESSOR_POLL_MS = 10;
+/** How much later than their host the processes that are signaled with it may begin to close. */
+const SUCCESSOR_SKEW_MS = 500;
 const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 
 /** Waits for the node to open. Rejects like Engine.open. */
@@ -111,6 +113,12 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   /** See Uploader.flush(). */
   static flushBackup(engine: EmbeddedEngine, options?: FlushOptions): Promise<boolean> {
     return engine.#backup?.flush(options) ?? Promise.resolve(false);
+  }
+
+  /** See RunningBackup.sealAtExit(). */
+  static sealAtExit(engine: EmbeddedEngine, options: ExitSealOptions): string | undefined {
+    const backup = engine.#backup;
+    return backup?.sealAtExit === undefined ? 'it runs with thread: "inline"' : backup.sealAtExit(options);
   }
 
   /** The engine flushes and stops the backup when it closes. */
@@ -247,14 +255,14 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     return { live: true, ready: false, reasons: ["shutting down", ...health.reasons] };
   }
 
-  onShutdown(cleanup: ShutdownHandler): void {
-    this.#scope.onShutdown(cleanup);
+  onShutdown(target: ShutdownServer | ShutdownHandler): void {
+    this.#scope.onShutdown(target);
   }
 
   #resign(): Promise<void> | undefined {
     const member = this.#sharing?.member?.();
     if (member !== undefined) return internalsOf(member)!.scope.host.resign?.();
-    return this.#sharing?.hasSuccessor?.() === true ? undefined : this.#departure?.resign();
+    return this.#sharing?.outlivesExit?.() === true ? undefined : this.#departure?.resign();
   }
 
   /**
@@ -283,11 +291,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const { clock } = this.#core.context;
     const deadline = this.#scope.deadline!;
     const endsAt = clock.now() + deadline.remainingMs();
-    // Processes that are signaled together close at about the same time. If the deadline is tight, let the attached ones close
-    // first, because there may be no time for one of them to take over the node.
-    const waitUntil = clock.now() + (this.#departure !== undefined && deadline.isTight ? deadline.abortWaitMs : 0);
-    while (clock.now() < waitUntil && this.#sharing?.hasSuccessor?.() === true)
-      await new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
+    if (this.#departure !== undefined && this.#sharing?.hasSuccessor?.() === true) await this.#waitForStoppingSuccessors();
     const timeoutMs = Math.max(0, endsAt - clock.now());
     // If another process takes over the node, the member stays in the cluster and the backup continues.
     const isHandedOver = this.#sharing?.handOver?.(options) === true;
@@ -295,6 +299,20 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     for (const hooks of this.#closeHooks) await Promise.resolve(hooks.onClosed()).catch(onError);
     this.#scope.signals?.onClosed();
     if (errors.length > 0) throw errors[0];
+  }
+
+  /**
+   * Lets attached processes that are signaled with this one close first, so that the member leaves from here. A takeover would
+   * restart the node, which its peers take for a crash, and may not fit in the deadline.
+   */
+  async #waitForStoppingSuccessors(): Promise<void> {
+    const { clock } = this.#core.context;
+    const deadline = this.#scope.deadline!;
+    const sharing = this.#sharing!;
+    const stoppingUntil = Math.max(clock.now(), deadline.halfwayAt) + deadline.abortWaitMs;
+    const silentUntil = deadline.isTight ? clock.now() + deadline.abortWaitMs : deadline.start() + SUCCESSOR_SKEW_MS;
+    while (sharing.hasSuccessor!() && clock.now() < (sharing.areSuccessorsStopping!() ? stoppingUntil : silentUntil))
+      await new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
   }
 
   async #closeMember({ leave = this.#departure !== undefined }: EngineCloseOptions, timeoutMs: number): Promise<void> {

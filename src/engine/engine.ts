@@ -1,7 +1,7 @@
 /** The public interface of the embedded engine: a running node that is also a client of its cluster. */
 import type { CallOptions, ClusterId } from "../client/kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { CloseOptions, ShutdownHandler } from "../client/background-work.ts";
+import type { CloseOptions, ShutdownHandler, ShutdownServer } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { LeaderInfo, EngineState } from "../client/cluster.ts";
 
@@ -67,15 +67,16 @@ export interface Engine extends Client {
    */
   as(user: string): Client;
   /**
-   * Registers a function that runs when a signal stops the process, but not on close(). All such functions run at once, while
-   * running jobs finish and the engine still serves. Their errors are printed, and do not prevent closing. Throws
-   * INVALID_ARGUMENT unless the engine was opened with `handleSignals`.
+   * Registers what to stop when a signal stops the process, but not on close(). A server stops accepting connections at once.
+   * Functions run after its requests, the running jobs and other signal handlers have finished, or the grace period has ended.
+   * They run one at a time, the last registered first, while the engine still serves. Their errors are printed, and do not
+   * prevent closing. Throws INVALID_ARGUMENT unless the engine was opened with `handleSignals`.
    *
    * @example
-   * const server = app.listen(8080);
-   * engine.onShutdown(() => new Promise((done) => server.close(done)));
+   * engine.onShutdown(app.listen(8080));
+   * engine.onShutdown(() => pool.end());
    */
-  onShutdown(cleanup: ShutdownHandler): void;
+  onShutdown(target: ShutdownServer | ShutdownHandler): void;
   /**
    * Shuts down gracefully, within `closeTimeoutMs`. Idempotent. Rejects only with INVALID_ARGUMENT, or if sealing fails.
    *

@@ -2,8 +2,12 @@
  * Runs work when the process, or this worker thread, exits: on process.exit(), an uncaught exception, an unhandled
  * rejection or an empty event loop. No promise or timer runs by then, but other threads do, so this one can block on them.
  */
+import { writeSync } from "node:fs";
 import { bestEffort } from "./best-effort.ts";
 import type { Undo } from "./cancellation.ts";
+
+/** Maximum delay of an exit. Each handler counts it from its start, so their waits do not add up. */
+export const EXIT_WAIT_MS_MAX = 500;
 
 /** Starts the work, and may return a function that blocks until it is done. All handlers start before any blocks. */
 export type ExitHandler = () => (() => void) | undefined;
@@ -40,6 +44,11 @@ export function addExitHandler(handler: ExitHandler): Undo {
   return () => {
     if (handlers.delete(handler) && handlers.size === 0) process.off("exit", listener);
   };
+}
+
+/** Bypasses process.stderr, which needs the event loop in a worker thread, and for a pipe on some systems. */
+export function printAtExit(message: string): void {
+  writeSync(2, `d-engine: ${message}\n`);
 }
 
 export function isInExitHandler(): boolean {

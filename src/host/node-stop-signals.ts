@@ -1,11 +1,18 @@
-/** Stops the process on a signal, after everything that has asked for that has closed. */
+/**
+ * Stops the process on a signal, in steps that each wait for all clients, because a request or a job may use several:
+ *
+ *   1. Stop accepting work, and finish requests and jobs. Other handlers of the signal run meanwhile.
+ *   2. Run the application's cleanup.
+ *   3. Close the clients, and exit.
+ */
 import { isatty } from "node:tty";
 import { inspect } from "node:util";
 import { isMainThread } from "node:worker_threads";
 import { EngineError, messageOf } from "../errors.ts";
-import { raceTimer } from "./clock.ts";
+import { raceTimer, withUnrefTimers } from "./clock.ts";
 import { DUPLICATE_SIGNAL_WINDOW_MS } from "./limits.ts";
 import { createNodeClock } from "./node-clock.ts";
+import { closeConnectionsAfterResponses, OtherHandlers } from "./node-other-handlers.ts";
 
 /** The grace period under `node --watch`, where a developer waits for the restart. */
 const WATCH_GRACE_MS = 100;
@@ -16,10 +23,14 @@ const EXIT_FLUSH_MS_MAX = 100;
 
 /** Other copies and versions of the package in the process share these, so the shape may only grow. */
 export interface Stoppable {
-  /** Runs the application's cleanup. `hurry` ends the grace period early. Never rejects. */
-  drain(hurry: AbortSignal): Promise<void>;
-  /** `drained` resolves when every drain() has, because a request may use several clients. */
+  /** Step 1. `hurry` ends the grace period early. Never rejects. */
+  finishWork?(hurry: AbortSignal): Promise<void>;
+  /** Step 2, which waits for `finished`, the first step of all clients and other handlers. Never rejects. */
+  drain(hurry: AbortSignal, finished?: Promise<unknown>): Promise<void>;
+  /** Step 3, which waits for `drained`, the second step of all clients. */
   close(drained: Promise<unknown>, hurry: AbortSignal): Promise<void>;
+  /** Returns the time until the platform may kill the process. */
+  remainingMs?(): number;
   /** Called on a fatal exception. The process ends once the result has settled. */
   onCrash?(): Promise<void> | undefined;
 }
@@ -49,13 +60,14 @@ class ProcessStopSignals implements StopSignals {
   readonly #stoppables = new Set<Stoppable>();
   readonly #hurry = new AbortController();
   #signaledAt: number | undefined;
+  #hasFailed = false;
 
   get isStopping(): boolean {
     return this.#signaledAt !== undefined;
   }
 
   add(stoppable: Stoppable): void {
-    if (this.#stoppables.size === 0) this.#listen("on");
+    if (this.#stoppables.size === 0) this.#listen("prependListener");
     this.#stoppables.add(stoppable);
   }
 
@@ -63,7 +75,8 @@ class ProcessStopSignals implements StopSignals {
     if (!this.isStopping && this.#stoppables.delete(stoppable) && this.#stoppables.size === 0) this.#listen("off");
   }
 
-  #listen(method: "on" | "off"): void {
+  /** Our listeners come first, so that they see the others before those remove themselves or exit. */
+  #listen(method: "prependListener" | "off"): void {
     const emitter: NodeJS.EventEmitter = process;
     // Windows reports Ctrl+Break and a closed console with these two.
     for (const signal of ["SIGINT", "SIGTERM", ...(process.platform === "win32" ? ["SIGBREAK", "SIGHUP"] : [])])
@@ -75,8 +88,15 @@ class ProcessStopSignals implements StopSignals {
   }
 
   readonly #onMessage = (message: unknown): void => {
-    if (message === "shutdown") this.#onSignal();
+    if (message === "shutdown") this.#imitateSignal();
   };
+
+  /** The other handlers run too, because one of them may be what finishes the application's requests. */
+  #imitateSignal(): void {
+    if (this.isStopping) return;
+    this.#onSignal("SIGTERM");
+    process.emit("SIGTERM", "SIGTERM");
+  }
 
   /**
    * Gives up this replica's vote before an uncaught exception ends the process. A job that crashes one replica moves to the next
@@ -91,52 +111,66 @@ class ProcessStopSignals implements StopSignals {
     this.#signaledAt = performance.now();
     printStopProblem(`exiting after an uncaught exception: ${inspect(exception)}`);
     process.on("uncaughtException", () => {});
-    void Promise.allSettled(pending).then(() => exit(1));
+    void Promise.allSettled(pending).then(async () => {
+      await flushOutput();
+      // oxlint-disable-next-line no-restricted-properties -- the application has opted in
+      process.exit(1);
+    });
   };
 
   fail(reason: string): void {
     if (this.isStopping) return;
-    process.exitCode = 1;
-    printStopProblem(`stopping the process, because ${reason}`);
-    this.#onSignal();
+    this.#reportFailure(`stopping the process, because ${reason}`);
+    this.#imitateSignal();
   }
 
-  readonly #onSignal = (signal?: string): void => {
+  #reportFailure(message: string): void {
+    this.#hasFailed = true;
+    printStopProblem(message);
+  }
+
+  readonly #onSignal = (signal: NodeJS.Signals = "SIGTERM"): void => {
     const isInteractive = signal === "SIGINT" && isatty(0);
     if (this.#signaledAt === undefined) {
       this.#signaledAt = performance.now();
-      void this.#stop(isInteractive);
+      void this.#stop(signal, isInteractive);
     } else if (isInteractive && performance.now() - this.#signaledAt > DUPLICATE_SIGNAL_WINDOW_MS) this.#hurry.abort();
   };
 
-  async #stop(isInteractive: boolean): Promise<void> {
-    const fail = (message: string): void => {
-      process.exitCode = 1;
-      printStopProblem(message);
-    };
+  async #stop(signal: NodeJS.Signals, isInteractive: boolean): Promise<void> {
+    const others = new OtherHandlers(signal);
+    closeConnectionsAfterResponses().catch(() => {}); // Without the channel, they end with their keep-alive timeout.
     // Ignore EPIPE: Ctrl+C also stops the process that reads this one's output.
     for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
     // Calls fail once the cluster is sealed. If the application does not catch such an error, it must not abort the final upload.
     process.on("uncaughtException", (error: unknown) => {
       if (EngineError.is(error, "CLOSED") || EngineError.is(error, "UNAVAILABLE")) return;
-      fail(`uncaught exception during shutdown: ${(error instanceof Error && error.stack) || messageOf(error)}`);
+      this.#reportFailure(`uncaught exception during shutdown: ${(error instanceof Error && error.stack) || messageOf(error)}`);
     });
     // oxlint-disable-next-line node/no-process-env -- `node --watch` announces itself only here
     if (process.env["WATCH_REPORT_DEPENDENCIES"] !== undefined) setTimeout(() => this.#hurry.abort(), WATCH_GRACE_MS);
     else if (isInteractive)
       setTimeout(() => printStopProblem("closing; press Ctrl+C again to abort running work"), STOP_HINT_DELAY_MS);
-    const { signal } = this.#hurry;
+    const hurry = this.#hurry.signal;
     const stoppables = [...this.#stoppables];
-    const drained = Promise.all(stoppables.map((each) => each.drain(signal)));
-    const closed = stoppables.map((each) => each.close(drained, signal).catch((error: unknown) => fail(messageOf(error))));
-    await Promise.all([drained, ...closed]);
-    await exit();
+    const finished = Promise.all([others.finished, ...stoppables.flatMap((each) => each.finishWork?.(hurry) ?? [])]);
+    const drained = Promise.all(stoppables.map((each) => each.drain(hurry, finished)));
+    const onError = (error: unknown): void => this.#reportFailure(messageOf(error));
+    await Promise.all([drained, ...stoppables.map((each) => each.close(drained, hurry).catch(onError))]);
+    if (!others.isFinished && !hurry.aborted) {
+      printStopProblem(
+        `closed while another handler of ${signal} had not ended the process; it should call process.exit() when done`,
+      );
+      const hurried = new Promise((resolve) => hurry.addEventListener("abort", resolve));
+      const remainingMs = Math.max(0, ...stoppables.map((each) => each.remainingMs?.() ?? 0));
+      await raceTimer(withUnrefTimers(createNodeClock()), remainingMs, Promise.race([others.finished, hurried]));
+    }
+    await flushOutput();
+    others.exit(this.#hasFailed ? 1 : (others.status ?? process.exitCode));
   }
 }
 
-async function exit(status?: number): Promise<void> {
+async function flushOutput(): Promise<void> {
   const flushed = [process.stdout, process.stderr].map((stream) => new Promise((resolve) => stream.write("", resolve)));
   await raceTimer(createNodeClock(), EXIT_FLUSH_MS_MAX, Promise.all(flushed));
-  // oxlint-disable-next-line no-restricted-properties -- the application has opted in
-  process.exit(status ?? process.exitCode);
 }

@@ -1,7 +1,7 @@
 /** The options of connect(), with their validation and defaults, and the type of the client that it returns. */
 import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
 import { checkFlag, checkLeaseTiming, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/validation.ts";
-import type { ShutdownHandler } from "../client/background-work.ts";
+import type { ShutdownHandler, ShutdownServer } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
 import { warnIfTtlIsShort, callLogger, type LogRecord } from "../client/settings.ts";
@@ -29,7 +29,7 @@ const REMOTE_ELECTION_TIMEOUT_MS = 1_000;
 /** The client that connect() returns. */
 export interface RemoteClient extends Client {
   /** Like `Engine.onShutdown`. */
-  onShutdown(cleanup: ShutdownHandler): void;
+  onShutdown(target: ShutdownServer | ShutdownHandler): void;
   /** Undoes unref(). */
   ref(): this;
   /**

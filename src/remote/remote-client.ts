@@ -220,7 +220,7 @@ class RemotePort implements RouterListener {
         if (options?.keepAlive !== false) this.#leaseRenewer.ensureThread();
         return await operations.lease(options);
       },
-      onShutdown: (cleanup) => scope.onShutdown(cleanup),
+      onShutdown: (target) => scope.onShutdown(target),
       ref: () => {
         this.ref();
         return client as RemoteClient;

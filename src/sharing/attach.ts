@@ -69,6 +69,7 @@ export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngi
     sharing: { ...settings.sharing, runsNode: () => port.isHost, member: () => port.member, handOver },
   });
   const internals: EngineInternals = internalsOf(engine)!;
+  internals.scope.deadline!.onStart = () => port.announceStop();
   // Several batches must fit in the session's window at once.
   internals.context.calls.limitBatches({ calls: CLIENT_SESSION.window / 4, bytes: CALL_BATCH_BYTES_MAX });
   log({ level: "info", message: "attached to the node", fields: { pid: host.pid } });

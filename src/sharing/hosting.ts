@@ -4,6 +4,7 @@
  * protects the data, so that a loser starts no thread, and knows that a socket will appear.
  */
 import { chmodSync, existsSync, lstatSync, mkdirSync, rmdirSync, type Stats } from "node:fs";
+import { isMainThread } from "node:worker_threads";
 import { assert } from "../core/assert.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import { loggerOf } from "../engine/engine-internals.ts";
@@ -147,6 +148,8 @@ export async function openHost(
       ...settings.sharing,
       runsNode: () => true,
       hasSuccessor: () => succession.hasSuccessor,
+      outlivesExit: () => (isMainThread ? succession.hasSuccessorElsewhere : succession.hasSuccessor),
+      areSuccessorsStopping: () => succession.areAllStopping,
       handOver: () => succession.resign(),
       onRejoining,
     };

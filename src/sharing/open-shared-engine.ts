@@ -85,7 +85,10 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
     withEnvironment(options, async (merged: EngineOptions & OpenOptions, platform) => {
       const { handleSignals: _, ...completed } = merged;
       const resolved = checkEngineOptions(completed);
-      if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
+      if (handler !== undefined) {
+        handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
+        handler.usesDiscovery = resolved.discovery !== undefined;
+      }
       const engine = await openSharedEngine(completed, resolved, handler);
       warnIfAlone(engine, completed, platform);
       return engine;

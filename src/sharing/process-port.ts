@@ -91,6 +91,7 @@ export class ProcessPort implements NodePort {
    * process has taken over.
    */
   #isLeftInCharge = false;
+  #isStopping = false;
   #onIdle: (() => void) | undefined;
 
   constructor(options: ProcessPortOptions) {
@@ -164,6 +165,12 @@ export class ProcessPort implements NodePort {
     this.#keepAliveTimer = undefined;
   }
 
+  /** Called when the engine begins to close, which may take its whole grace period. */
+  announceStop(): void {
+    this.#isStopping = true;
+    this.#connection.announceStop();
+  }
+
   async terminate(): Promise<void> {
     this.#options.controller.abort();
     this.#leaseRenewer.close();
@@ -224,6 +231,7 @@ export class ProcessPort implements NodePort {
     const { clock, log } = this.#options;
     connection.monitor(withUnrefTimers(clock), (message) => log({ level: "warn", message, fields: {} }));
     for (const call of [this.#authSubscription, this.#announcement]) if (call !== undefined) connection.send(call);
+    if (this.#isStopping) connection.announceStop();
     void connection.ended.then(() =>
       this.#onStatus(leaderlessStatus(connection.status, { kind: "starting", phase: "locking", progress: 0 })),
     );

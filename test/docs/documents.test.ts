@@ -83,8 +83,7 @@ test("no example has `using` at the top level, where it would close its resource
 });
 
 test("no page or example handles a stop signal by hand, which misses a repeated signal or one during Engine.open", () => {
-  const byHand =
-    /\b(?:on|once|addListener)\((?:process, )?(?:["'`]SIG|signal\b)|\[["']SIG(?:INT|TERM)|^app\.enableShutdownHooks/m;
+  const byHand = /\b(?:on|once|addListener)\((?:process, )?(?:["'`]SIG|signal\b)|\[["']SIG(?:INT|TERM)/;
   for (const line of ['process.once("SIGTERM", stop)', 'once(process, "SIGINT")', 'for (const name of ["SIGINT"])'])
     assert.match(line, byHand);
   const programs = ["examples", "deploy"]

@@ -196,8 +196,7 @@ test("a replica that lacks the sealed backup's encryption key is rejected", asyn
 test("replicas that only dial wait for a cluster, reach each other, and survive the replacement of its voter", async (context) => {
   const { logs, open } = await createDeployment(context);
   const peer = { listen: false, joinKey } as const;
-  // The second closes after its cluster has ended, and then waits for its whole deadline.
-  const opening = Promise.all([open(0, { peer }), open(1, { peer, closeTimeoutMs: 3_000 })]);
+  const opening = Promise.all([open(0, { peer }), open(1, { peer })]);
   await until(() => logs.some((line) => line.includes("a replica that only dials does not start one")));
   const old = await open(2);
   const [a, b] = await opening;
@@ -219,6 +218,7 @@ test("replicas that only dial wait for a cluster, reach each other, and survive 
   await next.close();
   assert.ok(logs.some((line) => line.startsWith("sealed the backup")));
   await b.close();
+  assert.ok(!logs.some((line) => line.includes("failed to leave")), "the last one has waited for a leader until its deadline");
   await assert.rejects(open(3, { peer }), { code: "INCOMPATIBLE", message: /listens for peers, but this node only dials/ });
 });
 

@@ -58,3 +58,60 @@ test("after a signal, a pending Engine.open closes its engine and never settles"
   assert.match(program.stdout, /^closed$/m);
   assert.doesNotMatch(program.stdout, /started/);
 });
+
+test(
+  "a server stops listening at once, and functions run after the jobs, in reverse order",
+  { skip: NO_SIGNALS },
+  async (context) => {
+    const cwd = writeApplication(`
+    import { createServer } from "node:http";
+    const open = () => Engine.open({ dataDir: "memory:", thread: "inline", handleSignals: true, closeTimeoutMs: 600_000 });
+    const [engine, other] = [await open(), await open()];
+    const server = createServer().listen(0).on("close", () => console.log("server closed"));
+    engine.onShutdown(() => console.log("first registered"));
+    engine.onShutdown(() => sleep(50).then(() => console.log("last registered")));
+    engine.onShutdown(server);
+    try { engine.onShutdown({ close() {} }); } catch ({ code }) { console.log(code); }
+    await other.queue("q").add("job");
+    other.queue("q").work(async () => {
+      process.kill(process.pid, "SIGTERM");
+      await once(server, "close");
+      await sleep(100);
+      console.log("job done");
+    });`);
+    const program = startApplication(context, cwd);
+    assert.deepEqual([await program.exited, program.stderr], [0, ""]);
+    assert.match(program.stdout, /^INVALID_ARGUMENT\n[^]*server closed\njob done\nlast registered\nfirst registered\n$/);
+  },
+);
+
+const OTHER_HANDLERS = {
+  "exits at once": ["process.exit(7);", 7],
+  "uses the engine, and exits later": [`await sleep(200); await engine.put("k", ""); process.exit(7);`, 7],
+  "sends the signal again": [`await sleep(200); await engine.put("k", ""); process.kill(process.pid, "SIGTERM");`, 0],
+  "closes the engine, and leaves the exit to Node.js": ["await engine.close();", 0],
+} as const;
+
+for (const [behavior, [code, status]] of Object.entries(OTHER_HANDLERS)) {
+  test(`both finish if another signal handler ${behavior}`, { skip: NO_SIGNALS }, async (context) => {
+    const cwd = writeApplication(`
+      process.once("SIGTERM", async () => { ${code} });
+      const engine = await Engine.open({ dataDir: "memory:", thread: "inline", handleSignals: true, closeTimeoutMs: 600_000 });
+      engine.onShutdown(() => sleep(10).then(() => console.log("cleaned up")));
+      process.on("exit", () => console.log("exits as", engine.state.kind));
+      process.kill(process.pid, "SIGTERM");`);
+    const program = startApplication(context, cwd);
+    assert.deepEqual([await program.exited, program.stderr], [status, ""]);
+    assert.match(program.stdout, /cleaned up\nexits as closed/);
+  });
+}
+
+test("a signal handler that never ends the process is reported, and delays it only", { skip: NO_SIGNALS }, async (context) => {
+  const cwd = writeApplication(`
+    process.on("SIGTERM", () => setInterval(() => {}, 1_000));
+    await Engine.open({ dataDir: "memory:", thread: "inline", handleSignals: true, closeTimeoutMs: 500 });
+    process.kill(process.pid, "SIGTERM");`);
+  const program = startApplication(context, cwd);
+  assert.equal(await program.exited, 0);
+  assert.match(program.stderr, /another handler of SIGTERM had not ended the process/);
+});

@@ -83,6 +83,25 @@ test("busy processes that share a directory seal in time, also with engines that
   assert.deepEqual([statuses, isSealed()], [[0, 0], true], processes.map(({ stderr }) => stderr).join(""));
 });
 
+test("a replica whose processes are signaled together hands over its vote without a takeover", OPTIONS, async (context) => {
+  const { s3, startReady } = await createDeployment(context);
+  const cwd = writeApplication(`
+    const engine = await Engine.open({ handleSignals: true, log: ({ message }) => console.log(message) });
+    engine.onShutdown(() => sleep(Number(process.env.BUSY_MS ?? 0)));`);
+  const other = await startReady(
+    writeApplication(`${OPEN} process.stdin.on("data", () => engine.increment("n").then(console.log));`),
+  );
+  const peer = `http://127.0.0.1:${(await freePorts(1))[0]}`;
+  const same = { D_ENGINE_NAME: "b", D_ENGINE_LISTEN_PEER_URLS: peer, D_ENGINE_CLOSE_TIMEOUT: "60s" };
+  const processes = [await startReady(cwd, same), await startReady(cwd, { ...same, BUSY_MS: "1500" })];
+  for (const { child } of processes) child.kill("SIGTERM");
+  assert.deepEqual(await Promise.all(processes.map(({ exited }) => exited)), [0, 0]);
+  assert.equal(processes[1]!.stdout.match(/attached to the node/g)!.length, 1);
+  other.child.stdin!.write("\n");
+  await other.waitForOutput(/^1$/m);
+  assert.ok(![...s3.objects.keys()].some((name) => name.includes("tiebreakers/")));
+});
+
 test("a process that is left to seal, but cannot take over the node in time, exits with status 1", OPTIONS, async (context) => {
   const { s3, startReady } = await createDeployment(context);
   const cwd = writeApplication(OPEN);

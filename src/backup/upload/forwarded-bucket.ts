@@ -48,18 +48,26 @@ export function forwardBucket(bucket: Bucket): ForwardedBucket {
   return { kind: "forwarded", url: bucket.url, hasEpoch: bucket.readEpoch !== undefined, port };
 }
 
-export function openForwardedBucket({ url, hasEpoch, port }: ForwardedBucket): Bucket {
-  const pending = new Map<number, (response: BucketResponse) => void>();
+export interface RedirectableBucket extends Bucket {
+  /** Sends all requests to another copy of the bucket, also those in flight, which may therefore run twice. */
+  redirect(to: ForwardedBucket): void;
+}
+
+export function openForwardedBucket({ url, hasEpoch, port }: ForwardedBucket): RedirectableBucket {
+  const pending = new Map<number, { readonly request: unknown; onResponse(response: BucketResponse): void }>();
   let nextId = 0;
-  port.on("message", (response: BucketResponse) => pending.get(response.id)!(response));
+  const receive = (response: BucketResponse): void => pending.get(response.id)!.onResponse(response);
+  port.on("message", receive);
   const call = <T>(method: BucketMethod, name?: string, bytes?: Uint8Array, visit?: (object: ListedObject) => void): Promise<T> =>
     new Promise((resolve, reject) => {
-      pending.set(nextId, ({ id, objects, result, error }) => {
+      const request = [nextId, method, name, bytes];
+      const onResponse = ({ id, objects, result, error }: BucketResponse): void => {
         if (objects !== undefined) return objects.forEach((object) => visit!(object));
         pending.delete(id);
         return error === undefined ? resolve(result as T) : reject(fromWire(error));
-      });
-      port.postMessage([nextId++, method, name, bytes], []);
+      };
+      pending.set(nextId++, { request, onResponse });
+      port.postMessage(request, []);
     });
   return {
     url,
@@ -70,5 +78,10 @@ export function openForwardedBucket({ url, hasEpoch, port }: ForwardedBucket): B
     delete: (name) => call("delete", name),
     readEpoch: hasEpoch ? () => call("readEpoch") : undefined,
     close: () => port.close(),
+    redirect: (to) => {
+      port.off("message", receive);
+      port = to.port.on("message", receive);
+      for (const { request } of pending.values()) port.postMessage(request, []);
+    },
   };
 }

@@ -1,5 +1,5 @@
 /** Starts an engine's continuous backup: on its own thread, or on this one if the node runs inline. */
-import { Worker } from "node:worker_threads";
+import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_threads";
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { asEngineError, messageOf, toWire } from "../../errors.ts";
@@ -19,12 +19,25 @@ import { prepareBucket } from "../buckets/bucket-source.ts";
 import type { Bucket } from "../buckets/bucket.ts";
 import type { BucketAddress } from "../buckets/open-bucket.ts";
 import { forwardBucket } from "./forwarded-bucket.ts";
-import type { S3Credentials } from "../../client/backup-access.ts";
+import type { S3Credentials, StoreSource } from "../../client/backup-access.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import { toThreadAddress } from "../buckets/thread-address.ts";
+import type { SealTemplate } from "./exit-seal.ts";
 
 /** Delay before a backup thread that has crashed is replaced. */
 const BACKUP_THREAD_RESTART_MS = 5_000;
 
+export interface ExitSealOptions {
+  readonly id: MemberId;
+  readonly template: SealTemplate;
+  /** Undefined if the ledger is in the backup's store. */
+  readonly ledgerSource: StoreSource | undefined;
+  readonly timeoutMs: number;
+}
+
 export interface RunningBackup {
+  /** Blocks while the backup thread seals the cluster. Returns why it has not, or undefined. Nothing may run afterward. */
+  sealAtExit?(options: ExitSealOptions): string | undefined;
   /** See Uploader.flush(). */
   flush(options?: FlushOptions): Promise<boolean>;
   stop(): void;
@@ -58,7 +71,8 @@ export async function prepareBackup(
     checkThreadFile(file);
     const address = isPortableBucket(url) ? resolveBucketAddress(url) : undefined;
     const loadCredentials = createCredentialsLoader(credentials);
-    start = (bucket, host) => new BackupThread(file, { bucket, address, loadCredentials, encryptionKey, policy }, host);
+    const target = { source: url, address, loadCredentials, encryptionKey, policy };
+    start = (bucket, host) => new BackupThread(file, { ...target, bucket }, host);
   } else {
     const { createUploader } = await import("./create-uploader.ts");
     start = (bucket, host) => createUploader({ bucket, encryptionKey, policy }, host);
@@ -72,6 +86,7 @@ export async function prepareBackup(
 }
 
 interface ThreadTarget extends UploadTarget {
+  readonly source: StoreSource;
   /** With an address, the thread opens the bucket itself. */
   readonly address: BucketAddress | undefined;
   readonly loadCredentials: () => Promise<S3Credentials>;
@@ -99,6 +114,19 @@ class BackupThread implements RunningBackup {
     return new Promise((resolve) => this.#flushes.push(resolve));
   }
 
+  sealAtExit({ ledgerSource = this.#target.source, ...request }: ExitSealOptions): string | undefined {
+    if (this.#worker === undefined) return "its backup has stopped";
+    const [backup, ledger] = [toThreadAddress(this.#target.source), toThreadAddress(ledgerSource)];
+    if (backup === undefined || ledger === undefined) return "its store is usable only on the application's thread";
+    const { port1, port2: result } = new MessageChannel();
+    const isDone = new Int32Array(new SharedArrayBuffer(4));
+    const addresses = { backup, ledger: ledgerSource === this.#target.source ? undefined : ledger };
+    this.#worker.postMessage({ kind: "seal", ...request, ...addresses, result, isDone } satisfies ToBackupWorker, [result]);
+    Atomics.wait(isDone, 0, 0, request.timeoutMs);
+    const response = receiveMessageOnPort(port1);
+    return response === undefined ? "that takes more than half a second" : (response.message as string | undefined);
+  }
+
   stop(): void {
     this.#restart?.cancel();
     void this.#worker?.terminate();
@@ -122,6 +150,8 @@ class BackupThread implements RunningBackup {
         for (const resolve of this.#flushes.splice(0)) resolve(false);
       });
       worker.unref();
+      // The process may exit before the thread has asked for them.
+      if (address.kind === "s3") this.#sendCredentials();
     } catch (error) {
       this.#onFailed(error);
     }
@@ -136,6 +166,10 @@ class BackupThread implements RunningBackup {
   #onMessage(message: FromBackupWorker): void {
     if (message.kind === "log") return this.#host.log(message.record);
     if (message.kind === "flushed") return this.#flushes.shift()?.(message.isComplete);
+    this.#sendCredentials();
+  }
+
+  #sendCredentials(): void {
     this.#target.loadCredentials().then(
       (credentials) => this.#post({ kind: "credentials", credentials }),
       (error: unknown) => this.#post({ kind: "noCredentials", error: toWire(asEngineError(error)) }),

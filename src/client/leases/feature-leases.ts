@@ -8,15 +8,13 @@
  */
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Undo } from "../../host/cancellation.ts";
-import { addExitHandler } from "../../host/node-exit.ts";
+import { addExitHandler, EXIT_WAIT_MS_MAX } from "../../host/node-exit.ts";
 import type { LeaseDeadline } from "../../protocol/leases/lease-deadline.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
 import type { LocalLease } from "./local-lease.ts";
 
-/** Maximum delay of an exit while its leases are revoked. Revoking takes one write, so this is reached only in an outage. */
-const EXIT_WAIT_MS_MAX = 500;
 /**
  * How long an exiting member then stays in its cluster. The replicas that take over its work need a few writes, for example to
  * claim its jobs. Without its vote, those would wait for an election or for a pair's tiebreaker.

@@ -8,7 +8,7 @@ import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { LeaseId } from "../kv.ts";
 import { LeasePool } from "./lease-pool.ts";
 import { IS_FEATURE_LEASE, type InternalCalls } from "../internal-calls.ts";
-import type { CloseOptions, ShutdownHandler } from "../background-work.ts";
+import type { CloseOptions, ShutdownHandler, ShutdownServer } from "../background-work.ts";
 import type { CloseDeadline } from "../close-deadline.ts";
 import type { LogRecord, ClientSettings } from "../settings.ts";
 import { closedError } from "./feature-errors.ts";
@@ -213,11 +213,15 @@ export class Scope implements WorkControl {
   }
 
   /** Throws INVALID_ARGUMENT. */
-  onShutdown(cleanup: ShutdownHandler): void {
-    if (typeof cleanup !== "function") throw invalidArgument("cleanup", "must be a function");
+  onShutdown(target: ShutdownServer | ShutdownHandler): void {
+    // A pool may have a close() too, and must not be closed first.
+    if (typeof target !== "function" && (typeof target?.close !== "function" || typeof target.listening !== "boolean"))
+      throw invalidArgument("target", "must be a function, or a server such as the result of Express's app.listen()");
     if (this.signals === undefined)
       throw invalidArgument("handleSignals", "must be true, or onShutdown() would never run anything");
-    this.signals.addCleanup(cleanup);
+    if (typeof target === "function") this.signals.addCleanup(target);
+    // The only error says that another handler has closed the server too.
+    else this.signals.addServer(() => new Promise<void>((resolve) => target.close(() => resolve())));
   }
 
   /** Makes the next close() take effect even if the client is shared, and makes it wait for `drained`. */

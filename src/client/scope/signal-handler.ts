@@ -6,15 +6,25 @@ import { checkSignal } from "../validation.ts";
 import type { SignalHandling } from "../work-control.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { Cancellation, onAbort } from "../../host/cancellation.ts";
-import { raceTimer } from "../../host/clock.ts";
+import { raceTimer, withUnrefTimers } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { getStopSignals, printStopProblem, type Stoppable } from "../../host/node-stop-signals.ts";
 import { closedError } from "./feature-errors.ts";
-import { scopeOf } from "./scope.ts";
+import { scopeOf, type Scope } from "./scope.ts";
+
+/**
+ * What follows the grace period has three equal parts: aborted functions settle, the cleanup runs if it has not yet, and it
+ * reacts to its signal.
+ */
+const ABORT_WAIT_PARTS = 3;
+/** How long an uncaught exception may wait for a replica that is still opening to leave or seal its cluster. */
+const CRASH_WHILE_OPENING_MS_MAX = 5_000;
 
 export class SignalHandler implements Stoppable, SignalHandling {
   /** How long a signal waits for a client that is still opening. */
   openingTimeoutMs: number = CLOSE_TIMEOUT_MS_DEFAULT;
+  /** Whether a cluster may depend on the client before it has opened. */
+  usesDiscovery = false;
   /**
    * This thread's engines on the same data directory. They are closed too, or one would take over the node and
    * then exit without leaving the cluster.
@@ -24,7 +34,10 @@ export class SignalHandler implements Stoppable, SignalHandling {
   readonly #clock = createNodeClock();
   readonly #abortOpening = new AbortController();
   readonly #cleanups: ShutdownHandler[] = [];
+  readonly #servers: (() => unknown)[] = [];
   readonly #graceOver = new Cancellation();
+  readonly #cleanupOver = new Cancellation();
+  #hasCleanedUp = false;
   #opening: Promise<Client> | undefined;
   #client: Client | undefined;
 
@@ -60,65 +73,119 @@ export class SignalHandler implements Stoppable, SignalHandling {
     }
   }
 
+  addServer(close: () => unknown): void {
+    if (this.isStopping) void this.#closeServer(close);
+    else this.#servers.push(close);
+  }
+
   addCleanup(cleanup: ShutdownHandler): void {
-    if (this.isStopping) void this.#run(cleanup);
+    if (this.#hasCleanedUp) void this.#runCleanup(cleanup);
     else this.#cleanups.push(cleanup);
   }
 
-  /** Keeps handling signals if there are onShutdown() functions, because the application's server must still be stopped. */
+  /** Keeps handling signals if onShutdown() was used, because the application must still be stopped. */
   onClosed(): void {
-    if (this.#cleanups.length === 0) this.#signals.delete(this);
+    if (this.#servers.length + this.#cleanups.length === 0) this.#signals.delete(this);
   }
 
   onCrash(): Promise<void> | undefined {
-    return this.#client && scopeOf(this.#client).host.resign?.();
+    if (this.#client !== undefined) return scopeOf(this.#client).host.resign?.();
+    return this.usesDiscovery ? this.#cancelOpening(CRASH_WHILE_OPENING_MS_MAX) : undefined;
   }
 
   onFailed(reason: string): void {
     this.#signals.fail?.(reason);
   }
 
-  async drain(hurry: AbortSignal): Promise<void> {
-    if (this.#client === undefined) return this.#abortOpening.abort();
+  async finishWork(hurry: AbortSignal): Promise<void> {
+    if (this.#client === undefined) return;
     const deadline = scopeOf(this.#client).deadline!;
     deadline.start();
-    const createReason = (): EngineError => closedError("client");
-    this.#graceOver.cancelAfter(this.#clock, deadline.graceMs, createReason);
-    this.#graceOver.cancelOnAbort(hurry, createReason);
-    const finished = Promise.all(this.#cleanups.map((cleanup) => this.#run(cleanup)));
+    // The timer must not hide that the other handlers have nothing left to do.
+    this.#graceOver.cancelAfter(withUnrefTimers(this.#clock), deadline.graceMs, createAbortReason);
+    this.#graceOver.cancelOnAbort(hurry, createAbortReason);
+    const servers = this.#servers.map((close) => this.#closeServer(close));
+    const work = this.#scopes().map((scope) => {
+      scope.references = 1;
+      return scope.closeWork({ signal: hurry });
+    });
+    await Promise.all([...servers, ...work]);
+  }
+
+  /** The handler of version 1.0.0-rc.2 passes no `finished`. */
+  async drain(hurry: AbortSignal, finished: Promise<unknown> = this.finishWork(hurry)): Promise<void> {
+    if (this.#client === undefined) return;
+    const partMs = scopeOf(this.#client).deadline!.abortWaitMs / ABORT_WAIT_PARTS;
     await Promise.race([finished, this.#graceOver.wait()]);
-    if ((await raceTimer(this.#clock, deadline.abortWaitMs, finished)) === undefined)
+    await raceTimer(this.#clock, partMs, finished);
+    this.#clock.setTimer(partMs, () => this.#cleanupOver.cancelWith(this.#graceOver));
+    // Like destructors, the functions run in reverse order. Once time is up, they no longer wait for each other.
+    const running: Promise<void>[] = [];
+    for (let cleanup; (cleanup = this.#cleanups.pop()) !== undefined;) {
+      running.push(this.#runCleanup(cleanup));
+      await Promise.race([running.at(-1), this.#cleanupOver.wait()]);
+    }
+    this.#hasCleanedUp = true;
+    if ((await raceTimer(this.#clock, partMs, Promise.all(running))) === undefined)
       printStopProblem("an onShutdown function has not finished in time; it must stop when its signal aborts");
   }
 
-  async #run(cleanup: ShutdownHandler): Promise<void> {
-    const { signal } = this.#graceOver;
+  async #closeServer(close: () => unknown): Promise<void> {
+    const undo = this.#graceOver.onCancel(() => printStopProblem("a server has not closed within the grace period"));
+    try {
+      await close();
+    } catch (error) {
+      printStopProblem(`failed to close a server: ${describeError(error)}`);
+    }
+    undo();
+  }
+
+  async #runCleanup(cleanup: ShutdownHandler): Promise<void> {
+    const { signal } = this.#cleanupOver;
     try {
       await cleanup({ signal });
     } catch (error) {
       const isAbort = signal.aborted && (error === signal.reason || (error as Error | undefined)?.cause === signal.reason);
-      if (!isAbort)
-        printStopProblem(`an onShutdown function failed: ${(error instanceof Error && error.stack) || messageOf(error)}`);
+      if (!isAbort) printStopProblem(`an onShutdown function failed: ${describeError(error)}`);
     }
   }
 
   async close(drained: Promise<unknown>, hurry: AbortSignal): Promise<void> {
-    if (this.#client !== undefined) {
-      const clients = new Set([this.#client, ...[...this.siblings].map(({ engine }) => engine)]);
-      for (const client of clients) scopeOf(client).prepareExit(drained);
-      const results = await Promise.allSettled([...clients].map((client) => client.close({ signal: hurry })));
-      for (const result of results) if (result.status === "rejected") throw result.reason;
-      return;
-    }
-    // The cluster may already depend on a replica that is still opening, so an aborted Engine.open leaves or seals the cluster
-    // before it rejects. Wait for that.
+    if (this.#client === undefined) return await this.#cancelOpening(this.openingTimeoutMs);
+    // Until then, the application may call close() itself, which would deadlock if it had to wait for `drained`.
+    await Promise.race([drained, this.#graceOver.wait()]);
+    const scopes = this.#scopes();
+    for (const scope of scopes) scope.prepareExit(drained);
+    const results = await Promise.allSettled(scopes.map(({ client }) => client.close({ signal: hurry })));
+    for (const result of results) if (result.status === "rejected") throw result.reason;
+  }
+
+  remainingMs(): number {
+    return this.#client === undefined ? this.openingTimeoutMs / 2 : scopeOf(this.#client).deadline!.endsAt - this.#clock.now();
+  }
+
+  #scopes(): Scope[] {
+    return [...new Set([this.#client!, ...[...this.siblings].map(({ engine }) => engine)])].map((client) => scopeOf(client));
+  }
+
+  /** The cluster may already depend on the replica, so an aborted Engine.open leaves or seals it before it rejects. */
+  async #cancelOpening(timeoutMs: number): Promise<void> {
+    this.#abortOpening.abort();
     const closed = this.#opening!
       .then((client) => client.close())
       .catch((error: unknown) => {
         if (!EngineError.is(error, "ABORTED")) throw error;
       });
     const hasClosed = closed.then(() => true);
-    if ((await raceTimer(this.#clock, this.openingTimeoutMs, hasClosed)) === undefined)
-      throw new Error(`still opening after closeTimeoutMs (${this.openingTimeoutMs} ms); exiting without closing`);
+    if ((await raceTimer(this.#clock, timeoutMs, hasClosed)) === undefined)
+      throw new Error(`still opening after closeTimeoutMs (${timeoutMs} ms); exiting without closing`);
   }
+}
+
+function createAbortReason(): EngineError {
+  return closedError("client");
+}
+
+function describeError(error: unknown): string {
+  return (error instanceof Error && error.stack) || messageOf(error);
 }

@@ -5,6 +5,7 @@
  */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { hedge } from "../../backup/hedge.ts";
+import type { SealTemplate } from "../../backup/upload/exit-seal.ts";
 import type { FlushOptions } from "../../backup/upload/upload-term.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { EngineError, messageOf } from "../../errors.ts";
@@ -97,6 +98,16 @@ export class Replica implements Departure {
     return state.kind === "ready" && self?.role === "learner" && !self.promotable && !node.staysLearner;
   }
 
+  /** Whether the cluster no longer depends on what this replica does, because it has ended or has gone on without it. */
+  get isDone(): boolean {
+    return this.#hasSealed || this.#hasEnded || this.#agent?.hasLost === true || this.status.state.kind === "removed";
+  }
+
+  /** Undefined without a backup. */
+  get sealTemplate(): SealTemplate | undefined {
+    return this.#context.backup && this.#agent?.ledger.describeSeal(this.#agent.generation.number);
+  }
+
   /** If the node has lost a tiebreak while it was down, resolves only once it has failed. Rejects as the ledger does. */
   async checkWins(): Promise<void> {
     if (this.#agent === undefined) return;
@@ -163,7 +174,8 @@ export class Replica implements Departure {
       reason = "the node has stopped";
       return this.status.state.kind === "removed";
     };
-    if (await raceTimer(this.#clock, timeoutMs, attempt()).catch(() => false)) return;
+    const left = Promise.race([attempt(), this.#waitForSealByPeer(deadline)]);
+    if (await raceTimer(this.#clock, timeoutMs, left).catch(() => false)) return;
     if (this.#hasSealed) return;
     const voters = this.#members.filter(({ role }) => role === "voter");
     const isLast = voters.length === 1 && voters[0]!.id === this.engine.memberId;
@@ -172,6 +184,24 @@ export class Replica implements Departure {
       ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
       : "failed to leave the cluster";
     this.#log("warn", message, { reason });
+  }
+
+  /**
+   * Resolves to true if the ledger has a seal while this member has no leader. It has then missed the seal, and nobody is left to
+   * confirm its departure. Otherwise it never settles.
+   */
+  #waitForSealByPeer(deadline: number): Promise<boolean> {
+    const agent = this.#agent;
+    return new Promise((resolve) => {
+      const poll = (): void => {
+        if (agent === undefined || this.#isStopped || this.#clock.now() >= deadline) return;
+        this.#clock.setTimer(DISCOVERY_POLL_MS_MIN, poll).unref?.();
+        if (this.status.leader !== undefined) return;
+        const onResult = (isSealed: boolean): void => (isSealed ? resolve(true) : undefined);
+        this.#context.ledger!.has(agent.generation.number, "seal").then(onResult, () => {}); // The next poll tries again.
+      };
+      poll();
+    });
   }
 
   /** Completes a seal that is in the log. It is idempotent, and waits for as long as the uploads fail. */

@@ -19,6 +19,7 @@ import type { DiscoveryHost } from "./startup-context.ts";
 import { Ledger } from "../ledger/ledger.ts";
 import { watchRegions } from "../ledger/region-watch.ts";
 import { type MemberOpening, openRejoiningEngine } from "../running/rejoining-port.ts";
+import { watchExit } from "../running/exit-listener.ts";
 import type { Replica } from "../running/replica.ts";
 import { findUnsafeSettings } from "../platform/unsafe-settings.ts";
 import { prepareBucket } from "../../backup/buckets/bucket-source.ts";
@@ -101,6 +102,7 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
     });
     replica.onStopped = closeBuckets;
     warnOfErrors(internalsOf(replica.engine)!.status);
+    watchExit(replica, discovery);
     regions?.reportTo(replica.engine);
     return replica;
   } catch (error) {

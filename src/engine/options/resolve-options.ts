@@ -118,6 +118,10 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
     /** Called when a recovery replaces the node. `joined` resolves once the next one is ready, and rejects if there is none. */
     onRejoining?(joined: Promise<void>): void;
     hasSuccessor?(): boolean;
+    /** Whether a successor would take over if this thread exited now. */
+    outlivesExit?(): boolean;
+    /** Whether every successor has begun to close too. */
+    areSuccessorsStopping?(): boolean;
     /** Called when the engine closes. Returns whether another engine goes on running the member. */
     handOver?(options: { readonly leave?: boolean | undefined } | undefined): boolean;
   };

@@ -121,6 +121,8 @@ class AttachedProcess implements AttachmentPort {
   readonly #node: ConnectionNode;
   #attachment: Attachment | undefined;
   #isSuccessor = false;
+  #isElsewhere = false;
+  #isStopping = false;
   #isWelcomed = false;
   #isAccepted = false;
 
@@ -171,6 +173,7 @@ class AttachedProcess implements AttachmentPort {
       if (!this.#socket.writable) return;
       if (this.#attachment === undefined) this.#onHello(message as ProcessHello);
       else if (message.kind === "ping") this.pong();
+      else if (message.kind === "stopping") this.#onStopping();
       else if (!isSharedCall(message)) this.#rejectCall(message);
       else if ("call" in message && threadOfCall(message.call) !== this.#attachment.thread) this.#socket.destroy();
       else if (message.kind === "close" && !this.#leaveSuccession()) this.#socket.destroy();
@@ -196,17 +199,29 @@ class AttachedProcess implements AttachmentPort {
       return;
     }
     this.#isSuccessor = isSuccessor;
+    this.#isElsewhere = isSuccessor && pid !== this.#description.pid;
+    if (this.#isElsewhere) this.#succession.countElsewhere(1);
     this.#isWelcomed = true;
     // An engine in the host's own process cannot be the standby, because it would die with the host.
     if (pid !== undefined && pid !== this.#description.pid) this.#node.candidates.add(this);
     this.#attachIfDue();
   }
 
+  #onStopping(): void {
+    if (!this.#isSuccessor || this.#isStopping) return;
+    this.#isStopping = true;
+    this.#succession.countStopping(1);
+  }
+
   /** Returns false if the host already relies on this process to take over. */
   #leaveSuccession(): boolean {
-    const wasSuccessor = this.#isSuccessor;
+    if (!this.#isSuccessor) return true;
     this.#isSuccessor = false;
-    return !wasSuccessor || this.#succession.remove();
+    if (this.#isElsewhere) this.#succession.countElsewhere(-1);
+    // In this order, the host never sees this process as a successor that stays.
+    const isReleased = this.#succession.remove();
+    if (this.#isStopping) this.#succession.countStopping(-1);
+    return isReleased;
   }
 
   #rejectCall({ kind, call }: { readonly kind: string; readonly call?: unknown }): void {

@@ -47,7 +47,8 @@ export interface ProcessWelcome extends HostDescription {
   readonly protocol: number;
 }
 
-export type FromProcess = ProcessHello | { readonly kind: "ping" } | ToNode;
+/** With "stopping", a successor says that it has begun to close, so that a closing host waits for it instead of handing over. */
+export type FromProcess = ProcessHello | { readonly kind: "ping" | "stopping" } | ToNode;
 export type ToProcess = ProcessWelcome | StandbyNotice | { readonly kind: "pong" } | FromNode;
 
 type Shape = { readonly [field: string]: "number" | "string" | "boolean" | "bytes" | "array" | Shape };

@@ -10,14 +10,19 @@
  * which came first.
  */
 const RESIGNED: number = 1 << 30;
+const SUCCESSORS = 0;
+/** The number of successors that have begun to close. It is only a hint, so it has a word of its own. */
+const STOPPING = 1;
+/** The number of successors in other processes than the host's. */
+const ELSEWHERE = 2;
 
 export class Succession {
   readonly memory: SharedArrayBuffer;
-  readonly #word: Int32Array;
+  readonly #words: Int32Array;
 
-  constructor(memory: SharedArrayBuffer = new SharedArrayBuffer(4)) {
+  constructor(memory: SharedArrayBuffer = new SharedArrayBuffer(12)) {
     this.memory = memory;
-    this.#word = new Int32Array(memory);
+    this.#words = new Int32Array(memory);
   }
 
   /** Returns false if the host has resigned, as does remove(). */
@@ -30,17 +35,33 @@ export class Succession {
   }
 
   get hasSuccessor(): boolean {
-    return (Atomics.load(this.#word, 0) & ~RESIGNED) > 0;
+    return (Atomics.load(this.#words, SUCCESSORS) & ~RESIGNED) > 0;
+  }
+
+  countElsewhere(by: 1 | -1): void {
+    Atomics.add(this.#words, ELSEWHERE, by);
+  }
+
+  get hasSuccessorElsewhere(): boolean {
+    return Atomics.load(this.#words, ELSEWHERE) > 0;
+  }
+
+  countStopping(by: 1 | -1): void {
+    Atomics.add(this.#words, STOPPING, by);
+  }
+
+  get areAllStopping(): boolean {
+    return Atomics.load(this.#words, STOPPING) >= (Atomics.load(this.#words, SUCCESSORS) & ~RESIGNED);
   }
 
   /** Returns whether there is a successor. */
   resign(): boolean {
-    return (Atomics.or(this.#word, 0, RESIGNED) & ~RESIGNED) > 0;
+    return (Atomics.or(this.#words, SUCCESSORS, RESIGNED) & ~RESIGNED) > 0;
   }
 
   #change(by: number): boolean {
     // Only the host's resignation can intervene.
-    const count = Atomics.load(this.#word, 0);
-    return count < RESIGNED && Atomics.compareExchange(this.#word, 0, count, count + by) === count;
+    const count = Atomics.load(this.#words, SUCCESSORS);
+    return count < RESIGNED && Atomics.compareExchange(this.#words, SUCCESSORS, count, count + by) === count;
   }
 }

@@ -127,6 +127,10 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     queueMicrotask(() => this.emit({ kind: "failed", call: call.call, error }));
   }
 
+  announceStop(): void {
+    this.#write({ kind: "stopping" });
+  }
+
   /** Does nothing. The router's pings serve to switch to another member, but there is no other node here. See monitor(). */
   ping(): void {}
 

@@ -1,0 +1,36 @@
+/** The guide to Next.js as it is written, under `next start`, on PostgreSQL. */
+import assert from "node:assert/strict";
+import { cpSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { CliProcess } from "../../src/cli/test/processes.ts";
+import { ROOT } from "../support/paths.ts";
+import { findPeer, PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { assertStopsAndResumes, GUIDE_PRELUDE, readExamples } from "./framework-guides.ts";
+
+const NEXTJS = findPeer("NEXTJS", "nextjs");
+const skip = WITHOUT_POSTGRES || (NEXTJS === undefined && "run scripts/install-peers.sh nextjs");
+const NEXT = "node_modules/next/dist/bin/next";
+
+test("the guide to Next.js finishes a request and a job, and seals", { skip, timeout: 600_000 }, async (context) => {
+  const server = await PostgresServer.start();
+  context.after(() => server.close());
+  // Turbopack does not follow links that leave the project.
+  const cwd = temporaryDirectory();
+  const install = (from: string, name: string): void => cpSync(from, path.join(cwd, "node_modules", name), { recursive: true });
+  install(path.join(NEXTJS!, "node_modules"), "");
+  for (const name of ["dist", "package.json"]) install(path.join(ROOT, name), `d-engine/${name}`);
+  for (const name of readdirSync(path.join(ROOT, "node_modules")))
+    if (/^(?:pg|postgres-|split2|xtend|croner)/.test(name)) install(path.join(ROOT, "node_modules", name), name);
+  const [route, instrumentation] = readExamples("nextjs");
+  mkdirSync(path.join(cwd, "app/invitations"), { recursive: true });
+  writeFileSync(path.join(cwd, "package.json"), JSON.stringify({ type: "module" }));
+  writeFileSync(path.join(cwd, "app/invitations/route.js"), route!);
+  writeFileSync(path.join(cwd, "instrumentation.js"), GUIDE_PRELUDE + instrumentation!);
+  const environment = { NEXT_TELEMETRY_DISABLED: "1" };
+  const build = new CliProcess(context, [NEXT, "build"], { command: [process.execPath], cwd, environment });
+  assert.equal(await build.exited, 0, build.stdout + build.stderr);
+
+  await assertStopsAndResumes(context, { cwd, args: [NEXT, "start"], url: server.url, status: 143, toBody: (to) => to });
+});
