@@ -1,6 +1,6 @@
 /** The guide to Next.js as it is written, under `next start`, on PostgreSQL. */
 import assert from "node:assert/strict";
-import { cpSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
@@ -13,6 +13,8 @@ const NEXTJS = findPeer("NEXTJS", "nextjs");
 const skip = WITHOUT_POSTGRES || (NEXTJS === undefined && "run scripts/install-peers.sh nextjs");
 const NEXT = "node_modules/next/dist/bin/next";
 
+type Manifest = { readonly dependencies?: Readonly<Record<string, string>> };
+
 test("the guide to Next.js finishes a request and a job, and seals", { skip, timeout: 600_000 }, async (context) => {
   const server = await PostgresServer.start();
   context.after(() => server.close());
@@ -21,8 +23,20 @@ test("the guide to Next.js finishes a request and a job, and seals", { skip, tim
   const install = (from: string, name: string): void => cpSync(from, path.join(cwd, "node_modules", name), { recursive: true });
   install(path.join(NEXTJS!, "node_modules"), "");
   for (const name of ["dist", "package.json"]) install(path.join(ROOT, name), `d-engine/${name}`);
-  for (const name of readdirSync(path.join(ROOT, "node_modules")))
-    if (/^(?:pg|postgres-|split2|xtend|croner)/.test(name)) install(path.join(ROOT, "node_modules", name), name);
+  const installed = new Set<string>();
+  const installDependencies = (directory: string): void => {
+    const { dependencies = {} } = JSON.parse(readFileSync(path.join(directory, "package.json"), "utf8")) as Manifest;
+    for (const name of Object.keys(dependencies)) installPackage(name);
+  };
+  const installPackage = (name: string): void => {
+    const directory = path.join(ROOT, "node_modules", name);
+    if (installed.has(name) || !existsSync(directory)) return;
+    installed.add(name);
+    install(directory, name);
+    installDependencies(directory);
+  };
+  installDependencies(ROOT);
+  installPackage("pg");
   const [route, instrumentation] = readExamples("nextjs");
   mkdirSync(path.join(cwd, "app/invitations"), { recursive: true });
   writeFileSync(path.join(cwd, "package.json"), JSON.stringify({ type: "module" }));

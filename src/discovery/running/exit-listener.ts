@@ -21,10 +21,12 @@ export function watchExit(replica: Replica, { storeSource, recoversAutomatically
     const voters = replica.status.members.members.filter(({ role }) => role === "voter");
     if (replica.isDone || !voters.some(({ id }) => id === engine.memberId)) return undefined;
     if (settings.sharing?.outlivesExit?.() === true) return undefined;
+    const isLast = voters.length === 1;
+    // Without a backup, the others could not seal either.
+    if (!isLast && replica.sealTemplate === undefined) return undefined;
     const deadline = context.clock.now() + EXIT_WAIT_MS_MAX;
     // By then, the revocation of the leases has been sent. A sealed cluster would reject it.
     return () => {
-      const isLast = voters.length === 1;
       const reason = isLast ? seal(Math.max(0, deadline - context.clock.now())) : undefined;
       if (isLast && reason === undefined) return;
       printAtExit(describeUnsealedExit({ clusterId: engine.clusterId, isLast, recoversAutomatically, reason }));
