@@ -13,6 +13,7 @@ import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { restartsOnWrite } from "../host/node-file-watchers.ts";
 import { isBuildStep } from "../host/node-process.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/node-standby-thread.ts";
@@ -89,6 +90,7 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
         handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
         handler.usesDiscovery = resolved.discovery !== undefined;
       }
+      warnIfWatched(resolved.node.directory, completed.log);
       const engine = await openSharedEngine(completed, resolved, handler);
       warnIfAlone(engine, completed, platform);
       return engine;
@@ -245,5 +247,15 @@ function warnIfAlone(engine: Engine, options: EngineOptions, platform: HostingPl
   const message =
     "this engine is a cluster of its own, and shares no locks or data with other replicas: " +
     `${cause}, but has no \`discovery\`, \`join\` or \`bootstrap\`. ${remedy}. If a single instance is intended, ${optOut}`;
+  logOrWarn(log, { level: "warn", message, fields: {} }, message);
+}
+
+/** Runs before the first write, because the restart follows that at once. */
+function warnIfWatched(directory: string | undefined, log: EngineOptions["log"]): void {
+  // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings
+  if (directory === undefined || !restartsOnWrite(process.env, directory)) return;
+  const message =
+    `pm2 restarts this process after every write to ${directory}, unless ignore_watch lists it. ` +
+    "Rename it to .d-engine-data, which pm2 does not watch, and omit dataDir";
   logOrWarn(log, { level: "warn", message, fields: {} }, message);
 }

@@ -35,9 +35,10 @@ const EXIT_CHECK_MS_MAX = 1_000;
 const LEASE_IDS_PER_SECRET = 2 ** 24;
 /** Maximum number of concurrent revocations, so that they leave capacity for the application's calls. */
 const REVOCATIONS_IN_FLIGHT_MAX = 256;
-const RECORD_NAME = /^leases-([\da-f]{32})\.json$/;
+/** 1.0.0-rc.2 added the extension, which makes nodemon restart the application. */
+const RECORD_NAME = /^leases-([\da-f]{32})(?:\.json)?$/;
 
-const recordPath = (directory: string, secret: string): string => `${directory}/leases-${secret}.json`;
+const recordName = (secret: string): string => `leases-${secret}`;
 
 /** Every user can see a socket's name, so it must not reveal the secret. The name encrypts a block that no lease ID uses. */
 function socketName(secret: string): string {
@@ -81,7 +82,7 @@ export class ProcessLeaseIds {
   }
 
   close(): void {
-    for (const secret of this.#secrets) removeRecord(this.#directory, secret);
+    for (const secret of this.#secrets) removeRecord(this.#directory, recordName(secret), secret);
     for (const socket of this.#sockets.splice(0)) socket.close();
   }
 
@@ -101,7 +102,7 @@ export class ProcessLeaseIds {
     if (socket !== undefined) this.#sockets.push(socket);
     const record: StoredRecord = { ...identity, socket: socket?.identity };
     try {
-      writeFileSync(recordPath(this.#directory, secret), JSON.stringify(record), { flag: "wx", mode: 0o600 });
+      writeFileSync(`${this.#directory}/${recordName(secret)}`, JSON.stringify(record), { flag: "wx", mode: 0o600 });
     } catch (error) {
       warn(messageOf(error));
     }
@@ -109,6 +110,7 @@ export class ProcessLeaseIds {
 }
 
 interface LeaseRecord {
+  readonly name: string;
   readonly secret: string;
   readonly pid: number;
   readonly state: ProcessState;
@@ -173,21 +175,21 @@ export class LeaseReaper {
 
   /** Resolves with whether other processes remain to be watched. */
   async #sweep(): Promise<boolean> {
-    const secrets = readdirSync(this.#directory).flatMap((name) => RECORD_NAME.exec(name)?.[1] ?? []);
-    const records = await Promise.all(secrets.map((secret) => this.#readRecord(secret)));
+    const names = readdirSync(this.#directory).filter((name) => RECORD_NAME.test(name));
+    const records = await Promise.all(names.map((name) => this.#readRecord(name)));
     // Nothing will ever confirm the exit of an unknown process, so each new host drops such records once they have no leases.
     const due = records.filter(({ state }) => state === "exited" || (state === "unknown" && this.#isFirstSweep));
     // A call that waits for a quorum would keep the process alive in spite of unref().
     const { kind } = this.#client.state;
     if (due.length > 0 && kind !== "ready" && kind !== "full") return true;
     const leases = due.length === 0 ? [] : await this.#client.leases.list();
-    for (const { secret, pid, state } of due) {
+    for (const { name, secret, pid, state } of due) {
       const held = generatedWith(secret, leases);
       if (state === "unknown" && held.length > 0) continue;
       assert(state === "exited" || held.length === 0, "leases are revoked only once their process has exited");
       for (let i = 0; i < held.length; i += REVOCATIONS_IN_FLIGHT_MAX)
         await Promise.all(held.slice(i, i + REVOCATIONS_IN_FLIGHT_MAX).map((id) => this.#revoke(id)));
-      removeRecord(this.#directory, secret);
+      removeRecord(this.#directory, name, secret);
       const fields = { pid, leases: held.length };
       if (held.length > 0) this.#log({ level: "info", message: "released the locks and tasks of a dead process", fields });
     }
@@ -203,18 +205,19 @@ export class LeaseReaper {
     }
   }
 
-  async #readRecord(secret: string): Promise<LeaseRecord> {
+  async #readRecord(name: string): Promise<LeaseRecord> {
+    const secret = RECORD_NAME.exec(name)![1]!;
     try {
-      const record = JSON.parse(readFileSync(recordPath(this.#directory, secret), "utf8")) as StoredRecord;
+      const record = JSON.parse(readFileSync(`${this.#directory}/${name}`, "utf8")) as StoredRecord;
       const { scope, pid, socket } = record;
       let state = checkProcess(record);
       if (state === "unknown" && socket !== undefined)
         state = await checkLivenessSocket(this.#directory, socketName(secret), socket);
-      return { secret, pid, state, isOwn: scope === ownProcessIdentity().scope && pid === ownProcessIdentity().pid };
+      return { name, secret, pid, state, isOwn: scope === ownProcessIdentity().scope && pid === ownProcessIdentity().pid };
     } catch (error) {
       // A power failure can leave the file empty. One that cannot be read now is checked again.
       const state = (error as NodeJS.ErrnoException).syscall === undefined ? "unknown" : "running";
-      return { secret, pid: 0, state, isOwn: false };
+      return { name, secret, pid: 0, state, isOwn: false };
     }
   }
 }
@@ -228,7 +231,7 @@ function generatedWith(secret: string, leases: readonly LeaseId[]): LeaseId[] {
 }
 
 /** If this fails, a later host removes it. */
-function removeRecord(directory: string, secret: string): void {
-  const paths = [`${directory}/${socketName(secret)}`, recordPath(directory, secret)];
+function removeRecord(directory: string, name: string, secret: string): void {
+  const paths = [`${directory}/${socketName(secret)}`, `${directory}/${name}`];
   bestEffort(() => paths.forEach((path) => rmSync(path, { force: true })));
 }

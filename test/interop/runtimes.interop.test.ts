@@ -62,7 +62,7 @@ const SCENARIOS = {
 for (const [runtime, command] of Object.entries(RUNTIMES)) {
   for (const [scenario, title] of Object.entries(SCENARIOS)) {
     test(`on ${runtime}, ${title}`, options, async (context) => {
-      for (const name of ["d-engine-data", "bucket", "from-snapshot", "from-bucket"])
+      for (const name of [".d-engine-data", "bucket", "from-snapshot", "from-bucket"])
         rmSync(file(name), { recursive: true, force: true });
       const addresses = Object.values(await freeAddresses(["a", "b", "c"]));
       const application = start(context, command, "application.mjs", scenario, ...addresses);

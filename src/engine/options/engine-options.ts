@@ -286,7 +286,8 @@ export interface EngineOptions {
 export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /**
    * The data directory, created if missing: a path, a file: URL, or "memory:", which persists nothing. Defaults to
-   * D_ENGINE_DATA_DIR, or else to "d-engine-data" in the working directory. Do not store other files in it.
+   * D_ENGINE_DATA_DIR, or else to ".d-engine-data" in the working directory ("d-engine-data" if that exists). Do not store
+   * other files in it.
    */
   readonly dataDir?: string | URL | undefined;
   /** If neither this nor a variable sets a peer option, the node forms a single-member cluster. */

@@ -127,7 +127,13 @@ test("changing the options after the call has no effect", async () => {
   const options = { env: { D_ENGINE_NAME: "n1" }, peer: { listen: "a:1" }, join: ["b:1"] };
   const completed = complete(options);
   options.peer.listen = options.join[0] = options.env.D_ENGINE_NAME = "changed";
-  assert.deepEqual(await completed, { dataDir: "d-engine-data", name: "n1", peer: { listen: "a:1" }, join: ["b:1"], limits: {} });
+  assert.deepEqual(await completed, {
+    dataDir: ".d-engine-data",
+    name: "n1",
+    peer: { listen: "a:1" },
+    join: ["b:1"],
+    limits: {},
+  });
 });
 
 test("empty variables, those of etcd, of the server and of Kubernetes Services set no option", async () => {
@@ -137,7 +143,7 @@ test("empty variables, those of etcd, of the server and of Kubernetes Services s
     D_ENGINE_SERVICE_HOST: "10.0.0.1",
   };
   const env = { ...links, D_ENGINE_JOIN: "", ETCD_NAME: "etcd", D_ENGINE_LOG_LEVEL: "loud", D_ENGINE_FORCE_NEW_CLUSTER: "false" };
-  assert.deepEqual(await complete({ env }), { dataDir: "d-engine-data" });
+  assert.deepEqual(await complete({ env }), { dataDir: ".d-engine-data" });
   assert.deepEqual(loadConfig(serve.parseLine([]).line, links).notices, []);
 
   const records: LogRecord[] = [];
@@ -226,5 +232,5 @@ test("the same program runs alone without variables, and as a cluster with them"
     }),
   );
   await Promise.all([start({}).waitForOutput(/members: 1,1,1/), ...replicas.map((app) => app.waitForOutput(/members: 2,1,1/))]);
-  for (const dataDir of ["d-engine-data", "n1", "n2"]) assert.ok(existsSync(path.join(cwd, dataDir, "identity")), dataDir);
+  for (const dataDir of [".d-engine-data", "n1", "n2"]) assert.ok(existsSync(path.join(cwd, dataDir, "identity")), dataDir);
 });

@@ -5,9 +5,8 @@ import { invalidArgument } from "../../errors.ts";
 import { detectHostingPlatform, type HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { EngineOptions, OpenOptions } from "../options/engine-options.ts";
+import { defaultDataDir } from "./default-data-dir.ts";
 
-/** Not "data", which many applications have for their own files. Relative to the working directory. */
-const DATA_DIR_DEFAULT = "d-engine-data";
 /** Nesting of the deepest option, `audit.omit[0].users`. */
 const OPTION_DEPTH_MAX = 5;
 
@@ -27,7 +26,11 @@ export async function withEnvironment<T>(
     ([name, value]) => name.startsWith("D_ENGINE_") && value !== undefined && value !== "",
   );
   const platformMs = platformCloseTimeoutMs(env || {});
-  const openWithDefaults = ({ dataDir = DATA_DIR_DEFAULT, closeTimeoutMs = platformMs, ...rest }: OpenOptions): Promise<T> =>
+  const openWithDefaults = ({
+    dataDir = defaultDataDir(options.log),
+    closeTimeoutMs = platformMs,
+    ...rest
+  }: OpenOptions): Promise<T> =>
     open({ ...rest, dataDir, closeTimeoutMs } as EngineOptions, env === false ? undefined : detectHostingPlatform(env));
   if (variables.length === 0) return openWithDefaults(options);
   // The caller may change its objects while the module loads.
