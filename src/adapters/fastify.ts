@@ -67,7 +67,7 @@ function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = 
  * and is closed before any of those hooks runs. If the client has `handleSignals`, a signal closes the application.
  *
  * @example
- * await app.register(dEnginePlugin, { open: () => Engine.open({ dataDir: "./data" }), healthPath: "/readyz" });
+ * await app.register(dEnginePlugin, { open: () => Engine.open(), healthPath: "/readyz" });
  */
 export const dEnginePlugin: FastifyPluginAsync<DEnginePluginOptions> = Object.assign(register, {
   // The properties that fastify-plugin would set. They make the decoration visible outside the plugin, and let other plugins

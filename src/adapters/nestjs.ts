@@ -168,7 +168,7 @@ export class DEngineModule {
    * or not, starts after the last `onApplicationBootstrap` hook, and is closed before the first `onModuleDestroy` hook.
    *
    * @example
-   * DEngineModule.forRoot({ open: () => Engine.open({ dataDir: "./data" }), queues: { mail: {} } })
+   * DEngineModule.forRoot({ open: () => Engine.open(), queues: { mail: {} } })
    */
   static forRoot(options: DEngineModuleOptions): DynamicModule {
     checkOptions(options, MODULE_OPTIONS, "options");

@@ -24,8 +24,8 @@ export class CloseDeadline {
   startedAt: number | undefined;
   /** Called when closing begins. */
   onStart: (() => void) | undefined;
-  /** How long aborted functions have to settle. */
-  readonly abortWaitMs: number;
+  /** How long aborted functions have to settle. Background work reads it when it is created. */
+  abortWaitMs: number;
   /** The default grace period, which is also the longest if the deadline is known. */
   readonly graceMs: number;
   readonly #clock: Clock;

@@ -12,10 +12,11 @@ import { EngineError, messageOf } from "../errors.ts";
 import { raceTimer, withUnrefTimers } from "./clock.ts";
 import { DUPLICATE_SIGNAL_WINDOW_MS } from "./limits.ts";
 import { createNodeClock } from "./node-clock.ts";
+import { detectFileWatcher } from "./node-file-watchers.ts";
 import { closeConnectionsAfterResponses, OtherHandlers } from "./node-other-handlers.ts";
 
-/** The grace period under `node --watch`, where a developer waits for the restart. */
-const WATCH_GRACE_MS = 100;
+/** The grace period under a file watcher, where a developer waits for the restart. */
+const WATCH_GRACE_MS = 50;
 /** How long a terminal stays silent after Ctrl+C. An idle engine closes sooner. */
 const STOP_HINT_DELAY_MS = 1_000;
 /** How long the exit waits for a slow reader of the process's output. */
@@ -37,6 +38,8 @@ export interface Stoppable {
 
 interface StopSignals {
   readonly isStopping: boolean;
+  /** Whether a file watcher runs this process in development. */
+  readonly isWatched?: boolean;
   add(stoppable: Stoppable): void;
   delete(stoppable: Stoppable): void;
   /** Stops as on a signal, with status 1. */
@@ -57,6 +60,10 @@ export function printStopProblem(message: string): void {
 }
 
 class ProcessStopSignals implements StopSignals {
+  // oxlint-disable-next-line node/no-process-env -- some watchers announce themselves only here
+  readonly #watcher = detectFileWatcher(process.env);
+  // oxlint-disable-next-line node/no-process-env -- the convention of the ecosystem
+  readonly isWatched = this.#watcher !== undefined && process.env["NODE_ENV"] !== "production";
   readonly #stoppables = new Set<Stoppable>();
   readonly #hurry = new AbortController();
   #signaledAt: number | undefined;
@@ -81,6 +88,7 @@ class ProcessStopSignals implements StopSignals {
     // Windows reports Ctrl+Break and a closed console with these two.
     for (const signal of ["SIGINT", "SIGTERM", ...(process.platform === "win32" ? ["SIGBREAK", "SIGHUP"] : [])])
       emitter[method](signal, this.#onSignal);
+    if (this.#watcher === "nodemon") emitter[method]("SIGUSR2", this.#onSignal);
     emitter[method]("uncaughtExceptionMonitor", this.#onUncaught);
     // Listen only under pm2, because a listener would keep any other child process alive.
     // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings
@@ -147,8 +155,7 @@ class ProcessStopSignals implements StopSignals {
       if (EngineError.is(error, "CLOSED") || EngineError.is(error, "UNAVAILABLE")) return;
       this.#reportFailure(`uncaught exception during shutdown: ${(error instanceof Error && error.stack) || messageOf(error)}`);
     });
-    // oxlint-disable-next-line node/no-process-env -- `node --watch` announces itself only here
-    if (process.env["WATCH_REPORT_DEPENDENCIES"] !== undefined) setTimeout(() => this.#hurry.abort(), WATCH_GRACE_MS);
+    if (this.isWatched) setTimeout(() => this.#hurry.abort(), WATCH_GRACE_MS);
     else if (isInteractive)
       setTimeout(() => printStopProblem("closing; press Ctrl+C again to abort running work"), STOP_HINT_DELAY_MS);
     const hurry = this.#hurry.signal;

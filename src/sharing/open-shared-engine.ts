@@ -117,7 +117,8 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
   const directory = join(realPath, PROCESSES_DIRECTORY);
   let leaseIds: ProcessLeaseIds | undefined;
   const onClosed = (): void => {
-    leaseIds?.close();
+    // With the record, the next process need not wait for the TTL of a function that has ignored its signal.
+    if (handler?.isRestarting !== true) leaseIds?.close();
     removeIfEmpty(directory);
     release();
   };

@@ -17,6 +17,8 @@ import { scopeOf, type Scope } from "./scope.ts";
  * reacts to its signal.
  */
 const ABORT_WAIT_PARTS = 3;
+/** Their total under a file watcher, where a developer waits for the restart. */
+const WATCH_ABORT_WAIT_MS = 150;
 /** How long an uncaught exception may wait for a replica that is still opening to leave or seal its cluster. */
 const CRASH_WHILE_OPENING_MS_MAX = 5_000;
 
@@ -45,6 +47,11 @@ export class SignalHandler implements Stoppable, SignalHandling {
     return this.#signals.isStopping;
   }
 
+  /** Whether a file watcher is stopping the process, usually to start the next. */
+  get isRestarting(): boolean {
+    return this.isStopping && this.#signals.isWatched === true;
+  }
+
   /**
    * Settles like `open`, unless a signal has arrived. It then never settles, so that the application neither starts nor crashes
    * while the process stops.
@@ -60,6 +67,8 @@ export class SignalHandler implements Stoppable, SignalHandling {
       const client = await opening;
       // Beyond ENGINES_PER_PROCESS_MAX, Engine.open returns an engine that is already open and may have a handler of its own.
       const scope = scopeOf(client);
+      const deadline = scope.deadline!;
+      if (this.#signals.isWatched === true) deadline.abortWaitMs = Math.min(deadline.abortWaitMs, WATCH_ABORT_WAIT_MS);
       scope.signals ??= this;
       if (scope.signals === this) this.#client = client;
       else this.#signals.delete(this);
