@@ -12,8 +12,8 @@ test("the default directory is hidden and has no source file, and that of 1.0.0-
   context.after(() => process.chdir(previous));
   const messages: string[] = [];
   const use = async (action: (engine: Engine) => Promise<unknown>): Promise<void> => {
-    const engine = await Engine.open({ env: {}, log: ({ message }) => messages.push(message) });
-    await action(engine).finally(() => engine.close());
+    await using engine = await Engine.open({ env: {}, log: ({ message }) => messages.push(message) });
+    await action(engine);
   };
   const checkData = async (engine: Engine): Promise<void> => assert.equal((await engine.get("k"))?.text(), "1");
   await use(async (engine) => {

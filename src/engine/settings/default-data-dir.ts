@@ -1,4 +1,5 @@
 /** Chooses the data directory if no option or variable names one. It is relative to the working directory. */
+// oxlint-disable-next-line no-restricted-imports -- runs once, before the disk thread starts
 import { lstatSync } from "node:fs";
 import type { ClientSettings } from "../../client/settings.ts";
 import { bestEffort } from "../../host/best-effort.ts";
