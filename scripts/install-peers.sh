@@ -140,7 +140,9 @@ install_postgres() {
 # The queues that the outbox is compared with, and the database libraries that are not development dependencies.
 install_outbox() {
   npm install --prefix . --ignore-scripts --no-audit --no-fund \
-    pg-boss@12.40.0 graphile-worker@0.18.0 knex@3.3.0 prisma@7.10.1 @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1
+    pg-boss@12.40.0 graphile-worker@0.18.0 knex@3.3.0 prisma@7.10.1 @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1 \
+    @prisma/orm-postgres@8.0.1 typeorm@1.1.4 @mikro-orm/postgresql@7.2.16 sequelize@6.37.8 pg-promise@12.7.1 kysely@0.29.10 \
+    slonik@49.10.9 @electric-sql/pglite@0.6.4
   # Generating a client does not use the schema engine, which Prisma would download.
   printf 'generator client {\n  provider = "prisma-client-js"\n}\ndatasource db {\n  provider = "postgresql"\n}\n' >schema.prisma
   printf 'model Order {\n  id Int @id\n  @@map("orders")\n}\n' >>schema.prisma
