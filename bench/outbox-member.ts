@@ -14,11 +14,13 @@ export type OutboxSide = keyof typeof SIDES;
 
 export type OutboxLoad =
   | { readonly kind: "load"; readonly durationMs: number; readonly clients: number; readonly pauseMs: number }
+  | { readonly kind: "starts"; readonly count: number }
   | { readonly kind: "work" | "isRelay" };
 
+/** The times are those of now(), by order. */
 export interface OutboxResult {
-  readonly seconds: number;
-  readonly latenciesMs: readonly number[];
+  readonly startedAt: number;
+  readonly committedAt: readonly number[];
 }
 
 type AddJob = (client: pg.PoolClient, data: { readonly order: number }) => Promise<unknown>;
@@ -28,7 +30,11 @@ const [CONCURRENCY, BATCH_SIZE] = [24, 100];
 const { DATABASE_URL: connectionString, OUTBOX_LIBRARIES, OUTBOX_SIDE } = process.env;
 const load = createRequire(`${OUTBOX_LIBRARIES}/`);
 const pool = new pg.Pool({ connectionString, max: 16, idleTimeoutMillis: 0 });
-let onStarted = (_order: number): void => {};
+/** In milliseconds. All processes of a machine share this clock. */
+const now = (): number => Number(process.hrtime.bigint()) / 1e6;
+/** When each job's handler started, by order. */
+const starts = new Map<number, number>();
+const onStarted = (order: number): void => void starts.set(order, now());
 let isRelay = (): boolean => true;
 let startWorker = (): unknown => undefined;
 
@@ -75,36 +81,44 @@ const SIDES = {
   "no job": async (): Promise<AddJob> => async (_client, data) => onStarted(data.order),
   "d-engine, one replica": (): Promise<AddJob> => openEngine("one"),
   "d-engine, two replicas": (): Promise<AddJob> => openEngine("two"),
+  "d-engine, worker on the other replica": (): Promise<AddJob> => openEngine("apart"),
   "graphile-worker": (): Promise<AddJob> => openGraphileWorker({}),
   "graphile-worker, batching": (): Promise<AddJob> =>
     openGraphileWorker({ localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 }),
   "pg-boss, notify and batches": (): Promise<AddJob> => openPgBoss(),
 };
 
+/** Waits for this many handlers, and then forgets them. */
+async function takeStarts(count: number): Promise<number[]> {
+  while (starts.size < count) await sleep(1);
+  const times = Array.from({ length: count }, (_, order) => starts.get(order)!);
+  starts.clear();
+  return times;
+}
+
 async function handle(command: OutboxLoad | CommonCommand): Promise<unknown> {
   if (command.kind === "work") return void startWorker();
+  if (command.kind === "starts") return await takeStarts(command.count);
   if (command.kind !== "load") return isRelay();
   const { durationMs, clients, pauseMs } = command;
-  const [committedAt, latenciesMs, startedAt] = [[] as number[], [] as number[], performance.now()];
-  onStarted = (order) => void latenciesMs.push(performance.now() - committedAt[order]!);
+  const [committedAt, startedAt] = [[] as number[], now()];
   let next = 0;
   const produce = async (): Promise<void> => {
     const client = await pool.connect();
-    while (performance.now() < startedAt + durationMs) {
+    while (now() < startedAt + durationMs) {
       const order = next++;
       await client.query("BEGIN");
       await client.query("INSERT INTO orders DEFAULT VALUES");
       await addJob(client, { order });
       // A handler can start before the response to COMMIT has been read.
-      committedAt[order] = performance.now();
+      committedAt[order] = now();
       await client.query("COMMIT");
       if (pauseMs > 0) await sleep(pauseMs * (0.5 + Math.random()));
     }
     client.release();
   };
   await Promise.all(Array.from({ length: clients }, produce));
-  while (latenciesMs.length < next) await sleep(1);
-  return { seconds: (performance.now() - startedAt) / 1_000, latenciesMs } satisfies OutboxResult;
+  return { startedAt, committedAt } satisfies OutboxResult;
 }
 
 const addJob = await serveCommands(SIDES[OUTBOX_SIDE as OutboxSide], handle);

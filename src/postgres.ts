@@ -7,7 +7,14 @@ import type { PostgresConnection } from "./postgres/connection.ts";
 export type { PostgresStoreOptions };
 export type { PgConnection, PostgresConnection, PostgresJsConnection } from "./postgres/connection.ts";
 export { openOutbox } from "./features/queues/adapters/outbox/outbox.ts";
-export type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./features/queues/adapters/outbox/outbox-api.ts";
+export type {
+  Outbox,
+  OutboxBacklog,
+  OutboxOptions,
+  OutboxTransaction,
+  PgliteInstance,
+  SqlExecutor,
+} from "./features/queues/adapters/outbox/outbox-api.ts";
 
 const STORE_OPTIONS: ReadonlySet<string> = new Set(["prefix", "tableSchema"]);
 

@@ -22,6 +22,8 @@ const REQUIRED = [
   "chaos/pair/postgres-rounds",
   "chaos/outbox",
   "adapters/outbox.interop",
+  "adapters/outbox-table.interop",
+  "adapters/outbox-transactions.interop",
   "interop/postgres.interop",
   "interop/s3.interop",
   "adapters/session-stores.interop",

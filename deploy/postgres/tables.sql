@@ -15,7 +15,7 @@ CREATE TABLE IF NOT EXISTS d_engine.d_engine_objects (
 );
 GRANT SELECT, INSERT, DELETE ON d_engine.d_engine_objects TO :"role";
 
--- For openOutbox().
+-- For openOutbox(). A role that is used only for the transactions passed to add() needs only USAGE and INSERT.
 CREATE TABLE IF NOT EXISTS d_engine.d_engine_outbox (
   id uuid PRIMARY KEY DEFAULT pg_catalog.gen_random_uuid(),
   outbox text NOT NULL,
@@ -25,6 +25,8 @@ CREATE TABLE IF NOT EXISTS d_engine.d_engine_outbox (
   held_in text NOT NULL DEFAULT '',
   job bytea NOT NULL,
   added_at timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp(),
-  UNIQUE (outbox, held_in, position)
+  xid xid8 NOT NULL DEFAULT pg_catalog.pg_current_xact_id(),
+  UNIQUE (outbox, held_in, position),
+  UNIQUE (xid, position)
 );
 GRANT SELECT, INSERT, UPDATE, DELETE ON d_engine.d_engine_outbox TO :"role";

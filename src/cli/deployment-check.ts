@@ -1,14 +1,19 @@
 /**
- * Tries a replica's stores and peer port without starting it. It writes only temporary objects, so its cluster may be running.
+ * Tries a replica's stores and peer port without starting it. It writes only tables and temporary objects, so its cluster may be
+ * running.
  */
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { prepareBucket } from "../backup/buckets/bucket-source.ts";
-import { invalidArgument, messageOf } from "../errors.ts";
+import { EngineError, invalidArgument, messageOf } from "../errors.ts";
 import { parseMemberEndpoints } from "../host/address.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { listenAt } from "../host/node-listener.ts";
 import { createNodeRandom } from "../host/node-random.ts";
+import { isPostgresUrl } from "../postgres/connection.ts";
+import { Database } from "../postgres/database.ts";
+import { createOutboxTable, prepareOutboxTable } from "../postgres/outbox-schema.ts";
+import { checkTableSchema, readUrlParameter } from "../postgres/table.ts";
 import { resolveOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { Ledger, withoutSocketPaths } from "../discovery/ledger/ledger.ts";
@@ -19,10 +24,15 @@ const CHECK_CLUSTER_ID = "0000000000000000";
 /** Timeout for reaching another replica's check, and the interval between searches for such checks. */
 const CHECK_DIAL_MS = 1_000;
 
+interface CheckOptions {
+  readonly stop: AbortSignal | undefined;
+  readonly outboxUrl: string | undefined;
+}
+
 /**
  * Yields a line for each step that passes, and rejects at the first that fails. It also tries other checks until `stop` aborts.
  */
-export async function* checkReplica(env: NodeJS.ProcessEnv, stop: AbortSignal | undefined): AsyncGenerator<string> {
+export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }: CheckOptions): AsyncGenerator<string> {
   const { node, discovery, backup } = await withEnvironment({ env }, async (options, host) => resolveOptions(options, host));
   if (discovery?.storeSource === undefined)
     throw invalidArgument("D_ENGINE_DISCOVERY", "must be the URL of a bucket or database");
@@ -44,9 +54,28 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, stop: AbortSignal | 
       servers.push(...(await listenAt(() => createServer(greet), endpoint).catch(rejectPort)).servers);
     if (listen !== undefined && !(await canReach(advertise))) throw new Error(`${advertise} does not lead to ${listen}`);
     yield listen === undefined ? "this replica only dials" : `listening on ${listen}, and advertising ${advertise}`;
+    const databaseUrl = outboxUrl ?? sources.filter((source) => typeof source === "string").find(isPostgresUrl);
+    if (databaseUrl !== undefined) yield await checkOutbox(databaseUrl, { isRequired: outboxUrl !== undefined });
     if (stop !== undefined) yield* reachOthers(new Ledger(buckets[0]!), advertise, stop);
   } finally {
     for (const each of [...servers, ...buckets]) each.close();
+  }
+}
+
+/** Does what openOutbox() does to its table. A deployment without an outbox needs neither that nor the privilege to create it. */
+async function checkOutbox(url: string, { isRequired }: { readonly isRequired: boolean }): Promise<string> {
+  const schema = checkTableSchema(readUrlParameter(url, "tableSchema"), "--outbox");
+  const database = new Database(url, "--outbox");
+  const table = createOutboxTable(database, schema);
+  try {
+    await prepareOutboxTable(database, table);
+    return `${table.name} in ${database.url} is ready for an outbox`;
+  } catch (error) {
+    if (isRequired || !EngineError.is(error, "PERMISSION_DENIED")) throw error;
+    if ((await table.findAll()).some(({ name, isReadable }) => name === table.name || isReadable)) throw error;
+    return `no outbox has been used here, and openOutbox() would fail: ${error.message}`;
+  } finally {
+    database.close();
   }
 }
 

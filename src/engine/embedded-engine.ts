@@ -179,6 +179,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       tracing,
       metrics: new Map(),
       clusterId: () => this.clusterId,
+      discoveryLocation: settings.discoveryLocation,
       ancestorId: () => status.node.ancestorId ?? this.clusterId,
       deadline: new CloseDeadline(clock, settings),
       ...settings.sharing?.features,

@@ -28,6 +28,8 @@ export const createHash: typeof crypto.createHash = lazy(() => loadCrypto().crea
 export const createHmac: typeof crypto.createHmac = lazy(() => loadCrypto().createHmac);
 export const createPrivateKey: typeof crypto.createPrivateKey = lazy(() => loadCrypto().createPrivateKey);
 export const randomFillSync: typeof crypto.randomFillSync = lazy(() => loadCrypto().randomFillSync);
+/** For an ID in a real database, which the seeded Random of a test cluster would repeat in every test. */
+export const randomUuid = (): string => loadCrypto().randomUUID();
 export const parseX509 = (certificate: crypto.BinaryLike): crypto.X509Certificate =>
   new (loadCrypto().X509Certificate)(certificate);
 
@@ -44,6 +46,10 @@ export const checkServerIdentity: typeof tls.checkServerIdentity = lazy(() => lo
 export const connectTls: typeof tls.connect = lazy(() => loadTls().connect);
 export const createSecureContext: typeof tls.createSecureContext = lazy(() => loadTls().createSecureContext);
 export const createTlsServer: typeof tls.createServer = lazy(() => loadTls().createServer);
+
+/** Returns the CommonJS modules that have been loaded, by path. */
+export const getRequireCache = (): NodeJS.Require["cache"] =>
+  process.getBuiltinModule("node:module").createRequire(process.execPath).cache;
 
 const crc32: typeof zlib.crc32 = lazy(() => process.getBuiltinModule("node:zlib").crc32);
 /** Node.js 20 and 22 return 0 instead of `crc` for an empty view that has no memory behind it. */

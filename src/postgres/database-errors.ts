@@ -6,6 +6,7 @@ export const SQL_STATES = {
   readOnly: "25006",
   serializationFailure: "40001",
   insufficientPrivilege: "42501",
+  undefinedColumn: "42703",
   undefinedTable: "42P01",
 } as const;
 

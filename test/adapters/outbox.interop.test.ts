@@ -1,172 +1,33 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
-import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
-import { after, before, describe, test, type TestContext } from "node:test";
+import { describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { connect, Engine, EngineError, type Client, type ConnectOptions, type EngineOptions, type Queue } from "d-engine";
-import { openOutbox, type Outbox, type OutboxOptions, type OutboxTransaction } from "d-engine/postgres";
+import { connect, Engine } from "d-engine";
+import { openOutbox } from "d-engine/postgres";
 import { serve } from "d-engine/server";
 import { createTestCluster } from "d-engine/testing";
-import { drizzle } from "drizzle-orm/node-postgres";
-import { drizzle as drizzleOnPostgresJs } from "drizzle-orm/postgres-js";
-import { CamelCasePlugin, Kysely, PostgresDialect } from "kysely";
 import pg from "pg";
-import postgres from "postgres";
 import { z } from "zod";
-import { extractBlocks, runBlocks } from "../docs/documents.ts";
 import { copyPackage } from "../support/edited-package.ts";
-import { findPeer, PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import {
+  createOutboxSuite,
+  isPoll,
+  openObservedPool,
+  openPool,
+  payloadsOf,
+  transact,
+  until,
+  untilBacklog,
+} from "../support/outbox-fixture.ts";
+import { PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { until as untilTrue } from "../../src/host/test/until.ts";
 
-const LIBRARIES = findPeer("OUTBOX_LIBRARIES", "outbox");
-const WITHOUT_LIBRARIES = LIBRARIES === undefined && "run scripts/install-peers.sh outbox";
-const PREFIX = "__d-engine/outboxes/default/";
-const NOT_OPEN = { code: "INVALID_ARGUMENT", message: /is not an open transaction/ };
-
-type Work = (transaction: OutboxTransaction) => Promise<unknown>;
-
-/** `root` is what a careless caller passes instead of the transaction. */
-interface Library {
-  readonly root: unknown;
-  transact(work: Work): Promise<unknown>;
-  end(): Promise<unknown>;
-}
-
-async function transact<T>(pool: pg.Pool, work: (client: pg.PoolClient) => Promise<T>): Promise<T> {
-  const client = await pool.connect();
-  try {
-    await client.query("BEGIN");
-    return await work(client).then(
-      (result) => client.query("COMMIT").then(() => result),
-      (error: unknown) => client.query("ROLLBACK").then(() => Promise.reject(error as Error)),
-    );
-  } finally {
-    client.release();
-  }
-}
-
-const openPool = (connectionString: string): pg.Pool => new pg.Pool({ connectionString }).on("error", () => {});
-
-const OPEN_LIBRARY: Readonly<Record<string, (url: string) => Library>> = {
-  pg: (url, root = openPool(url)) => ({ root, transact: (work) => transact(root, work), end: () => root.end() }),
-  "postgres.js": (url, root = postgres(url, { prepare: false, transform: postgres.camel })) => {
-    return { root, transact: (work) => root.begin(work), end: () => root.end() };
-  },
-  Drizzle: (url, root = drizzle(openPool(url))) => {
-    return { root, transact: (work) => root.transaction((outer) => outer.transaction(work)), end: () => root.$client.end() };
-  },
-  "Drizzle on postgres.js": (url, root = drizzleOnPostgresJs(postgres(url, { prepare: false }))) => {
-    return { root, transact: (work) => root.transaction(work), end: () => root.$client.end() };
-  },
-  Kysely: (url) => {
-    const root = new Kysely({ dialect: new PostgresDialect({ pool: openPool(url) }), plugins: [new CamelCasePlugin()] });
-    return { root, transact: (work) => root.transaction().execute(work), end: () => root.destroy() };
-  },
-  Knex: (connection) => {
-    type Knex = (options: object) => { transaction(work: Work): Promise<unknown>; destroy(): Promise<void> };
-    const root = (createRequire(`${LIBRARIES}/`)("knex") as Knex)({ client: "pg", connection });
-    return { root, transact: (work) => root.transaction(work), end: () => root.destroy() };
-  },
-  Prisma: (connectionString) => {
-    type Constructor = new (options: object) => { $transaction(work: Work): Promise<unknown>; $disconnect(): Promise<void> };
-    const load = createRequire(`${LIBRARIES}/`) as (name: string) => Record<"PrismaClient" | "PrismaPg", Constructor>;
-    const root = new (load("@prisma/client").PrismaClient)({
-      adapter: new (load("@prisma/adapter-pg").PrismaPg)({ connectionString }),
-    });
-    return { root, transact: (work) => root.$transaction(work), end: () => root.$disconnect() };
-  },
-};
-
-/** It leaves the CPU to the database between its polls. */
-const until = (condition: () => boolean | Promise<boolean>): Promise<void> =>
-  untilTrue(async () => (await condition()) || sleep(2, false));
-const payloadsOf = async (queue: Pick<Queue, "list">): Promise<unknown[]> =>
-  (await queue.list({ limit: 1_000 })).jobs.map(({ data }) => data);
-const untilBacklog = (outbox: Outbox, rows = 0): Promise<void> =>
-  until(async () =>
-    outbox.getBacklog().then(
-      (backlog) => backlog.rows === rows && backlog.heldRows === rows,
-      () => false,
-    ),
-  );
+const PREFIX = "__d-engine/outboxes/default/v2/";
 
 describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
-  let server: PostgresServer;
-  let bouncer: PgBouncer;
-  let databases = 0;
-  before(async () => {
-    server = await PostgresServer.start();
-    bouncer = await PgBouncer.start(server);
-  });
-  after(() => Promise.all([bouncer.close(), server.close()]));
-
-  /** Each test has a database of its own, behind PgBouncer. */
-  async function setUp(context: TestContext, options: Partial<EngineOptions> = {}) {
-    const database = `test${++databases}`;
-    await server.query(`CREATE DATABASE ${database}`);
-    const url = postgresUrl(bouncer.port, { database });
-    const [pool, errors, warnings] = [openPool(url), [] as EngineError[], [] as string[]];
-    const closers: (() => Promise<unknown>)[] = [() => pool.end()];
-    context.after(async () => {
-      for (const close of closers.toReversed()) await close();
-      await server.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1", [database]);
-    });
-    const openEngine = async (): Promise<Engine> => {
-      const log: EngineOptions["log"] = ({ message }) => void (message.startsWith("outbox") && warnings.push(message));
-      const opened = await Engine.open({ dataDir: "memory:", thread: "inline", log, ...options });
-      closers.push(() => opened.close());
-      return opened;
-    };
-    const open = (client: Client, more: Partial<OutboxOptions> = {}): Promise<Outbox> =>
-      openOutbox(client, { database: pool, onError: (error) => errors.push(error as EngineError), ...more });
-    const engine = await openEngine();
-    const outbox = await open(engine);
-    await until(() => outbox.state === "running");
-    const commit: (...rest: [Queue, unknown, object?]) => Promise<{ readonly id: string }> = (...rest) =>
-      transact(pool, (client) => outbox.add(client, ...rest));
-    const openRemote = async (more: Partial<ConnectOptions> = {}, connectTo = connect): Promise<Client> => {
-      const listener = await serve(engine, { listen: "127.0.0.1:0" });
-      closers.push(() => listener.close());
-      const remote = await connectTo({ endpoints: [...listener.addresses], ...more });
-      closers.push(() => remote.close());
-      return remote;
-    };
-    return { database, url, pool, engine, outbox, errors, warnings, closers, open, openEngine, openRemote, commit };
-  }
-
-  for (const [name, openLibrary] of Object.entries(OPEN_LIBRARY)) {
-    const skip = ["Knex", "Prisma"].includes(name) && WITHOUT_LIBRARIES;
-    test(`adds a job if a transaction of ${name} commits, and rejects its pool`, { skip }, async (context) => {
-      const { url, engine, outbox, errors, closers } = await setUp(context);
-      const [library, queue] = [openLibrary(url), engine.queue("q")];
-      closers.push(() => library.end());
-      const rolledBack = library.transact((tx) => outbox.add(tx, queue, "rolled back").then(() => assert.fail("rollback")));
-      await assert.rejects(rolledBack, { message: "rollback" });
-      await assert.rejects(outbox.add(library.root as never, queue, "pool"), NOT_OPEN);
-      await library.transact((tx) => outbox.add(tx, queue, { text: "é\0'\\" }, { group: "\0" }));
-      await untilBacklog(outbox);
-      assert.deepEqual([await payloadsOf(queue), errors], [[{ text: "é\0'\\" }], []]);
-    });
-  }
-
-  test("runs the code of its guide", { skip: WITHOUT_LIBRARIES }, async (context) => {
-    await server.query("CREATE TABLE orders (id int PRIMARY KEY)");
-    await runBlocks(context, extractBlocks("docs/guides/outbox.md"), { DATABASE_URL: server.url, OUTBOX_LIBRARIES: LIBRARIES! });
-  });
-
-  test("rejects a client without BEGIN, and an add that a ROLLBACK overtakes", async (context) => {
-    const { pool, engine, outbox } = await setUp(context);
-    const [client, queue] = [await pool.connect(), engine.queue("q")];
-    await assert.rejects(outbox.add(client, queue, 1), NOT_OPEN);
-    await client.query("BEGIN");
-    await Promise.all([assert.rejects(outbox.add(client, queue, 2), NOT_OPEN), client.query("ROLLBACK")]);
-    client.release();
-    await assert.rejects(outbox.add(undefined as never, queue, 3), { code: "INVALID_ARGUMENT", message: /^transaction/ });
-    await untilBacklog(outbox);
-    assert.deepEqual(await payloadsOf(queue), []);
-  });
+  const suite = createOutboxSuite();
+  const { setUp } = suite;
 
   test("applies the queue's schema, defaults, settings and options, and a rejected add leaves the transaction usable", async (context) => {
     const { pool, engine, outbox, openEngine } = await setUp(context, { limits: { maxRequestBytes: 50_000 } });
@@ -256,7 +117,8 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await worker.close();
     await untilBacklog(outbox);
     assert.equal(await engine.count({ prefix: `${PREFIX}receipts/` }), 256);
-    await pool.query("INSERT INTO d_engine.d_engine_outbox OVERRIDING SYSTEM VALUE SELECT * FROM deleted WHERE position > 14");
+    await pool.query(`UPDATE deleted SET xid = pg_current_xact_id();
+      INSERT INTO d_engine.d_engine_outbox OVERRIDING SYSTEM VALUE SELECT * FROM deleted WHERE position > 14`);
     // A restored database also issues its positions again.
     await untilBacklog(outbox);
     await pool.query("ALTER TABLE d_engine.d_engine_outbox ALTER position RESTART 270");
@@ -315,21 +177,18 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
 
   /** `library` is the build that the slow relay runs. */
   async function checkSlowRelay(context: TestContext, library = { connect, openOutbox }): Promise<void> {
-    const { url, pool, engine, outbox, open, openRemote } = await setUp(context);
+    const { directUrl, pool, engine, outbox, open, openRemote } = await setUp(context);
     await outbox.close();
     const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
     const worker = queue.work(() => {});
     /** Delays a batch until another relay has added its job, and that has completed and been removed. */
-    class SlowPool extends pg.Pool {}
-    SlowPool.prototype.query = async function (this: pg.Pool, statement: pg.QueryConfig) {
-      const result = await pg.Pool.prototype.query.bind(this)(statement);
-      if (!statement.text.startsWith("SELECT id") || result.rows.length === 0) return result;
+    const database = openObservedPool(directUrl, async (text, [row]) => {
+      if (!isPoll(text) || row![2] === null) return;
       await (await open(engine)).close();
       await until(() => worker.stats.completed > 0);
-      return result;
-    } as never;
+    });
     const remote = await openRemote({}, library.connect);
-    const slow = await library.openOutbox(remote, { database: new SlowPool({ connectionString: url }) });
+    const slow = await library.openOutbox(remote, { database });
     await transact(pool, (tx) => slow.add(tx, remote.queue("q"), "once"));
     await until(() => worker.stats.completed > 0);
     await slow.close();
@@ -441,14 +300,9 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   });
 
   test("slows its polls down while a long transaction keeps adding rows", async (context) => {
-    const { url, pool, engine, open } = await setUp(context);
+    const { directUrl, pool, engine, open } = await setUp(context);
     let reads = 0;
-    class CountingPool extends pg.Pool {}
-    CountingPool.prototype.query = function (this: pg.Pool, statement: pg.QueryConfig) {
-      if (statement.text.startsWith("SELECT id")) reads++;
-      return pg.Pool.prototype.query.bind(this)(statement);
-    } as never;
-    const outbox = await open(engine, { database: new CountingPool({ connectionString: url }) });
+    const outbox = await open(engine, { database: openObservedPool(directUrl, (text) => isPoll(text) && reads++) });
     await transact(pool, async (tx) => {
       const addUntil = (count: number) => until(() => outbox.add(tx, engine.queue("q"), 1).then(() => reads >= count));
       await addUntil(80);
@@ -537,22 +391,24 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await assert.rejects(commit(queue, 3), { code: "CLOSED" });
   });
 
-  test("reports a name that serves two databases, or two clusters", async (context) => {
-    const { pool, engine, errors, warnings, commit, open, openEngine } = await setUp(context);
-    const other = await open(await openEngine());
+  test("reports a name that serves two databases, or a cluster and its copy", async (context) => {
+    const { directUrl, pool, engine, errors, warnings, commit, open, openEngine } = await setUp(context);
+    const [copy, key] = [await openEngine(), "__d-engine/outboxes/default/deployment"];
+    await copy.put(key, (await engine.get(key))!.text());
+    const other = await open(copy, { database: directUrl });
     await until(() => other.state === "running");
     await pool.query(`CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(1); RETURN OLD; END $$;
       CREATE TRIGGER slow BEFORE DELETE ON d_engine.d_engine_outbox FOR EACH ROW EXECUTE FUNCTION slow()`);
     await commit(engine.queue("q"), 1);
     await until(() => warnings.some((warning) => /another cluster/.test(warning)));
-    await open(engine, { database: server.url });
+    await open(engine, { database: suite.server.url });
     assert.match(errors[0]!.message, /^name: is now used for .*\/postgres, so/);
   });
 
   test("gives a role without privileges the SQL to run, and rejects bad options", async (context) => {
     const { database, pool, engine, open } = await setUp(context);
     await pool.query(`CREATE ROLE limited LOGIN PASSWORD '${POSTGRES_PASSWORD}'; DROP TABLE d_engine.d_engine_outbox`);
-    const limited = openPool(postgresUrl(server.port, { user: "limited", database }));
+    const limited = openPool(postgresUrl(suite.server.port, { user: "limited", database }));
     const options = { database: limited, name: "limited" };
     await pool.query((await open(engine, options).then(() => "", String)).split("database: ")[1]!);
     const outbox = await open(engine, options);
@@ -562,7 +418,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     for (const bad of [{ database: undefined }, { database: new pg.Client() }, { name: "a/b" }, { relay: false }])
       await assert.rejects(open(engine, bad as never), { code: "INVALID_ARGUMENT" });
     await assert.rejects(open(engine, { database: postgresUrl(1) }), { code: "UNAVAILABLE" });
-    for (const misuse of [() => openOutbox(engine, server.url as never), () => Engine.open(server.url as never)])
+    for (const misuse of [() => openOutbox(engine, suite.server.url as never), () => Engine.open(suite.server.url as never)])
       await assert.rejects(misuse, { code: "INVALID_ARGUMENT", message: /got "postgres:\/\/test:\*\*\*@/ });
   });
 

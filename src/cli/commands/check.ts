@@ -30,10 +30,12 @@ const PROGRESS_BAR_WIDTH = 30;
 export const checkDeployment: CliCommand = defineCommand("check deployment")
   .description("Test the stores and the peer port that the D_ENGINE_ variables name. It needs no cluster, and starts none.")
   .option("--wait <time>", "For this long, also try to reach every other machine that runs this check with the same store")
+  .option("--outbox <url>", "Require an outbox to work in this database. Default: test the store, if it is a database")
   .runs(async (line, io) => {
     const signal = line.has("wait") ? withTimeoutSignal(io.signal, line.durationMs("wait")!) : undefined;
     const { checkReplica } = await import("../deployment-check.ts");
-    for await (const step of checkReplica(io.environment, signal)) await io.print(`ok: ${step}\n`);
+    const options = { stop: signal, outboxUrl: line.text("outbox") };
+    for await (const step of checkReplica(io.environment, options)) await io.print(`ok: ${step}\n`);
     return EXIT.ok;
   });
 

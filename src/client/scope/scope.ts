@@ -53,6 +53,8 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   clusterId(): string;
   /** Like clusterId(), but only a restore that may have lost writes changes it. A start from a sealed backup does not. */
   ancestorId(): string;
+  /** Set if the client knows where its cluster is discovered. See EngineSettings. */
+  readonly discoveryLocation?: string | undefined;
   /** Returns whether auth is enabled or, for a remote client, whether it has credentials. */
   usesAuth(): boolean;
   /** Gives up this member's vote before its process crashes. Returns undefined if there is nothing to do. */

@@ -1,6 +1,6 @@
 /** Validates the `discovery` option, and fills in the defaults that let every replica have the same options. */
 import { hostname, networkInterfaces, type NetworkInterfaceInfo } from "node:os";
-import { findBucketProblem, isPortableBucket } from "../../backup/options.ts";
+import { findBucketProblem, isObjectStore, isPortableBucket } from "../../backup/options.ts";
 import { describeValue } from "../../client/validation.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
@@ -100,6 +100,12 @@ function checkCombination({ dataDir, bootstrap, join, ifWiped, store, peer }: Re
     if (isSet) throw invalidArgument("discovery", `cannot be combined with ${what}`);
   if (peer !== undefined && (typeof peer !== "object" || peer === null))
     throw invalidArgument("peer", `must be an object, got ${describeValue(peer)}`);
+}
+
+/** Omits what may change while the deployment stays the same: credentials, endpoints, and the address of a database. */
+export function toDiscoveryLocation(source: StoreSource): string {
+  const url = typeof source === "string" ? source : isObjectStore(source) ? source.url : "postgres:";
+  return isPostgresUrl(url) ? `postgres:${/[?&]prefix=([^&]*)/.exec(url)?.[1] ?? ""}` : url.replace(/\/?(?:\?.*)?$/, "");
 }
 
 function parseDiscoveryUrl(url: StoreSource, port: number): Pick<ResolvedDiscovery, "storeSource" | "dnsAddress"> {

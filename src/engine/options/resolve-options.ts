@@ -37,7 +37,7 @@ import {
   isPlainRecord,
 } from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
-import { resolveDiscovery, type ResolvedDiscovery } from "./discovery-options.ts";
+import { resolveDiscovery, toDiscoveryLocation, type ResolvedDiscovery } from "./discovery-options.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import type { StandbyThread } from "../../host/node-standby-thread.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
@@ -106,6 +106,8 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   readonly ttlMs: number;
   /** Whether peer connections use TLS. */
   readonly hasPeerTls: boolean;
+  /** Tells this deployment from one that was started from a copy of its data. Undefined without a store for discovery. */
+  readonly discoveryLocation?: string | undefined;
   readonly audit?: ThreadAuditSettings | undefined;
   /** On an attached thread, the member's shared usage counters (auth/usage-meters.ts). */
   readonly meterMemory?: SharedArrayBuffer | undefined;
@@ -302,6 +304,7 @@ export function resolveOptions(
       log: options.log,
       peerCertificate,
       hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,
+      discoveryLocation: discovery?.storeSource && toDiscoveryLocation(discovery.storeSource),
       peerAdmission: getPeerAdmission(options.peer),
       audit: resolveAudit(options.audit),
     },

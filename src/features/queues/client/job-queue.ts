@@ -38,8 +38,8 @@ import type { Scope } from "../../../client/scope/scope.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
 import { encodeValue, toJobInfo } from "./job-codec.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
-import { Producer } from "./producer.ts";
-import { checkRateLimit, fromStoredSettings, POLICY_OPTIONS, toLimit, toStoredSettings } from "./queue-options.ts";
+import { Producer, type PackedJobs } from "./producer.ts";
+import { checkRateLimit, fromStoredSettings, POLICY_OPTIONS, toLimit, toStoredSettings, type JobInput } from "./queue-options.ts";
 import { createQueueContext, type QueueContext } from "./queue-context.ts";
 import { checkNotOptions } from "./misplaced-arguments.ts";
 import {
@@ -124,8 +124,17 @@ export class JobQueue implements Queue {
   }
 
   /** For the outbox, which may come from another copy of the package, and so cannot use contextOf(). */
-  async prepareRow(data: unknown, options: AddOptions): Promise<{ id: string; command: Uint8Array; context: QueueContext }> {
-    return { ...(await inSpan(startSendSpan(this.#queue), () => this.#producer.pack(data, options))), context: this.#queue };
+  packRows(jobs: readonly JobInput[]): PackedJobs & { readonly context: QueueContext } {
+    const span = startSendSpan(this.#queue);
+    const pack = (): PackedJobs => this.#producer.pack(jobs);
+    try {
+      const packed = span === undefined ? pack() : span.run(pack);
+      inSpan(span, async () => await packed.validation).catch(() => {}); // The caller awaits it, too.
+      return { ...packed, context: this.#queue };
+    } catch (error) {
+      span?.end({ error });
+      throw error;
+    }
   }
 
   work(...rest: CallbackLast<WorkOptions, QueueHandler>): QueueWorker {

@@ -3,12 +3,12 @@ import { EngineError, invalidArgument, invalidValue, messageOf, withOverallTimeo
 import { randomId } from "../../../host/random.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { CallOptions } from "../../../client/kv.ts";
-import { CALL_OPTIONS, checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
+import { CALL_OPTIONS, checkOptions, checkTimeout } from "../../../client/validation.ts";
 import type { AddOptions, JobPolicy } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { decodeValue, encodeOptions, NO_BYTES, type JobOptions } from "./job-codec.ts";
-import { checkAddOptions, KNOWN_ADD } from "./queue-options.ts";
+import { checkAddOptions, KNOWN_ADD, splitBulk, type JobInput } from "./queue-options.ts";
 import type { QueueContext } from "./queue-context.ts";
 import { toKeyArguments } from "./deduplication-options.ts";
 import { checkNotNamed } from "./misplaced-arguments.ts";
@@ -42,6 +42,12 @@ interface PreparedJob {
   readonly validation: Promise<void> | undefined;
 }
 
+export interface PackedJobs {
+  readonly jobs: readonly { readonly id: string; readonly command: Uint8Array }[];
+  /** Set if the schema is asynchronous. Rejects with INVALID_VALUE. */
+  readonly validation: Promise<unknown> | undefined;
+}
+
 export class Producer {
   readonly #queue: QueueContext;
   readonly #sequence: IdSequence;
@@ -72,13 +78,7 @@ export class Producer {
     checkTimeout(timeoutMs);
     const { clock } = this.#queue.scope.host;
     const startedAt = clock.now();
-    if (!Array.isArray(inputs)) throw invalidArgument("jobs", `must be an array, got ${describeValue(inputs)}`);
-    const jobs = Array.from(inputs as readonly (typeof inputs)[number][], (input) => {
-      if (typeof input !== "object" || input === null || !("data" in input))
-        throw invalidArgument("jobs", `each must be { data, ...options }, got ${describeValue(input)}`);
-      const { data, ...jobOptions } = input;
-      return this.#prepare(data, jobOptions);
-    });
+    const jobs = splitBulk(inputs).map((job) => this.#prepare(job.data, job.options));
     for (const { validation } of jobs) if (validation !== undefined) await validation;
     const results: AddResult[] = [];
     while (results.length < jobs.length) {
@@ -104,11 +104,13 @@ export class Producer {
     return this.#queue.calls.toOp(id, command);
   }
 
-  /** Validates a job that is added later, and encodes it without the queue's settings. */
-  async pack(data: unknown, options: AddOptions): Promise<{ readonly id: string; readonly command: Uint8Array }> {
-    const { id, command, validation } = this.#prepare(data, options);
-    await validation;
-    return { id, command: QUEUE_COMMAND_SET.pack({ ...command, settings: undefined }).slice() };
+  /** Validates jobs that are added later, and encodes them without the queue's settings. */
+  pack(inputs: readonly JobInput[]): PackedJobs {
+    const prepared = inputs.map(({ data, options }) => this.#prepare(data, options));
+    const validations = prepared.flatMap(({ validation }) => validation ?? []);
+    const validation = validations.length === 0 ? undefined : Promise.all(validations);
+    const encode = (command: AddCommand): Uint8Array => QUEUE_COMMAND_SET.pack({ ...command, settings: undefined }).slice();
+    return { jobs: prepared.map(({ id, command }) => ({ id, command: encode(command) })), validation };
   }
 
   /** Validates the job of a schedule. It has no trace context, which would make every upsert differ. */

@@ -1,6 +1,13 @@
 /** Validates the options of queues, jobs and workers, and applies defaults. All functions throw INVALID_ARGUMENT. */
 import { invalidArgument } from "../../../errors.ts";
-import { CALL_OPTIONS, checkLeaseTiming, checkNumber, checkOptions, checkName } from "../../../client/validation.ts";
+import {
+  CALL_OPTIONS,
+  checkLeaseTiming,
+  checkNumber,
+  checkOptions,
+  checkName,
+  describeValue,
+} from "../../../client/validation.ts";
 import type { AddOptions, JobPolicy, JobRateLimit, QueueOptions, QueueSettings, Retention, WorkOptions } from "../api.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { JOB_DELAY_RANGE, JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
@@ -119,4 +126,20 @@ export function checkWorkOptions(options: WorkOptions, host: FeatureHost): void 
   checkConcurrency(options.concurrency);
   checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   if (id !== undefined) checkName(id, "id");
+}
+
+export interface JobInput {
+  readonly data: unknown;
+  readonly options: AddOptions;
+}
+
+/** Separates each job's payload from its options in the argument of addBulk(). Throws INVALID_ARGUMENT. */
+export function splitBulk(inputs: readonly (AddOptions & { readonly data: unknown })[]): JobInput[] {
+  if (!Array.isArray(inputs)) throw invalidArgument("jobs", `must be an array, got ${describeValue(inputs)}`);
+  return Array.from(inputs as readonly (typeof inputs)[number][], (input) => {
+    if (typeof input !== "object" || input === null || !("data" in input))
+      throw invalidArgument("jobs", `each must be { data, ...options }, got ${describeValue(input)}`);
+    const { data, ...options } = input;
+    return { data, options };
+  });
 }

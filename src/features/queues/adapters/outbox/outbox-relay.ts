@@ -3,7 +3,7 @@
  * *turn* can write, and it takes the turn with its first batch.
  *
  *   1. If another replica has had the turn, read its receipts.
- *   2. Read a batch. There is no cursor, so a row that commits late is read like any other.
+ *   2. Read a batch. A row that commits late is read like any other.
  *   3. In one transaction, which fails if anyone else has written since step 1, add the jobs and a receipt with their rows' IDs.
  *   4. Delete the rows.
  *
@@ -111,7 +111,7 @@ export class OutboxRelay {
   /** Relays the next batch of held rows. Resolves with false at the end of a pass. Rejects like relay(). */
   async retryHeld(): Promise<boolean> {
     const pass = this.#pass;
-    const rows = await this.#table.read(pass.afterLane, pass.starts, pass.skipped);
+    const rows = await this.#table.readHeld(pass.afterLane, pass.starts, pass.skipped);
     for (const { queue, heldIn } of await this.relay(rows)) {
       if (heldIn !== pass.afterLane) pass.rejections.set(queue, (pass.rejections.get(queue) ?? 0) + 1);
       if (pass.rejections.get(queue)! >= OUTBOX_PASS_REJECTIONS_MAX) pass.skipped[queue] = heldIn;
@@ -150,7 +150,7 @@ export class OutboxRelay {
     const lane = isInvalid ? row.id : laneOf(row);
     this.#holds.set(row.id, lane);
     if (lane === row.heldIn) return false;
-    const message = `row ${row.id} of d_engine_outbox is held, and retried until it is added or deleted: ${cause.message}`;
+    const message = `row ${row.id} of ${this.#table.name} is held, and retried until it is added or deleted: ${cause.message}`;
     const command = QUEUE_COMMAND_SET.read(row.job);
     const subject = command?.kind === "add" ? { jobId: decodeId(command.id) } : {};
     this.#outbox.report(new EngineError(cause.code, message, cause.details, { cause }), subject);
@@ -162,7 +162,8 @@ export class OutboxRelay {
     const key = this.#spareKeys.shift()!;
     const ids = rows.map(({ id }) => id);
     try {
-      const added = this.#commit([{ put: key, value: ids.join(",") }, ...rows.map((row) => this.#toOp(row))]);
+      const ops = rows.map((row) => toJobOp(row, this.#outbox.scope.namespace));
+      const added = this.#commit([{ put: key, value: ids.join(",") }, ...ops]);
       new QueueCalls(this.#outbox.scope.internalCalls, toRecordPrefix(rows[0]!.queue)).claimIfIdle();
       await added;
     } catch (error) {
@@ -199,15 +200,15 @@ export class OutboxRelay {
     this.#receipts.set(key, ids);
     this.#uncleared.add(key);
   }
+}
 
-  /** Whoever can write to the table may add jobs in the outbox's namespace, and nothing else. */
-  #toOp({ id, queue, job }: OutboxRow): JobOp {
-    const command = QUEUE_COMMAND_SET.read(job);
-    const isInScope = queue.startsWith(this.#outbox.scope.namespace) && QUEUE_PREFIX.test(queue);
-    if (command?.kind !== "add" || command.settings !== undefined || !isInScope)
-      throw invalidArgument("job", "was not written by add() of this outbox");
-    return { id, job: { key: toRecordPrefix(queue), command: job } };
-  }
+/** Whoever can write to the table may add jobs in the outbox's namespace, and nothing else. Throws INVALID_ARGUMENT. */
+export function toJobOp({ id, queue, job }: Pick<OutboxRow, "id" | "queue" | "job">, namespace: string): JobOp {
+  const command = QUEUE_COMMAND_SET.read(job);
+  const isInScope = queue.startsWith(namespace) && QUEUE_PREFIX.test(queue);
+  if (command?.kind !== "add" || command.settings !== undefined || !isInScope)
+    throw invalidArgument("job", "was not written by add() of this outbox");
+  return { id, job: { key: toRecordPrefix(queue), command: job } };
 }
 
 function laneOf({ heldIn, lane }: OutboxRow): string {

@@ -8,16 +8,28 @@ import { BACKGROUND_OPTIONS, Supervisor } from "../../../../client/supervision/s
 import { checkOptions, checkSegment, describeValue } from "../../../../client/validation.ts";
 import { RESERVED_SEGMENT } from "../../../../core/feature-keys.ts";
 import { invalidArgument, messageOf, EngineError } from "../../../../errors.ts";
+import { nextBackoff } from "../../../../host/backoff.ts";
 import { Cancellation } from "../../../../host/cancellation.ts";
+import { randomUuid } from "../../../../host/node-builtins.ts";
 import { createNodeClock } from "../../../../host/node-clock.ts";
 import { isPostgresConnection } from "../../../../postgres/connection.ts";
 import { Database } from "../../../../postgres/database.ts";
-import { checkTableSchema, readUrlParameter } from "../../../../postgres/table.ts";
+import { createOutboxTable, prepareOutboxTable } from "../../../../postgres/outbox-schema.ts";
+import { checkTableSchema, readUrlParameter, type Queryable, type Table } from "../../../../postgres/table.ts";
 import type { AddOptions } from "../../api.ts";
 import type { JobQueue } from "../../client/job-queue.ts";
+import type { PackedJobs } from "../../client/producer.ts";
+import type { QueueContext } from "../../client/queue-context.ts";
+import { splitBulk, type JobInput } from "../../client/queue-options.ts";
+import { trackInstalledDrizzle } from "./drizzle-transactions.ts";
 import type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./outbox-api.ts";
-import { OutboxRelay } from "./outbox-relay.ts";
-import { OutboxTable, type NewOutboxRow } from "./outbox-table.ts";
+import { claimDeployment, refreshDeployment, type Deployment } from "./outbox-deployment.ts";
+import { OutboxRelay, toJobOp } from "./outbox-relay.ts";
+import { OutboxTable } from "./outbox-table.ts";
+import { insertRows, takeOwnRows, type NewRows } from "./outbox-writer.ts";
+import { isPglite, PgliteDatabase } from "./pglite-database.ts";
+import { StrayRows } from "./stray-rows.ts";
+import { createTransactionRunner } from "./transaction-runner.ts";
 import type { CloseOptions } from "../../../../client/background-work.ts";
 import type { Leadership } from "../../../locks/api.ts";
 
@@ -38,14 +50,24 @@ const OUTBOX_RETRY_MS = 1_000;
 /** Interval at which each replica reads the backlog, and the lag at which it warns. */
 const OUTBOX_SAMPLE_MS = 10_000;
 const OUTBOX_LAG_WARNING_MS = 60_000;
+/** Each replica reads the whole table at its start, and then at intervals that double up to this. */
+const OUTBOX_SWEEP_MS_MAX = 600_000;
+/**
+ * Holds the turn, the receipts and the election. Those of 1.0.0-rc.2 are beside it, because its replicas would replace a receipt
+ * without deleting the rows in our table.
+ */
+const RELAY_KEYS = "v2/";
 /** What the relay's transaction adds to a job: the receipt, the turn and four keys. */
 const OUTBOX_TXN_OVERHEAD_BYTES = 2_048;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", "tableSchema", ...BACKGROUND_OPTIONS]);
 
 /**
  * Opens an outbox, which adds jobs as part of PostgreSQL transactions, and creates its table if necessary. Call it once on every
- * replica. It relays until it or its client closes. Rejects with UNAVAILABLE if the database is, and with PERMISSION_DENIED and
- * the SQL to run if the role lacks a privilege. In a test cluster, advance the clock until getBacklog() reports no rows.
+ * replica. It relays until it or its client closes. Rejects with UNAVAILABLE if the database or the cluster is, and with
+ * PERMISSION_DENIED and the SQL to run if the role lacks a privilege. In a test cluster, advance the clock until getBacklog()
+ * reports no rows.
+ *
+ * If Drizzle is installed, this wraps its `transaction` methods to note when a transaction ends, and changes nothing else.
  */
 export async function openOutbox(client: Client, options: OutboxOptions): Promise<Outbox> {
   checkClient(client);
@@ -53,26 +75,44 @@ export async function openOutbox(client: Client, options: OutboxOptions): Promis
   const { database: source, name = "default" } = options ?? {};
   checkSegment(name);
   if (typeof source !== "string" && !isPostgresConnection(source)) throw invalidArgument("database", "must be a URL or a pool");
-  const schema = checkTableSchema(options.tableSchema ?? readUrlParameter(source, "tableSchema"), "tableSchema");
-  const { host, namespace } = scopeOf(client);
+  const urlSchema = typeof source === "string" ? readUrlParameter(source, "tableSchema") : undefined;
+  const schema = checkTableSchema(options.tableSchema ?? urlSchema, "tableSchema");
+  const { host } = scopeOf(client);
   rejectIfEtcd(host, "outbox", "etcd has no queues");
-  const table = new OutboxTable(new Database(source, "database"), JSON.stringify([namespace, name]), schema);
+  const database = isPglite(source) ? new PgliteDatabase(source) : new Database(source, "database");
   try {
-    await table.delete([]);
-    await table.hold(new Map());
-    return new PostgresOutbox(scopeOf(client), name, table, options);
+    const table = createOutboxTable(database, schema);
+    await Promise.all([prepareOutboxTable(database, table), trackInstalledDrizzle()]);
+    const prefix = `${RESERVED_SEGMENT}outboxes/${name}/`;
+    const deployment = await claimDeployment(client, prefix, host.discoveryLocation);
+    return new PostgresOutbox(client, { name, prefix, database, table, deployment }, options);
   } catch (error) {
-    table.database.close();
+    database.close();
     throw error;
   }
 }
 
+interface OutboxParts {
+  readonly name: string;
+  /** Of its keys. */
+  readonly prefix: string;
+  readonly database: Database | PgliteDatabase;
+  readonly table: Table;
+  readonly deployment: Deployment;
+}
+
 class PostgresOutbox extends Supervisor implements Outbox {
-  readonly table: OutboxTable;
-  /** The scope as the caller sees it. A test cluster wraps that one, and would advance its time for as long as we campaign. */
+  readonly databaseUrl: string;
+  /** The client as the caller sees it. A test cluster wraps that one, and would advance its time for as long as we campaign. */
+  readonly #caller: Client;
   readonly #callerScope: Scope;
   readonly #client: Client;
   readonly #prefix: string;
+  /** It creates the table again if that has been dropped. */
+  readonly #database: Queryable;
+  readonly #strayRows: StrayRows;
+  #deployment: Deployment;
+  #table: OutboxTable;
   /** The database runs in real time, even beside a test cluster. */
   readonly #clock = createNodeClock();
   /** When each hint was left, by the ID of its row, oldest first. */
@@ -82,31 +122,42 @@ class PostgresOutbox extends Supervisor implements Outbox {
   #wakeup = new Cancellation();
   #leadership: Leadership | undefined;
 
-  constructor(scope: Scope, name: string, table: OutboxTable, options: OutboxOptions) {
-    super(scopeOf(scope.client), "outbox", name, options);
-    this.table = table;
-    this.#callerScope = scope;
-    this.#client = scope.client as Client;
-    this.#prefix = `${RESERVED_SEGMENT}outboxes/${name}/`;
+  constructor(caller: Client, { name, prefix, database, table, deployment }: OutboxParts, options: OutboxOptions) {
+    super(scopeOf(scopeOf(caller).client), "outbox", name, options);
+    this.databaseUrl = database.url;
+    this.#caller = caller;
+    this.#callerScope = scopeOf(caller);
+    this.#client = this.scope.client as Client;
+    this.#prefix = prefix;
+    this.#database = { query: (...statement) => table.withTable(() => (database as Queryable).query(...statement)) };
+    this.#strayRows = new StrayRows(this, database, table);
+    this.#deployment = deployment;
+    this.#table = this.#createTable(table.name);
     this.shutdown.stopping.onCancel(() => this.#wake());
-    this.shutdown.ended.onCancel(() => table.database.close());
+    this.shutdown.ended.onCancel(() => database.close());
     this.start(["outbox", this.scope.namespace, name]);
     void this.#monitor();
   }
 
   async add(transaction: OutboxTransaction, queue: unknown, data: unknown, options: AddOptions = {}): Promise<{ id: string }> {
-    if (this.scope.isClosed) throw closedError("client");
-    const row = this.#toRow(queue as JobQueue, data, options);
-    this.#hints.set(await this.table.insert(transaction, row), this.#clock.now());
-    if (this.#hints.size > OUTBOX_HINTS_MAX) this.#hints.delete(this.#hints.keys().next().value!);
-    this.#wake();
-    // Requests that are still being served may add jobs, which is fine as long as some replica relays.
-    if (this.shutdown.stopping.isCancelled()) this.#inBackground(this.#warnIfAbandoned());
-    return { id: (await row).jobId };
+    return (await this.#add(transaction, queue as JobQueue, [{ data, options }]))[0]!;
+  }
+
+  async addBulk(
+    transaction: OutboxTransaction,
+    queue: unknown,
+    jobs: Parameters<JobQueue["addBulk"]>[0],
+  ): Promise<{ id: string }[]> {
+    return await this.#add(transaction, queue as JobQueue, splitBulk(jobs));
+  }
+
+  async relayUncommitted(transaction: OutboxTransaction): Promise<void> {
+    for (const row of await takeOwnRows(createTransactionRunner(transaction), this.#table))
+      await this.#caller.txn({ success: [toJobOp(row, this.scope.namespace)] });
   }
 
   getBacklog(): Promise<OutboxBacklog> {
-    return this.table.count();
+    return this.#table.count();
   }
 
   override close(options?: CloseOptions): Promise<void> {
@@ -114,9 +165,9 @@ class PostgresOutbox extends Supervisor implements Outbox {
   }
 
   override onReplaced(successor: Supervisor): void {
-    const { url } = (successor as PostgresOutbox).table.database;
-    if (url !== this.table.database.url && !this.shutdown.stopping.isCancelled())
-      this.report(invalidArgument("name", `is now used for ${url}, so ${this.table.database.url} needs an outbox with another`));
+    const url = (successor as PostgresOutbox).databaseUrl;
+    if (url !== this.databaseUrl && !this.shutdown.stopping.isCancelled())
+      this.report(invalidArgument("name", `is now used for ${url}, so ${this.databaseUrl} needs an outbox with another`));
     super.onReplaced(successor);
   }
 
@@ -127,11 +178,14 @@ class PostgresOutbox extends Supervisor implements Outbox {
   protected async runTenure(): Promise<void> {
     const { stopping } = this.shutdown;
     // A replica that cannot reach the database must not be elected, nor read a megabyte of receipts for each attempt.
-    await this.table.delete([]);
-    const relay = new OutboxRelay(this, this.table, this.#prefix);
+    const table = this.#table;
+    await table.delete([]);
+    const relay = new OutboxRelay(this, table, this.#prefix + RELAY_KEYS);
+    // Those rows are older than ours.
+    await this.#relayInherited();
     const tenure = new Cancellation();
     const campaign = this.#client
-      .election(`${this.#prefix}relay`)
+      .election(this.#electionName)
       .campaign({ signal: tenure.signal })
       .then(
         (leadership) => {
@@ -142,10 +196,11 @@ class PostgresOutbox extends Supervisor implements Outbox {
       );
     try {
       let retryAt = 0;
+      let maintainAt = this.#clock.now() + OUTBOX_SAMPLE_MS;
       let hadRows = false;
       // The batch that starts after close() has what this replica committed before it.
       let isLast = false;
-      while (!isLast) {
+      while (!isLast && table === this.#table) {
         isLast = stopping.isCancelled();
         if (!isLast) tenure.throwIfCancelled();
         try {
@@ -159,6 +214,9 @@ class PostgresOutbox extends Supervisor implements Outbox {
           while (!stopping.isCancelled() && (await relay.catchUp())) await stopping.sleep(this.#clock, OUTBOX_YIELD_MS);
         }
         this.#leadership?.throwIfLost();
+        if (this.#clock.now() < maintainAt || stopping.isCancelled()) continue;
+        await this.#maintain();
+        maintainAt = this.#clock.now() + OUTBOX_SAMPLE_MS;
       }
     } finally {
       tenure.cancel(() => closedError("wait"));
@@ -176,12 +234,37 @@ class PostgresOutbox extends Supervisor implements Outbox {
     await relay.catchUp();
     const expiredAt = this.#clock.now() - OUTBOX_POLL.hintTtlMs;
     for (const [rowId, at] of this.#hints) if (at < expiredAt || relay.hasRelayed(rowId)) this.#hints.delete(rowId);
-    const rows = await this.table.read();
+    const rows = await this.#table.read();
     const isDue = isEager || rows.some(({ id, isOverdue }) => isOverdue || this.#hints.has(id));
     this.#misses = isDue || this.#hints.size === 0 ? 0 : this.#misses + 1;
     if (!isDue) return false;
     for (const { id } of await relay.relay(rows)) this.#hints.delete(id);
     return rows.length > 0;
+  }
+
+  /** Replaces the table, which ends the tenure, if another replica has given the deployment a new ID. */
+  async #maintain(): Promise<void> {
+    const { id } = this.#deployment;
+    this.#deployment = await refreshDeployment(this.#client, this.#prefix, this.#deployment);
+    if (this.#deployment.id !== id) this.#table = this.#createTable(this.#table.name);
+    if (this.isRunning()) await this.#relayInherited();
+  }
+
+  /** A problem with an old table must not hold up the current one. */
+  async #relayInherited(): Promise<void> {
+    if (!this.#deployment.inheritsRows) return;
+    await this.#strayRows.relayInherited(this.#prefix).catch((error: unknown) => {
+      if (!this.shutdown.stopping.isCancelled()) this.warn(`cannot relay the rows of 1.0.0-rc.2: ${messageOf(error)}`, {});
+    });
+  }
+
+  #createTable(name: string): OutboxTable {
+    const owner = JSON.stringify([this.scope.namespace, this.name, this.#deployment.id]);
+    return new OutboxTable(this.#database, { name, owner, hasXid: true });
+  }
+
+  get #electionName(): string {
+    return `${this.#prefix}${RELAY_KEYS}relay`;
   }
 
   protected override async cleanUp(): Promise<void> {
@@ -190,18 +273,37 @@ class PostgresOutbox extends Supervisor implements Outbox {
     await this.shutdown.aborting.race(check).catch(() => {}); // Only the warning depends on it.
   }
 
-  async #toRow(queue: JobQueue, data: unknown, options: AddOptions): Promise<NewOutboxRow & { readonly jobId: string }> {
-    if (typeof queue?.prepareRow !== "function") throw invalidArgument("queue", `must be a Queue, got ${describeValue(queue)}`);
-    const { id, command, context } = await queue.prepareRow(data, options);
+  /** Sends its first statement synchronously, so that it belongs to the transaction that the caller has open. */
+  async #add(transaction: OutboxTransaction, queue: JobQueue, jobs: readonly JobInput[]): Promise<{ id: string }[]> {
+    if (this.scope.isClosed) throw closedError("client");
+    const runner = createTransactionRunner(transaction);
+    if (typeof queue?.packRows !== "function") throw invalidArgument("queue", `must be a Queue, got ${describeValue(queue)}`);
+    const { context, ...packed } = queue.packRows(jobs);
+    const newRows = this.#toRows(jobs, packed, context);
+    if (jobs.length === 0) return [];
+    // The queue's settings are saved separately. In the row, they could undo a later change, such as a higher maxBacklog.
+    if (context.unsavedSettings !== undefined) this.#inBackground(queue.configure({}));
+    await insertRows(runner, this.#table, newRows);
+    // The relay continues for as long as it finds rows, so the first stands for all.
+    this.#hints.set(newRows.rows[0]!.id, this.#clock.now());
+    if (this.#hints.size > OUTBOX_HINTS_MAX) this.#hints.delete(this.#hints.keys().next().value!);
+    this.#wake();
+    // Requests that are still being served may add jobs, which is fine as long as some replica relays.
+    if (this.shutdown.stopping.isCancelled()) this.#inBackground(this.#warnIfAbandoned());
+    return packed.jobs.map(({ id }) => ({ id }));
+  }
+
+  #toRows(inputs: readonly JobInput[], { jobs, validation }: PackedJobs, context: QueueContext): NewRows {
     const { internalCalls, namespace, host } = context.scope;
     if (internalCalls !== this.scope.internalCalls || !namespace.startsWith(this.scope.namespace))
       throw invalidArgument("queue", "must belong to the outbox's client, or to one of its namespaces");
     const maxBytes = host.maxRequestBytes - OUTBOX_TXN_OVERHEAD_BYTES;
-    if (command.length > maxBytes) throw invalidArgument("data", `a job may take ${maxBytes} bytes, got ${command.length}`);
-    // The queue's settings are saved separately. In the row, they could undo a later change, such as a higher maxBacklog.
-    if (context.unsavedSettings !== undefined) this.#inBackground(queue.configure({}));
-    const prefix = namespace + context.prefix;
-    return { jobId: id, queue: prefix, lane: shortened(JSON.stringify([prefix, options.group])), job: command };
+    const queue = namespace + context.prefix;
+    const rows = jobs.map(({ command }, at) => {
+      if (command.length > maxBytes) throw invalidArgument("data", `a job may take ${maxBytes} bytes, got ${command.length}`);
+      return { id: randomUuid(), lane: shortened(JSON.stringify([queue, inputs[at]!.options.group])), job: command };
+    });
+    return { queue, rows, validation };
   }
 
   #wake(): void {
@@ -222,12 +324,19 @@ class PostgresOutbox extends Supervisor implements Outbox {
     const sources = usageSourcesOf(this.scope.host);
     const sample = (): UsageSample => ({ kind: "outbox", name: this.name, values });
     sources.add(sample);
+    const sweep = { at: 0, intervalMs: 0 };
     while (!stopping.isCancelled()) {
+      const isFull = this.#clock.now() >= sweep.at;
+      if (isFull) {
+        sweep.intervalMs = nextBackoff(sweep.intervalMs, OUTBOX_SAMPLE_MS, OUTBOX_SWEEP_MS_MAX);
+        sweep.at = this.#clock.now() + sweep.intervalMs;
+      }
       try {
-        const { rows, heldRows, lagMs } = await this.getBacklog();
+        const { rows, heldRows, lagMs } = await this.#table.count({ isFull });
         values = { rows, heldRows, lagSeconds: lagMs / 1_000 };
         const advice = heldRows > 0 ? "see the relay's errors" : "check the cluster, and that this name serves one database";
         if (lagMs > OUTBOX_LAG_WARNING_MS) this.warn(`has rows that have waited for over a minute: ${advice}`, {});
+        if (isFull) await this.#reportStrayRows();
       } catch (error) {
         values = {};
         if (!stopping.isCancelled()) this.warn(`cannot read its table: ${messageOf(error)}`, {});
@@ -237,8 +346,14 @@ class PostgresOutbox extends Supervisor implements Outbox {
     sources.delete(sample);
   }
 
+  async #reportStrayRows(): Promise<void> {
+    await this.#strayRows.report(this.#table, this.#deployment.inheritsRows).catch((error: unknown) => {
+      if (!this.shutdown.stopping.isCancelled()) this.warn(`cannot look for rows that nobody relays: ${messageOf(error)}`, {});
+    });
+  }
+
   async #warnIfAbandoned(): Promise<void> {
-    if ((await this.#client.election(`${this.#prefix}relay`).leader()) === undefined)
+    if ((await this.#client.election(this.#electionName).leader()) === undefined)
       this.warn("is closed and has no relay, so its rows wait until a replica opens it", {});
   }
 

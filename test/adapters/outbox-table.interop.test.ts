@@ -1,0 +1,260 @@
+/** An outbox in a database that it shares: with other deployments, roles, tenants, long transactions and an earlier version. */
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { pathToFileURL } from "node:url";
+import type { Engine } from "d-engine";
+import { run } from "../../src/cli/test/run-cli.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
+import {
+  countRows,
+  createOutboxSuite,
+  isPoll,
+  openObservedPool,
+  openPool,
+  payloadsOf,
+  transact,
+  until,
+  untilBacklog,
+  type OutboxFixture,
+} from "../support/outbox-fixture.ts";
+import { POSTGRES_PASSWORD, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+const TABLE = "d_engine.d_engine_outbox";
+const PREFIX = "__d-engine/outboxes/default/";
+const RC2_COLUMNS = `id uuid PRIMARY KEY DEFAULT gen_random_uuid(), outbox text NOT NULL, position bigint GENERATED ALWAYS AS IDENTITY,
+  queue text NOT NULL, lane text NOT NULL CHECK (lane <> ''), held_in text NOT NULL DEFAULT '', job bytea NOT NULL,
+  added_at timestamptz NOT NULL DEFAULT clock_timestamp(), UNIQUE (outbox, held_in, position)`;
+
+/** Leaves a row as 1.0.0-rc.2 would have, an hour ago. Returns its ID. The fixture's outbox must be closed. */
+async function addRc2Row({ pool, engine, commit }: OutboxFixture, schema: string, data: string): Promise<string> {
+  await pool.query(
+    `CREATE SCHEMA IF NOT EXISTS ${schema}; CREATE TABLE IF NOT EXISTS ${schema}.d_engine_outbox (${RC2_COLUMNS})`,
+  );
+  await commit(engine.queue("q"), data);
+  const { rows } = await pool.query<{ id: string }>(`WITH moved AS (DELETE FROM ${TABLE} RETURNING *)
+    INSERT INTO ${schema}.d_engine_outbox (outbox, queue, lane, job, added_at)
+    SELECT '["","default"]', queue, lane, job, now() - interval '1 hour' FROM moved RETURNING id`);
+  return rows[0]!.id;
+}
+
+describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
+  const suite = createOutboxSuite({ shared_preload_libraries: "pg_stat_statements", autovacuum: "off" });
+  const { setUp } = suite;
+
+  test("leaves another deployment's rows alone, and reports old ones with the SQL that adopts or discards them", async (context) => {
+    const { pool, engine, outbox, warnings, commit, open, openEngine } = await setUp(context);
+    await outbox.close();
+    for (const data of [1, 2]) await commit(engine.queue("q"), data);
+    await pool.query(`UPDATE ${TABLE} SET added_at = added_at - interval '2 minutes'`);
+    const staging = await openEngine();
+    const other = await open(staging);
+    await transact(pool, (tx) => other.add(tx, staging.queue("q"), "own"));
+    await untilBacklog(other);
+    assert.deepEqual([await payloadsOf(staging.queue("q")), await countRows(pool)], [["own"], 2]);
+
+    const findAdvice = (): string[] | undefined =>
+      /adopt them with: (.*; )or discard them with: (.*;)/.exec(warnings.join("\n"))?.slice(1);
+    await until(() => findAdvice() !== undefined);
+    const [adopt, discard] = findAdvice()!;
+    await assert.rejects(
+      transact(pool, async (tx) => assert.fail(`${(await tx.query(discard!)).rowCount} rows`)),
+      /2 rows/,
+    );
+    await pool.query(adopt!);
+    await untilBacklog(other);
+    assert.deepEqual(await payloadsOf(staging.queue("q")), ["own", 1, 2]);
+  });
+
+  test("keeps its rows through a scale to zero, and from a copy of its keys under another prefix", async (context) => {
+    const { url, directUrl, pool, open, openEngine } = await setUp(context);
+    const openReplica = async (store: string): Promise<Engine> => {
+      const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}`, joinKey: "0f".repeat(32) };
+      return await openEngine({ dataDir: temporaryDirectory(), discovery: store, backup: { url: store }, peer });
+    };
+    const production = await openReplica(url);
+    const closed = await open(production);
+    await closed.close();
+    await transact(pool, (tx) => closed.add(tx, production.queue("q"), "production"));
+    const staging = await openReplica(`${url}?prefix=staging`);
+    await staging.put(`${PREFIX}deployment`, (await production.get(`${PREFIX}deployment`))!.text());
+    await production.close();
+    await (await open(staging)).close();
+    assert.deepEqual(await payloadsOf(staging.queue("q")), []);
+
+    // The address of the database may change.
+    const successor = await openReplica(directUrl);
+    await untilBacklog(await open(successor));
+    assert.deepEqual(await payloadsOf(successor.queue("q")), ["production"]);
+  });
+
+  test("adds a job under a tenant's search path and role, which needs only INSERT", async (context) => {
+    const { pool, engine, outbox } = await setUp(context);
+    await pool.query(`CREATE SCHEMA tenant; CREATE TABLE tenant.d_engine_outbox (LIKE ${TABLE} INCLUDING ALL);
+      CREATE ROLE tenant; GRANT USAGE ON SCHEMA tenant, d_engine TO tenant; GRANT INSERT ON ${TABLE}, tenant.d_engine_outbox TO tenant`);
+    await transact(pool, async (tx) => {
+      await tx.query("SET LOCAL search_path = tenant; SET LOCAL ROLE tenant");
+      await outbox.add(tx, engine.queue("q"), 1);
+    });
+    await untilBacklog(outbox);
+    assert.deepEqual(await payloadsOf(engine.queue("q")), [1]);
+  });
+
+  test("relays the rows of 1.0.0-rc.2 in any schema, once and first, and only in the cluster that ran it", async (context) => {
+    const fixture = await setUp(context);
+    const { pool, outbox, warnings, errors, open, openEngine } = fixture;
+    await outbox.close();
+    const relayed = await addRc2Row(fixture, "public", "relayed");
+    await addRc2Row(fixture, "public", "pending");
+    await addRc2Row(fixture, "tenant", "tenant");
+    const staging = await openEngine();
+    const other = await open(staging);
+    await until(() => warnings.some((warning) => /leaves rows in "tenant".d_engine_outbox alone/.test(warning)));
+    await other.close();
+
+    const engine = await openEngine();
+    await engine.put(`${PREFIX}turn`, "of a crashed replica");
+    await engine.put(`${PREFIX}receipts/0`, relayed);
+    const upgraded = await open(engine);
+    await transact(pool, (tx) => upgraded.add(tx, engine.queue("q"), "new"));
+    await untilBacklog(upgraded);
+    assert.deepEqual(
+      [await payloadsOf(engine.queue("q")), await payloadsOf(staging.queue("q")), errors],
+      [["pending", "tenant", "new"], [], []],
+    );
+    assert.equal(await countRows(pool, "public.d_engine_outbox"), 0);
+  });
+
+  test("upgrades the table of 1.0.0-rc.2 if tableSchema names it, or gives the SQL to its owner", async (context) => {
+    const fixture = await setUp(context);
+    const { database, pool, outbox, open, openEngine } = fixture;
+    await outbox.close();
+    await addRc2Row(fixture, "public", "pending");
+    const engine = await openEngine();
+    await engine.put(`${PREFIX}turn`, "of a crashed replica");
+    await pool.query(`CREATE ROLE guest LOGIN PASSWORD '${POSTGRES_PASSWORD}'; GRANT ALL ON public.d_engine_outbox TO guest`);
+    const asGuest = { database: postgresUrl(suite.server.port, { user: "guest", database }), tableSchema: "public" };
+    await assert.rejects(open(engine, asGuest), { code: "PERMISSION_DENIED", message: /As its owner, run: ALTER TABLE/ });
+    const upgraded = await open(engine, { tableSchema: "public" });
+    await transact(pool, (tx) => upgraded.add(tx, engine.queue("q"), "new"));
+    await untilBacklog(upgraded);
+    assert.deepEqual(await payloadsOf(engine.queue("q")), ["pending", "new"]);
+  });
+
+  for (const [kind, isAnalyzed] of [
+    ["reading", false],
+    ["reading", true],
+    ["writing", false],
+    ["writing", true],
+  ] as const) {
+    const statistics = isAnalyzed ? "a backlog's statistics" : "no statistics";
+    test(`reads no dead rows behind a long ${kind} transaction with ${statistics}, and finds its row`, async (context) => {
+      const { directUrl, pool, engine, outbox: closed, closers, open } = await setUp(context);
+      await closed.close();
+      let polls = 0;
+      const observed = openObservedPool(directUrl, (text) => isPoll(text) && polls++);
+      closers.push(() => observed.end());
+      const [outbox, queue] = [await open(engine, { database: observed }), engine.queue("q")];
+      const waitForPolls = (count: number, target = polls + count): Promise<void> => until(() => polls >= target);
+      await pool.query("CREATE EXTENSION pg_stat_statements");
+      await transact(pool, async (slow) => {
+        await slow.query("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT");
+        if (kind === "writing") await outbox.add(slow, queue, "slow");
+        await transact(pool, async (tx) => {
+          await outbox.add(tx, queue, "deleted");
+          await tx.query(`INSERT INTO ${TABLE} (outbox, queue, lane, held_in, job)
+            SELECT outbox, queue, lane, CASE at % 2 WHEN 0 THEN lane ELSE '' END, job FROM ${TABLE}, generate_series(1, 20000) at`);
+          if (isAnalyzed) await tx.query(`ANALYZE ${TABLE}`);
+          await tx.query(`DELETE FROM ${TABLE}`);
+        });
+        await transact(pool, (tx) => outbox.add(tx, queue, "fast"));
+        await untilBacklog(outbox);
+        await waitForPolls(2);
+        await pool.query("SELECT pg_stat_statements_reset()");
+        await Promise.all([waitForPolls(6), outbox.getBacklog()]);
+        // This selects the statements with a cursor and the pass over the held rows, but not the rare sweep.
+        const { rows } = await pool.query<{ query: string; blocks: number }>(`SELECT query,
+          ((shared_blks_hit + shared_blks_read) / calls)::int AS blocks FROM pg_stat_statements
+          WHERE query ~ 'pg_snapshot_xmax|coalesce' AND query ~ 'd_engine_outbox'`);
+        context.diagnostic(`blocks per poll and count: ${rows.map(({ blocks }) => blocks).join()}`);
+        assert.ok(rows.length >= 2 && rows.every(({ blocks }) => blocks < 30), JSON.stringify(rows));
+        if (kind === "reading") await outbox.add(slow, queue, "slow");
+      });
+      await untilBacklog(outbox);
+      assert.deepEqual(await payloadsOf(queue), ["fast", "slow"]);
+    });
+  }
+
+  test("misses no row and keeps their order, in whatever order overlapping transactions get their IDs and commit", async (context) => {
+    const { directUrl, engine, outbox, closers } = await setUp(context);
+    const [pool, queue] = [openPool(directUrl), engine.queue<number>("q")];
+    const clients = await Promise.all([0, 1, 2].map(() => pool.connect()));
+    closers.push(async () => (clients.forEach((client) => client.release()), pool.end()));
+    const orders = [
+      [0, 1, 2],
+      [0, 2, 1],
+      [1, 0, 2],
+      [1, 2, 0],
+      [2, 0, 1],
+      [2, 1, 0],
+    ];
+    const expected: number[] = [];
+    for (const [round, [adds, commits]] of orders.flatMap((first) => orders.map((second) => [first, second])).entries()) {
+      for (const client of clients) await client.query("BEGIN; SELECT pg_current_xact_id(); SAVEPOINT nested");
+      for (const at of adds!) await outbox.add(clients[at]!, queue, 3 * round + at);
+      for (const at of commits!) {
+        await clients[at]!.query("COMMIT");
+        expected.push(3 * round + at);
+        await untilBacklog(outbox);
+      }
+    }
+    assert.deepEqual(await payloadsOf(queue), expected);
+  });
+
+  test("finds a row that was restored with its old transaction ID", async (context) => {
+    const { database, directUrl, pool, engine, outbox: closed, open } = await setUp(context);
+    await closed.close();
+    const outbox = await open(engine, { database: `${directUrl}?application_name=relay` });
+    await untilBacklog(outbox);
+    await transact(pool, async (tx) => {
+      await outbox.add(tx, engine.queue("q"), "restored");
+      await tx.query(`UPDATE ${TABLE} SET xid = '3'; LOCK ${TABLE}`);
+      const terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1 AND wait_event_type = 'Lock'";
+      await until(async () => (await suite.server.query(terminate, [database])).length > 0);
+    });
+    await until(async () => (await payloadsOf(engine.queue("q"))).length === 1);
+  });
+
+  test("has its table tested by check deployment, which requires it only where it is used or named", async (context) => {
+    const { database, directUrl, pool } = await setUp(context);
+    const D_ENGINE_LISTEN_PEER_URLS = `http://127.0.0.1:${(await freePorts(1))[0]}`;
+    const check = async (store: string, ...flags: string[]): Promise<string> => {
+      const { stdout, stderr } = await run(["check", "deployment", ...flags], {
+        environment: { D_ENGINE_DISCOVERY: store, D_ENGINE_LISTEN_PEER_URLS },
+      });
+      return stderr === "" ? stdout : `failed: ${stderr}`;
+    };
+    const ready = /^ok: d_engine.d_engine_outbox in postgres:.* is ready/m;
+    assert.match(await check(directUrl), ready);
+    assert.match(await check(pathToFileURL(temporaryDirectory()).href, "--outbox", directUrl), ready);
+    await pool.query(`CREATE ROLE checked LOGIN PASSWORD '${POSTGRES_PASSWORD}'; GRANT USAGE ON SCHEMA d_engine TO checked;
+      GRANT ALL ON ALL TABLES IN SCHEMA d_engine TO checked; REVOKE INSERT ON ${TABLE} FROM checked`);
+    const url = postgresUrl(suite.server.port, { user: "checked", database });
+    assert.match(await check(url), /^failed: .*GRANT SELECT, INSERT, UPDATE, DELETE ON d_engine.d_engine_outbox TO checked/);
+    const unused = `${url}?tableSchema=other`;
+    assert.match(await check(pathToFileURL(temporaryDirectory()).href, "--outbox", unused), /^failed: .*CREATE SCHEMA/);
+  });
+
+  test("is not required by check deployment of a role that may not create its table", async (context) => {
+    const { database, directUrl, pool, outbox } = await setUp(context);
+    await outbox.close();
+    const D_ENGINE_LISTEN_PEER_URLS = `http://127.0.0.1:${(await freePorts(1))[0]}`;
+    const check = (url: string): ReturnType<typeof run> =>
+      run(["check", "deployment"], { environment: { D_ENGINE_DISCOVERY: url, D_ENGINE_LISTEN_PEER_URLS } });
+    await check(directUrl);
+    await pool.query(`DROP TABLE ${TABLE}; CREATE ROLE storing LOGIN PASSWORD '${POSTGRES_PASSWORD}';
+      GRANT USAGE ON SCHEMA d_engine TO storing; GRANT ALL ON ALL TABLES IN SCHEMA d_engine TO storing`);
+    const { stdout, stderr } = await check(postgresUrl(suite.server.port, { user: "storing", database }));
+    assert.match(stdout, /^ok: no outbox has been used here, and openOutbox\(\) would fail: .*CREATE TABLE/m, stderr);
+  });
+});
