@@ -47,9 +47,8 @@ export const connectTls: typeof tls.connect = lazy(() => loadTls().connect);
 export const createSecureContext: typeof tls.createSecureContext = lazy(() => loadTls().createSecureContext);
 export const createTlsServer: typeof tls.createServer = lazy(() => loadTls().createServer);
 
-/** Returns the CommonJS modules that have been loaded, by path. */
-export const getRequireCache = (): NodeJS.Require["cache"] =>
-  process.getBuiltinModule("node:module").createRequire(process.execPath).cache;
+/** Webpack would try to evaluate a createRequire() that is imported from Node.js. */
+export const createNodeRequire = (from: string): NodeJS.Require => process.getBuiltinModule("node:module").createRequire(from);
 
 const crc32: typeof zlib.crc32 = lazy(() => process.getBuiltinModule("node:zlib").crc32);
 /** Node.js 20 and 22 return 0 instead of `crc` for an empty view that has no memory behind it. */

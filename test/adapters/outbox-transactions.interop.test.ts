@@ -174,7 +174,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
   for (const [name, openLibrary] of Object.entries(OPEN_LIBRARY)) {
     test(`adds exactly the jobs that commit in a transaction of ${name}`, async (context) => {
       const { url, directUrl, pool, engine, outbox, errors, closers } = await setUp(context);
-      // PgBouncer rejects their startup parameters by default.
+      // PgBouncer 1.18 rejects their startup parameters.
       const needsDirectUrl = /Prisma 8|Slonik/.test(name);
       const [library, queue] = [await openLibrary(needsDirectUrl ? directUrl : url), engine.queue("q")];
       closers.push(() => library.end());
@@ -234,16 +234,18 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
     await assert.rejects(add({ executeSql: async () => [] }), { code: "INVALID_ARGUMENT", message: /must return \{ rows \}/ });
   });
 
-  for (const [copy, loadDrizzle] of [
-    ["imported", 'import("drizzle-orm/node-postgres")'],
-    ["required", 'require("drizzle-orm/node-postgres")'],
+  for (const [copy, before, after] of [
+    ["imported", 'await import("drizzle-orm/node-postgres")', "undefined"],
+    ["required", 'require("drizzle-orm/node-postgres")', "undefined"],
+    ["required later", "undefined", 'require("drizzle-orm/node-postgres")'],
   ] as const) {
     test(`rejects even the first add of a process if it comes after its Drizzle transaction, with Drizzle ${copy}`, async (context) => {
       const { url } = await setUp(context);
       const program = `(async () => {
-        const db = (await ${loadDrizzle}).drizzle(${JSON.stringify(url)});
+        const loaded = ${before};
         const engine = await require("d-engine").Engine.open({ dataDir: "memory:", thread: "inline" });
         const outbox = await require("d-engine/postgres").openOutbox(engine, { database: ${JSON.stringify(url)} });
+        const db = (loaded ?? ${after}).drizzle(${JSON.stringify(url)});
         let ended;
         await db.transaction(async (tx) => (ended = tx).rollback()).catch(() => {});
         await db.transaction(() => outbox.add(ended, engine.queue("q"), 1).catch((error) => console.log(error.message)));

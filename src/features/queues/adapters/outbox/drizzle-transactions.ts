@@ -2,7 +2,7 @@
  * Notes when a transaction of Drizzle ends. On `pg`, Drizzle keeps no trace of that, and runs a late statement in whichever
  * transaction has borrowed the connection since. So we wrap the callback of its transaction() methods, and change nothing else.
  */
-import { getRequireCache } from "../../../../host/node-builtins.ts";
+import { createNodeRequire } from "../../../../host/node-builtins.ts";
 
 const SESSION_MODULE = "drizzle-orm/node-postgres/session";
 const LOADED_SESSION_MODULE = /drizzle-orm[\\/]node-postgres[\\/]session\.cjs$/;
@@ -10,23 +10,32 @@ const LOADED_SESSION_MODULE = /drizzle-orm[\\/]node-postgres[\\/]session\.cjs$/;
 type Transact = (this: object, work: (transaction: object) => unknown, ...rest: unknown[]) => unknown;
 type SessionModule = Partial<Record<"NodePgSession" | "NodePgTransaction", { readonly prototype: object }>>;
 
+let installedTracking: Promise<void> | undefined;
 const trackedPrototypes = new WeakSet<object>();
 /** The parent of a savepoint is a transaction, and that of a transaction is a session. */
 const transactions = new WeakMap<object, { readonly parent: object; hasEnded: boolean }>();
 
-/** Tracks the application's Drizzle, if it has one that is not bundled. Never rejects. */
-export async function trackInstalledDrizzle(): Promise<void> {
+/**
+ * Tracks the application's Drizzle, if it has one that is not bundled. Unless it has already required that, it may have imported
+ * it, or load it either way later, so both copies are loaded. Never rejects.
+ */
+export function trackInstalledDrizzle(): Promise<void> {
+  return (installedTracking ??= loadAndTrack());
+}
+
+async function loadAndTrack(): Promise<void> {
   try {
-    const cache = getRequireCache();
-    const required = Object.keys(cache).filter((file) => LOADED_SESSION_MODULE.test(file));
-    const modules = required.map((file) => cache[file]!.exports as SessionModule);
-    // There is no way to ask whether an ES module has been loaded.
-    if (modules.length === 0) modules.push(await importIfInstalled(SESSION_MODULE));
-    for (const { NodePgSession, NodePgTransaction } of modules)
-      for (const each of [NodePgSession, NodePgTransaction]) track(each?.prototype);
+    const load = createNodeRequire(import.meta.url);
+    const required = Object.keys(load.cache).filter((file) => LOADED_SESSION_MODULE.test(file));
+    for (const file of required.length > 0 ? required : [SESSION_MODULE]) trackModule(load(file) as SessionModule);
+    if (required.length === 0) trackModule(await importIfInstalled(SESSION_MODULE));
   } catch {
     // Whatever copy the application has, trackDrizzleOf() finds it later.
   }
+}
+
+function trackModule({ NodePgSession, NodePgTransaction }: SessionModule): void {
+  for (const each of [NodePgSession, NodePgTransaction]) track(each?.prototype);
 }
 
 /** The name is a variable, so that bundlers leave it alone. */
