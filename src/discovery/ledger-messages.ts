@@ -2,6 +2,8 @@
 import type { Win } from "../core/raft/configuration.ts";
 import type { Tiebreak } from "../core/raft/tiebreak.ts";
 
+export const OWN_PREFIX_ADVICE = "give this deployment keys of its own, and add prefix=NAME to its discovery and backup URLs";
+
 /** The part of a node's status that asks the replica to act. */
 export interface LedgerRequests {
   /** The next claim that restores the quorum. */
@@ -27,6 +29,8 @@ export interface Recovery {
   readonly recoveredAtMs: number;
   /** Set if the `restoreTo` option chose the copy. */
   readonly restoredToMs?: number | undefined;
+  /** Set if that cluster was sealed, but the database has failed over since, and may have forgotten its successors. */
+  readonly isAfterFailover?: boolean | undefined;
 }
 
 export type LedgerReport =
@@ -36,6 +40,9 @@ export type LedgerReport =
       readonly ledgerId: string;
       readonly problem: string | undefined;
       readonly recovery: Recovery | undefined;
+      /** As in DatabaseState. */
+      readonly connectProblem?: string | undefined;
+      readonly tableAdvice?: string | undefined;
     }
   /** The regions of the replicas, if there are several and the bucket may not be consistent across them. Otherwise empty. */
   | { readonly kind: "regions"; readonly regions: readonly string[] }
@@ -72,6 +79,8 @@ export interface Redundancy {
   /** Learners that may not enlarge the quorum yet. */
   readonly probation: readonly { readonly name: string; readonly remainingMs: number }[];
   readonly ledgerProblem?: string | undefined;
+  /** As in DatabaseState. */
+  readonly tableAdvice?: string | undefined;
   /** As in the report of kind "regions". */
   readonly unsafeRegions?: readonly string[] | undefined;
   /** As in NodeOptions. */

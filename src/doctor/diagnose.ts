@@ -106,6 +106,8 @@ const WARNING_CHECKS = [
   ],
   ["discovery", "unsafeRegions", "Until then, a partition or a simultaneous start can give a lock two holders."],
   ["discovery", "unsafeSetting", "Change that before the next deployment."],
+  ["discovery", "misplacedTable", "Until then, exclude it from your schema tool, and check which roles can read it."],
+  ["recovery", "failover", "Compare that time with the service's last stop. If this is another deployment's copy, add a prefix."],
   [
     "recovery",
     "recovery",

@@ -49,7 +49,7 @@ export interface Engine extends Client {
    * has failed or is closed. `ready` means that a call would succeed: the node and its leader hear each other, and it applies
    * writes without a stall. It stays true for up to a second of a leadership transfer, or of a takeover from a pair's replica
    * that has exited. It is false from the start of a shutdown, while calls still work.
-   * `reasons` explains why it is not ready, and lists unreachable members.
+   * `reasons` explains why it is not ready, and lists unreachable members and a failing discovery store, which leave it ready.
    *
    * A full store is listed too, but leaves the node ready, because reads and deletes still work. Only a follower whose
    * disk is full while the cluster accepts writes is not ready.

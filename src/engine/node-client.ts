@@ -11,6 +11,7 @@ import { withPeerProblems } from "../protocol/peer-problems.ts";
 import { onAbort } from "../host/cancellation.ts";
 import type { ClientSettings } from "../client/settings.ts";
 import { logOrWarn } from "./urgent-log.ts";
+import { WARNING_PHRASES } from "../protocol/warning-kinds.ts";
 
 const STALLED = "stalled: writes have not been applied for several seconds; check the disks and the network";
 
@@ -62,13 +63,14 @@ export abstract class NodeClient {
   health(): ReturnType<Engine["health"]> {
     // A leader change counts as ready. Otherwise no replica would be ready for a moment in every deployment and leader crash.
     const state: EngineState = this.#status.isChangingLeader ? { kind: "ready" } : this.#status.state.value;
-    const { peerProblems, isStalled } = this.#status.node;
+    const { peerProblems, isStalled, ledgerProblem } = this.#status.node;
     const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
     const stalls = isServing && (isStalled === true || this.#context.calls.isNodeHung);
     const ready = isServing && !stalls;
     const live = state.kind !== "failed" && state.kind !== "closed";
     const reasons = [...(state.kind === "ready" ? [] : [describeState(state)]), ...(stalls ? [STALLED] : [])];
-    return { live, ready, reasons: live ? [...reasons, ...peerProblems] : reasons };
+    const storeProblems = ledgerProblem === undefined ? [] : [`${WARNING_PHRASES.bucketFailing}: ${ledgerProblem}`];
+    return { live, ready, reasons: live ? [...reasons, ...peerProblems, ...storeProblems] : reasons };
   }
 
   /**

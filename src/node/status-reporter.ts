@@ -102,7 +102,7 @@ export class StatusReporter {
     const peerProblems = membership.peerProblems.messages;
     const { kv } = this.#context.state;
     const isAuthEnabled = kv?.authStore.isEnabled === true;
-    const ledgerRequests = membership.ledger.requests;
+    const { requests: ledgerRequests, problem: ledgerProblem } = membership.ledger;
     if (raft !== undefined && !this.#removed) this.#removed = membership.wasRemoved(raft);
     // This runs on every iteration and rarely finds a change, so it allocates nothing until it does.
     const inputs = this.#inputs;
@@ -126,6 +126,7 @@ export class StatusReporter {
     inputs.observe(peerProblems);
     inputs.observe(isAuthEnabled);
     inputs.observe(ledgerRequests);
+    inputs.observe(ledgerProblem);
     if (!inputs.finish()) return;
     if (leader !== undefined && leader !== this.#lastLeader) {
       this.#lastLeader = leader;
@@ -177,6 +178,7 @@ export class StatusReporter {
       ...(isStalled ? { isStalled } : {}),
       ...(isTakingOver ? { isTakingOver } : {}),
       ...(ledgerRequests === undefined ? {} : { ledgerRequests }),
+      ...(ledgerProblem === undefined ? {} : { ledgerProblem }),
     };
     this.#context.post({ kind: "status", status: this.#status });
   }

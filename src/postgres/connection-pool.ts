@@ -128,6 +128,10 @@ export class ConnectionPool {
     return role === otherRole;
   }
 
+  get #hasOpenConnection(): boolean {
+    return [...this.#slots].some(({ isOpen }) => isOpen);
+  }
+
   /** The newest comes first. */
   get #idle(): Slot[] {
     return [...this.#slots].filter(({ busy }) => busy === undefined).reverse();
@@ -180,6 +184,8 @@ export class ConnectionPool {
       if (error === undefined) return this.#onConnected(slot);
       this.#drop(slot);
       if (!(isHedge && error instanceof Timeout)) this.#onConnectFailed(error);
+      // The first attempt may still succeed.
+      else if (!this.#hasOpenConnection) this.connectError = error;
     });
   }
 
@@ -196,7 +202,7 @@ export class ConnectionPool {
     this.connectError = error;
     // Another user's pool may have a function that supplies the new password.
     this.#connectors.push(this.#connectors.shift()!);
-    if (![...this.#slots].some(({ isOpen }) => isOpen)) this.#rejectWaiting(error);
+    if (!this.#hasOpenConnection) this.#rejectWaiting(error);
   }
 
   /** A statement in flight reports the loss itself. */

@@ -41,7 +41,7 @@ export class Database {
   }
 
   /** Set while no new connection can be opened, although an older one may still work. */
-  get warning(): string | undefined {
+  get connectProblem(): string | undefined {
     const error = this.#membership?.pool.connectError;
     return error === undefined ? undefined : `failed to open a new connection to ${this.#toError(error, false).message}`;
   }

@@ -338,6 +338,8 @@ export interface NodeStatus {
   readonly isAuthEnabled?: boolean;
   /** Present if the node was opened with a ledger. */
   readonly ledgerRequests?: LedgerRequests;
+  /** Why its store cannot be reached. */
+  readonly ledgerProblem?: string;
 }
 
 /**

@@ -53,6 +53,7 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
     );
   if (ledgerProblem !== undefined)
     yield `${WARNING_PHRASES.bucketFailing}${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
+  if (redundancy.tableAdvice !== undefined) yield `${WARNING_PHRASES.misplacedTable}: ${redundancy.tableAdvice}`;
   if (redundancy.unsafeRegions?.length) yield describeUnsafeRegions(redundancy.unsafeRegions);
   yield* redundancy.unsafeSettings ?? [];
   if (needsClusterLease && !isDiscovered) yield NEEDS_DISCOVERY;
@@ -72,8 +73,13 @@ export function describeRecovery(recovery: Recovery): string {
   const { lostCluster, source, revision, lastWriteAtMs, recoveredAtMs, restoredToMs } = recovery;
   const time = (ms: number): string => dateOf(ms).toISOString();
   if (restoredToMs !== undefined) return `restored the backup to ${time(restoredToMs)}, in place of cluster ${lostCluster}`;
+  const end = `revision ${revision}${lastWriteAtMs === undefined ? "" : ` (${time(lastWriteAtMs)})`}`;
+  if (recovery.isAfterFailover === true)
+    return (
+      `${WARNING_PHRASES.failover}, or was restored or copied. This cluster continues from the seal of ${lostCluster}; ` +
+      `if the service ran again after ${end}, those writes are lost`
+    );
   const prefix = `${WARNING_PHRASES.recovery} ${lostCluster} at ${time(recoveredAtMs)}`;
   if (source === "none") return `${prefix}; no copy survived, so all of its data is lost`;
-  const end = `revision ${revision}${lastWriteAtMs === undefined ? "" : ` (${time(lastWriteAtMs)})`}`;
   return `${prefix} from ${source === "backup" ? "the backup" : "a replica's copy"}; any write after ${end} is lost`;
 }

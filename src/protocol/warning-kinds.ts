@@ -6,6 +6,8 @@
 export const WARNING_PHRASES = {
   backupFailing: "backup is failing",
   bucketFailing: "the discovery bucket is failing",
+  failover: "the database has failed over while no replica ran",
+  misplacedTable: "discovery's table is not in its own schema",
   noRedundancy: "no failure is tolerated",
   probation: "is on probation",
   recovery: "replaced the vanished cluster",

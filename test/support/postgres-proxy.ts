@@ -4,11 +4,17 @@
  */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
 import { postgresUrl } from "./postgres.ts";
 
 export class PostgresProxy {
   /** Called with what the client sends. It reaches the server when the result resolves, even if the client has gone by then. */
   onRequest: ((text: string) => Promise<void> | undefined) | undefined;
+  /** Delays each response. */
+  delayMs = 0;
+  /** The highest number of connections that have been open at once. */
+  peakConnections = 0;
+  #connections = 0;
   readonly #server = createServer({ noDelay: true }, (inbound) => this.#forward(inbound));
   readonly #sockets = new Set<Socket>();
   #port: number;
@@ -24,8 +30,12 @@ export class PostgresProxy {
     return proxy;
   }
 
+  get port(): number {
+    return (this.#server.address() as AddressInfo).port;
+  }
+
   get url(): string {
-    return postgresUrl((this.#server.address() as AddressInfo).port);
+    return postgresUrl(this.port);
   }
 
   /** A slow server never responds to what it gets meanwhile, and an unreachable one resets each connection. */
@@ -55,12 +65,18 @@ export class PostgresProxy {
       this.#sockets.add(socket);
       socket.on("error", () => {}).on("close", () => this.#sockets.delete(socket));
     }
+    this.peakConnections = Math.max(this.peakConnections, ++this.#connections);
+    inbound.on("close", () => this.#connections--);
     let sent: Promise<unknown> = Promise.resolve();
     inbound.on("data", (chunk: Buffer) => {
       if (this.#fault === "slow") return;
       sent = Promise.all([sent, this.onRequest?.(chunk.toString("latin1"))]).then(() => outbound.write(chunk));
     });
     inbound.on("close", () => void sent.then(() => outbound.end()));
-    outbound.on("data", (chunk: Buffer) => inbound.write(chunk)).on("close", () => inbound.end());
+    let received: Promise<unknown> = Promise.resolve();
+    outbound.on("data", (chunk: Buffer) => {
+      received = Promise.all([received, this.delayMs > 0 && sleep(this.delayMs)]).then(() => inbound.write(chunk));
+    });
+    outbound.on("close", () => void received.then(() => inbound.end()));
   }
 }

@@ -1,11 +1,19 @@
 /** Replicas in this process, whose peer connections can be cut. */
 import path from "node:path";
 import type { TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Engine, type StoreSource } from "d-engine";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { PeerProxy } from "../chaos/pair/peer-proxy.ts";
+import { POSTGRES_PASSWORD, PostgresServer, postgresUrl } from "./postgres.ts";
 import { temporaryDirectory } from "./temporary-directory.ts";
+
+type ReplicaOptions = Partial<Parameters<typeof Engine.open>[0]> & {
+  readonly joinKey?: string;
+  /** Another copy or version of the package. */
+  readonly library?: typeof Engine | undefined;
+};
 
 export class Replicas {
   readonly logs: string[] = [];
@@ -20,17 +28,17 @@ export class Replicas {
   }
 
   /** Starts one with an empty disk. */
-  async open(url: StoreSource, options: Partial<Parameters<typeof Engine.open>[0]> = {}): Promise<Engine> {
+  async open(url: StoreSource, { joinKey = "k".repeat(32), library = Engine, ...options }: ReplicaOptions = {}): Promise<Engine> {
     const [advertised, real] = (await freePorts(2)) as [number, number];
     const proxy = new PeerProxy((error) => this.logs.push(String(error)));
     this.#proxies.push(proxy);
     proxy.moveTo(advertised, real);
     proxy.setUp(true);
-    const engine = await Engine.open({
+    const engine = await library.open({
       dataDir: path.join(temporaryDirectory(), "data"),
       discovery: url,
       backup: { url, intervalMs: 100 },
-      peer: { listen: `127.0.0.1:${real}`, advertise: `127.0.0.1:${advertised}`, joinKey: "k".repeat(32) },
+      peer: { listen: `127.0.0.1:${real}`, advertise: `127.0.0.1:${advertised}`, joinKey },
       timeoutMs: 60_000,
       closeTimeoutMs: 60_000,
       log: (record) => this.logs.push(JSON.stringify(record)),
@@ -50,5 +58,32 @@ export class Replicas {
 }
 
 export async function untilRedundant(...engines: readonly Engine[]): Promise<void> {
-  for (const engine of engines) await until(async () => /^d_engine_failures_tolerated 1$/m.test(await engine.metrics()));
+  for (const engine of engines) await poll(async () => /^d_engine_failures_tolerated 1$/m.test(await engine.metrics()));
+}
+
+/** Like until(), but it leaves the CPU to the database and the replicas. */
+export function poll(condition: () => boolean | Promise<boolean>): Promise<void> {
+  return until(async () => (await condition()) || sleep(20, false), 120_000);
+}
+
+export async function warningsOf(engine: Engine): Promise<string> {
+  return (await engine.maintenance.status()).warnings.join("\n");
+}
+
+interface HostedDatabase {
+  readonly replicas: Replicas;
+  readonly server: PostgresServer;
+  /** Connects as `app`. */
+  readonly url: string;
+  readonly queryAsApp: (text: string) => Promise<unknown>;
+}
+
+/** Starts a server whose database belongs to the ordinary role `app`. */
+export async function openHostedDatabase(context: TestContext): Promise<HostedDatabase> {
+  const replicas = new Replicas(context);
+  const server = await PostgresServer.start();
+  context.after(() => server.close());
+  await server.query(`CREATE ROLE app LOGIN PASSWORD '${POSTGRES_PASSWORD}'; ALTER DATABASE postgres OWNER TO app`);
+  const queryAsApp = (text: string): Promise<unknown> => server.query(`SET ROLE app; ${text}`);
+  return { replicas, server, url: postgresUrl(server.port, { user: "app" }), queryAsApp };
 }

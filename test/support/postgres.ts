@@ -1,7 +1,7 @@
 /** Runs real PostgreSQL servers, their standbys and PgBouncer. It needs the peer "postgres" of scripts/install-peers.sh. */
 import { execFile, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, chownSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
@@ -106,6 +106,19 @@ abstract class Daemon {
   }
 }
 
+/** A data directory that this process's servers copy, because initdb takes seconds of CPU time. */
+let initialized: Promise<string> | undefined;
+
+async function initialize(): Promise<string> {
+  const cwd = mkdtempSync("/tmp/d-engine-postgres-");
+  process.on("exit", () => rmSync(cwd, { recursive: true, force: true, maxRetries: 5 }));
+  chmodSync(cwd, 0o777);
+  writeFileSync(path.join(cwd, "password"), POSTGRES_PASSWORD, { mode: 0o644 });
+  const args = ["-D", "data", "--no-sync", "-U", "test", "-A", "scram-sha-256", "--pwfile=password", "--locale=C", "-E", "UTF8"];
+  await promisify(execFile)(path.join(POSTGRES_BIN!, "initdb"), args, { ...USER, cwd });
+  return path.join(cwd, "data");
+}
+
 export class PostgresServer extends Daemon {
   readonly #settings: Readonly<Record<string, string>>;
 
@@ -117,16 +130,34 @@ export class PostgresServer extends Daemon {
   /** Starts a primary. By default it does not sync, which loses nothing when only its processes are killed. */
   static async start(settings: Readonly<Record<string, string>> = {}): Promise<PostgresServer> {
     const server = new PostgresServer((await freePorts(1))[0]!, { fsync: "off", wal_keep_size: "256MB", ...settings });
-    writeFileSync(path.join(server.directory, "password"), POSTGRES_PASSWORD, { mode: 0o644 });
-    await server.#create("initdb", ["-U", "test", "-A", "scram-sha-256", "--pwfile=password", "--locale=C", "-E", "UTF8"]);
+    await server.#create("cp", ["-a", await (initialized ??= initialize()), "data"]);
     return server;
   }
 
   /** Starts an asynchronous standby of this server. */
   async startStandby(): Promise<PostgresServer> {
     const standby = new PostgresServer((await freePorts(1))[0]!, this.#settings);
-    await standby.#create("pg_basebackup", ["-d", this.url, "--write-recovery-conf", "--checkpoint=fast", "--no-manifest"]);
+    await standby.#createCopy(this, "--write-recovery-conf");
     return standby;
+  }
+
+  /** Starts a copy of this server's files as a primary, on the same timeline, like a provider's branch. */
+  async startBranch(): Promise<PostgresServer> {
+    const branch = new PostgresServer((await freePorts(1))[0]!, this.#settings);
+    await branch.#createCopy(this);
+    return branch;
+  }
+
+  /** Restarts it so that it accepts only TLS. */
+  async requireTls({ cert, key }: { readonly cert: unknown; readonly key: unknown }): Promise<void> {
+    const files = { "server.crt": cert, "server.key": key, "pg_hba.conf": "hostssl all all all scram-sha-256" };
+    for (const [name, text] of Object.entries(files)) {
+      const file = path.join(this.directory, "data", name);
+      writeFileSync(file, String(text), { mode: 0o600 });
+      if (USER.uid !== undefined) chownSync(file, USER.uid, USER.gid);
+    }
+    await this.query("ALTER SYSTEM SET ssl = on");
+    await this.restart();
   }
 
   start(): Promise<void> {
@@ -159,12 +190,14 @@ export class PostgresServer extends Daemon {
     await this.query("SELECT pg_promote()");
   }
 
+  #createCopy({ url }: PostgresServer, ...flags: string[]): Promise<void> {
+    const args = ["-D", "data", "-d", url, "--no-sync", "--checkpoint=fast", "--no-manifest", ...flags];
+    return this.#create(path.join(POSTGRES_BIN!, "pg_basebackup"), args);
+  }
+
   async #create(program: string, args: readonly string[]): Promise<void> {
     try {
-      await promisify(execFile)(path.join(POSTGRES_BIN!, program), ["-D", "data", "--no-sync", ...args], {
-        ...USER,
-        cwd: this.directory,
-      });
+      await promisify(execFile)(program, args, { ...USER, cwd: this.directory });
       await this.start();
     } catch (error) {
       await this.close();

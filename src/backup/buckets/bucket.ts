@@ -13,9 +13,12 @@ const BACKUP_OBJECTS_MAX = 4_000_000;
 
 export type { ListedObject };
 
+/** What an operator should know about a database, although its requests may succeed. */
 export interface DatabaseState {
-  /** What an operator should fix, although requests may still succeed. */
-  readonly warnings: readonly string[];
+  /** Why no new connection can be opened. */
+  readonly connectProblem: string | undefined;
+  /** How to move a table that is not in its own schema. */
+  readonly tableAdvice: string | undefined;
   /** What this server cannot do, and how that is made up for. */
   readonly limitation: string | undefined;
 }

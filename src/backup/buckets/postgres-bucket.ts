@@ -53,8 +53,8 @@ export class PostgresBucket implements Bucket {
   }
 
   inspectDatabase(): DatabaseState {
-    const warnings = [this.#database.warning, this.#table.warning].filter((warning) => warning !== undefined);
-    return { warnings, limitation: this.#table.limitation };
+    const { advice: tableAdvice, limitation } = this.#table;
+    return { connectProblem: this.#database.connectProblem, tableAdvice, limitation };
   }
 
   /** A duplicate, as of a hedged request, would only queue behind the original, so it waits for that instead. */

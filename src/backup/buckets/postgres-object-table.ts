@@ -41,7 +41,7 @@ export interface ObjectTableOptions {
 
 export class ObjectTable {
   /** Set while the objects are in another schema than they should be. */
-  warning: string | undefined;
+  advice: string | undefined;
   /** Set if the server does not reveal its timeline. */
   limitation: string | undefined;
   readonly #database: Database;
@@ -124,9 +124,9 @@ export class ObjectTable {
     const readable = tables.filter(({ isReadable }) => isReadable).map(({ name }) => name);
     const used = others.length === 0 ? [] : await this.#findUsed(readable);
     const candidates = used.length > 0 ? used : others.filter(({ isReadable }) => !isReadable).map(({ name }) => name);
-    this.warning = undefined;
+    this.advice = undefined;
     if (used.length === 1 && used[0] !== own) {
-      this.warning = describeMisplaced(used[0]!, own, hasOwn ? undefined : (schema ?? DEFAULT_TABLE_SCHEMA));
+      this.advice = describeMisplaced(used[0]!, own, hasOwn ? undefined : (schema ?? DEFAULT_TABLE_SCHEMA));
       return (this.#name = used[0]);
     }
     if (candidates.length > 0 && !used.includes(own) && (schema === undefined || used.length > 0))
@@ -153,8 +153,8 @@ function describeMisplaced(found: string, own: string, newSchema: string | undef
       ? `BEGIN; LOCK ${found}; INSERT INTO ${own} TABLE ${found} ON CONFLICT DO NOTHING; DROP TABLE ${found}; COMMIT;`
       : `CREATE SCHEMA IF NOT EXISTS "${newSchema}"; ALTER TABLE ${found} SET SCHEMA "${newSchema}";`;
   return (
-    `this deployment's objects are in ${found}, where schema tools and other roles may reach them. Set tableSchema to keep ` +
-    `them there. Or, once no replica of 1.0.0-rc.2 can start, run this as their role, even while the replicas run: ${move}`
+    `schema tools and other roles may reach ${found}. Set tableSchema to keep it there. ` +
+    `Or, once no replica of 1.0.0-rc.2 can start, run this as their role, even while the replicas run: ${move}`
   );
 }
 

@@ -48,6 +48,8 @@ export class LeaderWatch {
   evidenceAt: number = Number.NEGATIVE_INFINITY;
   /** The newest heartbeat at the last poll. */
   heartbeat: HeartbeatRecord | undefined;
+  /** Whether a heartbeat has been added since the first poll. */
+  hasSeenHeartbeat = false;
   readonly #options: LeaderWatchOptions;
   /** The newest heartbeat, or 0, and since when every poll has found it. */
   #seen: { readonly number: number; since: number } | undefined;
@@ -111,6 +113,7 @@ export class LeaderWatch {
   async #readNewest(): Promise<HeartbeatRecord | undefined> {
     const { ledger, clusterId, clock } = this.#options;
     const newest = await ledger.readHeartbeat(clusterId, await ledger.listHeartbeats(clusterId));
+    this.hasSeenHeartbeat ||= this.heartbeat !== undefined && this.heartbeat.number !== newest?.number;
     this.heartbeat = newest;
     if (newest?.term === "fence")
       this.#fence = { seenAt: clock.now(), waitMs: newest.isLeased ? FENCE_LOCK_WAIT_MS : FENCE_SURVIVOR_WAIT_MS };

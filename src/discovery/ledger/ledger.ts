@@ -34,6 +34,8 @@ export interface GenerationClaim {
   readonly recovery?: Recovery | undefined;
   /** The earliest cluster from which this one descends without a lost write. Undefined if that is this cluster itself. */
   readonly ancestorId?: string | undefined;
+  /** The bucket's epoch when the cluster started, if it has one. */
+  readonly epoch?: string | undefined;
 }
 
 /** One of a cluster's numbered heartbeats (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). */
@@ -49,6 +51,9 @@ export interface HeartbeatRecord {
   readonly configurationIndex?: number | undefined;
   /** By member, a committed index that was on its disk. */
   readonly durableIndexes?: Readonly<Record<MemberId, number>> | undefined;
+  /** In a bucket with epochs, the leader's epoch and wall-clock time. They expose a copy of the bucket. */
+  readonly epoch?: string | undefined;
+  readonly timeMs?: number | undefined;
 }
 
 /** One start of a member. The run that creates a member is number 0, and has no record. */
@@ -74,7 +79,7 @@ interface GenerationSeal {
   readonly index: number;
   /** The wall-clock time at which the backup was complete. */
   readonly timeMs: number;
-  /** The bucket's epoch at that time, if it has one. */
+  /** An epoch of the bucket in which the cluster had no successor, by default the current one. */
   readonly epoch?: string | undefined;
 }
 
@@ -126,16 +131,16 @@ export class Ledger {
   async readSeal(number: number): Promise<GenerationSeal> {
     const { index, timeMs, epoch } = await this.#read(nameOf(number, "seal"));
     if (!isCount(index) || !isCount(timeMs)) throw this.#corruptError(nameOf(number, "seal"));
-    return { index, timeMs, epoch: typeof epoch === "string" ? epoch : undefined };
+    return { index, timeMs, epoch: parseText(epoch) };
   }
 
   async readClaim(number: number): Promise<GenerationClaim> {
-    const { clusterId, address, revision, nonce, recovery, ancestorId } = await this.#read(nameOf(number, "claim"));
+    const { clusterId, address, revision, nonce, recovery, ancestorId, epoch } = await this.#read(nameOf(number, "claim"));
     if (!isMemberId(clusterId) || !areDialable(address) || !isCount(revision) || !isMemberId(nonce))
       throw this.#corruptError(nameOf(number, "claim"));
     if (parseAddress(address.split(",")[0]!) === undefined) throw this.#corruptError(nameOf(number, "claim"));
     if (ancestorId !== undefined && !isMemberId(ancestorId)) throw this.#corruptError(nameOf(number, "claim"));
-    return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery), ancestorId };
+    return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery), ancestorId, epoch: parseText(epoch) };
   }
 
   /**
@@ -165,7 +170,7 @@ export class Ledger {
 
   async seal(number: number, seal: GenerationSeal): Promise<void> {
     assert(number >= 1 && seal.index >= 1, "a seal names a claimed generation and an entry of its log");
-    const epoch = this.bucket.readEpoch && (await this.bucket.readEpoch());
+    const epoch = seal.epoch ?? (await this.bucket.readEpoch?.());
     await this.#create(nameOf(number, "seal"), { ...seal, epoch });
   }
 
@@ -210,7 +215,8 @@ export class Ledger {
   /** Reads the newest of the listed heartbeats. Returns undefined if there is none. */
   async readHeartbeat(clusterId: string, [number]: readonly number[]): Promise<HeartbeatRecord | undefined> {
     if (number === undefined) return undefined;
-    const { term, isLeased, author, configurationIndex, durableIndexes } = await this.#read(heartbeatName(clusterId, number));
+    const fields = await this.#read(heartbeatName(clusterId, number));
+    const { term, isLeased, author, configurationIndex, durableIndexes, epoch, timeMs } = fields;
     if (term !== "fence" && !isCount(term)) throw this.#corruptError(heartbeatName(clusterId, number));
     // A paused process may have written a fence to a number that had been used and deleted.
     const stored = term === "fence" ? await this.listHeartbeats(clusterId) : [number];
@@ -220,9 +226,11 @@ export class Ledger {
       number,
       term,
       isLeased: isLeased === true,
-      author: typeof author === "string" ? author : undefined,
+      author: parseText(author),
       configurationIndex: isCount(configurationIndex) ? configurationIndex : undefined,
       durableIndexes: Object.fromEntries(indexes),
+      epoch: parseText(epoch),
+      timeMs: isWallMs(timeMs) ? timeMs : undefined,
     };
   }
 
@@ -311,12 +319,17 @@ function nameOf(number: number, kind: "claim" | "seal"): string {
   return `${GENERATIONS}${String(number).padStart(10, "0")}_${kind}`;
 }
 
+function parseText(value: unknown): string | undefined {
+  return typeof value === "string" ? value : undefined;
+}
+
 function parseRecovery(value: unknown): Recovery | undefined {
-  const { lostCluster, source, revision, lastWriteAtMs, recoveredAtMs, restoredToMs } = parsedFields(value);
+  const { lostCluster, source, revision, lastWriteAtMs, recoveredAtMs, restoredToMs, isAfterFailover } = parsedFields(value);
   if (!isMemberId(lostCluster) || !isCount(revision) || !isWallMs(recoveredAtMs)) return undefined;
   if (source !== "backup" && source !== "replica" && source !== "none") return undefined;
   const [written, restored] = [lastWriteAtMs, restoredToMs].map((time) => (isWallMs(time) ? time : undefined));
-  return { lostCluster, source, revision, lastWriteAtMs: written, recoveredAtMs, restoredToMs: restored };
+  const recovery = { lostCluster, source, revision, lastWriteAtMs: written, recoveredAtMs, restoredToMs: restored } as const;
+  return isAfterFailover === true ? { ...recovery, isAfterFailover } : recovery;
 }
 
 /**

@@ -26,12 +26,13 @@ const BODIES: readonly [Uint8Array, Uint8Array] = [Uint8Array.of(0x30, 0x0a), Ui
 
 export class StoreProbe {
   readonly #options: StoreProbeOptions;
-  #roundsLeft = DISCOVERY_PROBE_ROUNDS;
+  #roundsLeft: number;
   #flaw: string | undefined;
   #running: Promise<string | undefined> | undefined;
 
   constructor(options: StoreProbeOptions) {
     this.#options = options;
+    this.#roundsLeft = options.bucket.inspectDatabase === undefined ? DISCOVERY_PROBE_ROUNDS : 1;
   }
 
   /**
@@ -69,6 +70,8 @@ export class StoreProbe {
 
   async #findFlaw(name: string): Promise<string | undefined> {
     const { bucket } = this.#options;
+    // A primary key is atomic, so only the role's privileges are in question.
+    if (bucket.inspectDatabase !== undefined) return void (await bucket.create(name, BODIES[0]));
     let outcomes = await this.#race(name);
     // An outage must not turn the race into two consecutive writes.
     if (outcomes.every((outcome) => outcome === undefined)) outcomes = await this.#race(name);

@@ -39,6 +39,16 @@ export class LedgerLink implements PolledComponent {
     return this.state !== undefined && this.state.problem === undefined;
   }
 
+  /** Why the store cannot be reached, or could not be with a new connection. */
+  get problem(): string | undefined {
+    return this.state?.problem ?? this.state?.connectProblem;
+  }
+
+  /** Returns whether this leader's heartbeats reach the store, so that a replica which does not see them uses another one. */
+  isRecording(raft: Raft): boolean {
+    return this.#heartbeat?.term === raft.term && this.canBreakTies;
+  }
+
   get wasPeerStalled(): boolean {
     return this.#detector.wasPeerStalled;
   }

@@ -25,6 +25,7 @@ test("a heartbeat that starts as the engine closes leaves no unhandled rejection
     clusterId: engine.clusterId,
     author: "a",
     recoversAutomatically: false,
+    getEpoch: () => undefined,
     verifyLedger: () => Promise.resolve(true),
     onRecorded: () => assert.fail("nothing can be recorded"),
     onFenced: () => {},

@@ -23,6 +23,8 @@ export interface HeartbeatRecorderOptions {
   /** As in HeartbeatRecord. */
   readonly author: string;
   readonly recoversAutomatically: boolean;
+  /** Returns the epoch that the replica is bound to, if the bucket has epochs. */
+  getEpoch(): string | undefined;
   /** Returns whether the ledger still has this cluster's claim. */
   verifyLedger(): Promise<boolean>;
   onRecorded(report: LedgerReport): void;
@@ -114,6 +116,7 @@ export class HeartbeatRecorder {
     this.#rival = undefined;
     // A new leader does not know yet what is committed, nor how far the log of a member that is down reaches.
     const earlier = isOutranked ? undefined : newest;
+    const epoch = this.#options.getEpoch();
     const heartbeat = {
       number: (newest?.number ?? 0) + 1,
       term,
@@ -123,6 +126,7 @@ export class HeartbeatRecorder {
       durableIndexes: Object.fromEntries(
         durableIndexes.map(([id, index]) => [id, index || (earlier?.durableIndexes?.[id] ?? 0)]),
       ),
+      ...(epoch === undefined ? {} : { epoch, timeMs: Math.floor(this.#clock.wallNow()) }),
     };
     if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
     if (renewsLease && !(await this.#options.verifyLedger())) return;

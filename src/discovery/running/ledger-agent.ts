@@ -5,6 +5,7 @@
  * It also keeps reading the claims that the node relies on: of its generation, its run and its tiebreaks. A bucket that checks
  * conditions per region accepts two claims of one name, and keeps either of them later.
  */
+import type { DatabaseState } from "../../backup/buckets/bucket.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Clock, raceTimer } from "../../host/clock.ts";
 import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
@@ -72,6 +73,7 @@ export class LedgerAgent {
   #hasLost = false;
   #checkAt: number;
   #epochCheckAt = 0;
+  #database: Partial<DatabaseState> = {};
 
   /** Starts at once, because a restarted member may need the ledger to become ready. */
   constructor(internals: EngineInternals, options: LedgerAgentOptions) {
@@ -87,6 +89,7 @@ export class LedgerAgent {
       clusterId: options.generation.clusterId,
       author: options.author,
       recoversAutomatically: options.recoversAutomatically,
+      getEpoch: () => this.ledger.epoch,
       verifyLedger: () => this.#verifyLedger(),
       onRecorded: (report) => this.#report(report),
       onFenced: () => options.onEnded(),
@@ -103,6 +106,8 @@ export class LedgerAgent {
     void this.#repeat("record a heartbeat", () => this.#heartbeats.poll());
     void this.#repeat("check the discovery bucket", () => this.#check());
     if (this.ledger.epoch !== undefined) void this.#repeat("reach the discovery database", () => this.#checkEpoch());
+    if (this.ledger.bucket.inspectDatabase !== undefined)
+      void this.#repeat("inspect the database", () => this.#inspectDatabase());
   }
 
   /** Whether the node has been stopped because a claim names another replica. */
@@ -165,7 +170,8 @@ export class LedgerAgent {
 
   /**
    * Runs a step whenever the status changes or the delay that it returned has passed. A step that sends requests
-   * returns a promise. If that hangs, another attempt starts beside it, and whichever finishes has its effect.
+   * returns a promise. If that hangs, another attempt starts beside it, and whichever finishes has its effect. With a
+   * database, that one would only wait for the same connection.
    */
   async #repeat(action: string, step: () => number | Promise<void>): Promise<void> {
     const wakeup = new Wakeup(this.#clock);
@@ -194,7 +200,7 @@ export class LedgerAgent {
             wakeup.notify();
           },
         );
-      await raceTimer(this.#clock, LEDGER_RETRY_MS, attempt);
+      await (this.ledger.bucket.inspectDatabase === undefined ? raceTimer(this.#clock, LEDGER_RETRY_MS, attempt) : attempt);
       if (this.#problems.has(action)) await new Wakeup(this.#clock).wait(LEDGER_RETRY_MS);
       // The node needs a moment to react, and its next status says whether there is more to do.
       else await wakeup.wait(DISCOVERY_POLL_MS_MIN);
@@ -231,14 +237,26 @@ export class LedgerAgent {
     return this.ledger.bucket.readEpoch!().then((epoch) => (epoch === this.ledger.epoch ? undefined : this.#bind(epoch)));
   }
 
+  #inspectDatabase(): number {
+    const [previous, current] = [this.#database, this.ledger.bucket.inspectDatabase!()];
+    const changed = (["connectProblem", "tableAdvice", "limitation"] as const).filter((key) => current[key] !== previous[key]);
+    this.#database = current;
+    for (const key of changed) {
+      const reason = current[key];
+      if (reason !== undefined && this.#logLimiter.record(key, this.#clock.now()) > 0) this.#log("warn", reason, {});
+    }
+    if (changed.length > 0) this.#reportState();
+    return LEDGER_RETRY_MS;
+  }
+
   /**
    * Restores the claims that a failover may have lost. The ledger's ID changes, so this member claims no earlier tiebreaker,
    * and the leader proposes a new one. That needs the pair's old quorum: both voters, or the winner on the old server.
    */
   async #bind(epoch: string): Promise<void> {
     const ledger = new Ledger(this.ledger.bucket, epoch);
-    const { number, clusterId, address, revision, nonce, recovery, ancestorId } = this.generation;
-    await ledger.claim(number, { clusterId, address, revision, nonce, recovery, ancestorId });
+    const { number, clusterId, address, revision, nonce, recovery, ancestorId, epoch: claimedIn } = this.generation;
+    await ledger.claim(number, { clusterId, address, revision, nonce, recovery, ancestorId, epoch: claimedIn });
     if (this.#run!.number > 0) await ledger.claimRun(this.#run!);
     // This read rejects if the writes may have gone to another server.
     await ledger.readClaim(number);
@@ -373,7 +391,9 @@ export class LedgerAgent {
   #reportState(): void {
     const { generation } = this;
     const [problem] = this.#problems.values();
-    this.#report({ kind: "state", ledgerId: this.ledger.idOf(generation), problem, recovery: generation.recovery });
+    const { connectProblem, tableAdvice } = this.#database;
+    const ledgerId = this.ledger.idOf(generation);
+    this.#report({ kind: "state", ledgerId, problem, recovery: generation.recovery, connectProblem, tableAdvice });
   }
 
   #report(report: LedgerReport): void {

@@ -216,7 +216,9 @@ export class Replica implements Departure {
     await raceTimer(this.#clock, settings.timeoutMs, this.engine.waitReady());
     const { index } = (await calls.members(settings.timeoutMs).reply).members;
     if (!(await EmbeddedEngine.flushBackup(this.engine, options))) throw new Error("the upload was interrupted");
-    await hedge(this.#clock, () => ledger!.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()) }));
+    // An earlier process may have recorded this seal, and a failover may have lost that together with the successors.
+    const epoch = this.#isStarted ? undefined : generation.epoch;
+    await hedge(this.#clock, () => ledger!.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()), epoch }));
     this.#hasSealed = true;
     this.#log("info", "sealed the backup; the next replica to start continues from it", {});
   }

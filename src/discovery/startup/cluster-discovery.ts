@@ -18,7 +18,7 @@ import { expectedCluster, nextAction, nextActionWithoutLedger } from "./next-act
 import type { Action, ClaimReason, Facts, Observations, Read } from "./next-action.ts";
 import { NextGeneration } from "./next-generation.ts";
 import { NodeStarter } from "./node-starter.ts";
-import { describeWait, foreignDirectoryError } from "./operator-advice.ts";
+import { describeWait, foreignDirectoryError, isKeyMismatch, otherDeploymentError } from "./operator-advice.ts";
 import type { StartingState } from "./replica-directory.ts";
 import { StartupContext, type DiscoveryHost } from "./startup-context.ts";
 import { Wait, waitOnFailure } from "./wait.ts";
@@ -76,6 +76,8 @@ class ClusterDiscovery {
         if (replica !== undefined) return replica;
         delayMs = 0;
       } catch (error) {
+        if (isKeyMismatch(error) && this.#monitor.epoch !== undefined)
+          throw otherDeploymentError(error, host.ledger!.url, this.#monitor);
         if (!(error instanceof Wait)) throw error;
         this.#context.throwIfAborted();
         waits.report(error);
@@ -97,7 +99,7 @@ class ClusterDiscovery {
         return this.#starter.start(undefined, identity);
       case "prepare":
         directory.takeBootstrapRequest();
-        return directory.prepare(self, 1, undefined);
+        return directory.prepare(self, { generation: 1 }, undefined);
       case "archive":
         return this.#archive(memberOf({ identity }));
       case "discard":
@@ -120,6 +122,7 @@ class ClusterDiscovery {
         restoreToMs: this.#restoreToMs,
         hasBackup: host.backup !== undefined,
         hasOpenedNode: this.#starter.hasOpenedNode,
+        epoch: this.#monitor.epoch,
         mayHaveLostClaim: this.#monitor.mayHaveLostClaim(newest),
         hasRepairedRecently: host.clock.now() < this.#repairedAt + DISCOVERY_REPAIR_INTERVAL_MS,
       };

@@ -5,8 +5,8 @@ import { isDialOnly } from "../../node/context/node-options.ts";
 import { leaderQuery } from "../../node/frames/join-frames.ts";
 import { LeaderWatch, type ClusterPhase } from "../ledger/leader-watch.ts";
 import { Ledger, withoutSocketPaths, type Generation, type HeartbeatRecord } from "../ledger/ledger.ts";
-import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
-import { describeVanished } from "./operator-advice.ts";
+import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, LEADER_SILENCE_MS } from "../limits.ts";
+import { describePossibleCopy, describeVanished } from "./operator-advice.ts";
 import type { StartupContext } from "./startup-context.ts";
 import type { ClusterEvidence } from "./wait-reporter.ts";
 import { waitOnFailure } from "./wait.ts";
@@ -33,6 +33,8 @@ export class ClusterMonitor {
   readonly #context: StartupContext;
   #watched: WatchedCluster | undefined;
   #epoch: string | undefined;
+  /** Only for a bucket with epochs. */
+  #newest: Generation | undefined;
   #epochSeenAt = Number.NEGATIVE_INFINITY;
 
   constructor(context: StartupContext) {
@@ -60,21 +62,41 @@ export class ClusterMonitor {
   /** Rejects as the ledger does, or with ABORTED. */
   readNewest(ledger: Ledger): Promise<Generation | undefined> {
     const { host, waits, mayHaveCluster } = this.#context;
-    const readInEpoch = ledger.bucket.readEpoch?.().then((epoch) => {
+    const readInEpoch = ledger.bucket.readEpoch?.().then(async (epoch) => {
       if (epoch !== this.#epoch) this.#epochSeenAt = host.clock.now();
       this.#epoch = epoch;
-      return new Ledger(ledger.bucket, epoch).readNewest();
+      return (this.#newest = await new Ledger(ledger.bucket, epoch).readNewest());
     });
     // If a claim has succeeded, only this replica can seal that cluster, so it must not give up before it knows.
     const signal = mayHaveCluster ? undefined : host.discovery.signal;
     return waits.watchRead(ledger.url, readInEpoch ?? ledger.readNewest(), signal);
   }
 
-  /** Returns whether a failover may have lost the claim that followed this generation, and its cluster has yet to repeat it. */
+  /** Returns whether the bucket has failed over since this generation was sealed, and so may have lost its successors. */
+  hasFailedOverSinceSeal(newest: Generation | undefined): boolean {
+    return newest?.sealedIndex !== undefined && newest.sealedEpoch !== this.#epoch;
+  }
+
+  /** Returns whether such a successor may be running, and has yet to repeat its claim. */
   mayHaveLostClaim(newest: Generation | undefined): boolean {
     const { clock } = this.#context.host;
-    const hasFailedOver = newest?.sealedIndex !== undefined && newest.sealedEpoch !== this.#epoch;
-    return hasFailedOver && clock.now() < this.#epochSeenAt + DISCOVERY_FAILOVER_WAIT_MS;
+    return this.hasFailedOverSinceSeal(newest) && clock.now() < this.#epochSeenAt + DISCOVERY_FAILOVER_WAIT_MS;
+  }
+
+  /** Whether the newest cluster last wrote to another server or table than this one, as after a failover or a copy. */
+  get hasMoved(): boolean {
+    const epoch = this.#newest?.sealedEpoch ?? this.heartbeat?.epoch;
+    return epoch !== undefined && epoch !== this.#epoch;
+  }
+
+  /**
+   * Whether the database may be a copy, because no leader seems to write to it. A storage-level branch can keep its epoch, so the
+   * age of the heartbeat counts too. A wrong clock only delays a join until the next heartbeat.
+   */
+  get isLedgerStale(): boolean {
+    const timeMs = this.heartbeat?.timeMs;
+    if (timeMs === undefined || this.#watched!.watch.hasSeenHeartbeat) return false;
+    return this.hasMoved || this.#context.host.clock.wallNow() > timeMs + LEADER_SILENCE_MS;
   }
 
   /** Looks for evidence of a leader, in the bucket and at the cluster's addresses. Fences the cluster if the options say so. */
@@ -163,6 +185,7 @@ export class ClusterMonitor {
 
   evidenceOf({ clusterId }: Generation): ClusterEvidence {
     const { reachedAt = Number.NEGATIVE_INFINITY, advice, isAbandoned } = this.#watched ?? {};
-    return { clusterId, leaderAt: this.#leaderSeenAt, reachedAt, advice: advice?.text, isAbandoned };
+    const copyAdvice = this.hasMoved ? describePossibleCopy(this.#context.host.ledger!.url, clusterId) : undefined;
+    return { clusterId, leaderAt: this.#leaderSeenAt, reachedAt, advice: advice?.text, copyAdvice, isAbandoned };
   }
 }

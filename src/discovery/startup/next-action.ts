@@ -72,6 +72,8 @@ export interface Observations extends Facts {
   readonly hasBackup: boolean;
   /** Whether this process has run a node. If not, a joining identity is an earlier process's. */
   readonly hasOpenedNode: boolean;
+  /** The bucket's epoch, if it has one. */
+  readonly epoch?: string | undefined;
   /** Whether the bucket has failed over since the last seal, so recently that a running cluster may be missing from it. */
   readonly mayHaveLostClaim: boolean;
   readonly hasRepairedRecently: boolean;
@@ -235,9 +237,10 @@ function forSealedCluster(observed: Observations, sealed: Generation): Action {
 }
 
 /** The generation is written last, so a directory whose preparation was interrupted has none. */
-function forPrepared({ newest, phase, restoreToMs, mayHaveLostClaim }: Observations, identity: Identity): Action {
+function forPrepared({ newest, phase, restoreToMs, mayHaveLostClaim, epoch }: Observations, identity: Identity): Action {
   const isForNextGeneration = identity.generation === (newest?.number ?? 0) + 1;
-  const hasRequestedState = identity.recovery?.restoredToMs === restoreToMs;
+  // A failover may have lost clusters that ran after the preparation, and whose revisions this one would repeat.
+  const hasRequestedState = identity.recovery?.restoredToMs === restoreToMs && identity.epoch === epoch;
   if (phase !== "replaceable" || !isForNextGeneration || !hasRequestedState) return discard("preparedInVain");
   return mayHaveLostClaim ? wait("failover") : { kind: "claim", reason: "prepared" };
 }

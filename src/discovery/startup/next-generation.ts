@@ -51,10 +51,10 @@ export class NextGeneration {
       host.log({ level: "info", message: "continuing from the sealed backup", fields });
     } else {
       const message = describeRecovery(state.recovery);
-      host.log({ level: "error", message, fields }, message);
+      host.log({ level: state.recovery.isAfterFailover === true ? "warn" : "error", message, fields }, message);
     }
     await directory.saveLedgerCluster(undefined, newest.clusterId);
-    await directory.prepare(self, newest.number + 1, state);
+    await directory.prepare(self, { generation: newest.number + 1, epoch: this.#monitor.epoch }, state);
   }
 
   async #prepareFirst(): Promise<void> {
@@ -68,7 +68,10 @@ export class NextGeneration {
     const { discovery, disk } = host;
     if (discovery.dnsAddress !== undefined && !directory.takeBootstrapRequest())
       throw new Wait(describeBootstrap(discovery, disk.path));
-    return directory.prepare(self, 1, undefined);
+    // A database may have lost all of a deployment's clusters, whose fencing tokens must not be issued again.
+    const { epoch } = this.#monitor;
+    const state = epoch === undefined ? undefined : (await this.#context.loadPredecessorReader(this.#ledger)).createEmpty();
+    return directory.prepare(self, { generation: 1, epoch }, state);
   }
 
   async #readStartingState(newest: Generation, { restoreToMs, sealedState }: PrepareOptions): Promise<StartingState> {
@@ -80,7 +83,11 @@ export class NextGeneration {
         throw new Wait(`a survivor of cluster ${clusterId} is uploading the most recent copy`);
     } else if (restoreToMs === undefined) {
       const state = sealedState ?? (await waitOnFailure(predecessor.readSealed(clusterId, sealedIndex)));
-      if (state !== undefined) return state;
+      if (state !== undefined && !this.#monitor.hasFailedOverSinceSeal(newest)) return state;
+      if (state !== undefined) {
+        const raised = await waitOnFailure(predecessor.readAbandoned(newest));
+        return { ...raised, recovery: { ...raised.recovery!, isAfterFailover: true } };
+      }
       if (clusterId !== discovery.abandonCluster) {
         const loss = await waitOnFailure(predecessor.describeLoss(newest));
         throw new Wait(describeIncompleteBackup(clusterId, backup?.bucket.url, loss));
@@ -96,8 +103,7 @@ export class NextGeneration {
     // A cluster that vanishes before its first heartbeat must be recoverable too.
     if (initialBase!.configuration.needsClusterLease === true)
       await waitOnFailure(this.#ledger.addHeartbeat(clusterId, { number: 1, term: 0, isLeased: true }));
-    // A failover since the seal may have erased a whole generation in between.
-    const isLossless = newest !== undefined && recovery === undefined && newest.sealedEpoch === this.#monitor.epoch;
+    const isLossless = newest !== undefined && recovery === undefined;
     const ancestorId = isLossless ? (newest.ancestorId ?? newest.clusterId) : undefined;
     return this.#claim(newest, { clusterId, revision: preparedRevision(identity), recovery, ancestorId });
   }
@@ -123,7 +129,8 @@ export class NextGeneration {
     context.throwIfAborted();
     context.mayHaveCluster = true;
     const number = (newest?.number ?? 0) + 1;
-    await waitOnFailure(this.#ledger.claim(number, { ...claim, address: self.peerAddress, nonce: randomId(host.random) }));
+    const fields = { ...claim, address: self.peerAddress, nonce: randomId(host.random), epoch: this.#monitor.epoch };
+    await waitOnFailure(this.#ledger.claim(number, fields));
     this.hasJustClaimed = true;
   }
 }

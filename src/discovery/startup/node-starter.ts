@@ -15,6 +15,7 @@ import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from
 import { isCopyError } from "../node/twins.ts";
 import { Replica } from "../running/replica.ts";
 import type { ClusterMonitor } from "./cluster-monitor.ts";
+import { isKeyMismatch } from "./operator-advice.ts";
 import type { StartupContext } from "./startup-context.ts";
 import { createLearnerWait, type WaitingNode } from "./wait-reporter.ts";
 import { toWait, waitOnFailure } from "./wait.ts";
@@ -29,6 +30,8 @@ interface Attempt {
   readonly generation: Generation | undefined;
   /** The addresses that the node was given. */
   readonly join: readonly string[];
+  /** As in NodeOptions. */
+  readonly isLedgerStale: boolean;
 }
 
 export class NodeStarter {
@@ -55,9 +58,11 @@ export class NodeStarter {
     const join = isClaimant && generation !== undefined ? [self.peerAddress] : await this.#monitor.findAddresses(generation);
     if (generation !== undefined) await context.waitUnlessMisconfigured(store!.verify());
     const lastRun = identity && directory.readRun(identity);
+    const isLedgerStale = (identity?.phase ?? "joining") === "joining" && this.#monitor.isLedgerStale;
+    const discovered = { ...this.#describeCluster(generation, identity), isLedgerStale };
     let engine: EmbeddedEngine;
     try {
-      engine = await host.open({ ...host.node, join, discovered: this.#describeCluster(generation, identity) });
+      engine = await host.open({ ...host.node, join, discovered });
     } catch (error) {
       if (!isCopyError(error) || identity === undefined) throw error;
       await directory.supersede(identity, error.message);
@@ -69,7 +74,7 @@ export class NodeStarter {
     const run = isRestart ? this.#claimRun(lastRun, engine) : this.#readOwnRun(generation);
     const replica = this.#createReplica(engine, generation, run);
     const isSuccessor = isClaimant && identity.restored !== undefined;
-    return this.#finishStart({ replica, generation, join }, run, { isSuccessor });
+    return this.#finishStart({ replica, generation, join, isLedgerStale }, run, { isSuccessor });
   }
 
   /** The last heartbeat lets the node recognize its directory as an outdated copy (twins.ts). */
@@ -202,7 +207,7 @@ export class NodeStarter {
   }
 
   /** Returns whether a node without a leader was opened for a cluster, or with addresses, that are no longer current. */
-  async #isOutdated({ replica: { engine }, generation, join }: Attempt): Promise<boolean> {
+  async #isOutdated({ replica: { engine }, generation, join, isLedgerStale }: Attempt): Promise<boolean> {
     const { host, waits } = this.#context;
     const { ledger } = host;
     if (ledger === undefined || generation === undefined) return engine.clusterId === "" && this.#context.hasBootstrapRequest();
@@ -215,10 +220,10 @@ export class NodeStarter {
       const addresses = await this.#monitor.findAddresses(newest);
       // The leader may have connected meanwhile. A new address is then just that of another replica that is joining.
       if (engine.leader() !== undefined) return false;
-      if (addresses.some((address) => !join.includes(address))) return true;
+      if (addresses.some((address) => !join.includes(address)) || (isLedgerStale && !this.#monitor.isLedgerStale)) return true;
       await this.#monitor.updateAdvice(ledger, newest, phase);
     } catch (error) {
-      if (EngineError.is(error, "ABORTED")) throw error;
+      if (EngineError.is(error, "ABORTED") || (isLedgerStale && isKeyMismatch(error))) throw error;
       waits.report(toWait(error));
     }
     return false;

@@ -1,5 +1,7 @@
 /** The messages that say why a starting replica waits or fails because of the ledger, and what an operator can do about it. */
 import { EngineError } from "../../errors.ts";
+import { isJoinKeyMismatch } from "../../transport/socket-errors.ts";
+import { OWN_PREFIX_ADVICE } from "../ledger-messages.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
 import { expectedCluster, type FailureReason, type Observations, type WaitReason } from "./next-action.ts";
 
@@ -90,6 +92,31 @@ export function describeVanished(clusterId: string, loss: string): string {
     `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. ` +
     `If its replicas are gone for good, start one with ${abandonOption(clusterId)}. That loses ${loss}`
   );
+}
+
+export function describePossibleCopy(ledgerUrl: string, clusterId: string): string {
+  return (
+    `${ledgerUrl} was copied or restored, or has failed over, since cluster ${clusterId} last wrote to it. ` +
+    `If it is a copy or branch of another deployment's database, ${OWN_PREFIX_ADVICE}`
+  );
+}
+
+/** Returns whether an error says that the ledger's cluster has another join key or encryption key. */
+export function isKeyMismatch(error: unknown): error is EngineError {
+  if (EngineError.is(error, "INVALID_ARGUMENT")) return error.details.argument === "encryptionKey";
+  return EngineError.is(error, "UNAUTHENTICATED") && isJoinKeyMismatch(error.message);
+}
+
+/** Staging often runs on a copy of production's database. With production's keys, it would join that or run its jobs. */
+export function otherDeploymentError(error: EngineError, ledgerUrl: string, { hasMoved }: { readonly hasMoved: boolean }): Error {
+  const key = error.code === "UNAUTHENTICATED" ? "join key" : "backup encryption key";
+  const message = hasMoved
+    ? `${ledgerUrl} appears to be a copy or branch of another deployment's database: it was copied or restored, ` +
+      `and its cluster has another ${key}. If so, ${OWN_PREFIX_ADVICE}`
+    : `the cluster in ${ledgerUrl} has another ${key}. If that is another deployment's, because the database is shared, ` +
+      `or is a copy or branch of its database, ${OWN_PREFIX_ADVICE}`;
+  const variable = error.code === "UNAUTHENTICATED" ? "D_ENGINE_JOIN_KEY" : "D_ENGINE_BACKUP_ENCRYPTION_KEY";
+  return new EngineError(error.code, `${message}. Otherwise, correct ${variable}`, error.details, { cause: error });
 }
 
 function abandonOption(clusterId: string): string {

@@ -51,6 +51,16 @@ export class PredecessorReader {
     return readTimelines((await this.#reader?.list()) ?? []).toSorted((a, b) => timeOf(b) - timeOf(a))[0]?.clusterId;
   }
 
+  /** Returns a state without data, at a revision above any that an earlier cluster can have reached. */
+  createEmpty(): StartingState {
+    const state = this.#createEmptyState();
+    return { ...toStartingState(state, revisionAtTime(this.#options.clock.wallNow()) - state.kv.revision), isReserved: true };
+  }
+
+  #createEmptyState(): Pick<ReplayedState, "kv" | "featureLevel"> {
+    return { kv: createMachine(this.#options.random).kv, featureLevel: FEATURE_LEVEL };
+  }
+
   /** Returns the exact state of a sealed cluster, or undefined if the backup does not reach the seal. */
   async readSealed(clusterId: string, sealedIndex: number): Promise<StartingState | undefined> {
     const objects = (await this.#reader?.list(`${clusterId}/`)) ?? [];
@@ -72,10 +82,7 @@ export class PredecessorReader {
   async readAbandoned(generation: Generation, toTimeMs?: number): Promise<StartingState> {
     const { random, clock } = this.#options;
     const copy = await this.#findCopy(generation, toTimeMs);
-    const state =
-      copy === undefined
-        ? { kv: createMachine(random).kv, featureLevel: FEATURE_LEVEL }
-        : await replayPlan(this.#reader!, copy.plan, copy);
+    const state = copy === undefined ? this.#createEmptyState() : await replayPlan(this.#reader!, copy.plan, copy);
     const margin = RECOVERY_REVISION_BUMP;
     const minRevision = revisionAtTime(clock.wallNow());
     const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, minRevision, isDryRun: false };

@@ -164,11 +164,12 @@ export class ReplicaDirectory {
   }
 
   /** Turns an empty directory into the only member of a cluster that has yet to claim `generation`. */
-  async prepare(self: InitialMember, generation: number, state: StartingState | undefined): Promise<void> {
-    assert(
-      state === undefined ? generation === 1 : generation > 1,
-      "only the first generation starts without the state of a predecessor",
-    );
+  async prepare(
+    self: InitialMember,
+    target: { readonly generation: number; readonly epoch?: string | undefined },
+    state: StartingState | undefined,
+  ): Promise<void> {
+    assert(state !== undefined || target.generation === 1, "only the first generation starts without a predecessor's state");
     assert(self.peerAddress !== "", "a replica that only dials never starts a cluster");
     const { name, peerAddress, needsClusterLease } = self;
     const random = this.#random;
@@ -177,7 +178,7 @@ export class ReplicaDirectory {
       const { memberId: id, incarnation } = identity;
       const record = { id, name, peerAddress, clientAddresses: [], incarnation, promotable: false };
       const initialBase = withClusterLease(createInitialBase([record]), needsClusterLease);
-      const bytes = encodeIdentity({ ...identity, phase: "pending", initialBase, generation });
+      const bytes = encodeIdentity({ ...identity, phase: "pending", initialBase, ...target });
       return this.#withLock(undefined, () => saveIdentity(this.#disk.fileSystem, this.#disk.path, bytes));
     }
     const { writeRestoredMember } = await import("../../node/membership/identity/restored-member.ts");
@@ -189,7 +190,7 @@ export class ReplicaDirectory {
       const member = { name, bootstrap: { [name]: peerAddress }, bumpRevision, needsClusterLease };
       await writeRestoredMember({ ...member, storage, random, backup, pause: async () => {} });
       // The generation comes last, because it marks the directory as complete.
-      await storage.saveIdentity(encodeIdentity({ ...this.readIdentity()!, generation, recovery: state.recovery }));
+      await storage.saveIdentity(encodeIdentity({ ...this.readIdentity()!, ...target, recovery: state.recovery }));
     } finally {
       await storage.close();
     }

@@ -45,6 +45,8 @@ export interface ClusterEvidence {
   readonly reachedAt: number;
   /** What an operator can do, once the cluster has vanished. */
   readonly advice: string | undefined;
+  /** What an operator can do if the store is a copy, as it appears to be. */
+  readonly copyAdvice: string | undefined;
   /** Whether this replica will replace it. */
   readonly isAbandoned: boolean | undefined;
 }
@@ -186,11 +188,15 @@ export class WaitReporter {
     const problem = status.peerProblems.find(isHandshakeRejection);
     if (problem !== undefined) this.#rejection = { problem, at: now };
     // That peer is running, so advice to start another cluster would do harm. A DNS name may lead to a stale address next time.
-    if (now < this.#rejection.at + DISCOVERY_LOG_INTERVAL_MS)
-      return { key: "handshake", reason: `a peer is running, but the TLS handshake with it fails: ${this.#rejection.problem}` };
+    const copyAdvice = status.clusterId === "" ? cluster?.copyAdvice : undefined;
+    if (now < this.#rejection.at + DISCOVERY_LOG_INTERVAL_MS) {
+      const reason = copyAdvice ?? `a peer is running, but the TLS handshake with it fails: ${this.#rejection.problem}`;
+      return { key: "handshake", reason };
+    }
     const rejection = status.peerProblems.find((each) => each.includes(JOIN_REJECTION));
     if (rejection !== undefined) return { key: "rejection", reason: rejection, isRoutine: true };
-    return this.#diagnoseNoLeader({ status, join, cluster }, name);
+    const cause = this.#diagnoseNoLeader({ status, join, cluster }, name);
+    return copyAdvice === undefined ? cause : { ...cause, reason: `${copyAdvice}. Otherwise, ${cause.reason}` };
   }
 
   /** Explains a node that no peer has rejected, and that has no leader nevertheless. `name` names the cluster. */

@@ -106,6 +106,8 @@ export interface Identity {
   readonly generation?: number | undefined;
   /** Set if that generation replaces a cluster that had vanished. */
   readonly recovery?: Recovery | undefined;
+  /** The epoch of the discovery bucket in which that generation was prepared. */
+  readonly epoch?: string | undefined;
 }
 
 /** A backup, as known to all members restored from it. */

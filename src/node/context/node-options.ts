@@ -21,6 +21,8 @@ interface DiscoveredCluster {
   readonly durableIndex?: number | undefined;
   /** The index of a configuration that the ledger knows to be committed. */
   readonly configurationIndex?: number | undefined;
+  /** Whether this joining node has found no recent heartbeat. If the leader records them, the node's store is a copy. */
+  readonly isLedgerStale?: boolean;
 }
 
 export interface NodeOptions extends RetentionPolicy {

@@ -32,6 +32,8 @@ export interface JoinRequest {
   readonly isDiscovered?: boolean;
   /** If set, the only cluster that the node may join. */
   readonly clusterId?: string | undefined;
+  /** As in NodeOptions. */
+  readonly isLedgerStale?: boolean | undefined;
 }
 
 /** Sent by a member without a leader to a discovered address, to find out whether it has been removed (leader-search.ts). */
@@ -68,7 +70,7 @@ export function encodeJoinRequest(request: JoinRequest): Uint8Array {
 }
 
 export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
-  const { record, state, replaces, lost, featureLevel, isDiscovered, clusterId } = decodeFields(bytes);
+  const { record, state, replaces, lost, featureLevel, isDiscovered, clusterId, isLedgerStale } = decodeFields(bytes);
   const member = decodeApplicantRecord(record, true);
   if (member === undefined || !isFeatureLevel(featureLevel) || !isListOf(lost, MEMBERS_MAX, isText)) return undefined;
   if ((clusterId !== undefined && !isMemberId(clusterId)) || (state !== undefined && state !== "user")) return undefined;
@@ -80,6 +82,7 @@ export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
     featureLevel,
     ...(isDiscovered === true ? { isDiscovered } : {}),
     ...(clusterId === undefined ? {} : { clusterId }),
+    ...(isLedgerStale === true ? { isLedgerStale } : {}),
   };
 }
 

@@ -146,7 +146,7 @@ export class Membership {
       repair: (raft) => this.#corruptionCheck.repair(raft),
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),
     });
-    this.#joinRequests = new JoinRequests(context, lostDisks, liveness);
+    this.#joinRequests = new JoinRequests(context, lostDisks, liveness, ledger);
     this.laggingLearners = new LaggingLearners(context);
     this.addresses = new ClientAddressAnnouncer(context);
     this.timeoutRecord = new ElectionTimeoutRecord(context, (identity) => this.#persist(identity));

@@ -28,7 +28,8 @@ export function describeRedundancy(context: NodeContext, raft: Raft, { ledger, p
       .filter(({ id, promotable }) => promotable && learners.includes(id) && (id === raft.id || liveness.isConnected(id)))
       .map(({ id, name }) => ({ name, remainingMs: Math.ceil(probation.remainingMs(id, clock.now())) }))
       .filter(({ remainingMs }) => remainingMs > 0),
-    ledgerProblem: ledger.state?.problem,
+    ledgerProblem: ledger.problem,
+    tableAdvice: ledger.state?.tableAdvice,
     unsafeRegions: ledger.unsafeRegions,
     unsafeSettings: options.unsafeSettings,
     needsClusterLease: needsClusterLease === true,

@@ -26,6 +26,8 @@ import { MEMBERS_MAX } from "../../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../../core/raft/message.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
+import { OWN_PREFIX_ADVICE } from "../../../discovery/ledger-messages.ts";
+import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
 import { endpointsOverlap, isSameListener } from "../../../host/address.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
@@ -49,6 +51,9 @@ import { isConfigurationSettled } from "../voters.ts";
 const JOIN_REQUEST_TTL_MS = 10_000;
 const NO_LEADER = "no leader: a majority of voters must be up with their disks intact";
 const RECOVER_ADVICE = ". If the disks are lost, use `d-engine recover`";
+const OTHER_DATABASE =
+  "the leader's heartbeats do not appear in this replica's database. " +
+  `If that is a copy or branch of another deployment's database, ${OWN_PREFIX_ADVICE}`;
 
 export class JoinRequests implements PolledComponent {
   readonly #context: NodeContext;
@@ -56,8 +61,10 @@ export class JoinRequests implements PolledComponent {
   readonly #requests = new Map<MemberId, JoinRequest & { readonly deadline: number }>();
   readonly #lostDisks: LostDisks;
   readonly #liveness: PeerLiveness;
+  readonly #ledger: LedgerLink;
 
-  constructor(context: NodeContext, lostDisks: LostDisks, liveness: PeerLiveness) {
+  constructor(context: NodeContext, lostDisks: LostDisks, liveness: PeerLiveness, ledger: LedgerLink) {
+    this.#ledger = ledger;
     this.#context = context;
     this.#liveness = liveness;
     this.#lostDisks = lostDisks;
@@ -126,6 +133,8 @@ export class JoinRequests implements PolledComponent {
       // Discovery gives its own advice, once it has ruled out a leader elsewhere.
       return { kind: "wait", reason: request.isDiscovered ? NO_LEADER : (this.#lostDisks.advice ?? NO_LEADER + RECOVER_ADVICE) };
     }
+    // A leader that cannot reach its store admits the node, which may have the credentials that it lacks.
+    if (request.isLedgerStale === true && this.#ledger.isRecording(raft)) return reject(OTHER_DATABASE);
     if (this.#isNameInUse(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
     if (!listsReplacedDisks(raft.configuration, request))
       return { kind: "lost", lost: incarnationsByName(raft.configuration, record) };

@@ -59,6 +59,7 @@ export class Joiner {
       featureLevel: FEATURE_LEVEL,
       isDiscovered: options.discovered !== undefined,
       clusterId: options.discovered?.clusterId,
+      isLedgerStale: options.discovered?.isLedgerStale || undefined,
     };
     const otherAddresses = Object.entries(options.bootstrap ?? identity.bootstrap ?? {}).flatMap(([otherName, address]) =>
       otherName === name ? [] : [address],
