@@ -13,6 +13,10 @@ const BACKUP_INTERVAL_MS_MIN = 10;
 const BACKUP_BASE_INTERVAL_MS_DEFAULT = DAY_MS;
 /** Default period in which every revision stays restorable. A week covers a mistake that is noticed after a holiday. */
 const BACKUP_RETENTION_MS_DEFAULT = 7 * DAY_MS;
+/** Default period in which a new cluster's backup is synchronous. It covers an application's startup and its migrations. */
+const BACKUP_SYNCHRONOUS_MS_DEFAULT = 60_000;
+/** Each group of writes in that period is an object, and a successor lists them all. */
+const BACKUP_SYNCHRONOUS_MS_MAX = 600_000;
 /** The key is not stretched, so it must be random and too long to guess. */
 const BACKUP_KEY_LENGTH_MIN = 32;
 
@@ -28,6 +32,12 @@ export interface BackupOptions extends BackupLocation {
    * In milliseconds. Defaults to seven days; Infinity deletes nothing.
    */
   readonly retentionMs?: number | undefined;
+  /**
+   * With `discovery`, a new cluster acknowledges writes only once the backup has them, for this many milliseconds. If all of its
+   * replicas die meanwhile, the next one continues by itself and loses nothing. In exchange, each write takes a request to the
+   * store, and waits out its outages. Defaults to one minute; from 0 to ten minutes.
+   */
+  readonly synchronousForMs?: number | undefined;
 }
 
 /** When the uploader uploads and deletes. */
@@ -40,10 +50,17 @@ export interface BackupPolicy {
 export interface ResolvedBackup {
   readonly location: BackupLocation;
   readonly policy: BackupPolicy;
+  readonly synchronousForMs: number;
 }
 
 const KNOWN_LOCATION: ReadonlySet<string> = new Set(["url", "encryptionKey", "credentials"]);
-const KNOWN_BACKUP: ReadonlySet<string> = new Set([...KNOWN_LOCATION, "intervalMs", "baseIntervalMs", "retentionMs"]);
+const KNOWN_BACKUP: ReadonlySet<string> = new Set([
+  ...KNOWN_LOCATION,
+  "intervalMs",
+  "baseIntervalMs",
+  "retentionMs",
+  "synchronousForMs",
+]);
 const STORE_METHODS: readonly string[] = ["create", "get", "has", "list", "delete"];
 const S3_PARAMETERS: readonly string[] = ["endpoint", "region", "pathStyle", "consistent", "serverSideEncryption", "kmsKeyId"];
 const S3_ENCRYPTIONS: readonly string[] = ["AES256", "aws:kms", "aws:kms:dsse"];
@@ -56,11 +73,13 @@ export function resolveBackup(options: BackupOptions | undefined): ResolvedBacku
     intervalMs = BACKUP_INTERVAL_MS_DEFAULT,
     baseIntervalMs = BACKUP_BASE_INTERVAL_MS_DEFAULT,
     retentionMs = BACKUP_RETENTION_MS_DEFAULT,
+    synchronousForMs = BACKUP_SYNCHRONOUS_MS_DEFAULT,
   } = options;
   checkNumber(intervalMs, "backup.intervalMs", { min: BACKUP_INTERVAL_MS_MIN, integer: false });
   checkNumber(baseIntervalMs, "backup.baseIntervalMs", { min: BACKUP_INTERVAL_MS_MIN, integer: false });
   if (retentionMs !== Number.POSITIVE_INFINITY) checkNumber(retentionMs, "backup.retentionMs", { min: 0, integer: false });
-  return { location, policy: { intervalMs, baseIntervalMs, retentionMs } };
+  checkNumber(synchronousForMs, "backup.synchronousForMs", { min: 0, max: BACKUP_SYNCHRONOUS_MS_MAX, integer: false });
+  return { location, policy: { intervalMs, baseIntervalMs, retentionMs }, synchronousForMs };
 }
 
 /** Returns a copy. Throws INVALID_ARGUMENT, without revealing the key or a password in the URL. */

@@ -21,6 +21,7 @@ const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[]
   [/\bbackup\.encryptionKey\b/g, "backup-encryption-key-file"],
   [/\bbackup\.intervalMs\b/g, "backup-interval, in milliseconds"],
   [/\bbackup\.baseIntervalMs\b/g, "backup-base-interval, in milliseconds"],
+  [/\bbackup\.synchronousForMs\b/g, "backup-synchronous-for, in milliseconds"],
   [/\bdataDir\b/g, "data-dir"],
   [/ifWiped: "replace"/g, "--if-wiped=replace"],
   [/\bifWiped\b/g, "if-wiped"],

@@ -16,6 +16,8 @@ export interface LedgerRequests {
   readonly clusterLease: "needed" | "unneeded" | "unsettled";
   /** Whether this leader cannot serve until its next heartbeat is recorded. */
   readonly lacksClusterLease: boolean;
+  /** Whether this leader commits only what the backup has. */
+  readonly isBackupSynchronous: boolean;
 }
 
 /** How a cluster replaced one that had vanished. Times are in milliseconds since the Unix epoch. */
@@ -67,6 +69,8 @@ export type LedgerReport =
       /** Whether the record allows automatic recovery, and whether this replica's options do. */
       readonly isLeased: boolean;
       readonly wantsLease: boolean;
+      /** Whether the record promises a synchronous backup, which needs the lease too. */
+      readonly isSynchronous: boolean;
     };
 
 /** How well the cluster is protected against failures, as one member sees it. */
@@ -86,5 +90,6 @@ export interface Redundancy {
   /** As in NodeOptions. */
   readonly unsafeSettings?: readonly string[] | undefined;
   readonly needsClusterLease: boolean;
+  readonly isBackupSynchronous?: boolean;
   readonly recovery?: (Recovery & { readonly ageMs: number }) | undefined;
 }

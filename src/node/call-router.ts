@@ -6,6 +6,7 @@ import { assert } from "../core/assert.ts";
 import { asEngineError, type EngineError, toWire } from "../errors.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import { QuorumOutage } from "./consensus/quorum-outage.ts";
+import type { BackupTailFeed } from "./persistence/backup-tail-feed.ts";
 import type { Reads } from "./consensus/reads.ts";
 import type { ReadCall, CallId, NodeInspection, ToNode } from "../protocol/messages.ts";
 import { getResponseId, type Call, type CallHandlers } from "../protocol/call-table.ts";
@@ -27,6 +28,7 @@ import type { Housekeeping } from "./housekeeping.ts";
 const CALL_EXPIRY_INTERVAL_MS = 20;
 
 export interface CallRouterOptions extends InspectionSources {
+  readonly backupTail: BackupTailFeed;
   readonly reads: Reads;
   readonly readLeases: ReadLeases;
   readonly transfers: LeadershipTransfers;
@@ -46,6 +48,7 @@ const SEALING_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "backupEntries",
   "backupPosition",
   "backupReport",
+  "backupTail",
   "cancel",
   "close",
   "diagnostics",
@@ -177,6 +180,7 @@ export class CallRouter {
       certificates: ({ certificates, peerPortWarning }) => (this.#security = { certificates, peerPortWarning }),
       backupPosition: (call, now) => backup.onPositionCall(call, now),
       backupEntries: (call) => backup.onEntriesCall(call),
+      backupTail: (call, now) => this.#expireBy(this.#options.backupTail.onCall(call, now)),
       backupReport: (call, now) => {
         backup.onLocalReport(call, now);
         monitor.events.onBackupReport(call.report.status.error);

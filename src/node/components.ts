@@ -33,6 +33,7 @@ import { SpaceAlarms } from "./membership/integrity/space-alarms.ts";
 import type { Membership } from "./membership/membership.ts";
 import { StatusReporter } from "./status-reporter.ts";
 import { FRAME_BACKUP_REPORT } from "./frames/backup-frames.ts";
+import { BackupTailFeed } from "./persistence/backup-tail-feed.ts";
 import { BackupFeed } from "./persistence/backup-feed.ts";
 import { FullDisk } from "./persistence/full-disk.ts";
 import { Quota } from "./persistence/quota.ts";
@@ -83,6 +84,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const spaceAlarms = new SpaceAlarms(context);
   const quota = new Quota(context, spaceAlarms);
   const backup = new BackupFeed(context, isBetweenEntries);
+  const backupTail = new BackupTailFeed(context);
   const snapshots = new RaftSnapshots(context, {
     backedUpIndex: () => backup.discardableIndex,
     onSending: (index) => backup.onSendingSnapshot(index),
@@ -170,12 +172,13 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     output,
     snapshots,
     backup,
+    backupTail,
     diagnostics,
     state,
   ];
   const parts = [...membership.parts, ...inOrder, services];
   const inspected = { membership, quota, status, proposals, backup, monitor, services };
-  const routed = { ...inspected, reads, readLeases, transfers, diagnostics, housekeeping, parts, now, close };
+  const routed = { ...inspected, backupTail, reads, readLeases, transfers, diagnostics, housekeeping, parts, now, close };
   const calls: CallRouter = new CallRouter(context, routed);
 
   const frameHandlers: FrameHandlers = {

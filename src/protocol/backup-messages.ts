@@ -19,6 +19,24 @@ export interface BackupPosition {
   readonly snapshotIndex: number;
 }
 
+/** The next entries that a leader with a synchronous backup waits to commit (backup/log-tail.ts). */
+export interface BackupTail {
+  readonly clusterId: string;
+  readonly term: number;
+  readonly termStartIndex: number;
+  readonly first: number;
+  readonly last: number;
+  readonly featureLevel: number;
+  /** Their records. */
+  readonly bytes: Uint8Array;
+}
+
+/** The end of the last BackupTail that was stored. */
+export interface StoredTail {
+  readonly term: number;
+  readonly index: number;
+}
+
 /** The entry after which the next increment starts. */
 export interface BackupCursor {
   readonly index: number;

@@ -87,6 +87,7 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   snapshot: { ...FOR_ADMINS, isLongLived: ({ snapshot }) => snapshot === 0 },
   backupPosition: FOR_ADMINS,
   backupEntries: FOR_ADMINS,
+  backupTail: FOR_ADMINS,
   backupReport: ONE_WAY,
   ledgerReport: ONE_WAY,
   attach: FOR_ADMINS,
@@ -109,6 +110,7 @@ const RESPONSE_BYTES: {
   watchUpdate: ({ bytes }) => bytes,
   snapshot: ({ bytes }) => bytes,
   backupEntries: ({ bytes }) => bytes,
+  backupTail: ({ tail }) => (typeof tail === "object" ? tail.bytes : undefined),
 };
 
 function getRule(call: ToNode): CallRule<ToNode> {
@@ -129,7 +131,7 @@ export function isLongLivedCall(call: ToNode): boolean {
  * Returns whether the call is a long poll. It is idle most of the time, so it must not count against limits on calls in flight.
  */
 export function isWaitingCall(call: ToNode): boolean {
-  return call.kind === "receive" || (call.kind === "lookup" && call.waitMs > 0);
+  return call.kind === "receive" || call.kind === "backupTail" || (call.kind === "lookup" && call.waitMs > 0);
 }
 
 export function getCallBytes(call: ToNode): Uint8Array | undefined {

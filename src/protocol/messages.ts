@@ -16,7 +16,7 @@ import type { KeyInterval } from "../core/bytes.ts";
 import type { RangeRequest } from "../core/kv/commands/range-request.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/layout.ts";
 import type { WireError } from "../errors.ts";
-import type { BackupPosition, BackupReport } from "./backup-messages.ts";
+import type { BackupPosition, BackupReport, BackupTail, StoredTail } from "./backup-messages.ts";
 import type { EncodedBackupStatus, EncodedCertificateStatus, EncodedDiagnostics, ThreadDelay } from "./diagnostics-messages.ts";
 import type { LedgerReport, LedgerRequests, Redundancy } from "../discovery/ledger-messages.ts";
 import type { LatencyCounts } from "../core/latency-histogram.ts";
@@ -248,6 +248,8 @@ export type ToNode =
   | (TimedCall & { readonly kind: "backupPosition" })
   /** Requests one chunk of the committed entries in this range. */
   | (TimedCall & { readonly kind: "backupEntries"; readonly from: number; readonly through: number; readonly maxBytes: number })
+  /** Reports what a synchronous backup has stored, and waits for more entries. */
+  | (TimedCall & { readonly kind: "backupTail"; readonly stored: StoredTail | undefined; readonly waitMs: number })
   /** Reports the uploader's progress. No response. */
   | { readonly kind: "backupReport"; readonly report: BackupReport }
   /** Reports what this replica has read from or written to discovery's ledger. No response. */
@@ -526,6 +528,8 @@ export type FromNode =
     }
   /** The records of `count` entries. There are none if the log no longer has the first. */
   | { readonly kind: "backupEntries"; readonly call: CallId; readonly bytes: Uint8Array; readonly count: number }
+  /** `tail` is undefined if there are no entries yet, and "ended" once the backup is asynchronous for good. */
+  | { readonly kind: "backupTail"; readonly call: CallId; readonly tail: BackupTail | "ended" | undefined }
   /** The lease that this call keeps alive is gone or can no longer be relied on. */
   | { readonly kind: "lost"; readonly call: CallId }
   | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }

@@ -30,7 +30,7 @@ export function collectWarnings(
 }
 
 export const NEEDS_DISCOVERY: string =
-  'this member cannot serve as the leader, because its cluster uses ifQuorumLost: "recover". ' +
+  'this member cannot serve as the leader, because its cluster is new, or uses ifQuorumLost: "recover". ' +
   "Restart it with the cluster's `discovery` option";
 
 function* describeRedundancy(redundancy: Redundancy, members: MembersState["members"]): Iterable<string> {

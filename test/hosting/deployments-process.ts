@@ -1,9 +1,12 @@
-/** Deploys the example repeatedly on one imitated platform, under load. Arguments: the platform, the count and a directory. */
+/**
+ * Deploys the example repeatedly on one imitated platform, under load. Arguments: the platform, the count, a directory, and how
+ * often a bad release crashes before its rollback.
+ */
 import assert from "node:assert/strict";
 import { fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
@@ -31,18 +34,32 @@ export interface Outcome {
 /** The first deployment waits as long as the platform does. The others wait this long at most. */
 const OVERLAP_MS_MAX = 2_000;
 const READY_MS_MAX = 120_000;
+const RESUME_MS_MAX = 45_000;
+const AFTER_CRASH = /earlier migrations|not joined its cluster yet|waiting for a cluster|"warn".*fenced a cluster|will rejoin/;
+/** It opens the engine, records a migration, and dies without any cleanup. */
+const BAD_RELEASE = `import { writeSync } from "node:fs";
+import { engine } from "./engine.js";
+const earlier = await engine.count({ prefix: "migrations/" });
+await engine.put("migrations/" + earlier, "");
+writeSync(1, "earlier migrations: " + earlier + "\\n");
+process.kill(process.pid, "SIGKILL");
+`;
 
-const [name = "", count = "", directory = ""] = process.argv.slice(2);
+const [name = "", count = "", directory = "", crashes = "0"] = process.argv.slice(2);
 const platform = PLATFORMS[name]!;
 const app = path.join(directory, "app");
 const load = new Load();
 const containers: Container[] = [];
 const statuses: (number | null)[] = [];
+/** Bad releases and their successors, which may warn. */
+const afterCrash = new Set<Container>();
+let migrations = 0;
 const startedAt = performance.now();
 
 /** Copies the example as a team would, and links its dependencies. */
 function install(): void {
   cpSync(path.join(ROOT, "examples/two-replicas"), app, { recursive: true });
+  writeFileSync(path.join(app, "bad-release.js"), BAD_RELEASE);
   mkdirSync(path.join(app, "node_modules"));
   const { dependencies } = JSON.parse(readFileSync(path.join(app, "package.json"), "utf8")) as { dependencies: object };
   for (const each of Object.keys(dependencies))
@@ -67,7 +84,11 @@ const shared = {
   D_ENGINE_BACKUP_ENCRYPTION_KEY: secret(),
 };
 
-async function start(release: string, { number = containers.length + 1, isWorker = false } = {}): Promise<Container> {
+async function launch(
+  release: string,
+  file: string,
+  { number = containers.length + 1, isWorker = false } = {},
+): Promise<Container> {
   const container = new Container(number);
   containers.push(container);
   const dataDir = path.join(directory, container.name);
@@ -76,9 +97,15 @@ async function start(release: string, { number = containers.length + 1, isWorker
   const env = { ...shared, D_ENGINE_DATA_DIR: dataDir, ...variables };
   await container.start({
     network: isWorker ? "dial-only" : platform.network,
-    file: path.join(app, isWorker ? platform.worker! : "server.js"),
+    file: path.join(app, file),
     env,
   });
+  return container;
+}
+
+async function start(release: string, options: { number?: number; isWorker?: boolean } = {}): Promise<Container> {
+  const { isWorker = false } = options;
+  const container = await launch(release, isWorker ? platform.worker! : "server.js", options);
   const isReady = async (): Promise<boolean> =>
     isWorker
       ? container.lines.some((line) => line.includes("state ready"))
@@ -90,6 +117,21 @@ async function start(release: string, { number = containers.length + 1, isWorker
 
 function startAll(release: string): Promise<readonly Container[]> {
   return Promise.all(Array.from({ length: platform.replicas }, () => start(release)));
+}
+
+/** Deploys a release to a service without replicas. It crashes this many times, on a new disk each time, and is then replaced. */
+async function startAllAfterCrashes(release: string, times: number): Promise<readonly Container[]> {
+  for (let crash = 0; crash < times; crash++) {
+    const container = await launch(`bad${migrations}`, "bad-release.js");
+    afterCrash.add(container);
+    for (const deadline = performance.now() + RESUME_MS_MAX; container.isRunning; await sleep(50))
+      assert.ok(performance.now() < deadline, `${container.name} has not continued from the failed start`);
+    await container.stop({ ...platform, vanishes: true });
+    assert.match(container.lines.join("\n"), new RegExp(`earlier migrations: ${migrations++}$`, "m"));
+  }
+  const started = await startAll(release);
+  if (times > 0) for (const container of started) afterCrash.add(container);
+  return started;
 }
 
 /** A platform that allows draining takes a replica out of its load balancer a moment before the signal. Compose does not. */
@@ -130,7 +172,8 @@ async function deployWorker(round: number): Promise<void> {
 }
 
 try {
-  [load.targets] = await Promise.all([startAll("r0"), deployWorker(0)]);
+  [load.targets] = await Promise.all([startAllAfterCrashes("r0", Math.min(1, Number(crashes))), deployWorker(0)]);
+  if (worker !== undefined && migrations > 0) afterCrash.add(worker);
   load.start();
   for (let round = 1; round <= Number(count); round++) {
     await load.checkBroadcast();
@@ -140,12 +183,16 @@ try {
   // Where the last replica gets the time to seal, everything also outlasts a stop of the whole service.
   if (platform.graceMs > 0) {
     await stop([...load.targets, ...(worker === undefined ? [] : [worker])]);
-    load.targets = await startAll("last");
+    load.targets = await startAllAfterCrashes(`r${count}`, Number(crashes));
   }
   await load.checkBroadcast();
   await load.checkOrders();
   await load.checkSessions();
-  const lines = containers.flatMap((container) => container.lines.map((line) => `${container.name} ${line}`));
+  const lines = containers.flatMap((container) =>
+    container.lines
+      .filter((line) => !afterCrash.has(container) || !AFTER_CRASH.test(line))
+      .map((line) => `${container.name} ${line}`),
+  );
   const outcome: Outcome = {
     requests: load.latenciesMs.length + load.failures.length,
     sessions: load.users.length,

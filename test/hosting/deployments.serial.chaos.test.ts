@@ -1,4 +1,4 @@
-/** Deploys examples/two-replicas repeatedly, under an imitation of each hosting platform and HTTP load. */
+/** Deploys examples/two-replicas repeatedly, with bad releases and rollbacks, under an imitation of each hosting platform. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
@@ -23,7 +23,9 @@ for (const [name, { graceMs, order }] of platforms) {
     const router = await LinuxNamespace.open();
     context.after(() => router.close());
     const file = fileURLToPath(new URL("deployments-process.js", import.meta.url));
-    const [program, ...args] = [...router.launcher, process.execPath, file, name, String(DEPLOYMENTS), temporaryDirectory()];
+    const crashes = IS_SHORT && name !== SHORT_FORM[0] ? 0 : scaled(2);
+    const parameters = [name, String(DEPLOYMENTS), temporaryDirectory(), String(crashes)] as const;
+    const [program, ...args] = [...router.launcher, process.execPath, file, ...parameters];
     const outcome = JSON.parse((await promisify(execFile)(program, args, { maxBuffer: 16 << 20 })).stdout) as Outcome;
     const { requests, sessions, jobs, failures, slowestMs, statuses, complaints, reports, elapsedMs } = outcome;
     context.diagnostic(JSON.stringify({ counts: { requests, sessions, jobs, "failed requests": failures.length }, slowestMs }));

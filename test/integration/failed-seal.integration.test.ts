@@ -12,7 +12,8 @@ test("serve exits with a failure and says what to do if it cannot seal the backu
   const [port] = await freePorts(1);
   const listen = [`--listen-peer-urls=http://127.0.0.1:${port}`, "--listen-client-urls=http://127.0.0.1:0"];
   const args = ["serve", `--data-dir=${temporaryDirectory()}`, `--discovery=${s3.url}`, `--backup-url=${s3.url}`, ...listen];
-  const server = new CliProcess(context, args, { environment: { ...S3_ENVIRONMENT, FLY_MACHINE_ID: "1" } });
+  const environment = { ...S3_ENVIRONMENT, FLY_MACHINE_ID: "1", D_ENGINE_BACKUP_SYNCHRONOUS_FOR: "0" };
+  const server = new CliProcess(context, args, { environment });
   await server.waitForOutput(/ready to serve/);
   s3.fault = "full";
   server.child.kill("SIGTERM");

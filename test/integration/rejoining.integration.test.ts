@@ -51,7 +51,7 @@ test("a survivor of a recovery rejoins, with its attached engine, its server thr
     const engine = await Engine.open({
       dataDir: path.join(root, `data-${slot}`),
       discovery: url,
-      backup: { url },
+      backup: { url, synchronousForMs: 0 },
       ifQuorumLost: "recover",
       role,
       peer: { listen: `127.0.0.1:${ports[slot]}`, joinKey: "k".repeat(32) },

@@ -24,8 +24,8 @@ async function createDeployment(context: TestContext) {
     return engine;
   };
   const objectsOf = ({ clusterId }: Engine, kind = ""): readonly string[] => {
-    const directory = path.join(bucket, clusterId, "1");
-    return readdirSync(directory).flatMap((name) => (name.startsWith(kind) ? path.join(directory, name) : []));
+    const directories = ["1", "tail"].map((name) => path.join(bucket, clusterId, name));
+    return directories.flatMap((each) => readdirSync(each).flatMap((name) => (name.startsWith(kind) ? path.join(each, name) : [])));
   };
   return { root, bucket, url, open, objectsOf };
 }

@@ -595,6 +595,7 @@ test("continuous backup and its restore ignore undefined options", async () => {
     intervalMs: undefined,
     baseIntervalMs: undefined,
     retentionMs: undefined,
+    synchronousForMs: undefined,
   };
   await using engine = await Engine.open({ dataDir: "memory:", closeTimeoutMs: 60_000, backup: { ...backup, url } });
   await engine.put("a", "1");

@@ -20,7 +20,7 @@ import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { readText } from "../support/paths.ts";
 
 async function createDeployment(context: TestContext) {
-  const replicas = new Replicas(context);
+  const replicas = new Replicas(context, "old");
   const keep = <T extends { close(): unknown }>(resource: T): T => (context.after(() => resource.close()), resource);
   const primary = keep(await PostgresServer.start());
   const routes = [keep(await PostgresProxy.start(primary)), keep(await PostgresProxy.start(primary))] as const;
@@ -169,17 +169,13 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     assert.equal(new Set([...epochs, await readEpoch(primary)]).size, 4);
   });
 
-  test("a standby, a wrong password and automatic recovery are rejected, and a limited role gets the SQL that it needs", async (context) => {
+  test("a standby and a wrong password are rejected, and a limited role gets the SQL that it needs", async (context) => {
     const { replicas, primary, keep } = await createDeployment(context);
     await primary.query(`CREATE ROLE app LOGIN PASSWORD '${POSTGRES_PASSWORD}'`);
     const standby = keep(await primary.startStandby());
     const asStandby = { code: "PERMISSION_DENIED", message: /is a standby.*use the address of the primary/ };
     await assert.rejects(replicas.open(standby.url), asStandby);
     await assert.rejects(replicas.open(primary.url.replace("@", "x@")), { code: "PERMISSION_DENIED", message: /password auth/ });
-    await assert.rejects(replicas.open(primary.url, { ifQuorumLost: "recover" }), {
-      code: "INVALID_ARGUMENT",
-      message: /two clusters/,
-    });
     const url = postgresUrl(primary.port, { user: "app" });
     const message = await replicas.open(url).then(() => "", String);
     await primary.query(/CREATE SCHEMA.*TO app;/.exec(message)![0]);

@@ -20,7 +20,15 @@ const VIOLATION = /pan:1: assertion violated (?!- invalid array index)/;
 
 interface Configuration {
   readonly name: string;
-  readonly model: "pair.pml" | "heartbeat.pml" | "failover.pml" | "runs.pml" | "regions.pml" | "reads.pml" | "read-leases.pml";
+  readonly model:
+    | "pair.pml"
+    | "heartbeat.pml"
+    | "synchronous.pml"
+    | "failover.pml"
+    | "runs.pml"
+    | "regions.pml"
+    | "reads.pml"
+    | "read-leases.pml";
   /** Macros, separated by spaces. */
   readonly flags: string;
   /** Set for one configuration of each model, which the short form searches. */
@@ -128,6 +136,22 @@ const CONFIGURATIONS: readonly Configuration[] = [
       RENEW_WHILE_TURNING_OFF: "a leader renews its lease between recording and clearing the flag",
     },
     reachable: { REACH_SUCCESSOR: "a successor starts" },
+  },
+  {
+    name: "the synchronous backup of a new cluster",
+    isInShortForm: true,
+    model: "synchronous.pml",
+    flags: "TERMS=3 ENTRIES=4",
+    mutants: {
+      COMMIT_BEFORE_STORING: "a leader commits what the backup lacks",
+      END_BEFORE_RECORDING: "a leader ends the period before it records that",
+      PROMISE_RETURNS: "a heartbeat repeats a promise that was withdrawn",
+      NO_WAIT: "the successor does not wait",
+      READ_BEFORE_FENCE: "the successor reads the tail before its fence",
+      EARLIEST_TERM_WINS: "an earlier leader's entries replace a later one's",
+      INCOMPLETE_TERM_COUNTS: "a part of a leader's log truncates an earlier one",
+    },
+    reachable: { REACH_REPLACED_ENTRY: "a successor starts without stored entries that a later leader has replaced" },
   },
   {
     name: "late claims, restarts and one-way partitions of a pair",

@@ -46,6 +46,8 @@ export interface DeploymentOptions {
   readonly discovery: "bucket" | "dns";
   readonly hasBackup: boolean;
   readonly ifQuorumLost?: EngineOptions["ifQuorumLost"];
+  /** As in BackupOptions. Default: 0, so that a scenario need not wait until its cluster is a minute old. */
+  readonly synchronousForMs?: number;
   /** The longest time between two requests of a replica. Default: 120 ms. */
   readonly maxRequestGapMs?: number;
   /** How much the rate of a machine's clock may be off. Default: 0. */
@@ -336,7 +338,7 @@ export class SimDeployment {
     { zone, release, memberName, onlyDials, ...options }: ReplicaStart,
   ): Promise<EmbeddedEngine> {
     const { name, process, disk } = replica;
-    const { hasBackup } = this.#options;
+    const { hasBackup, synchronousForMs = 0 } = this.#options;
     const clock = process.applicationClock;
     const log = ({ message, fields }: LogRecord, warning?: string): void => {
       if (warning !== undefined) replica.warnings.push(warning);
@@ -413,7 +415,7 @@ export class SimDeployment {
         random,
         log,
         ledger: this.#options.discovery === "bucket" || hasBackup ? new Ledger(bucket) : undefined,
-        backup: hasBackup ? { bucket, encryptionKey: undefined, retentionMs: RETENTION_MS } : undefined,
+        backup: hasBackup ? { bucket, encryptionKey: undefined, retentionMs: RETENTION_MS, synchronousForMs } : undefined,
         disk: {
           path: DISK_DIRECTORY,
           fileSystem: disk.fileSystem,

@@ -60,7 +60,7 @@ export function identityOf({ disk: { fileSystem } }: SimReplica): Identity | und
 }
 
 /** Runs `scenario` with a crash after 1, 2, 3... bucket requests and then disk operations, until it finishes without one. */
-async function crashAtEveryStep(
+export async function crashAtEveryStep(
   scenario: (arm: (deployment: SimDeployment, replica: SimReplica) => void, disarm: () => boolean) => Promise<void>,
 ): Promise<void> {
   for (const kind of ["request", "operation"]) {

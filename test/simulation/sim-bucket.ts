@@ -13,6 +13,8 @@ export class SimBucket {
   /** The probability that a request fails before it takes effect, and also that it fails after. */
   failureRate = 0;
   maxLatencyMs = 20;
+  /** Added to the latency of each response. */
+  extraLatencyMs = 0;
   /** The probability that a write fails, and takes effect within the range of `lateMs` afterward. */
   lateRate = 0;
   lateMs: readonly [number, number] = [0, 20_000];
@@ -21,6 +23,8 @@ export class SimBucket {
   isFull = false;
   /** Larger objects are not stored, as in a bucket that is almost full. */
   maxObjectBytes: number = Number.POSITIVE_INFINITY;
+  /** Objects with these names are not stored. */
+  rejectedNames: RegExp | undefined;
   deniesDeletes = false;
   /** Processes whose requests all fail. */
   readonly cutOff: Set<FaultyProcess> = new Set();
@@ -71,7 +75,7 @@ export class SimBucket {
   open(process?: FaultyProcess): Bucket {
     const objects = (): Map<string, Uint8Array> =>
       process !== undefined && this.#region?.includes(process) === true ? this.#region.objects : this.objects;
-    const send = <T>(operation: string, apply: () => T, bytes = 0): Promise<T> => {
+    const send = <T>(operation: string, apply: () => T, isAccepted = true): Promise<T> => {
       if (process === undefined) return Promise.resolve(apply());
       this.requests.push(operation);
       const { scheduler } = process.machine;
@@ -92,11 +96,11 @@ export class SimBucket {
             !this.#random.chance(this.failureRate) &&
             !(this.isFull && operation === "create") &&
             !(this.deniesDeletes && operation === "delete") &&
-            bytes <= this.maxObjectBytes;
+            isAccepted;
           const result = isApplied ? apply() : undefined;
           if (stall === "after") return;
           const isLost = !isApplied || this.#random.chance(this.failureRate);
-          scheduler.after(this.#random.between(1, this.maxLatencyMs), () =>
+          scheduler.after(this.extraLatencyMs + this.#random.between(1, this.maxLatencyMs), () =>
             process.deliver(
               () =>
                 isLost
@@ -122,7 +126,8 @@ export class SimBucket {
     };
     return {
       url: "s3://simulated",
-      create: (name, bytes) => send("create", () => store(name, bytes), bytes.length),
+      create: (name, bytes) =>
+        send("create", () => store(name, bytes), bytes.length <= this.maxObjectBytes && this.rejectedNames?.test(name) !== true),
       get: (name) => send("get", () => objects().get(name)),
       has: (name) => send("has", () => objects().has(name)),
       list: async (prefix, visit) => {

@@ -20,7 +20,11 @@ export class Replicas {
   readonly #engines: Engine[] = [];
   readonly #proxies: PeerProxy[] = [];
 
-  constructor(context: TestContext) {
+  readonly #period: { readonly synchronousForMs?: number };
+
+  /** An old cluster does not start with a synchronous backup, as if it had been running for a minute. */
+  constructor(context: TestContext, age: "young" | "old" = "young") {
+    this.#period = age === "old" ? { synchronousForMs: 0 } : {};
     context.after(async () => {
       await Promise.all(this.#engines.map((engine) => engine.close({ leave: false })));
       for (const proxy of this.#proxies) proxy.close();
@@ -37,12 +41,12 @@ export class Replicas {
     const engine = await library.open({
       dataDir: path.join(temporaryDirectory(), "data"),
       discovery: url,
-      backup: { url, intervalMs: 100 },
       peer: { listen: `127.0.0.1:${real}`, advertise: `127.0.0.1:${advertised}`, joinKey },
       timeoutMs: 60_000,
       closeTimeoutMs: 60_000,
       log: (record) => this.logs.push(JSON.stringify(record)),
       ...options,
+      backup: { ...this.#period, ...(options.backup ?? { url, intervalMs: 100 }) },
     });
     this.#engines.push(engine);
     return engine;

@@ -55,7 +55,7 @@ abstract class Daemon {
     this.port = port;
     this.url = postgresUrl(port);
     chmodSync(this.directory, 0o777);
-    process.on("exit", this.#onExit);
+    process.setMaxListeners(process.getMaxListeners() + 1).on("exit", this.#onExit);
   }
 
   get pid(): number | undefined {

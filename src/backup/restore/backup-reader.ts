@@ -75,25 +75,34 @@ export class BackupReader {
 
   /** Yields the verified parts of complete uploads, in order. */
   async *download(timeline: Timeline, uploads: readonly Upload[]): AsyncGenerator<DownloadedPart, void> {
-    const { codec, onProgress } = this.options;
+    const { onProgress } = this.options;
     const parts = uploads.flatMap((upload) =>
       timeline.objectNames(upload).map((name, part) => ({ name, upload, isLast: part === upload.partCount - 1 })),
     );
     const totalBytes = uploads.reduce((sum, { bytes }) => sum + bytes, 0);
+    let doneBytes = 0;
+    for await (const { storedBytes, ...part } of this.downloadEach(parts)) {
+      yield part;
+      doneBytes += storedBytes;
+      onProgress?.({ doneBytes, totalBytes });
+    }
+  }
+
+  /** Yields the verified contents of objects, in order. */
+  async *downloadEach<Named extends { readonly name: string }>(
+    objects: readonly Named[],
+  ): AsyncGenerator<Named & ObjectContents & { readonly storedBytes: number }, void> {
     const inFlight: Promise<Uint8Array | undefined>[] = [];
     let requested = 0;
-    let doneBytes = 0;
-    for (const part of parts) {
-      while (inFlight.length < BACKUP_DOWNLOADS_MAX && requested < parts.length) {
-        const { name } = parts[requested++]!;
+    for (const named of objects) {
+      while (inFlight.length < BACKUP_DOWNLOADS_MAX && requested < objects.length) {
+        const { name } = objects[requested++]!;
         inFlight.push(this.request((bucket) => bucket.get(name)));
         inFlight.at(-1)!.catch(() => {}); // Reported when its turn comes.
       }
       const object = await inFlight.shift();
-      if (object === undefined) throw backupNotFoundError(part.name, `backup object ${part.name} is missing`);
-      yield { ...part, ...codec.decode(part.name, object) };
-      doneBytes += object.byteLength;
-      onProgress?.({ doneBytes, totalBytes });
+      if (object === undefined) throw backupNotFoundError(named.name, `backup object ${named.name} is missing`);
+      yield { ...named, ...this.options.codec.decode(named.name, object), storedBytes: object.byteLength };
     }
   }
 }

@@ -11,9 +11,10 @@ import { decodeEntry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
 import { BACKUP_REPLAY_SLICE_BYTES, BACKUP_REPLAY_SLICE_RECORDS } from "../limits.ts";
+import { planTail } from "../log-tail.ts";
 import { corruptObjectError } from "../object-codec.ts";
 import { fingerprintOf, hasSameData, type Upload } from "../timeline.ts";
-import type { BackupReader, DownloadedPart } from "./backup-reader.ts";
+import { backupNotFoundError, type BackupReader, type DownloadedPart } from "./backup-reader.ts";
 import type { RestorePlan } from "./restore-plan.ts";
 import type { BackupTarget } from "../../client/backup-access.ts";
 import { createSeededTable } from "../../core/kv/table/packed-table.ts";
@@ -39,6 +40,33 @@ export async function replayPlan(
   }
   assert(replay.kv !== undefined, "a plan has a complete base");
   return { kv: replay.kv, featureLevel: replay.featureLevel, clockId };
+}
+
+/**
+ * Continues a state with the tail of a cluster that will never commit again. `names` is a listing of its objects. Rejects like
+ * replayPlan().
+ */
+export async function replayTail(reader: BackupReader, state: ReplayedState, names: readonly string[]): Promise<ReplayedState> {
+  const { kv } = state;
+  const ranges = planTail(names, kv.appliedIndex);
+  if (ranges === undefined) throw backupNotFoundError("tail", `the backup lacks entries after ${kv.appliedIndex}`);
+  let { featureLevel } = state;
+  for await (const { name, last, payload } of reader.downloadEach(ranges)) {
+    for (let offset = 0; kv.appliedIndex < last;) {
+      const entry = decodeEntry(payload, offset);
+      if (entry === undefined || entry.index > kv.appliedIndex + 1 || !isSupportedLevel(entry.featureLevel))
+        throw corruptObjectError(name, `entry ${kv.appliedIndex + 1}`, "other data");
+      offset += entry.record.byteLength;
+      const { index, term, clockMs } = entry;
+      if (index <= kv.appliedIndex) continue;
+      kv.begin({ index, term, clockMs, ...readCommands(entry) }, false);
+      while (!kv.step(BACKUP_REPLAY_SLICE_RECORDS));
+      featureLevel = Math.max(featureLevel, entry.featureLevel);
+    }
+    do await reader.pause();
+    while (!kv.maintain(BACKUP_REPLAY_SLICE_RECORDS));
+  }
+  return { ...state, featureLevel };
 }
 
 /** Returns the hash of a whole state, which is the same on every member that has applied the same entries. */

@@ -5,7 +5,7 @@ import { CommandReader } from "../../core/kv/commands/command.ts";
 import { decodeEntry } from "../../core/raft/entry.ts";
 import type { Clock } from "../../host/clock.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
-import type { BackupReport } from "../../protocol/backup-messages.ts";
+import type { BackupReport, BackupTail, StoredTail } from "../../protocol/backup-messages.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import { BACKUP_CALL_TIMEOUT_MS as timeoutMs } from "../limits.ts";
 import { OP_AUTH, OP_LEASE_GRANT, OP_LEASE_REVOKE } from "../../core/kv/commands/command-header.ts";
@@ -43,6 +43,12 @@ export class NodeSource {
   /** Returns the position if this member should upload, and the last report that it has seen. */
   async poll(): Promise<Extract<FromNode, { kind: "backupPosition" }>> {
     return this.#calls.request<"backupPosition">(timeoutMs, (call) => ({ kind: "backupPosition", call, timeoutMs })).reply;
+  }
+
+  /** Resolves with undefined if no entries have come for a while. */
+  async nextTail(stored: StoredTail | undefined): Promise<BackupTail | "ended" | undefined> {
+    const request = { kind: "backupTail", stored, waitMs: timeoutMs / 2, timeoutMs } as const;
+    return (await this.#calls.request<"backupTail">(timeoutMs, (call) => ({ ...request, call })).reply).tail;
   }
 
   report(report: BackupReport): void {

@@ -7,6 +7,7 @@ import { EngineError } from "../../errors.ts";
 import { Wakeup } from "../../host/wakeup.ts";
 import { NodeSource } from "./node-source.ts";
 import { Standby } from "./standby.ts";
+import { TailUploader } from "./tail-uploader.ts";
 import { UploadTerm, type FlushOptions, type UploadContext } from "./upload-term.ts";
 
 /** How often a member checks whether it leads, and the leader reports its progress to the others. */
@@ -20,6 +21,7 @@ export class Uploader {
   readonly #context: UploadContext;
   readonly #wakeup: Wakeup;
   readonly #standby: Standby;
+  readonly #tail: TailUploader;
   #term: UploadTerm | undefined;
   #isStopped = false;
 
@@ -28,6 +30,7 @@ export class Uploader {
     this.#context = { ...context, source: new NodeSource(calls, context.clock) };
     this.#wakeup = new Wakeup(context.clock);
     this.#standby = new Standby(this.#context);
+    this.#tail = new TailUploader(this.#context);
     void this.#run();
   }
 
@@ -46,6 +49,7 @@ export class Uploader {
   stop(): void {
     this.#isStopped = true;
     this.#term?.stop();
+    this.#tail.stop();
     this.#wakeup.notify();
     this.#context.bucket.close();
   }

@@ -23,3 +23,33 @@ test("a leader that needs the cluster lease commits only while it holds one", ()
   raft.extendClusterLease(leader.now, 300);
   assert.equal(raft.commitIndex, second.index);
 });
+
+test("a leader with a synchronous backup commits only what it has stored in its own term", () => {
+  const cluster = new TestCluster({ letters: "ABC" });
+  const leader = cluster.elect("A");
+  const { raft } = leader;
+  raft.extendClusterLease(leader.now, 60_000, true);
+  raft.proposeClusterLease(true);
+  const [first, second] = [leader.propose("first")!, leader.propose("second")!];
+  cluster.settle();
+  raft.onBackedUp(raft.term - 1, second.index);
+  assert.ok(raft.commitIndex < first.index);
+  raft.onBackedUp(raft.term, first.index);
+  assert.equal(raft.commitIndex, first.index);
+
+  // A renewal that is reported late does not bring the promise back.
+  raft.extendClusterLease(leader.now, 60_000, false);
+  raft.extendClusterLease(leader.now, 60_000, true);
+  const third = leader.propose("third")!;
+  cluster.settle();
+  assert.equal(raft.commitIndex, third.index);
+});
+
+test("the only voter stays the leader while it waits for the cluster lease", () => {
+  const cluster = new TestCluster({ letters: "A" });
+  const { raft } = cluster.elect("A");
+  const { term } = raft;
+  raft.proposeClusterLease(true);
+  cluster.advance(60_000);
+  assert.deepEqual([raft.role, raft.term, raft.ready], ["leader", term, false]);
+});

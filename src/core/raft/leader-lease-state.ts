@@ -33,4 +33,10 @@ export class LeaderLeaseState {
   suspendedAt: number = Number.NEGATIVE_INFINITY;
   /** The end of the cluster lease (cluster-lease.ts). */
   clusterLeaseUntil: number = Number.NEGATIVE_INFINITY;
+  /** How often this member has stepped down for lack of it, since it last renewed it in time. */
+  leaselessTerms = 0;
+  /** Whether its renewals promise a synchronous backup. Undefined before the first. */
+  isBackupSynchronous: boolean | undefined;
+  /** How much of its log that backup has, and the term in which this member was the leader then. */
+  backedUp: { readonly term: number; readonly index: number } = { term: 0, index: 0 };
 }

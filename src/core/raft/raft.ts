@@ -22,7 +22,7 @@ import {
   onRequestVoteReply,
   onTimeoutNow,
 } from "./election.ts";
-import { extendClusterLease } from "./cluster-lease.ts";
+import { extendClusterLease, onBackedUp } from "./cluster-lease.ts";
 import { advanceCommit, appendConfiguration } from "./commit.ts";
 import type { Configuration, MemberId, Win } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
@@ -437,8 +437,28 @@ export class Raft {
   }
 
   /** Reports a renewal of the cluster lease that started at `startedAt`, on the monotonic clock. */
-  extendClusterLease(startedAt: number, durationMs: number): void {
-    extendClusterLease(this.#state, startedAt, durationMs);
+  extendClusterLease(startedAt: number, durationMs: number, isSynchronous = false): void {
+    extendClusterLease(this.#state, startedAt, durationMs, isSynchronous);
+  }
+
+  /** Whether this member, as the leader, commits only what the backup has. Undefined until it has renewed the cluster lease. */
+  get isBackupSynchronous(): boolean | undefined {
+    return this.#state.isBackupSynchronous;
+  }
+
+  /** On a leader whose backup is synchronous, the last index that the backup has. */
+  get backedUpIndex(): number {
+    return this.#state.backedUpIndex;
+  }
+
+  /** On a leader, the index of its first own entry. */
+  get termStartIndex(): number {
+    return this.#state.termStartIndex;
+  }
+
+  /** Reports that the backup has this member's log through `index`, as it was while it led in `term`. */
+  onBackedUp(term: number, index: number): void {
+    onBackedUp(this.#state, term, index);
   }
 
   /** Whether the configuration needs the cluster lease, and this member does not have it. */

@@ -7,7 +7,7 @@ import { assert } from "../../core/assert.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import type { Clock } from "../../host/clock.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
-import type { HeartbeatRecord, Ledger } from "./ledger.ts";
+import type { GenerationClaim, HeartbeatRecord, Ledger } from "./ledger.ts";
 
 /** At most this much of the time between two polls of the heartbeats counts as silence. Polls are two seconds apart. */
 const LEADER_WATCH_GAP_MS_MAX = 5_000;
@@ -18,6 +18,8 @@ const FENCE_SURVIVOR_WAIT_MS = 5_000;
  * times the default TTL. The locks that it does know of stay held for their full TTL.
  */
 const FENCE_LOCK_WAIT_MS = 30_000;
+/** A synchronous backup has every write and every lock, so only the read leases are left, which last half a second. */
+const FENCE_READ_LEASE_WAIT_MS = 600;
 
 export type ClusterPhase =
   /** There is recent evidence of a leader, or the watch has only begun. */
@@ -34,13 +36,40 @@ export function hasEnded(phase: ClusterPhase): boolean {
   return phase === "fenced" || phase === "replaceable";
 }
 
+/**
+ * Returns whether a cluster with automatic recovery has promised its lease on another server than this one. It may not move that
+ * lease here, because a successor could still fence it there, and no quorum connects the two servers.
+ */
+export function isLeasedElsewhere(
+  heartbeat: HeartbeatRecord | undefined,
+  generation: Pick<GenerationClaim, "epoch">,
+  { epoch, recoversAutomatically }: { readonly epoch: string | undefined; readonly recoversAutomatically: boolean },
+): boolean {
+  // A failover may have lost all heartbeats.
+  const leasedIn = heartbeat === undefined ? recoversAutomatically && generation.epoch : heartbeat.isLeased && heartbeat.epoch;
+  return typeof leasedIn === "string" && leasedIn !== epoch;
+}
+
 export interface LeaderWatchOptions {
-  readonly ledger: Ledger;
+  /** Returns the ledger, bound to the epoch in which this replica last saw it. */
+  getLedger(): Ledger;
   readonly clusterId: string;
   readonly clock: Clock;
-  /** Returns whether this replica may end the cluster once it has vanished. */
-  mayFence(isLeased: boolean): boolean;
+  /** Returns the reasons for which this replica may end the cluster, once it has vanished. */
+  getFencePolicy(): FencePolicy;
   log(record: LogRecord): void;
+}
+
+export interface FencePolicy {
+  /** An operator has named it. */
+  readonly isAbandoned?: boolean;
+  /** It serves only under the cluster lease, and this replica accepts the loss of its last writes. */
+  readonly recovers?: boolean;
+  /**
+   * Its backup is synchronous, and this replica can read that. One with a member's data directory is "patient", because it may
+   * yet form a quorum.
+   */
+  readonly resumes?: "promptly" | "patiently" | undefined;
 }
 
 export class LeaderWatch {
@@ -54,7 +83,7 @@ export class LeaderWatch {
   /** The newest heartbeat, or 0, and since when every poll has found it. */
   #seen: { readonly number: number; since: number } | undefined;
   #polledAt = 0;
-  #fence: { readonly seenAt: number; readonly waitMs: number } | undefined;
+  #fence: { readonly seenAt: number } | undefined;
 
   constructor(options: LeaderWatchOptions) {
     this.#options = options;
@@ -62,6 +91,20 @@ export class LeaderWatch {
 
   get isFenced(): boolean {
     return this.#fence !== undefined;
+  }
+
+  /** Whether it was fenced while its backup was synchronous, and no failover can have lost anything since. */
+  get isResumable(): boolean {
+    return this.isFenced && this.#synchronous !== undefined;
+  }
+
+  /** A promise that was made on another server may have been withdrawn there. */
+  get #synchronous(): HeartbeatRecord["synchronous"] {
+    return this.#isInEpoch ? this.heartbeat?.synchronous : undefined;
+  }
+
+  get #isInEpoch(): boolean {
+    return this.heartbeat?.epoch === this.#options.getLedger().epoch;
   }
 
   /** The time since this replica saw the fence. */
@@ -75,7 +118,7 @@ export class LeaderWatch {
 
   /** Rejects as the ledger does. */
   async poll(): Promise<ClusterPhase> {
-    if (this.#fence !== undefined) return this.fencedMs < this.#fence.waitMs ? "fenced" : "replaceable";
+    if (this.#fence !== undefined) return this.fencedMs < this.#fenceWaitMs ? "fenced" : "replaceable";
     try {
       return await this.#pollHeartbeats();
     } catch (error) {
@@ -85,10 +128,16 @@ export class LeaderWatch {
     }
   }
 
+  get #fenceWaitMs(): number {
+    if (this.isResumable) return FENCE_READ_LEASE_WAIT_MS;
+    return this.heartbeat!.isLeased ? FENCE_LOCK_WAIT_MS : FENCE_SURVIVOR_WAIT_MS;
+  }
+
   async #pollHeartbeats(): Promise<ClusterPhase> {
-    const { ledger, clusterId, clock, log } = this.#options;
+    const { clusterId, clock, log } = this.#options;
+    const ledger = this.#options.getLedger();
     const startedAt = clock.now();
-    const newest = await this.#readNewest();
+    const newest = await this.#readNewest(ledger);
     if (this.#fence !== undefined) return "fenced";
     const { number = 0, isLeased = false } = newest ?? {};
     // A long gap between two polls may have been an outage of the bucket, in which the leader could not write either.
@@ -98,25 +147,31 @@ export class LeaderWatch {
       if (this.#seen !== undefined) this.onLeader();
       this.#seen = { number, since: clock.now() };
     }
-    if (startedAt < Math.max(this.#seen.since, this.evidenceAt) + LEADER_SILENCE_MS) return "running";
-    if (!this.#options.mayFence(isLeased)) return "vanished";
+    const { isAbandoned, recovers, resumes } = this.#options.getFencePolicy();
+    const synchronous = resumes && this.#synchronous;
+    const silenceMs = (resumes === "promptly" ? synchronous?.silenceMs : undefined) ?? LEADER_SILENCE_MS;
+    if (startedAt < Math.max(this.#seen.since, this.evidenceAt) + silenceMs) return "running";
+    const mayFence = isAbandoned === true || synchronous !== undefined || (recovers === true && isLeased && this.#isInEpoch);
+    if (!mayFence) return "vanished";
     assert(newest?.term !== "fence", "a cluster is fenced once");
-    const isCreated = await ledger.addHeartbeat(clusterId, { number: number + 1, term: "fence", isLeased });
+    const fence = { number: number + 1, term: "fence", isLeased, synchronous, epoch: ledger.epoch } as const;
+    const isCreated = await ledger.addHeartbeat(clusterId, fence);
     // The fence counts only if it is the newest record.
-    await this.#readNewest();
+    await this.#readNewest(ledger);
     if (this.#fence === undefined) return "running";
-    if (isCreated)
-      log({ level: "error", message: "fenced a cluster that has had no leader for too long", fields: { cluster: clusterId } });
+    const message = "fenced a cluster that has had no leader for too long";
+    if (isCreated) log({ level: this.isResumable ? "warn" : "error", message, fields: { cluster: clusterId } });
     return "fenced";
   }
 
-  async #readNewest(): Promise<HeartbeatRecord | undefined> {
-    const { ledger, clusterId, clock } = this.#options;
-    const newest = await ledger.readHeartbeat(clusterId, await ledger.listHeartbeats(clusterId));
+  async #readNewest(ledger: Ledger): Promise<HeartbeatRecord | undefined> {
+    const { clusterId, clock } = this.#options;
+    const newest = await ledger.readNewestHeartbeat(clusterId);
+    // A concurrent poll has found the fence.
+    if (this.#fence !== undefined) return this.heartbeat;
     this.hasSeenHeartbeat ||= this.heartbeat !== undefined && this.heartbeat.number !== newest?.number;
     this.heartbeat = newest;
-    if (newest?.term === "fence")
-      this.#fence = { seenAt: clock.now(), waitMs: newest.isLeased ? FENCE_LOCK_WAIT_MS : FENCE_SURVIVOR_WAIT_MS };
+    if (newest?.term === "fence") this.#fence = { seenAt: clock.now() };
     return newest;
   }
 }

@@ -36,6 +36,16 @@ export interface GenerationClaim {
   readonly ancestorId?: string | undefined;
   /** The bucket's epoch when the cluster started, if it has one. */
   readonly epoch?: string | undefined;
+  /** Whether it continues from the synchronous backup of a cluster that was fenced, and so has lost nothing. */
+  readonly isResumed?: boolean | undefined;
+}
+
+/** The promise that a cluster serves only under the cluster lease, and commits only what its backup has. */
+export interface SynchronousPeriod {
+  /** For how much longer, while it has a leader. */
+  readonly remainingMs: number;
+  /** The silence after which the lease has ended. It never decreases, so it covers the leases of earlier heartbeats too. */
+  readonly silenceMs: number;
 }
 
 /** One of a cluster's numbered heartbeats (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). */
@@ -45,6 +55,8 @@ export interface HeartbeatRecord {
   readonly term: number | "fence";
   /** Whether the cluster stops serving CLUSTER_LEASE_MS after its last heartbeat. */
   readonly isLeased: boolean;
+  /** Once a heartbeat lacks this, all later ones do. A fence has it if its successor loses nothing. */
+  readonly synchronous?: SynchronousPeriod | undefined;
   /** Random for each opening of a node. It distinguishes two leaders of one term. */
   readonly author?: string | undefined;
   /** The index of a committed configuration. */
@@ -135,12 +147,23 @@ export class Ledger {
   }
 
   async readClaim(number: number): Promise<GenerationClaim> {
-    const { clusterId, address, revision, nonce, recovery, ancestorId, epoch } = await this.#read(nameOf(number, "claim"));
+    const { clusterId, address, revision, nonce, recovery, ancestorId, epoch, isResumed } = await this.#read(
+      nameOf(number, "claim"),
+    );
     if (!isMemberId(clusterId) || !areDialable(address) || !isCount(revision) || !isMemberId(nonce))
       throw this.#corruptError(nameOf(number, "claim"));
     if (parseAddress(address.split(",")[0]!) === undefined) throw this.#corruptError(nameOf(number, "claim"));
     if (ancestorId !== undefined && !isMemberId(ancestorId)) throw this.#corruptError(nameOf(number, "claim"));
-    return { clusterId, address, revision, nonce, recovery: parseRecovery(recovery), ancestorId, epoch: parseText(epoch) };
+    return {
+      clusterId,
+      address,
+      revision,
+      nonce,
+      recovery: parseRecovery(recovery),
+      ancestorId,
+      epoch: parseText(epoch),
+      isResumed: isResumed === true || undefined,
+    };
   }
 
   /**
@@ -217,6 +240,7 @@ export class Ledger {
     if (number === undefined) return undefined;
     const fields = await this.#read(heartbeatName(clusterId, number));
     const { term, isLeased, author, configurationIndex, durableIndexes, epoch, timeMs } = fields;
+    const { remainingMs, silenceMs } = parsedFields(fields["synchronous"]);
     if (term !== "fence" && !isCount(term)) throw this.#corruptError(heartbeatName(clusterId, number));
     // A paused process may have written a fence to a number that had been used and deleted.
     const stored = term === "fence" ? await this.listHeartbeats(clusterId) : [number];
@@ -226,12 +250,17 @@ export class Ledger {
       number,
       term,
       isLeased: isLeased === true,
+      synchronous: isCount(remainingMs) && isCount(silenceMs) ? { remainingMs, silenceMs } : undefined,
       author: parseText(author),
       configurationIndex: isCount(configurationIndex) ? configurationIndex : undefined,
       durableIndexes: Object.fromEntries(indexes),
       epoch: parseText(epoch),
       timeMs: isWallMs(timeMs) ? timeMs : undefined,
     };
+  }
+
+  async readNewestHeartbeat(clusterId: string): Promise<HeartbeatRecord | undefined> {
+    return this.readHeartbeat(clusterId, await this.listHeartbeats(clusterId));
   }
 
   /** Returns false if the number is taken. */

@@ -100,7 +100,7 @@ export class LedgerLink implements PolledComponent {
         break;
       case "heartbeat":
         this.#heartbeat = report;
-        raft?.extendClusterLease(report.startedAt, report.leaseMs);
+        raft?.extendClusterLease(report.startedAt, report.leaseMs, report.isSynchronous);
     }
     this.recheck();
   }
@@ -132,6 +132,7 @@ export class LedgerLink implements PolledComponent {
       configurationIndex: index <= raft.commitIndex ? index : undefined,
       clusterLease: describeLease(raft),
       lacksClusterLease: raft.role === "leader" && raft.lacksClusterLease,
+      isBackupSynchronous: raft.role === "leader" && raft.isBackupSynchronous === true,
     };
     if (JSON.stringify(requests) !== JSON.stringify(this.requests)) this.requests = requests;
     const { tiebreaker } = raft.configuration;
@@ -144,6 +145,7 @@ export class LedgerLink implements PolledComponent {
   #reconcileLease(raft: Raft): void {
     if (this.#heartbeat?.term !== raft.term || !raft.ready) return;
     const { wantsLease, isLeased } = this.#heartbeat;
+    if (raft.isBackupSynchronous === true) return;
     if (wantsLease !== (raft.configuration.needsClusterLease === true) && (wantsLease || !isLeased))
       raft.proposeClusterLease(wantsLease);
   }

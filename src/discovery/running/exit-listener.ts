@@ -29,7 +29,11 @@ export function watchExit(replica: Replica, { storeSource, recoversAutomatically
     return () => {
       const reason = isLast ? seal(Math.max(0, deadline - context.clock.now())) : undefined;
       if (isLast && reason === undefined) return;
-      printAtExit(describeUnsealedExit({ clusterId: engine.clusterId, isLast, recoversAutomatically, reason }));
+      // A follower knows only that its cluster needs the lease, for which there is no other reason.
+      const needsLease = (replica.status.ledgerRequests?.clusterLease ?? "unneeded") !== "unneeded";
+      const isBackupSynchronous = replica.isBackupSynchronous || (needsLease && !recoversAutomatically);
+      const { clusterId } = engine;
+      printAtExit(describeUnsealedExit({ clusterId, isLast, recoversAutomatically, isBackupSynchronous, reason }));
     };
   });
   EmbeddedEngine.addCloseHooks(engine, { onClosed: undo });

@@ -21,14 +21,16 @@ test("a heartbeat that starts as the engine closes leaves no unhandled rejection
   const scheduler = new SimScheduler();
   const store = Object.assign(new SimBucket(new SimRandom(1)), { isDown: true });
   const recorder = new HeartbeatRecorder({ context, status: { node } } as EngineInternals, {
-    ledger: new Ledger(store.open(new FaultyProcess(new FaultyMachine({ name: "a", scheduler })))),
-    clusterId: engine.clusterId,
+    getLedger: () => new Ledger(store.open(new FaultyProcess(new FaultyMachine({ name: "a", scheduler })))),
+    generation: { clusterId: engine.clusterId },
     author: "a",
     recoversAutomatically: false,
-    getEpoch: () => undefined,
+    synchronousForMs: 0,
     verifyLedger: () => Promise.resolve(true),
     onRecorded: () => assert.fail("nothing can be recorded"),
+    onTooSlow: () => {},
     onFenced: () => {},
+    onLeasedElsewhere: () => {},
     onSecondLeader: () => {},
   });
   await assert.rejects(recorder.poll() as Promise<void>, { code: "CLOSED" });

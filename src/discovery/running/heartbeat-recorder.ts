@@ -7,28 +7,46 @@ import type { EngineInternals } from "../../engine/engine-internals.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { LedgerReport } from "../ledger-messages.ts";
-import type { HeartbeatRecord, Ledger } from "../ledger/ledger.ts";
-import { DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS, LEDGER_RETRY_MS } from "../limits.ts";
+import { isLeasedElsewhere } from "../ledger/leader-watch.ts";
+import type { Generation, HeartbeatRecord, Ledger, SynchronousPeriod } from "../ledger/ledger.ts";
+import { DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS, LEDGER_RETRY_MS, SYNCHRONOUS_SILENCE_MS_MIN } from "../limits.ts";
 
 /** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
 const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
-/** The cluster lease ends before a successor can have seen that silence, even if their clocks' rates differ by a tenth. */
-const CLUSTER_LEASE_MS = 0.9 * LEADER_SILENCE_MS;
+/** The same while the backup is synchronous, as a share of the silence after which the cluster is fenced. */
+const SYNCHRONOUS_INTERVAL_SHARE = 0.2;
+/**
+ * That silence is at least this many times as long as it takes to read the newest heartbeat. A renewal takes up to three times as
+ * long as that, and must last until the next one is complete.
+ */
+const SYNCHRONOUS_SILENCE_READS = 10;
+/**
+ * The period ends early if two such reads in a row take longer than this. Writes would then come close to their default timeout,
+ * and an application that writes as it starts would never outlive the period.
+ */
+const SYNCHRONOUS_READ_MS_MAX = 1_500;
+/** The cluster lease ends before a successor can have seen the silence, even if their clocks' rates differ by a tenth. */
+const CLUSTER_LEASE_SHARE = 0.9;
 /** A leader gives way after this many heartbeats of a rival. They span more than a rival with a false claim takes to stop. */
 const RIVAL_HEARTBEATS_MAX = 4;
 
 export interface HeartbeatRecorderOptions {
-  readonly ledger: Ledger;
-  readonly clusterId: string;
+  /** Returns the ledger, bound to this replica's epoch. */
+  getLedger(): Ledger;
+  readonly generation: Pick<Generation, "clusterId" | "epoch">;
   /** As in HeartbeatRecord. */
   readonly author: string;
   readonly recoversAutomatically: boolean;
-  /** Returns the epoch that the replica is bound to, if the bucket has epochs. */
-  getEpoch(): string | undefined;
+  /** As in BackupOptions, or 0 without a backup. */
+  readonly synchronousForMs: number;
   /** Returns whether the ledger still has this cluster's claim. */
   verifyLedger(): Promise<boolean>;
   onRecorded(report: LedgerReport): void;
   onFenced(): void;
+  /** Called if the cluster lease cannot be renewed, because the bucket has failed over. */
+  onLeasedElsewhere(): void;
+  /** Called if the synchronous period is to end early. */
+  onTooSlow(): void;
   /** Called if this leader has a quorum, but another one that outranks it keeps recording heartbeats. */
   onSecondLeader(): void;
 }
@@ -51,6 +69,12 @@ interface PlannedHeartbeat {
   readonly renewsLease: boolean;
 }
 
+/** How long it took to read the newest heartbeat, and for how much of that this thread was only waiting. */
+interface ReadLatency {
+  readonly totalMs: number;
+  readonly idleMs: number;
+}
+
 export class HeartbeatRecorder {
   readonly #internals: EngineInternals;
   readonly #options: HeartbeatRecorderOptions;
@@ -58,6 +82,11 @@ export class HeartbeatRecorder {
   /** This replica's last heartbeat. */
   #last: (HeartbeatRecord & { readonly startedAt: number }) | undefined;
   #rival: Rival | undefined;
+  /** When this leader ends the synchronous period. */
+  #synchronousUntil: { readonly term: number; readonly at: number } | undefined;
+  /** How long the last read of the newest heartbeat took, and how many in a row have been too slow. */
+  #readMs = Number.POSITIVE_INFINITY;
+  #slowReads = 0;
 
   constructor(internals: EngineInternals, options: HeartbeatRecorderOptions) {
     this.#internals = internals;
@@ -68,6 +97,11 @@ export class HeartbeatRecorder {
   /** Called after a failover of the bucket, which may have lost the last heartbeat. */
   forgetLast(): void {
     this.#last = undefined;
+  }
+
+  /** Called when the application gets the engine of a new cluster, however long its first base has taken. */
+  restartSynchronousPeriod(): void {
+    this.#synchronousUntil &&= { ...this.#synchronousUntil, at: this.#clock.now() + this.#options.synchronousForMs };
   }
 
   /** Records a heartbeat, or returns the delay until one is due. Rejects as the ledger does. */
@@ -84,8 +118,9 @@ export class HeartbeatRecorder {
       (isLeased ?? last.isLeased) === last.isLeased &&
       (configurationIndex ?? last.configurationIndex) === last.configurationIndex;
     if (this.#rival?.ownTerm !== term) this.#rival = undefined;
+    const intervalMs = last?.synchronous && SYNCHRONOUS_INTERVAL_SHARE * last.synchronous.silenceMs;
     const dueAt = isRecorded
-      ? last.startedAt + HEARTBEAT_RECORD_INTERVAL_MS
+      ? last.startedAt + (intervalMs ?? HEARTBEAT_RECORD_INTERVAL_MS)
       : (this.#rival?.polledAt ?? Number.NEGATIVE_INFINITY) + DISCOVERY_POLL_MS_MAX;
     const delayMs = dueAt - this.#clock.now();
     if (delayMs > 0) return delayMs;
@@ -98,9 +133,13 @@ export class HeartbeatRecorder {
 
   async #record({ term, isLeased, renewsLease }: PlannedHeartbeat): Promise<void> {
     assert(renewsLease || isLeased !== true, "a leader that promises the cluster lease renews it");
-    const { ledger, clusterId, author, recoversAutomatically: wantsLease } = this.#options;
+    const { generation, author, recoversAutomatically: wantsLease } = this.#options;
+    const { clusterId } = generation;
+    const ledger = this.#options.getLedger();
+    const { epoch } = ledger;
     // A successor starts counting only when it sees this heartbeat, which is later than now.
     const startedAt = this.#clock.now();
+    const idleAtStart = this.#idleMs;
     const configurationIndex = this.#status.ledgerRequests?.configurationIndex;
     // Without a lease at stake, a leader saves the listing by continuing from its own last number.
     const known = !renewsLease && this.#last?.term === term ? this.#last : undefined;
@@ -111,16 +150,21 @@ export class HeartbeatRecorder {
     ]);
     const newest = known ?? (await ledger.readHeartbeat(clusterId, stored));
     if (newest?.term === "fence") return this.#options.onFenced();
+    if (isLeasedElsewhere(newest, generation, { epoch, recoversAutomatically: wantsLease }))
+      return this.#options.onLeasedElsewhere();
+    const read = { totalMs: this.#clock.now() - startedAt, idleMs: this.#idleMs - idleAtStart };
+    const period = renewsLease && newest?.epoch === epoch ? newest?.synchronous : undefined;
+    const synchronous = period && this.#continuePeriod(period, term, read);
     const isOutranked = newest !== undefined && (newest.term === term ? (newest.author ?? "") > author : newest.term > term);
     if (isOutranked && !(await this.#hasOutlasted(newest, term))) return;
     this.#rival = undefined;
     // A new leader does not know yet what is committed, nor how far the log of a member that is down reaches.
     const earlier = isOutranked ? undefined : newest;
-    const epoch = this.#options.getEpoch();
     const heartbeat = {
       number: (newest?.number ?? 0) + 1,
       term,
       isLeased: isLeased ?? newest?.isLeased ?? false,
+      synchronous,
       author,
       configurationIndex: configurationIndex ?? earlier?.configurationIndex,
       durableIndexes: Object.fromEntries(
@@ -129,14 +173,54 @@ export class HeartbeatRecorder {
       ...(epoch === undefined ? {} : { epoch, timeMs: Math.floor(this.#clock.wallNow()) }),
     };
     if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
-    if (renewsLease && !(await this.#options.verifyLedger())) return;
-    // This record lets the node drop the lease, so it must be the newest. A process that was paused may reuse an old number.
-    if (renewsLease && !heartbeat.isLeased && (await ledger.listHeartbeats(clusterId))[0] !== heartbeat.number) return;
+    // Such a record lets the node drop the lease, or commit without the backup.
+    const isRelaxing = synchronous === undefined && (!heartbeat.isLeased || newest?.synchronous !== undefined);
+    if (renewsLease && !(await this.#confirm(ledger, heartbeat, { mustBeNewest: isRelaxing }))) return;
     this.#last = { ...heartbeat, startedAt };
-    const leaseMs = renewsLease ? CLUSTER_LEASE_MS : 0;
-    this.#options.onRecorded({ kind: "heartbeat", term, startedAt, leaseMs, isLeased: heartbeat.isLeased, wantsLease });
+    const leaseMs = renewsLease ? CLUSTER_LEASE_SHARE * (synchronous?.silenceMs ?? LEADER_SILENCE_MS) : 0;
+    const promises = { isLeased: heartbeat.isLeased, isSynchronous: synchronous !== undefined };
+    this.#options.onRecorded({ kind: "heartbeat", term, startedAt, leaseMs, wantsLease, ...promises });
     // The previous one stays, so that a concurrent listing finds at least one. A leftover is harmless.
     for (const number of stored.slice(1, 4)) if (number > 0) ledger.removeHeartbeat(clusterId, number).catch(() => {});
+  }
+
+  /** Returns the promise for the next heartbeat, given that of the newest. Only a leader's running time counts toward its end. */
+  #continuePeriod(period: SynchronousPeriod, term: number, read: ReadLatency): SynchronousPeriod | undefined {
+    if (this.#status.ledgerRequests?.clusterLease === "unneeded") return undefined;
+    const now = this.#clock.now();
+    if (this.#synchronousUntil?.term !== term)
+      this.#synchronousUntil = { term, at: now + Math.min(period.remainingMs, this.#options.synchronousForMs) };
+    const remainingMs = Math.ceil(this.#synchronousUntil.at - now);
+    if (remainingMs <= 0) return undefined;
+    this.#slowReads = read.idleMs > SYNCHRONOUS_READ_MS_MAX ? this.#slowReads + 1 : 0;
+    if (this.#slowReads === 2) this.#options.onTooSlow();
+    if (this.#slowReads >= 2) return undefined;
+    // One slow read may be the application's fault, and would delay a successor for the rest of the period.
+    const readMs = Math.min(this.#readMs, read.totalMs);
+    this.#readMs = read.totalMs;
+    const silenceMs = Math.min(LEADER_SILENCE_MS, Math.max(SYNCHRONOUS_SILENCE_MS_MIN, SYNCHRONOUS_SILENCE_READS * readMs));
+    return { remainingMs, silenceMs: Math.max(period.silenceMs, Math.ceil(silenceMs)) };
+  }
+
+  /** A clock that stands still while the application keeps this thread busy. */
+  get #idleMs(): number {
+    return this.#clock.now() - (this.#clock.busyMs?.() ?? 0);
+  }
+
+  /** Returns whether a heartbeat is in the cluster's own ledger. A process that was paused may reuse an old number. */
+  async #confirm(
+    ledger: Ledger,
+    heartbeat: HeartbeatRecord,
+    { mustBeNewest }: { readonly mustBeNewest: boolean },
+  ): Promise<boolean> {
+    const { clusterId } = this.#options.generation;
+    const [isRecorded, stored, numbers] = await Promise.all([
+      this.#options.verifyLedger(),
+      // The write may have reached another server than the one that a successor would watch.
+      ledger.epoch === undefined ? heartbeat : ledger.readHeartbeat(clusterId, [heartbeat.number]),
+      mustBeNewest ? ledger.listHeartbeats(clusterId) : [heartbeat.number],
+    ]);
+    return isRecorded && stored?.timeMs === heartbeat.timeMs && numbers[0] === heartbeat.number;
   }
 
   /**

@@ -31,7 +31,11 @@ import { assert } from "../../core/assert.ts";
 const CLAIM_RACE_MS_MAX = 600_000;
 /** Maximum heartbeats, or tiebreaks, in flight. Requests to S3 time out before that, but those to a hung mount never do. */
 const LEDGER_ATTEMPTS_MAX = 30;
+/** An attempt counts as hung after twice as long as the last one took, but at most this long. */
+const LEDGER_PATIENCE_MS_MAX = 20_000;
 const BUCKET_ADVICE = "Use a bucket that checks conditional writes across all regions, and never delete or restore its objects";
+const TOO_SLOW =
+  "the store is too slow for a synchronous backup; from now on, losing all replicas and their disks needs an operator";
 /** The activity under which #checkSharing() reports its problem. */
 const CONFIRM_SHARING = "confirm that the replicas share the discovery bucket";
 
@@ -41,12 +45,14 @@ export interface LedgerAgentOptions {
   /** The epoch in which the generation was read, if the bucket has epochs. */
   readonly epoch: string | undefined;
   readonly recoversAutomatically: boolean;
+  /** As in BackupOptions, or 0 without a backup. */
+  readonly synchronousForMs: number;
   /** Resolves once this run of the member is the one in the ledger. Until then it may be a copy, and writes nothing. */
   readonly run: Promise<MemberRun | undefined>;
   /** As in HeartbeatRecord. */
   readonly author: string;
-  /** Called, possibly several times, when the cluster has been fenced or has a successor. */
-  onEnded(): void;
+  /** Called, possibly several times, when the cluster has been fenced or has a successor, or for another `reason`. */
+  onEnded(reason?: string): void;
 }
 
 export class LedgerAgent {
@@ -85,14 +91,16 @@ export class LedgerAgent {
     this.#clock = internals.context.clock;
     this.#checkAt = this.#clock.now() + DISCOVERY_CHECK_MS;
     this.#heartbeats = new HeartbeatRecorder(internals, {
-      ledger: options.ledger,
-      clusterId: options.generation.clusterId,
+      getLedger: () => this.ledger,
+      generation: options.generation,
       author: options.author,
       recoversAutomatically: options.recoversAutomatically,
-      getEpoch: () => this.ledger.epoch,
+      synchronousForMs: options.synchronousForMs,
       verifyLedger: () => this.#verifyLedger(),
       onRecorded: (report) => this.#report(report),
       onFenced: () => options.onEnded(),
+      onLeasedElsewhere: () => options.onEnded("its database has failed over, and the cluster lease is bound to the old primary"),
+      onTooSlow: () => this.#log("warn", TOO_SLOW, { url: this.ledger.url }),
       onSecondLeader: () => this.#onLost("this cluster has a second leader, probably on a copy of a data directory"),
     });
     internals.status.onUpdate = () => this.#wakeups.forEach((wakeup) => wakeup.notify());
@@ -146,6 +154,10 @@ export class LedgerAgent {
     void this.#repeat("verify the discovery bucket", () => store.poll());
   }
 
+  restartSynchronousPeriod(): void {
+    this.#heartbeats.restartSynchronousPeriod();
+  }
+
   onClosing(): void {
     this.#report({ kind: "closing" });
   }
@@ -177,6 +189,8 @@ export class LedgerAgent {
     const wakeup = new Wakeup(this.#clock);
     this.#wakeups.push(wakeup);
     let unfinished = 0;
+    // On a slow store, overlapping heartbeats would each keep the previous one from being confirmed as the newest.
+    let patienceMs = LEDGER_RETRY_MS;
     while (!this.#isStopped) {
       if (unfinished >= LEDGER_ATTEMPTS_MAX) {
         this.#setProblem(action, `${this.ledger.url} does not respond`);
@@ -185,22 +199,29 @@ export class LedgerAgent {
       }
       const outcome = step();
       if (typeof outcome === "number") {
-        if (outcome === Number.POSITIVE_INFINITY) this.#setProblem(action, undefined);
+        if (outcome === Number.POSITIVE_INFINITY) {
+          this.#setProblem(action, undefined);
+          patienceMs = LEDGER_RETRY_MS;
+        }
         await wakeup.wait(outcome);
         continue;
       }
       unfinished++;
+      const startedAt = this.#clock.now();
       const attempt = outcome
         .finally(() => unfinished--)
         .then(
-          () => this.#setProblem(action, undefined),
+          () => {
+            this.#setProblem(action, undefined);
+            patienceMs = Math.min(LEDGER_PATIENCE_MS_MAX, Math.max(LEDGER_RETRY_MS, 2 * (this.#clock.now() - startedAt)));
+          },
           (error: unknown) => {
             this.#setProblem(action, messageOf(error));
             // A later attempt may have finished the work, and then only another step clears the problem.
             wakeup.notify();
           },
         );
-      await (this.ledger.bucket.inspectDatabase === undefined ? raceTimer(this.#clock, LEDGER_RETRY_MS, attempt) : attempt);
+      await (this.ledger.bucket.inspectDatabase === undefined ? raceTimer(this.#clock, patienceMs, attempt) : attempt);
       if (this.#problems.has(action)) await new Wakeup(this.#clock).wait(LEDGER_RETRY_MS);
       // The node needs a moment to react, and its next status says whether there is more to do.
       else await wakeup.wait(DISCOVERY_POLL_MS_MIN);
@@ -255,8 +276,8 @@ export class LedgerAgent {
    */
   async #bind(epoch: string): Promise<void> {
     const ledger = new Ledger(this.ledger.bucket, epoch);
-    const { number, clusterId, address, revision, nonce, recovery, ancestorId, epoch: claimedIn } = this.generation;
-    await ledger.claim(number, { clusterId, address, revision, nonce, recovery, ancestorId, epoch: claimedIn });
+    const { number, sealedIndex: _, sealedEpoch: __, storedAtMs: ___, ...claim } = this.generation;
+    await ledger.claim(number, claim);
     if (this.#run!.number > 0) await ledger.claimRun(this.#run!);
     // This read rejects if the writes may have gone to another server.
     await ledger.readClaim(number);
@@ -333,11 +354,12 @@ export class LedgerAgent {
     if (this.#watch === undefined) {
       this.#pollAt = now + DISCOVERY_POLL_MS_MAX;
       this.#watch = new LeaderWatch({
-        ledger,
+        getLedger: () => this.ledger,
         clusterId: this.generation.clusterId,
         clock: this.#clock,
-        mayFence: (isLeased) =>
-          isLeased && recoversAutomatically && !isDialOnly && this.#status.leader === undefined && this.#store?.isFlawed !== true,
+        getFencePolicy: () => ({
+          recovers: recoversAutomatically && !isDialOnly && this.#status.leader === undefined && this.#store?.isFlawed !== true,
+        }),
         log: ({ level, message, fields }) => this.#log(level, message, fields),
       });
     }

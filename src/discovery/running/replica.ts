@@ -18,7 +18,7 @@ import { internalsOf, type EngineInternals } from "../../engine/engine-internals
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
 import { LedgerAgent, type LedgerAgentOptions } from "./ledger-agent.ts";
 import type { Generation, Ledger, MemberRun } from "../ledger/ledger.ts";
-import { pruneSealedTimelines } from "./sealed-timelines.ts";
+import { deleteResumedTimelines, pruneSealedTimelines } from "./sealed-timelines.ts";
 import type { StoreVerifier } from "../ledger/store-verifier.ts";
 import { assert } from "../../core/assert.ts";
 
@@ -26,6 +26,8 @@ import { assert } from "../../core/assert.ts";
 const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
 /** How long a successor waits for its first base before it serves. A larger base takes longer, but has been started by then. */
 const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
+/** How long it then waits for the deletion of a failed start's timeline, which begins with the base. */
+const DISCOVERY_DELETE_WAIT_MS = 500;
 /** How long an uncaught exception may wait for the replica to hand over its vote or seal. The application runs on meanwhile. */
 const DISCOVERY_RESIGN_MS_MAX = 5_000;
 
@@ -37,7 +39,7 @@ export interface ReplicaContext extends Pick<LedgerAgentOptions, "epoch" | "reco
   readonly generation: Generation | undefined;
   /** Uploads what the closed node's disk has beyond the backup. Never rejects. */
   offerCopy(): Promise<void>;
-  readonly backup: { readonly bucket: Bucket; readonly retentionMs: number } | undefined;
+  readonly backup: { readonly bucket: Bucket; readonly retentionMs: number; readonly synchronousForMs: number } | undefined;
 }
 
 export class Replica implements Departure {
@@ -60,6 +62,7 @@ export class Replica implements Departure {
   /** Identifies the configuration whose addresses this member has written, and the ledger that has them. */
   #published = "";
   #pruneAt = 0;
+  #firstBase: Promise<boolean> | undefined;
   readonly #logLimiter = new LogRateLimiter();
 
   constructor(engine: EmbeddedEngine, context: ReplicaContext) {
@@ -72,7 +75,13 @@ export class Replica implements Departure {
     const { ledger, generation } = context;
     assert((ledger === undefined) === (generation === undefined), "a replica has a generation exactly if it has a ledger");
     if (ledger === undefined || generation === undefined) return;
-    this.#agent = new LedgerAgent(this.#internals, { ...context, ledger, generation, onEnded: () => this.#onEnded() });
+    this.#agent = new LedgerAgent(this.#internals, {
+      ...context,
+      ledger,
+      generation,
+      synchronousForMs: context.backup?.synchronousForMs ?? 0,
+      onEnded: (reason) => this.#onEnded(reason),
+    });
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => this.onClosing(), onClosed: () => this.#onClosed() });
   }
 
@@ -118,9 +127,29 @@ export class Replica implements Departure {
     if (this.#agent.hasLost) for await (const { kind } of this.engine.watchState()) if (kind === "failed") return;
   }
 
-  /** Lets the first base precede the application's writes, which cannot be restored one by one otherwise. */
-  async waitForFirstBase(): Promise<void> {
-    await raceTimer(this.#clock, DISCOVERY_FIRST_BASE_WAIT_MS, EmbeddedEngine.flushBackup(this.engine, { isUrgent: false }));
+  /** Whether this member leads, and commits only what the backup has. */
+  get isBackupSynchronous(): boolean {
+    return this.status.ledgerRequests?.isBackupSynchronous === true;
+  }
+
+  /** Resolves with whether the backup has a base, or with undefined if that takes a while. It can be called again then. */
+  async waitForFirstBase(): Promise<boolean | undefined> {
+    this.#firstBase ??= EmbeddedEngine.flushBackup(this.engine, { isUrgent: false }).finally(() => (this.#firstBase = undefined));
+    return await raceTimer(this.#clock, DISCOVERY_FIRST_BASE_WAIT_MS, this.#firstBase);
+  }
+
+  /** Called once the backup of a cluster that this replica has claimed has a base. */
+  async onFirstBase(): Promise<void> {
+    const { ledger, backup, generation } = this.#context;
+    this.#agent?.restartSynchronousPeriod();
+    if (generation?.isResumed !== true || !Number.isFinite(backup!.retentionMs)) return;
+    // The application may crash as soon as it runs.
+    const deleting = deleteResumedTimelines(ledger!, backup!.bucket, generation.number);
+    await raceTimer(
+      this.#clock,
+      DISCOVERY_DELETE_WAIT_MS,
+      this.#warnOnFailure("delete the timeline of a failed start", deleting),
+    );
   }
 
   /** Starts the background work of a ready replica, whose run this is. */
@@ -251,10 +280,10 @@ export class Replica implements Departure {
     for await (const { kind } of this.engine.watchState()) if (kind === "removed") return this.onRemoved();
   }
 
-  #onEnded(): void {
+  #onEnded(reason = "its cluster had no leader for too long, and is being replaced"): void {
     if (this.#hasEnded || this.#isStopped) return;
     this.#hasEnded = true;
-    this.#close("its cluster had no leader for too long, and is being replaced", this.onSucceeded);
+    this.#close(reason, this.onSucceeded);
   }
 
   /** Offers the copy at once, because the disk may vanish with this process. Until the replica is ready, startup does that. */

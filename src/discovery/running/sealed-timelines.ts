@@ -1,11 +1,14 @@
 /** Applies the backup's retention period to the timelines that scaling to zero, recoveries and restores leave behind. */
 import { assert } from "../../core/assert.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
+import { isTailName } from "../../backup/log-tail.ts";
 import { isPartName } from "../../backup/timeline.ts";
 import type { Ledger } from "../ledger/ledger.ts";
 
 /** Maximum number of object names held in memory while a timeline is deleted. */
 const DISCOVERY_PRUNE_NAMES_MAX = 50_000;
+/** Maximum number of failed starts whose timelines one start deletes. Retention deletes any others. */
+const DISCOVERY_RESUMED_MAX = 16;
 
 /**
  * Deletes the timelines of the generations that precede the last one to end by `horizonMs`. That one stays: its seal
@@ -32,20 +35,34 @@ export async function pruneSealedTimelines(
       isSuperseded = recovery !== undefined && recovery.revision > revision && recovery.recoveredAtMs <= horizonMs;
     }
   }
-  for (const clusterId of expired) {
-    for (let isDone = false; !isDone;) {
-      const names = await listSome(bucket, clusterId);
-      for (const name of names) await bucket.delete(name);
-      isDone = names.length < DISCOVERY_PRUNE_NAMES_MAX;
-    }
-  }
+  for (const clusterId of expired) await deleteTimeline(bucket, clusterId);
   return expired.length;
+}
+
+/**
+ * Deletes the timelines of the fenced clusters that generation `current` has resumed, which must have a base of its own. That
+ * has their history, and a crash loop would otherwise store a copy of all data for each start. Rejects as the buckets do.
+ */
+export async function deleteResumedTimelines(ledger: Ledger, bucket: Bucket, current: number): Promise<void> {
+  for (let number = current - 1; number >= Math.max(1, current - DISCOVERY_RESUMED_MAX); number--) {
+    const { clusterId, isResumed } = await ledger.readClaim(number);
+    if (!(await deleteTimeline(bucket, clusterId)) || isResumed !== true) return;
+  }
+}
+
+/** Resolves with whether it had any objects. */
+async function deleteTimeline(bucket: Bucket, clusterId: string): Promise<boolean> {
+  for (let isFirst = true; ; isFirst = false) {
+    const names = await listSome(bucket, clusterId);
+    for (const name of names) await bucket.delete(name);
+    if (names.length < DISCOVERY_PRUNE_NAMES_MAX) return names.length > 0 || !isFirst;
+  }
 }
 
 async function listSome(bucket: Bucket, clusterId: string): Promise<readonly string[]> {
   const names: string[] = [];
   await bucket.list(`${clusterId}/`, ({ name }) => {
-    if (names.length < DISCOVERY_PRUNE_NAMES_MAX && isPartName(name)) names.push(name);
+    if (names.length < DISCOVERY_PRUNE_NAMES_MAX && (isPartName(name) || isTailName(name))) names.push(name);
   });
   // Bases come first, so that an interrupted deletion leaves nothing that looks restorable.
   return names.sort();

@@ -4,6 +4,7 @@ export interface UnsealedExit {
   /** Whether it is the only voter. */
   readonly isLast: boolean;
   readonly recoversAutomatically: boolean;
+  readonly isBackupSynchronous: boolean;
   /** Why the last voter has not sealed. */
   readonly reason: string | undefined;
 }
@@ -16,7 +17,8 @@ export function describeUnsealedExit(exit: UnsealedExit): string {
   return `${event} start with this data directory loses nothing. ${describeStartOnEmptyDisk(exit)}. ${remedy}`;
 }
 
-function describeStartOnEmptyDisk({ clusterId, recoversAutomatically }: UnsealedExit): string {
+function describeStartOnEmptyDisk({ clusterId, recoversAutomatically, isBackupSynchronous }: UnsealedExit): string {
+  if (isBackupSynchronous) return "So does a start on an empty disk, after a few seconds, because this cluster is new";
   const loss = "loses the writes that are not in a backup";
   if (recoversAutomatically) return `A start on an empty disk recovers by itself in about a minute, and ${loss}`;
   return `A start on an empty disk waits until you set D_ENGINE_ABANDON_CLUSTER=${clusterId}, which ${loss}`;

@@ -182,7 +182,7 @@ class ClusterDiscovery {
     // The directory is not locked, so another process may have run on it meanwhile. Its run would make this one look like a copy.
     const hasRunChanged = lastRun !== undefined && lastRun.nonce !== directory.readRun(lastRun).nonce;
     if (hasRunChanged) return { phase, run: "changed" };
-    return { phase, run: isLatest ? "latest" : "superseded" };
+    return { phase, run: isLatest ? "latest" : "superseded", isLeasedElsewhere: this.#monitor.isLeasedElsewhere(newest) };
   }
 
   /** A time is restored only once, even if the option stays set. */
@@ -236,6 +236,7 @@ class ClusterDiscovery {
         if (action.reason === "superseded") await directory.saveLedgerCluster(identity, generationOf(observed).clusterId);
         return this.#archive(memberOf(observed));
       case "discard":
+        if (action.reason === "preparedInVain") this.#next!.withdraw(newest, memberOf(observed));
         return directory.discard(memberOf(observed), observed);
       case "discardAndPrepare":
         await directory.discard(memberOf(observed), observed);

@@ -3,7 +3,7 @@ import { assert } from "../../core/assert.ts";
 import { withoutSharedEndpoints } from "../../host/address.ts";
 import { isDialOnly } from "../../node/context/node-options.ts";
 import { leaderQuery } from "../../node/frames/join-frames.ts";
-import { LeaderWatch, type ClusterPhase } from "../ledger/leader-watch.ts";
+import { isLeasedElsewhere, LeaderWatch, type ClusterPhase, type FencePolicy } from "../ledger/leader-watch.ts";
 import { Ledger, withoutSocketPaths, type Generation, type HeartbeatRecord } from "../ledger/ledger.ts";
 import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, LEADER_SILENCE_MS } from "../limits.ts";
 import { describePossibleCopy, describeVanished } from "./operator-advice.ts";
@@ -49,6 +49,18 @@ export class ClusterMonitor {
   /** The newest heartbeat at the last poll. */
   get heartbeat(): HeartbeatRecord | undefined {
     return this.#watched?.watch.heartbeat;
+  }
+
+  /** Whether the newest cluster was fenced while its backup was synchronous. */
+  get isResumable(): boolean {
+    return this.#watched?.watch.isResumable === true;
+  }
+
+  /** Returns whether the newest cluster, whose phase has just been read, cannot serve since a failover of the bucket. */
+  isLeasedElsewhere(newest: Generation | undefined): boolean {
+    const { recoversAutomatically } = this.#context.host.discovery;
+    if (newest === undefined || newest.sealedIndex !== undefined) return false;
+    return isLeasedElsewhere(this.heartbeat, newest, { epoch: this.#epoch, recoversAutomatically });
   }
 
   get hasSeenLeader(): boolean {
@@ -117,11 +129,15 @@ export class ClusterMonitor {
   }
 
   #watch(ledger: Ledger, { clusterId, nonce }: Generation): WatchedCluster {
-    const { clock, discovery, node, log } = this.#context.host;
+    const { host, directory } = this.#context;
+    const { clock, discovery, node, backup, log } = host;
     const isAbandoned = clusterId === discovery.abandonCluster && !this.hasReplacedLedger;
-    const mayFence = (isLeased: boolean): boolean =>
-      !isDialOnly(node) && (isAbandoned || (isLeased && discovery.recoversAutomatically));
-    const watch = new LeaderWatch({ ledger, clusterId, clock, mayFence, log });
+    const getFencePolicy = (): FencePolicy => {
+      const resumes = backup && (directory.readIdentity()?.clusterId === clusterId ? "patiently" : "promptly");
+      return isDialOnly(node) ? {} : { isAbandoned, recovers: discovery.recoversAutomatically, resumes };
+    };
+    const getLedger = (): Ledger => new Ledger(ledger.bucket, this.#epoch);
+    const watch = new LeaderWatch({ getLedger, clusterId, clock, getFencePolicy, log });
     return { nonce, watch, isAbandoned, reachedAt: Number.NEGATIVE_INFINITY, askAt: clock.now() + DISCOVERY_POLL_MS_MAX };
   }
 

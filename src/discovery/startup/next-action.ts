@@ -13,6 +13,7 @@
  *   run by another process         any                                    retry
  *   of the newest cluster          has a later run of this member         supersede
  *   any, with `restoreTo`          empty, or its cluster has not ended    wait
+ *   any                            leased before a failover               wait
  *   empty, joining or prepared     fenced                                 wait
  *   empty                          replaceable                            prepare
  *   empty                          any other                              open
@@ -49,6 +50,8 @@ export interface Facts {
   readonly hasSeenLeader?: boolean;
   /** The directory's last run. It has "changed" if another process has run on the directory during this step. */
   readonly run?: "latest" | "superseded" | "changed";
+  /** Whether the newest cluster has automatic recovery, and so has stopped at a failover of the bucket. */
+  readonly isLeasedElsewhere?: boolean;
   /** Whether the ledger has been searched for a generation that has restored `restoreToMs` already. */
   readonly hasSearchedRestores?: boolean;
   /** The generation of the directory's cluster, if that is not the newest. */
@@ -83,7 +86,7 @@ export type Read =
   /** `phase` and `hasSeenLeader`. */
   | "leader"
   | "hasExpectedCluster"
-  /** `phase` and `run`, concurrently. */
+  /** `phase`, `run` and `isLeasedElsewhere`. */
   | "phaseAndRun"
   | "hasSearchedRestores"
   | "olderGeneration"
@@ -122,6 +125,7 @@ export type WaitReason =
   | "runningBeforeRestore"
   | "fenced"
   | "failover"
+  | "leasedElsewhere"
   | "sealedWithoutBackup"
   | "repairDidNotHelp"
   | "abandonedButNotFenced";
@@ -184,6 +188,7 @@ export function nextAction(observed: Observations): Action {
     if (!hasEnded(phase)) return wait("runningBeforeRestore");
   }
 
+  if (observed.isLeasedElsewhere === true && !hasEnded(phase)) return wait("leasedElsewhere");
   if (phase === "fenced" && hasNeverRun(identity)) return wait("fenced");
   if (identity === undefined) return { kind: phase === "replaceable" ? "prepare" : "open" };
   if (identity.phase === "joining") return forJoining(observed, identity);

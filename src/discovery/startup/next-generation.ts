@@ -2,6 +2,7 @@
  * Starts a new generation in two steps. A replica first prepares its empty directory, with no data or from the backup, and
  * then claims the generation in the ledger. Any number of replicas may prepare, but only one claim succeeds.
  */
+import { tailMarkerName } from "../../backup/log-tail.ts";
 import { assert } from "../../core/assert.ts";
 import { randomId } from "../../host/random.ts";
 import type { Identity } from "../../node/context/node-context.ts";
@@ -9,8 +10,9 @@ import { isDialOnly } from "../../node/context/node-options.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { describeRecovery } from "../../protocol/status-warnings.ts";
 import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
+import { SYNCHRONOUS_SILENCE_MS_MIN } from "../limits.ts";
 import type { ClusterMonitor } from "./cluster-monitor.ts";
-import { describeIncompleteBackup } from "./operator-advice.ts";
+import { describeIncompleteBackup, describeIncompleteTail } from "./operator-advice.ts";
 import { isPrepared, preparedRevision, type StartingState } from "./replica-directory.ts";
 import type { StartupContext } from "./startup-context.ts";
 import { createLearnerWait, describeBootstrap } from "./wait-reporter.ts";
@@ -47,8 +49,12 @@ export class NextGeneration {
     const state = await this.#readStartingState(newest, options);
     const fields = { cluster: newest.clusterId, revision: state.kv.revision };
     if (state.recovery === undefined) {
-      assert(newest.sealedIndex !== undefined, "only a sealed cluster is succeeded without a record of the loss");
-      host.log({ level: "info", message: "continuing from the sealed backup", fields });
+      const isSealed = newest.sealedIndex !== undefined;
+      assert(isSealed || this.#monitor.isResumable, "only a complete backup is succeeded without a record of the loss");
+      const message = isSealed
+        ? "continuing from the sealed backup"
+        : "continuing from the backup of a failed start, without loss";
+      host.log({ level: "info", message, fields });
     } else {
       const message = describeRecovery(state.recovery);
       host.log({ level: state.recovery.isAfterFailover === true ? "warn" : "error", message, fields }, message);
@@ -78,7 +84,11 @@ export class NextGeneration {
     const { discovery, backup } = this.#context.host;
     const { clusterId, sealedIndex } = newest;
     const predecessor = await this.#context.loadPredecessorReader(this.#ledger);
-    if (sealedIndex === undefined) {
+    if (sealedIndex === undefined && this.#monitor.isResumable && restoreToMs === undefined) {
+      const state = await waitOnFailure(predecessor.readResumed(newest));
+      if (state !== undefined) return state;
+      if (clusterId !== discovery.abandonCluster) throw new Wait(describeIncompleteTail(clusterId, backup?.bucket.url));
+    } else if (sealedIndex === undefined) {
       if (this.#monitor.fencedMs(newest) < FENCE_COPY_WAIT_MS && (await waitOnFailure(predecessor.isCopyPending(newest))))
         throw new Wait(`a survivor of cluster ${clusterId} is uploading the most recent copy`);
     } else if (restoreToMs === undefined) {
@@ -100,12 +110,32 @@ export class NextGeneration {
   async claimPrepared(newest: Generation | undefined, identity: Identity): Promise<void> {
     const { clusterId, initialBase, recovery } = identity;
     assert(isPrepared(identity), "a new cluster is on disk before it is claimed");
-    // A cluster that vanishes before its first heartbeat must be recoverable too.
-    if (initialBase!.configuration.needsClusterLease === true)
-      await waitOnFailure(this.#ledger.addHeartbeat(clusterId, { number: 1, term: 0, isLeased: true }));
+    if (initialBase!.configuration.needsClusterLease === true) await this.#promiseLease(clusterId);
     const isLossless = newest !== undefined && recovery === undefined;
     const ancestorId = isLossless ? (newest.ancestorId ?? newest.clusterId) : undefined;
-    return this.#claim(newest, { clusterId, revision: preparedRevision(identity), recovery, ancestorId });
+    const isResumed = (isLossless && newest.sealedIndex === undefined) || undefined;
+    return this.#claim(newest, { clusterId, revision: preparedRevision(identity), recovery, ancestorId, isResumed });
+  }
+
+  /** A cluster that vanishes before its first heartbeat must be recoverable too. */
+  async #promiseLease(clusterId: string): Promise<void> {
+    const context = this.#context;
+    const { backup, discovery } = context.host;
+    const remainingMs = Math.ceil(backup?.synchronousForMs ?? 0);
+    const synchronous = remainingMs > 0 ? { remainingMs, silenceMs: SYNCHRONOUS_SILENCE_MS_MIN } : undefined;
+    const heartbeat = { number: 1, term: 0, isLeased: discovery.recoversAutomatically, synchronous, epoch: this.#monitor.epoch };
+    // A store that fails the probe gets no objects.
+    await context.waitUnlessMisconfigured(context.store!.verifyForClaim());
+    const marking = synchronous && backup!.bucket.create(tailMarkerName(clusterId), Uint8Array.of(0x0a));
+    await context.waitUnlessMisconfigured(Promise.all([marking, this.#ledger.addHeartbeat(clusterId, heartbeat)]));
+  }
+
+  /** Deletes what preceded a claim that another replica has won. A leftover is harmless. */
+  withdraw(newest: Generation | undefined, { clusterId, generation, initialBase }: Identity): void {
+    const hasLost = newest !== undefined && newest.number === generation && newest.clusterId !== clusterId;
+    if (!hasLost || initialBase?.configuration.needsClusterLease !== true) return;
+    const { backup } = this.#context.host;
+    void Promise.allSettled([this.#ledger.removeHeartbeat(clusterId, 1), backup?.bucket.delete(tailMarkerName(clusterId))]);
   }
 
   /** Claims the generation after `newest` for a cluster that discovery did not create, whose revision is an estimate. */

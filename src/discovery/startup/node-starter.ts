@@ -18,7 +18,7 @@ import type { ClusterMonitor } from "./cluster-monitor.ts";
 import { isKeyMismatch } from "./operator-advice.ts";
 import type { StartupContext } from "./startup-context.ts";
 import { createLearnerWait, type WaitingNode } from "./wait-reporter.ts";
-import { toWait, waitOnFailure } from "./wait.ts";
+import { toWait, Wait, waitOnFailure } from "./wait.ts";
 
 /** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
 const ADMISSION_POLL_MS = 10;
@@ -73,8 +73,8 @@ export class NodeStarter {
     const isRestart = generation !== undefined && lastRun !== undefined && lastRun.incarnation === this.inheritedIncarnation;
     const run = isRestart ? this.#claimRun(lastRun, engine) : this.#readOwnRun(generation);
     const replica = this.#createReplica(engine, generation, run);
-    const isSuccessor = isClaimant && identity.restored !== undefined;
-    return this.#finishStart({ replica, generation, join, isLedgerStale }, run, { isSuccessor });
+    const needsBase = isClaimant && identity.restored !== undefined;
+    return this.#finishStart({ replica, generation, join, isLedgerStale }, run, { isClaimant, needsBase });
   }
 
   /** The last heartbeat lets the node recognize its directory as an outdated copy (twins.ts). */
@@ -109,7 +109,7 @@ export class NodeStarter {
   async #finishStart(
     attempt: Attempt,
     run: Promise<MemberRun | undefined>,
-    { isSuccessor }: { readonly isSuccessor: boolean },
+    { isClaimant, needsBase }: { readonly isClaimant: boolean; readonly needsBase: boolean },
   ): Promise<Replica | undefined> {
     const { directory, waits } = this.#context;
     const { replica, generation } = attempt;
@@ -122,7 +122,8 @@ export class NodeStarter {
         .finally(stopReporting);
       if (isReady) {
         directory.takeBootstrapRequest();
-        if (isSuccessor) await replica.waitForFirstBase();
+        const hasBase = (needsBase || replica.isBackupSynchronous) && (await this.#waitForFirstBase(replica));
+        if (hasBase && isClaimant) await replica.onFirstBase();
         replica.start(await this.#readOwnRun(generation));
         return replica;
       }
@@ -139,6 +140,22 @@ export class NodeStarter {
     // It would never be promoted again, so it has finished leaving, and joins as a new member.
     else if (closed !== undefined && hasResigned) await directory.discard(closed, { hasResigned });
     return undefined;
+  }
+
+  /**
+   * Lets the first base precede the application's writes, which cannot be restored one by one otherwise. A synchronous backup
+   * could not be replayed at all without it. Returns whether it is stored.
+   */
+  async #waitForFirstBase(replica: Replica): Promise<boolean> {
+    const { host, waits } = this.#context;
+    for (;;) {
+      const hasBase = await replica.waitForFirstBase();
+      if (hasBase === true || !replica.isBackupSynchronous) return hasBase === true;
+      this.#context.throwIfAborted();
+      if (!replica.engine.health().live) throw new Wait("this replica's cluster has ended while it was starting");
+      waits.report({ reason: `uploading the first base to ${host.backup!.bucket.url}`, isRoutine: true });
+      if (hasBase === false) await new Promise<void>((resolve) => host.clock.setTimer(DISCOVERY_POLL_MS_MIN, resolve));
+    }
   }
 
   /** A joining node does not know its cluster yet. */

@@ -23,7 +23,6 @@ import { watchExit } from "../running/exit-listener.ts";
 import type { Replica } from "../running/replica.ts";
 import { findUnsafeSettings } from "../platform/unsafe-settings.ts";
 import { prepareBucket } from "../../backup/buckets/bucket-source.ts";
-import { invalidArgument } from "../../errors.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
 
 type OpenMember = (node: ResolvedOptions["node"], opening?: MemberOpening) => Promise<EmbeddedEngine>;
@@ -68,11 +67,9 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
     bucket: await connect(location.url, "backup.url"),
     encryptionKey: location.encryptionKey,
     retentionMs: options.backup!.policy.retentionMs,
+    synchronousForMs: options.backup!.synchronousForMs,
   };
   const bucket = discovery.storeSource === undefined ? backup?.bucket : await connect(discovery.storeSource, "discovery");
-  // The leader could renew its lease on a new primary while a successor fences it on the old one.
-  if (discovery.recoversAutomatically && bucket!.readEpoch !== undefined)
-    throw invalidArgument("ifQuorumLost", `"recover" could run two clusters if ${bucket!.url} fails over; use "wait" or S3`);
   const url = discovery.storeSource ?? location?.url;
   const regions = typeof url === "string" ? watchRegions({ bucket: bucket!, url, clock, log: settings.log }) : undefined;
   const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());

@@ -28,11 +28,17 @@ export function describeWait(reason: WaitReason, observed: Observations, { ledge
       );
     case "fenced":
       return (
-        `cluster ${clusterId} has been fenced; its successor waits 5 seconds, or 30 with automatic recovery, ` +
+        `cluster ${clusterId} has been fenced; its successor waits up to 5 seconds, or 30 with automatic recovery, ` +
         "for the copies of survivors and for old locks to expire"
       );
     case "failover":
       return `${ledgerUrl} has failed over since the last seal, and may have forgotten a cluster that is running`;
+    case "leasedElsewhere":
+      return (
+        `${ledgerUrl} has failed over, or was restored or copied. Cluster ${clusterId} uses ifQuorumLost: "recover", ` +
+        `so a replica that still reaches the old primary could replace it there. Once that server accepts no writes, ` +
+        `start one replica with ${abandonOption(clusterId)}. It continues from the most recent copy`
+      );
     case "sealedWithoutBackup":
       return `cluster ${clusterId} was sealed, but this replica has no backup settings`;
     case "repairDidNotHelp":
@@ -84,6 +90,14 @@ export function describeIncompleteBackup(clusterId: string, backupUrl: string | 
   return (
     `cluster ${clusterId} was sealed, but ${problem}. Fix that, start a replica with the data directory of its last member, ` +
     `or set ${abandonOption(clusterId)}, which loses ${loss}`
+  );
+}
+
+export function describeIncompleteTail(clusterId: string, backupUrl: string | undefined): string {
+  const problem = backupUrl === undefined ? "this replica has no backup settings" : `${backupUrl} lacks some of them`;
+  return (
+    `cluster ${clusterId} backed up all of its writes, but ${problem}. ` +
+    `Give this replica the cluster's backup settings, or set ${abandonOption(clusterId)} to continue without them`
   );
 }
 

@@ -1,9 +1,10 @@
 /** Reads from the backup what the next generation starts with. Only a replica that may claim one loads this file. */
 import type { Bucket, ListedObject } from "../../backup/buckets/bucket.ts";
+import { tailMarkerName, tailPrefix } from "../../backup/log-tail.ts";
 import { ObjectCodec } from "../../backup/object-codec.ts";
 import { measureAge } from "../../backup/restore/backup-age.ts";
 import { BackupReader, type BackupReaderOptions } from "../../backup/restore/backup-reader.ts";
-import { replayPlan, type ReplayedState } from "../../backup/restore/replay.ts";
+import { replayPlan, replayTail, type ReplayedState } from "../../backup/restore/replay.ts";
 import { finishedUploads, planRestore, type RestorePlan } from "../../backup/restore/restore-plan.ts";
 import { claimRevision } from "../../backup/restore/revision-claim.ts";
 import { highestBy, readTimelines, type Timeline } from "../../backup/timeline.ts";
@@ -15,7 +16,7 @@ import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { revisionAtTime } from "../../node/membership/identity/start-revision.ts";
 import { createMachine } from "../../node/persistence/node-machine.ts";
 import type { Recovery } from "../ledger-messages.ts";
-import type { Generation, Ledger } from "../ledger/ledger.ts";
+import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
 import type { StartingState } from "./replica-directory.ts";
 import { findOfferedBase } from "./surviving-copy.ts";
 import { planCheckedRestore } from "../../backup/restore/later-writes.ts";
@@ -32,6 +33,8 @@ interface Copy extends BackupTarget {
   /** The time of its last write, or 0. */
   readonly timeMs: number;
 }
+
+type GenerationStart = GenerationClaim & Pick<Generation, "number">;
 
 /** Every method rejects as a restore does. */
 export class PredecessorReader {
@@ -72,6 +75,43 @@ export class PredecessorReader {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
     }
     if (!(state !== undefined && state.kv.appliedIndex >= sealedIndex)) return undefined;
+    return this.#continueFrom(state, objects);
+  }
+
+  /**
+   * Returns a state with every write of a cluster that was fenced while its backup was synchronous, or undefined if this backup
+   * lacks some.
+   */
+  async readResumed(generation: GenerationStart): Promise<StartingState | undefined> {
+    const { clusterId } = generation;
+    const objects = (await this.#reader?.list(`${clusterId}/`)) ?? [];
+    const names = objects.map(({ name }) => name);
+    if (!names.includes(tailMarkerName(clusterId))) return undefined;
+    const timeline = findLastWithBase(objects);
+    try {
+      if (timeline === undefined) return await this.#readInitialState(generation);
+      const state = await replayPlan(this.#reader!, { timeline, chain: this.#findChain(timeline) }, {});
+      return await this.#continueFrom(await replayTail(this.#reader!, state, names), objects);
+    } catch (error) {
+      if (EngineError.is(error, "NOT_FOUND")) return undefined;
+      throw error;
+    }
+  }
+
+  /** Without a base, no application has had a cluster's engine, so the state from which it started is still current. */
+  async #readInitialState(generation: GenerationStart): Promise<StartingState | undefined> {
+    const { ledger } = this.#options;
+    // That state had no history, and its loss has been reported.
+    if (generation.recovery !== undefined) return { ...(await this.readAbandoned(generation)), recovery: undefined };
+    if (generation.number === 1) return this.createEmpty();
+    const number = generation.number - 1;
+    const previous = await ledger.readClaim(number);
+    if (generation.isResumed === true) return this.readResumed({ ...previous, number });
+    return this.readSealed(previous.clusterId, (await ledger.readSeal(number)).index);
+  }
+
+  /** Keeps the revision, the history and the remaining time of the leases. */
+  async #continueFrom(state: ReplayedState, objects: readonly ListedObject[]): Promise<StartingState> {
     const { kv } = state;
     const hasTtls = kv.nextDue() !== undefined || kv.unversioned.bytes > 0;
     const sealedMs = hasTtls ? await measureAge(this.#reader!, objects, state.clockId) : 0;
@@ -79,10 +119,10 @@ export class PredecessorReader {
   }
 
   /** Returns what is left of an unsealed cluster, or the state at a time, at a revision above any that it can have reached. */
-  async readAbandoned(generation: Generation, toTimeMs?: number): Promise<StartingState> {
+  async readAbandoned(generation: GenerationStart, toTimeMs?: number): Promise<StartingState> {
     const { random, clock } = this.#options;
     const copy = await this.#findCopy(generation, toTimeMs);
-    const state = copy === undefined ? this.#createEmptyState() : await replayPlan(this.#reader!, copy.plan, copy);
+    const state = copy === undefined ? this.#createEmptyState() : await this.#replayCopy(copy);
     const margin = RECOVERY_REVISION_BUMP;
     const minRevision = revisionAtTime(clock.wallNow());
     const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, minRevision, isDryRun: false };
@@ -98,6 +138,21 @@ export class PredecessorReader {
     };
     const bumpRevision = Math.max(reserved, generation.revision + margin) - state.kv.revision;
     return { ...toStartingState(state, bumpRevision), isReserved: true, recovery };
+  }
+
+  async #replayCopy(copy: Copy): Promise<ReplayedState> {
+    const reader = this.#reader!;
+    const { clusterId } = copy.plan.timeline;
+    const state = await replayPlan(reader, copy.plan, copy);
+    if (copy.source === "replica" || copy.toTimeMs !== undefined) return state;
+    // Once the backup is asynchronous, what is left of its tail may belong to another history than its increments.
+    if ((await this.#options.ledger.readNewestHeartbeat(clusterId))?.synchronous === undefined) return state;
+    const names = (await reader.list(tailPrefix(clusterId))).map(({ name }) => name);
+    return await replayTail(reader, state, names).catch((error: unknown) => {
+      // What cannot be replayed is a part of the reported loss.
+      if (EngineError.is(error, "NOT_FOUND") || EngineError.is(error, "CORRUPT")) return state;
+      throw error;
+    });
   }
 
   /** Returns whether a survivor has offered the most recent copy, and has not finished uploading it. */
@@ -120,7 +175,7 @@ export class PredecessorReader {
    * Returns the state at a time, or else the most recent. For a cluster that vanished before its first base, that is the state
    * from which it started.
    */
-  async #findCopy({ number: newest }: Generation, toTimeMs?: number): Promise<Copy | undefined> {
+  async #findCopy({ number: newest }: GenerationStart, toTimeMs?: number): Promise<Copy | undefined> {
     const { ledger } = this.#options;
     for (let number = newest; number > 0 && this.#reader !== undefined; number--) {
       if (toTimeMs !== undefined) {
@@ -131,16 +186,21 @@ export class PredecessorReader {
       const timeline = await this.#findTimeline(clusterId);
       toTimeMs = recovery?.restoredToMs;
       if (timeline === undefined) continue;
-      const { bucket, codec } = this.#reader.options;
+      const { codec } = this.#reader.options;
       for (const offer of await ledger.readCopyOffers(clusterId)) {
         const base = findOfferedBase(timeline, codec.keyId, offer);
         if (base !== undefined) return { plan: { timeline, chain: [base] }, source: "replica", timeMs: offer.timeMs };
       }
-      // Increments behind a gap cannot be used. If there is no chain at all, planRestore() says why.
-      const chain = timeline.chains(codec.keyId).at(-1) ?? planRestore(bucket.url, [timeline], codec.keyId, {}).chain;
+      const chain = this.#findChain(timeline);
       return { plan: { timeline, chain }, source: "backup", timeMs: chain.at(-1)!.timeMs };
     }
     return undefined;
+  }
+
+  /** Increments behind a gap cannot be used. If there is no chain at all, planRestore() says why. */
+  #findChain(timeline: Timeline): RestorePlan["chain"] {
+    const { bucket, codec } = this.#reader!.options;
+    return timeline.chains(codec.keyId).at(-1) ?? planRestore(bucket.url, [timeline], codec.keyId, {}).chain;
   }
 
   async #findTimeline(clusterId: string): Promise<Timeline | undefined> {

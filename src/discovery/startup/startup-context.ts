@@ -40,7 +40,8 @@ export class StartupContext {
     this.directory = new ReplicaDirectory(disk, host.random);
     this.store = ledger && new StoreVerifier({ ...host, bucket: ledger.bucket });
     const name = node.name || node.defaultName;
-    this.self = { name, peerAddress: node.peer!.advertise, needsClusterLease: discovery.recoversAutomatically };
+    const needsClusterLease = discovery.recoversAutomatically || (host.backup?.synchronousForMs ?? 0) > 0;
+    this.self = { name, peerAddress: node.peer!.advertise, needsClusterLease };
   }
 
   throwIfAborted(): void {

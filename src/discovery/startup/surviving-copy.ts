@@ -37,6 +37,9 @@ export async function uploadSurvivingCopy(options: SurvivingCopyOptions): Promis
     const member = await readSurvivingMember(storage, random, () => reader.pause());
     const { clusterId, joinedIndex = 0, isDiverged } = member.identity;
     if (isDiverged === true || member.last.index < joinedIndex) return undefined;
+    // A synchronous backup has every committed entry, and this log may be that of a deposed leader.
+    const newest = await ledger.readNewestHeartbeat(clusterId);
+    if (newest?.term === "fence" && newest.synchronous !== undefined) return undefined;
     const timeline = readTimelines(await reader.list(`${clusterId}/`)).at(-1) ?? new Timeline(clusterId, 1);
     const offer = { ...member.last, fingerprint: fingerprintOf(member.kv.clockMs), timeMs: Math.floor(member.lastEntryAt ?? 0) };
     const offers = await ledger.readCopyOffers(clusterId);

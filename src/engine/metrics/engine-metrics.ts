@@ -72,6 +72,11 @@ function redundancyMetrics(redundancy: Redundancy | undefined): string[] {
     gauge("d_engine_write_copies", "The number of disks that a write is on when it is acknowledged.", copies),
     gauge("d_engine_learners_on_probation", "The number of learners that may not enlarge the quorum yet.", probation?.length),
     gauge(
+      "d_engine_backup_synchronous",
+      "1 on the leader of a new cluster, while it acknowledges only writes that the backup has.",
+      redundancy && Number(redundancy.isBackupSynchronous === true),
+    ),
+    gauge(
       "d_engine_recovery_timestamp_seconds",
       "When this cluster replaced one that had vanished, possibly without its last writes, or 0.",
       redundancy && (recovery?.recoveredAtMs ?? 0) / 1_000,

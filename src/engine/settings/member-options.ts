@@ -113,6 +113,7 @@ function parseBackupOptions(settings: SettingsReader): BackupOptions | undefined
     intervalMs: settings.number("backup-interval"),
     baseIntervalMs: settings.number("backup-base-interval"),
     retentionMs: settings.durationOrNever("backup-retention"),
+    synchronousForMs: settings.number("backup-synchronous-for"),
   };
   if (url !== undefined) return { url, ...options };
   // An operator could otherwise assume that backups are on.

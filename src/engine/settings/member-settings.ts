@@ -135,6 +135,10 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
   duration("backup-interval", "Time between backup increments while there are writes. Default: 2s"),
   duration("backup-base-interval", "Time between base snapshots while there are writes. Default: 24h"),
   duration("backup-retention", "Period in which every revision stays restorable, or 0 to delete nothing. Default: 7d"),
+  duration(
+    "backup-synchronous-for",
+    "With discovery, how long a new cluster acknowledges only writes that are backed up. Default: 1m",
+  ),
   text(
     "audit-log",
     "stdout|FILE",

@@ -37,6 +37,7 @@ export type NodeCall =
   | "threadReport"
   | "backupPosition"
   | "backupEntries"
+  | "backupTail"
   | "backupReport"
   | "ledgerReport"
   | "attach"

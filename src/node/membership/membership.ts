@@ -69,6 +69,8 @@ export interface MembershipOptions {
   isReceivingSnapshot(): boolean;
   /** Returns whether the backup needs entries that a snapshot has replaced on another member. */
   isBackupLagging(): boolean;
+  /** As in BackupFeed. */
+  awaitsBackupBase(): boolean;
   hasFullDisk(peer: MemberId): boolean;
 }
 
@@ -146,7 +148,7 @@ export class Membership {
       repair: (raft) => this.#corruptionCheck.repair(raft),
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),
     });
-    this.#joinRequests = new JoinRequests(context, lostDisks, liveness, ledger);
+    this.#joinRequests = new JoinRequests(context, { lostDisks, liveness, ledger, awaitsBackupBase: options.awaitsBackupBase });
     this.laggingLearners = new LaggingLearners(context);
     this.addresses = new ClientAddressAnnouncer(context);
     this.timeoutRecord = new ElectionTimeoutRecord(context, (identity) => this.#persist(identity));

@@ -54,6 +54,11 @@ export class BackupFeed implements PolledComponent {
     return cursor !== undefined && cursor.index < this.#snapshotIndex && status?.error === undefined && !this.#isStale;
   }
 
+  /** Whether a successor could not replay the writes of a synchronous backup, because it has no base yet. */
+  get awaitsBase(): boolean {
+    return this.#context.raft?.isBackupSynchronous === true && this.#report?.status.restorableRevision === undefined;
+  }
+
   onSendingSnapshot(lastIncludedIndex: number): void {
     this.#snapshotIndex = lastIncludedIndex;
   }

@@ -8,11 +8,13 @@ import { contendForLock, runCalls } from "./load.ts";
 import { createFacts, lastRedundantAt, type Facts } from "./oracle.ts";
 import type { RoundStore } from "./regional-bucket.ts";
 import { Replica, type Boot, type ReplicaContext } from "./replica.ts";
+import type { RoundKind } from "./schedule.ts";
 
 export class Deployment implements ReplicaContext {
   readonly directory: string;
   readonly facts: Facts = createFacts();
   readonly bucket: RoundStore;
+  readonly synchronousForMs: number;
   /** Two, and for a while a twin. */
   replicas: readonly Replica[] = [];
   /** How long each wait for an acknowledged write took. */
@@ -24,7 +26,8 @@ export class Deployment implements ReplicaContext {
   #isLoadStopped = false;
   #isClosed = false;
 
-  constructor(directory: string, bucket: RoundStore) {
+  constructor(directory: string, bucket: RoundStore, age: RoundKind["age"]) {
+    this.synchronousForMs = age === "young" ? 600_000 : 0;
     this.bucket = bucket;
     this.directory = directory;
   }

@@ -4,7 +4,7 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { CheckFailure } from "../../simulation/checkers/history.ts";
 import type { Deployment } from "./deployment.ts";
-import { LONG_FAULT_MS, REJOIN_MS_MAX, SERVICE_MS_MAX, SETTLE_MS, STAND_DOWN_MS_MAX } from "./limits.ts";
+import { LONG_FAULT_MS, REJOIN_MS_MAX, RESUME_MS_MAX, SERVICE_MS_MAX, SETTLE_MS, STAND_DOWN_MS_MAX } from "./limits.ts";
 import type { Replica } from "./replica.ts";
 import type { Blockage, Fault, FaultKind, Target } from "./schedule.ts";
 import type { PostgresStore } from "./postgres-store.ts";
@@ -70,6 +70,10 @@ export class FaultInjector {
         return deployment.during(SETTLE_MS, () => this.#regionalPartition(fault));
       case "promotion":
         return deployment.during(SETTLE_MS, () => this.#promotion(fault)).then(() => this.#expectNewTiebreaker());
+      case "failedStart":
+        return deployment.during(0, () => this.#failedStart(fault));
+      case "pauseAll":
+        return deployment.during(0, () => this.#pauseAll());
     }
   }
 
@@ -244,6 +248,42 @@ export class FaultInjector {
       throw new CheckFailure("identity", `${replica.name} runs as member ${formerId}`);
     if (!existsSync(path.join(replica.disk, `abandoned-${formerId}`)))
       throw new CheckFailure("identity", `${replica.name} has not kept its files in abandoned-${formerId}`);
+  }
+
+  async #failedStart({ crashes, afterMs }: FaultOf<"failedStart">): Promise<void> {
+    const deployment = this.#deployment;
+    const { replicas } = deployment;
+    for (let crash = 0; crash < crashes; crash++) {
+      await sleep(afterMs);
+      const since = performance.now();
+      await Promise.all(replicas.map((replica) => replica.kill()));
+      for (const replica of replicas) replica.start("emptyDisk");
+      await deployment.expect("the next cluster serves", RESUME_MS_MAX, () => replicas.some(({ boot }) => boot?.isOpen));
+      deployment.serviceMs.push(performance.now() - since);
+    }
+  }
+
+  async #pauseAll(): Promise<void> {
+    const deployment = this.#deployment;
+    const old = deployment.replicas;
+    const boots = old.map(({ boot }) => boot!);
+    deployment.log("both replicas are paused");
+    for (const boot of boots) boot.process.signal("SIGSTOP");
+    const successors = [await deployment.add(0), await deployment.add(1)];
+    for (const replica of successors) replica.start("newAddress");
+    const since = performance.now();
+    await deployment.expect("the next cluster serves", RESUME_MS_MAX, () =>
+      successors.some((each) => deployment.hasServed(since, each)),
+    );
+    deployment.log("the old replicas resume");
+    for (const boot of boots) boot.process.signal("SIGCONT");
+    await deployment.expect("the old replicas have stopped", STAND_DOWN_MS_MAX, () =>
+      old.every(({ boot }) => !boots.includes(boot!)),
+    );
+    for (const replica of old) {
+      await replica.shutDown({ leave: true });
+      await deployment.remove(replica);
+    }
   }
 
   async #promotion({ target, situation, lagMs }: FaultOf<"promotion">): Promise<void> {

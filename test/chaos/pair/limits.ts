@@ -6,6 +6,8 @@ export const SERVICE_MS_MAX = 12_000;
 export const LOADING_MS_MAX = 30_000;
 /** Until both replicas serve again. One may have to start, notice that it was removed, and start again. */
 export const REJOIN_MS_MAX = 30_000;
+/** Until a replica continues from a cluster that has died in its first minute. */
+export const RESUME_MS_MAX = 45_000;
 /** How long a pair gets to return by itself although an exception applies, before the operator steps in. */
 export const OPERATOR_DELAY_MS = 6_000;
 /** The guarantees give a replica 15 seconds to notice that it has lost its claim. Two more are for sampling under load. */

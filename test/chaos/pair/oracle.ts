@@ -121,7 +121,7 @@ export function checkLock(facts: Facts): void {
 /** Checks every response, and every fencing token, against the history that the cluster has in the end. */
 export function checkData(facts: Facts, changes: readonly DataChange[]): void {
   const isLockKey = ({ key }: { readonly key: string }): boolean => key.startsWith(`${LOCK_NAME}/`);
-  const model = new DataModel();
+  const model = new DataModel((changes[0]?.revision ?? 2) - 1);
   for (const { revision, events } of changes) model.apply({ revision, events: events.filter((event) => !isLockKey(event)) });
   const operations = facts.operations.flatMap((operation): Operation[] => {
     if (operation.outcome !== "ok" || !isExcepted(facts, operation.node, { from: operation.call, to: operation.end }))

@@ -12,7 +12,7 @@ const SEEDS = [12, 1, 6, 7];
 test("a pair loses nothing while its database fails over", { concurrency: 2, skip: WITHOUT_POSTGRES }, async (context) => {
   const check = (seed: number): Promise<void> =>
     context.test(`seed ${seed}`, async () => {
-      const result = await runRound(seed, "postgres");
+      const result = await runRound(seed, { store: "postgres" });
       assert.ok(result.violations.length === 0, formatRound(result));
       assert.ok(result.operations > 0 && result.holds > 0);
     });

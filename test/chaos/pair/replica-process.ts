@@ -32,7 +32,8 @@ async function execute(command: ReplicaCommand | CommonCommand): Promise<unknown
     case "perform":
       return perform(engine, command.body, { consistency: "linearizable" });
     case "changes":
-      return readChanges(engine, command.through);
+      // With PostgreSQL, the first revision derives from the time.
+      return readChanges(engine, command.through, Math.max(1, (await engine.maintenance.status()).compactRevision) + 1);
     case "health":
     case "leader": {
       const { live, ready } = engine.health();

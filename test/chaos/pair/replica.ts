@@ -17,6 +17,8 @@ import type { Comeback } from "./schedule.ts";
 export interface ReplicaContext {
   readonly directory: string;
   readonly facts: Facts;
+  /** As in BackupOptions. */
+  readonly synchronousForMs: number;
   log(text: string): void;
   /** Fails the round. */
   onError(error: unknown): void;
@@ -195,7 +197,8 @@ export class Replica {
       this.proxy.moveTo(ports[0]!, ports[1]!);
     }
     const { url } = this.bucket;
-    const options: EngineOptions = { dataDir: this.disk, discovery: url, backup: { url }, peer: this.#peer };
+    const backup = { url, synchronousForMs: this.#context.synchronousForMs };
+    const options: EngineOptions = { dataDir: this.disk, discovery: url, backup, peer: this.#peer };
     const logLines: string[] = [];
     const child = new NodeProcess<ReplicaCommand>(`${this.name}#${this.#boots.length + 1}`, {
       program: compiledUrl("test/chaos/pair/replica-process.ts"),

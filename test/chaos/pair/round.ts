@@ -10,14 +10,13 @@ import { Deployment } from "./deployment.ts";
 import { FaultInjector } from "./faults.ts";
 import { OPERATOR_DELAY_MS, REJOIN_MS_MAX } from "./limits.ts";
 import { checkData, checkLock, checkReadiness, EXCEPTIONS, findException, lastRedundantAt, type Exception } from "./oracle.ts";
-import { describeStep, drawSchedule, OPENING_KINDS, type Step, type StoreKind } from "./schedule.ts";
+import { describeStep, drawSchedule, OPENING_KINDS, type RoundKind, type Step } from "./schedule.ts";
 import { PostgresStore } from "./postgres-store.ts";
 import { RegionalBucket } from "./regional-bucket.ts";
 import { PostgresServer } from "../../support/postgres.ts";
 
-export interface RoundResult {
+export interface RoundResult extends RoundKind {
   readonly seed: number;
-  readonly store: StoreKind;
   readonly steps: readonly Step[];
   readonly violations: readonly string[];
   /** Has the disks, the log and the recorded facts. It is kept only after a violation. */
@@ -33,12 +32,12 @@ export interface RoundResult {
 }
 
 /** Reports a violation in its result, and does not reject. */
-export async function runRound(seed: number, store: StoreKind = "s3"): Promise<RoundResult> {
+export async function runRound(seed: number, { store = "s3", age = "old" }: Partial<RoundKind> = {}): Promise<RoundResult> {
   const startedAt = performance.now();
-  const steps = drawSchedule(seed, store);
+  const steps = drawSchedule(seed, { store, age });
   const directory = mkdtempSync(path.join(tmpdir(), `d-engine-pair-${seed}-`));
   const bucket = store === "s3" ? new RegionalBucket() : new PostgresStore(await PostgresServer.start());
-  const deployment = new Deployment(directory, bucket);
+  const deployment = new Deployment(directory, bucket, age);
   const { facts } = deployment;
   const removeDirectory = (): void => rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
   const onExit = (): void => {
@@ -81,6 +80,7 @@ export async function runRound(seed: number, store: StoreKind = "s3"): Promise<R
   return {
     seed,
     store,
+    age,
     steps,
     violations,
     directory,
@@ -103,7 +103,7 @@ async function recover(deployment: Deployment): Promise<Exception | undefined> {
   const { facts, bucket, replicas } = deployment;
   let since = performance.now();
   const isServing = await deployment.poll(OPERATOR_DELAY_MS, () => deployment.hasServed(since));
-  const exception = isServing ? undefined : findException(facts, await bucket.readLedger());
+  const exception = isServing || deployment.synchronousForMs > 0 ? undefined : findException(facts, await bucket.readLedger());
   if (exception !== undefined) {
     deployment.log(`the operator steps in, because ${EXCEPTIONS[exception]}`);
     const redundantAt = lastRedundantAt(facts);

@@ -3,7 +3,7 @@ import { parseArgs } from "node:util";
 import { quantile } from "../soak/soak-checks.ts";
 import { EXCEPTIONS, type Exception } from "./oracle.ts";
 import { runRound, type RoundResult } from "./round.ts";
-import { describeStep, drawSchedule, FAULT_KINDS, faultsOf, faultKindsOf, type Step, type StoreKind } from "./schedule.ts";
+import { describeStep, drawSchedule, FAULT_KINDS, faultsOf, faultKindsOf, type RoundKind, type Step } from "./schedule.ts";
 import { WITHOUT_POSTGRES } from "../../support/postgres.ts";
 
 const USAGE = `usage: npm run chaos -- --pair [OPTIONS]
@@ -19,11 +19,14 @@ acknowledged writes, reads, fencing tokens, readiness and the return to service.
   --fault KIND  skip the seeds that lack this fault
   --postgres    use a real PostgreSQL server, and promote a standby in each round.
                 Requires scripts/install-peers.sh postgres
+  --young       keep the cluster in its first minute, and end each round with the
+                loss of both replicas
   --help        print this help
 
 Faults:
   ${FAULT_KINDS.join("\n  ")}
   promotion (only with --postgres, which lacks the regional faults)
+  failedStart, pauseAll (only with --young)
 
 Exit status:
   0    all guarantees held
@@ -38,12 +41,13 @@ const hasFault = (steps: readonly Step[], kind: string): boolean => faultsOf(ste
 /** Returns undefined for --help. Throws a TypeError or RangeError with a user-facing message. */
 function parseArguments(
   args: readonly string[],
-): { readonly seeds: readonly number[]; readonly parallel: number; readonly store: StoreKind } | undefined {
+): { readonly seeds: readonly number[]; readonly parallel: number; readonly kind: RoundKind } | undefined {
   const { values } = parseArgs({
     args: [...args],
     options: {
       pair: { type: "boolean" },
       postgres: { type: "boolean", default: false },
+      young: { type: "boolean", default: false },
       rounds: { type: "string", default: "8" },
       parallel: { type: "string", default: "4" },
       seed: { type: "string", default: String(1 + Math.floor(Math.random() * 1e6)) },
@@ -57,19 +61,20 @@ function parseArguments(
     return Number(values[name]);
   }) as [number, number, number];
   const { fault } = values;
-  const store = values.postgres ? "postgres" : "s3";
+  const kind = { store: values.postgres ? "postgres" : "s3", age: values.young ? "young" : "old" } as const;
   if (values.postgres && WITHOUT_POSTGRES !== false) throw new RangeError(WITHOUT_POSTGRES);
-  if (fault !== undefined && !faultKindsOf(store).some((kind) => kind === fault))
-    throw new RangeError(`there is no fault "${fault}" with ${store}`);
+  if (fault !== undefined && !faultKindsOf(kind).some((each) => each === fault))
+    throw new RangeError(`there is no fault "${fault}" with these options`);
   const seeds: number[] = [];
   for (let seed = first; seeds.length < rounds; seed++)
-    if (fault === undefined || hasFault(drawSchedule(seed, store), fault)) seeds.push(seed);
-  return { seeds, parallel, store };
+    if (fault === undefined || hasFault(drawSchedule(seed, kind), fault)) seeds.push(seed);
+  return { seeds, parallel, kind };
 }
 
 export function formatRound({
   seed,
   store,
+  age,
   steps,
   violations,
   directory,
@@ -86,12 +91,13 @@ export function formatRound({
     const notes = exceptions.map((exception) => `; needed an operator: ${EXCEPTIONS[exception]}`);
     return `seed ${seed}: ${faults.join(", ")}: ${operations} operations in ${seconds(durationMs)}${notes.join("")}`;
   }
+  const flags = (store === "postgres" ? " --postgres" : "") + (age === "young" ? " --young" : "");
   return [
     `seed ${seed}: a guarantee was violated`,
     ...steps.map((step, i) => `  step ${i + 1}: ${describeStep(step)}`),
     ...violations.map((violation) => `  ${violation}`),
     `  The disks, round.log and facts.json are in ${directory}`,
-    `  To repeat it: npm run chaos -- --pair${store === "postgres" ? " --postgres" : ""} --rounds 1 --seed ${seed}`,
+    `  To repeat it: npm run chaos -- --pair${flags} --rounds 1 --seed ${seed}`,
   ].join("\n");
 }
 
@@ -116,7 +122,7 @@ function formatSummary(results: readonly RoundResult[]): string {
   return [
     line("", ["", "", "", "", "needed an", "supervisor", "return to", "service"]),
     line("fault", ["rounds", "operations", "lock holds", "violations", "operator", "restarts", "median", "max"]),
-    ...faultKindsOf(results[0]!.store).map((kind) =>
+    ...faultKindsOf(results[0]!).map((kind) =>
       row(
         kind,
         results.filter(({ steps }) => hasFault(steps, kind)),
@@ -150,7 +156,7 @@ export async function runPairRounds(args: readonly string[]): Promise<number> {
   const results: RoundResult[] = [];
   const work = async (): Promise<void> => {
     for (const seed of seeds) {
-      const result = await runRound(seed, options.store);
+      const result = await runRound(seed, options.kind);
       results.push(result);
       print(formatRound(result));
     }

@@ -54,9 +54,19 @@ export type Fault =
       readonly situation: "healthy" | "kill" | "split" | "afterWin";
       /** For how long the standby has missed writes. */
       readonly lagMs: number;
-    };
+    }
+  /** Both replicas lose their disks, this many times in a row, each time `afterMs` after one of them has opened. */
+  | { readonly kind: "failedStart"; readonly crashes: number; readonly afterMs: number }
+  /** Both replicas are paused until two new ones serve. */
+  | { readonly kind: "pauseAll" };
 
 export type StoreKind = "s3" | "postgres";
+
+/** A young cluster has a synchronous backup throughout its round, and an old one never, as if it had started long ago. */
+export interface RoundKind {
+  readonly store: StoreKind;
+  readonly age: "young" | "old";
+}
 
 export type FaultKind = Fault["kind"];
 
@@ -75,7 +85,10 @@ const drawDuration = (random: SimRandom): number =>
 const drawDelay = (random: SimRandom, maxMs: number): number => (random.chance(0.5) ? 0 : drawMs(random, 1, maxMs));
 
 const DRAW: {
-  readonly [Kind in Exclude<FaultKind, "promotion">]: (random: SimRandom, target: Target) => Fault & { readonly kind: Kind };
+  readonly [Kind in Exclude<FaultKind, "promotion" | "failedStart" | "pauseAll">]: (
+    random: SimRandom,
+    target: Target,
+  ) => Fault & { readonly kind: Kind };
 } = {
   kill: (random, target) => ({
     kind: "kill",
@@ -135,6 +148,8 @@ const isRegional = (kind: FaultKind): boolean => kind === "regionalStart" || kin
 export const OPENING_KINDS: readonly FaultKind[] = ["twinOfSole", "regionalStart"];
 /** Kinds with many variants are drawn more often. */
 const WEIGHTED_KINDS: typeof FAULT_KINDS = [...FAULT_KINDS, "kill", "kill", "partition", "partition", "oneWay", "twin"];
+/** The faults that precede the loss of a young cluster. It does not serve without its bucket. */
+const YOUNG_KINDS: typeof FAULT_KINDS = ["kill", "close", "pause", "partition", "oneWay"];
 /** What may begin during a fault. The two never set the same proxy. */
 const OVERLAPS: Partial<Record<FaultKind, typeof FAULT_KINDS>> = {
   kill: ["kill", "kill", "kill", "pause", "partition"],
@@ -149,14 +164,16 @@ export function faultsOf(steps: readonly Step[]): readonly Fault[] {
   return steps.flatMap(({ fault, overlap }) => (overlap === undefined ? [fault] : [fault, overlap.fault]));
 }
 
-export function faultKindsOf(store: StoreKind): readonly FaultKind[] {
+export function faultKindsOf({ store, age }: RoundKind): readonly FaultKind[] {
+  if (age === "young") return [...YOUNG_KINDS, "failedStart", "pauseAll"];
   return store === "s3" ? FAULT_KINDS : [...FAULT_KINDS.filter((kind) => !isRegional(kind)), "promotion"];
 }
 
 /**
  * Returns one to three faults. With PostgreSQL it adds a promotion, and a kill that shows whether the pair can fail over again.
  */
-export function drawSchedule(seed: number, store: StoreKind = "s3"): readonly Step[] {
+export function drawSchedule(seed: number, { store, age }: RoundKind = { store: "s3", age: "old" }): readonly Step[] {
+  if (age === "young") return drawYoungSteps(seed);
   if (store === "s3") return drawCommonSteps(seed);
   const random = new SimRandom(seed).split("promotion");
   const steps = drawCommonSteps(seed).filter(({ fault }) => !isRegional(fault.kind));
@@ -168,6 +185,16 @@ export function drawSchedule(seed: number, store: StoreKind = "s3"): readonly St
     { fault: { kind: "promotion", target: random.pick(TARGETS), situation, lagMs: drawDelay(random, 3_000) } },
     { fault: { kind: "kill", target: random.pick(TARGETS), comeback: "emptyDisk", downMs: 1_000 } },
   );
+}
+
+/** Returns a fault that may change the leader, and then the loss of both replicas. */
+function drawYoungSteps(seed: number): readonly Step[] {
+  const random = new SimRandom(seed).split("young");
+  const loss: Fault =
+    seed % 3 === 0
+      ? { kind: "pauseAll" }
+      : { kind: "failedStart", crashes: 1 + random.below(3), afterMs: drawDelay(random, 1_000) };
+  return [{ fault: DRAW[random.pick(YOUNG_KINDS)](random, random.pick(TARGETS)) }, { fault: loss }];
 }
 
 function drawCommonSteps(seed: number): readonly Step[] {

@@ -178,12 +178,18 @@ export class DataModel {
   readonly #appliedAt: number[] = [0, 0];
   /** When a snapshot replaced a member's whole state, by member name. */
   readonly #replacedAt = new Map<string, number[]>();
-  /** The latest revision, or 1 for an empty store. */
-  revision = 1;
+  /** The revision of the empty store, and the latest. */
+  readonly startRevision: number;
+  revision: number;
   /** Returns the virtual time. */
   now: () => number = () => 0;
   /** Called with each change after it is added. */
   onChange: ((change: DataChange) => void) | undefined;
+
+  constructor(startRevision = 1) {
+    this.startRevision = this.revision = startRevision;
+    this.#appliedAt[startRevision] = 0;
+  }
 
   /** Adds a change. Changes must arrive in revision order, without gaps. */
   apply(change: DataChange): void {

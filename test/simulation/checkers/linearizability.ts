@@ -347,7 +347,7 @@ function checkEveryChangeWasRequested(operations: readonly Operation[], model: D
       openDeletes.set(body.key, (openDeletes.get(body.key) ?? 0) + 1);
   }
   const appliedTxns = new Map<Operation, number>();
-  for (let revision = 2; revision <= model.revision; revision++) {
+  for (let revision = model.startRevision + 1; revision <= model.revision; revision++) {
     const change = model.change(revision);
     const transaction = change === undefined ? undefined : findTransaction(change, writers, model);
     if (transaction !== undefined) {

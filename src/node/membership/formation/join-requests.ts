@@ -55,6 +55,14 @@ const OTHER_DATABASE =
   "the leader's heartbeats do not appear in this replica's database. " +
   `If that is a copy or branch of another deployment's database, ${OWN_PREFIX_ADVICE}`;
 
+interface JoinRequestsOptions {
+  readonly lostDisks: LostDisks;
+  readonly liveness: PeerLiveness;
+  readonly ledger: LedgerLink;
+  /** Until a synchronous backup has its base, the only member is not open yet, and no other may accept writes. */
+  readonly awaitsBackupBase: () => boolean;
+}
+
 export class JoinRequests implements PolledComponent {
   readonly #context: NodeContext;
   /** Nodes that the leader is to add to the configuration, each with a deadline. */
@@ -62,10 +70,12 @@ export class JoinRequests implements PolledComponent {
   readonly #lostDisks: LostDisks;
   readonly #liveness: PeerLiveness;
   readonly #ledger: LedgerLink;
+  readonly #awaitsBackupBase: () => boolean;
 
-  constructor(context: NodeContext, lostDisks: LostDisks, liveness: PeerLiveness, ledger: LedgerLink) {
-    this.#ledger = ledger;
+  constructor(context: NodeContext, { lostDisks, liveness, ledger, awaitsBackupBase }: JoinRequestsOptions) {
     this.#context = context;
+    this.#ledger = ledger;
+    this.#awaitsBackupBase = awaitsBackupBase;
     this.#liveness = liveness;
     this.#lostDisks = lostDisks;
   }
@@ -196,7 +206,7 @@ export class JoinRequests implements PolledComponent {
         this.#isNameInUse(raft, record) ||
         !listsReplacedDisks(raft.configuration, request);
       if (isDone || hasConflict) this.#requests.delete(id);
-      else if (raft.ready && isConfigurationSettled(raft)) this.#addLearner(raft, record, now);
+      else if (raft.ready && isConfigurationSettled(raft) && !this.#awaitsBackupBase()) this.#addLearner(raft, record, now);
     }
   }
 

@@ -1,0 +1,68 @@
+/** Clusters that die in their first minute, and the mutants that the checks must detect. */
+import { IS_SHORT } from "../support/depth.ts";
+import { SCENARIOS } from "./failed-start-scenarios.ts";
+import { testMutants, testScenarios } from "./scenario-tests.ts";
+
+const RECORDER = "discovery/running/heartbeat-recorder.ts";
+const READER = "discovery/startup/predecessor-reader.ts";
+const LOSES = /was lost|issued twice/;
+
+// The short form leaves out the exhaustive one.
+testScenarios(Object.fromEntries(Object.entries(SCENARIOS).filter(([name]) => !IS_SHORT || !name.includes("at every step"))));
+
+testMutants("test/simulation/failed-start-scenarios.ts", [
+  [
+    "a leader commits before the backup has the entries",
+    "all replicas are killed",
+    LOSES,
+    ["core/raft/commit.ts", "if (state.isBackupSynchronous === true)", "if (false)"],
+  ],
+  [
+    "a successor ignores the tail",
+    "all replicas are killed",
+    LOSES,
+    [READER, "await replayTail(this.#reader!, state, names)", "state"],
+  ],
+  [
+    "the lease outlasts the silence",
+    "a cluster that is cut off or paused",
+    /two clusters|stale read/,
+    [RECORDER, "(synchronous?.silenceMs ?? LEADER_SILENCE_MS) : 0", "LEADER_SILENCE_MS : 0"],
+  ],
+  [
+    "a deposed leader's entries win",
+    "leaders are deposed",
+    /was lost|issued twice|lacks some/,
+    ["backup/log-tail.ts", "a.term - b.term ||", "b.term - a.term ||"],
+  ],
+  [
+    "a replica joins before the first base",
+    "no replica accepts a write",
+    LOSES,
+    ["node/membership/formation/join-requests.ts", " && !this.#awaitsBackupBase()", ""],
+  ],
+  [
+    "the first replica opens before its base",
+    "no replica accepts a write",
+    LOSES,
+    ["discovery/startup/node-starter.ts", "|| !replica.isBackupSynchronous)", "|| true)"],
+  ],
+  [
+    "a leader ends the period before it has recorded that",
+    "a cluster that is killed or cut off as",
+    LOSES,
+    [RECORDER, "isSynchronous: synchronous !== undefined", "isSynchronous: (synchronous?.remainingMs ?? 0) > 1_200"],
+  ],
+  [
+    "the lease is too short for a slow bucket",
+    "a slow bucket",
+    /no progress/,
+    [RECORDER, "SYNCHRONOUS_SILENCE_READS = 10", "SYNCHRONOUS_SILENCE_READS = 0"],
+  ],
+  [
+    "an empty backup counts as a cluster without writes",
+    "a replica does not resume",
+    /started although|was lost/,
+    [READER, "if (!names.includes(tailMarkerName(clusterId))) return undefined;", ""],
+  ],
+]);
