@@ -13,7 +13,7 @@ import { createNodeRandom } from "../host/node-random.ts";
 import { isPostgresUrl } from "../postgres/connection.ts";
 import { Database } from "../postgres/database.ts";
 import { createOutboxTable, prepareOutboxTable } from "../postgres/outbox-schema.ts";
-import { checkTableSchema, readUrlParameter } from "../postgres/table.ts";
+import { checkTableSchema, readUrlParameter } from "../postgres/sql-table.ts";
 import { resolveOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { Ledger, withoutSocketPaths } from "../discovery/ledger/ledger.ts";

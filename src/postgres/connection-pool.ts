@@ -33,12 +33,12 @@ const HANDSHAKE = "SELECT current_user::text";
 const CANCEL = `SELECT pg_catalog.pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock'
   AND usename = session_user AND datname = pg_catalog.current_database() AND pg_catalog.starts_with($1::text, query)`;
 
-export type Lane = "discovery" | "background";
+export type StatementLane = "discovery" | "background";
 
 export interface Statement {
   readonly text: string;
   readonly values: readonly SqlValue[];
-  readonly lane: Lane;
+  readonly lane: StatementLane;
   readonly timeoutMs: number;
   resolve(rows: readonly SqlRow[]): void;
   /** Gets the driver's error. */
@@ -134,7 +134,7 @@ export class ConnectionPool {
 
   /** The newest comes first. */
   get #idle(): Slot[] {
-    return [...this.#slots].filter(({ busy }) => busy === undefined).reverse();
+    return [...this.#slots].filter(({ busy }) => busy === undefined).toReversed();
   }
 
   /** Returns the oldest statement whose lane is free. */

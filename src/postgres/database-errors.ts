@@ -54,7 +54,7 @@ export function codeOf(error: unknown): string | undefined {
   return typeof code === "string" ? code : undefined;
 }
 
-export interface ErrorContext {
+export interface DatabaseErrorContext {
   /** The database's URL without secrets, and the option that named it. */
   readonly url: string;
   readonly argument: string;
@@ -62,7 +62,7 @@ export interface ErrorContext {
 }
 
 /** Keeps only the message and the code, because a driver's error may refer to its settings. */
-export function toDatabaseError(error: unknown, { url, argument, mayHaveApplied }: ErrorContext): EngineError {
+export function toDatabaseError(error: unknown, { url, argument, mayHaveApplied }: DatabaseErrorContext): EngineError {
   if (EngineError.is(error)) return error;
   const code = codeOf(error);
   // A failure to connect to several addresses has no message.

@@ -3,7 +3,7 @@
  * poolers work. Errors contain no password.
  */
 import { EngineError, invalidArgument, messageOf } from "../errors.ts";
-import { ConnectionPool, POSTGRES_STATEMENT_TIMEOUT_MS, type Lane, type Statement } from "./connection-pool.ts";
+import { ConnectionPool, POSTGRES_STATEMENT_TIMEOUT_MS, type StatementLane, type Statement } from "./connection-pool.ts";
 import type { PostgresConnection } from "./connection.ts";
 import { SQL_STATES, sqlStateOf, toDatabaseError } from "./database-errors.ts";
 import { resolveSource, type Connector, type DatabaseSource, type SqlRow, type SqlValue } from "./drivers.ts";
@@ -11,9 +11,9 @@ import { resolveSource, type Connector, type DatabaseSource, type SqlRow, type S
 /** Maximum attempts of a statement that fails to serialize, which happens only if the default isolation level has been raised. */
 const POSTGRES_ATTEMPTS_MAX = 5;
 
-export interface QueryOptions {
+export interface StatementOptions {
   /** Default: "background". */
-  readonly lane?: Lane | undefined;
+  readonly lane?: StatementLane | undefined;
   /** Counts from when the statement is sent. */
   readonly timeoutMs?: number | undefined;
 }
@@ -57,7 +57,7 @@ export class Database {
    * Rejects with UNAVAILABLE or OVERLOADED if the failure may be temporary, and the statement may then still commit. Otherwise
    * it rejects with PERMISSION_DENIED, NOT_FOUND, NO_SPACE, UNSUPPORTED, INVALID_ARGUMENT or CLOSED. See sqlStateOf().
    */
-  async query(text: string, values: readonly SqlValue[] = [], options: QueryOptions = {}): Promise<readonly SqlRow[]> {
+  async query(text: string, values: readonly SqlValue[] = [], options: StatementOptions = {}): Promise<readonly SqlRow[]> {
     const { lane = "background", timeoutMs = POSTGRES_STATEMENT_TIMEOUT_MS } = options;
     for (let attempt = 1; ; attempt++) {
       try {

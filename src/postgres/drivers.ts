@@ -1,4 +1,5 @@
 /** Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
+import { setImmediate } from "node:timers/promises";
 import { invalidArgument } from "../errors.ts";
 import { POSTGRES_URL_PROBLEM, redactPostgresUrl, isPostgresConnection, type PostgresConnection } from "./connection.ts";
 import { isUntrustedCertificate } from "./database-errors.ts";
@@ -240,9 +241,9 @@ function createPostgresJsConnector(postgres: CreatePostgresJs, options: DriverSe
       query_timeout: 0,
       fetch_types: false,
       types: {},
-      // The driver would retry some failures to connect in silence. It reports the others before this timer fires.
+      // The driver would retry some failures to connect in silence. It reports the others before the next iteration.
       backoff: () => {
-        setTimeout(() => rejectStatement?.(new Error("the server closed the connection, perhaps because it has too many")));
+        void setImmediate().then(() => rejectStatement?.(new Error("the server closed the connection; it may have too many")));
         return 1;
       },
       onclose: onClosed,

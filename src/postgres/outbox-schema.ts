@@ -1,7 +1,7 @@
 /** The outbox's table, which openOutbox() and `check deployment` both prepare. docs/formats.md describes its columns. */
 import { EngineError, messageOf } from "../errors.ts";
 import { sqlStateOf, SQL_STATES } from "./database-errors.ts";
-import { Table, type Queryable, type TableDefinition } from "./table.ts";
+import { SqlTable, type Queryable, type TableDefinition } from "./sql-table.ts";
 
 /** What the table of 1.0.0-rc.2 lacks. The constraint exists for its index. */
 const XID_COLUMN = "xid xid8 NOT NULL DEFAULT pg_catalog.pg_current_xact_id()";
@@ -19,12 +19,12 @@ const DEFINITION: TableDefinition = {
   privileges: "SELECT, INSERT, UPDATE, DELETE",
 };
 
-export function createOutboxTable(database: Queryable, schema: string | undefined): Table {
-  return new Table(database, DEFINITION, schema);
+export function createOutboxTable(database: Queryable, schema: string | undefined): SqlTable {
+  return new SqlTable(database, DEFINITION, schema);
 }
 
 /** Creates or upgrades the table if necessary, and tries each privilege. Rejects with PERMISSION_DENIED and the SQL to run. */
-export async function prepareOutboxTable(database: Queryable, table: Table): Promise<void> {
+export async function prepareOutboxTable(database: Queryable, table: SqlTable): Promise<void> {
   const probe = `WITH inserted AS (INSERT INTO ${table.name} (id, outbox, queue, lane, job)
       SELECT NULL, '', '', '', '' WHERE false),
     updated AS (UPDATE ${table.name} SET held_in = '', xid = DEFAULT WHERE false)
@@ -39,7 +39,7 @@ export async function prepareOutboxTable(database: Queryable, table: Table): Pro
 }
 
 /** `tableSchema` may name the schema in which 1.0.0-rc.2 has created its table. That version can still use it afterward. */
-async function upgrade(database: Queryable, { name }: Table): Promise<void> {
+async function upgrade(database: Queryable, { name }: SqlTable): Promise<void> {
   const alter = `ALTER TABLE ${name} ADD ${XID_COLUMN}, ADD ${XID_INDEX};`;
   try {
     await database.query(`DO $$ BEGIN

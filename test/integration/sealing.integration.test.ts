@@ -25,7 +25,9 @@ async function createDeployment(context: TestContext) {
   };
   const objectsOf = ({ clusterId }: Engine, kind = ""): readonly string[] => {
     const directories = ["1", "tail"].map((name) => path.join(bucket, clusterId, name));
-    return directories.flatMap((each) => readdirSync(each).flatMap((name) => (name.startsWith(kind) ? path.join(each, name) : [])));
+    return directories.flatMap((each) =>
+      readdirSync(each).flatMap((name) => (name.startsWith(kind) ? path.join(each, name) : [])),
+    );
   };
   return { root, bucket, url, open, objectsOf };
 }

@@ -40,7 +40,15 @@ async function createDeployment(context: TestContext) {
     const listeners = [`--listen-peer-urls=http://127.0.0.1:${peer}`, `--listen-client-urls=http://127.0.0.1:${client}`];
     const program = new CliProcess(
       context,
-      ["serve", `--data-dir=${dataDir}`, `--discovery=${url}`, `--backup-url=${url}`, "--backup-synchronous-for=0", ...listeners, ...flags],
+      [
+        "serve",
+        `--data-dir=${dataDir}`,
+        `--discovery=${url}`,
+        `--backup-url=${url}`,
+        "--backup-synchronous-for=0",
+        ...listeners,
+        ...flags,
+      ],
       {
         environment: { AWS_ACCESS_KEY_ID: S3_KEYS.accessKeyId, AWS_SECRET_ACCESS_KEY: S3_KEYS.secretAccessKey },
       },

@@ -8,9 +8,9 @@ import postgres from "postgres";
 import { PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { until } from "../../src/host/test/until.ts";
 import type { PostgresConnection } from "../../src/postgres/connection.ts";
-import { Database, type QueryOptions } from "../../src/postgres/database.ts";
+import { Database, type StatementOptions } from "../../src/postgres/database.ts";
 import { runStatement } from "../../src/postgres/drivers.ts";
-import { Table } from "../../src/postgres/table.ts";
+import { SqlTable } from "../../src/postgres/sql-table.ts";
 
 type Source = string | (PostgresConnection & { end(): Promise<void> });
 
@@ -46,9 +46,9 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
       closers.push(() => (database.close(), typeof source === "string" || source.end()));
       return database;
     };
-    const tableOf = (database: Database, table: string): Table =>
-      new Table(database, { name: table, columns: "id text PRIMARY KEY", privileges: "SELECT" }, `${table}-${index}`);
-    const select = (database: Database, table: Table) => table.withTable(() => database.query(`TABLE ${table.name}`));
+    const tableOf = (database: Database, table: string): SqlTable =>
+      new SqlTable(database, { name: table, columns: "id text PRIMARY KEY", privileges: "SELECT" }, `${table}-${index}`);
+    const select = (database: Database, table: SqlTable) => table.withTable(() => database.query(`TABLE ${table.name}`));
 
     test(`from ${name} runs concurrent statements through PgBouncer`, async () => {
       const database = open(bouncer.url);
@@ -106,7 +106,7 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
     test(`from ${name} fails only the statement that times out, and aborts the others when it closes`, async () => {
       await server.query(`CREATE DATABASE hanging${index}`);
       const database = open(postgresUrl(server.port, { database: `hanging${index}` }));
-      const hang = (options: QueryOptions) => database.query("DO $$ BEGIN PERFORM pg_sleep(600); END $$", [], options);
+      const hang = (options: StatementOptions) => database.query("DO $$ BEGIN PERFORM pg_sleep(600); END $$", [], options);
       const aborted = assert.rejects(hang({ lane: "discovery", timeoutMs: 60_000 }), { code: "CLOSED" });
       const timedOut = assert.rejects(hang({ timeoutMs: 300 }), { code: "UNAVAILABLE", mayHaveApplied: true });
       // Its own timeout starts when it is sent.

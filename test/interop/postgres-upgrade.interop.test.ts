@@ -1,4 +1,4 @@
-/** Upgrades replicas of 1.0.0-rc.2, whose table is in the schema `public`. `scripts/install-peers.sh rc.2` builds that release. */
+/** Upgrades replicas of 1.0.0-rc.2, whose table is in the schema `public`. `scripts/install-peers.sh rc.2` builds it. */
 import assert from "node:assert/strict";
 import path from "node:path";
 import { test } from "node:test";

@@ -112,19 +112,19 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "the cluster lease is not enforced",
     "an isolated cluster stops",
     /two clusters|two holders/,
-    ["core/raft/state.ts", "this.configurations.latest.needsClusterLease === true", "false"],
+    ["core/raft/state.ts", "return this.configurations.latest.needsClusterLease === true", "return false"],
   ],
   [
     "the successor does not wait for old locks",
     "an isolated cluster stops",
     /two holders/,
-    [WATCH, "newest.isLeased ? FENCE_LOCK_WAIT_MS : FENCE_SURVIVOR_WAIT_MS", "FENCE_SURVIVOR_WAIT_MS"],
+    [WATCH, "this.heartbeat!.isLeased ? FENCE_LOCK_WAIT_MS : FENCE_SURVIVOR_WAIT_MS", "FENCE_SURVIVOR_WAIT_MS"],
   ],
   [
     "a cluster without the lease is replaced",
     "only a cluster that has enforced",
     /two clusters|was lost/,
-    [MONITOR, "isLeased && discovery.recoversAutomatically", "discovery.recoversAutomatically"],
+    [WATCH, "recovers === true && isLeased &&", "recovers === true &&"],
   ],
   [
     "the lease is dropped while the bucket still promises it",

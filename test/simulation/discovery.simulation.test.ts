@@ -24,7 +24,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "the bucket is not probed",
     "a bucket that ignores conditions",
     /started although/,
-    ["discovery/ledger/store-probe.ts", "#roundsLeft = DISCOVERY_PROBE_ROUNDS", "#roundsLeft = 0"],
+    ["discovery/ledger/store-probe.ts", "? DISCOVERY_PROBE_ROUNDS : 1", "? 0 : 1"],
   ],
   [
     "a replica that finds nobody in DNS bootstraps",

@@ -1,6 +1,6 @@
 /**
- * Clusters that die in their first minute, while their backup is synchronous. No operator helps, and the deployment's checks allow
- * no lost write. Each scenario rejects if a guarantee is violated.
+ * Clusters that die in their first minute, while their backup is synchronous. No operator helps, and the deployment's checks
+ * allow no lost write. Each scenario rejects if a guarantee is violated.
  */
 import assert from "node:assert/strict";
 import { call, deploy, expectWrite, followerOf, isolate } from "./availability-scenarios.ts";

@@ -14,7 +14,7 @@ const LATER_WRITES = "backup/restore/later-writes.ts";
 
 const MUTANTS = [
   ["a claim names only its predecessor", "a task that fell due", /did not catch up/, GENERATION, "newest.ancestorId ?? ", ""],
-  ["a recovery counts as lossless", "a run that an abandoned", /ran twice/, GENERATION, "recovery === undefined && ", ""],
+  ["a recovery counts as lossless", "a run that an abandoned", /ran twice/, GENERATION, " && recovery === undefined;", ";"],
   [
     "a flush does not verify the chain",
     "the last replica replaces",

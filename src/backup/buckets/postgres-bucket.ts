@@ -4,15 +4,15 @@ import type { ListedObject } from "../../client/backup-access.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import type { PostgresConnection } from "../../postgres/connection.ts";
-import { Database, type QueryOptions } from "../../postgres/database.ts";
-import { checkTableSchema, readUrlParameter } from "../../postgres/table.ts";
+import { Database, type StatementOptions } from "../../postgres/database.ts";
+import { checkTableSchema, readUrlParameter } from "../../postgres/sql-table.ts";
 import type { Bucket, DatabaseState } from "./bucket.ts";
 import { ObjectReader, POSTGRES_LIST_ROWS, type Reading } from "./postgres-object-reader.ts";
 import { ObjectTable } from "./postgres-object-table.ts";
 
 /** Timeout of a statement on the backup's objects, which allows a part of 8 MiB at 130 kB/s. */
-const BACKUP_QUERIES: QueryOptions = { lane: "background", timeoutMs: 64_000 };
-const DISCOVERY_QUERIES: QueryOptions = { lane: "discovery" };
+const BACKUP_QUERIES: StatementOptions = { lane: "background", timeoutMs: 64_000 };
+const DISCOVERY_QUERIES: StatementOptions = { lane: "discovery" };
 /** Forces a synchronous commit. Otherwise a crash could undo a write that others have already read. */
 const DURABLY = "pg_catalog.set_config('synchronous_commit', 'on', true) IS NOT NULL";
 
@@ -121,6 +121,6 @@ function isOfLedger(name: string): boolean {
   return name.startsWith("discovery/");
 }
 
-function queryOptionsOf(name: string): QueryOptions {
+function queryOptionsOf(name: string): StatementOptions {
   return isOfLedger(name) ? DISCOVERY_QUERIES : BACKUP_QUERIES;
 }

@@ -3,8 +3,8 @@
  * number does not grow the wait for a slow database.
  */
 import { setImmediate } from "node:timers/promises";
-import type { QueryOptions } from "../../postgres/database.ts";
-import { IS_PRIMARY } from "../../postgres/table.ts";
+import type { StatementOptions } from "../../postgres/database.ts";
+import { IS_PRIMARY } from "../../postgres/sql-table.ts";
 import type { ObjectTable } from "./postgres-object-table.ts";
 
 /** Maximum number of objects that one request returns. */
@@ -34,9 +34,11 @@ interface PendingRead {
 }
 
 const selectObjects = (table: string): string => `SELECT at::text, name, pg_catalog.octet_length(body)::text,
-    pg_catalog.floor(EXTRACT(epoch FROM stored_at) * 1000)::text, CASE WHEN "withBodies" THEN pg_catalog.encode(body, 'base64') END
+    pg_catalog.floor(EXTRACT(epoch FROM stored_at) * 1000)::text,
+    CASE WHEN "withBodies" THEN pg_catalog.encode(body, 'base64') END
   FROM pg_catalog.json_to_recordset($2::text::json) AS request (at int, "from" text, "to" text, "withBodies" boolean),
-    LATERAL (SELECT * FROM ${table} WHERE prefix = $1 AND name BETWEEN "from" AND "to" ORDER BY name LIMIT ${POSTGRES_LIST_ROWS}) found
+    LATERAL (SELECT * FROM ${table} WHERE prefix = $1 AND name BETWEEN "from" AND "to"
+      ORDER BY name LIMIT ${POSTGRES_LIST_ROWS}) found
   WHERE ${IS_PRIMARY}`;
 
 /**
@@ -57,7 +59,7 @@ export class ObjectReader {
     this.#prefix = prefix;
   }
 
-  async read(request: ReadRequest, options: QueryOptions): Promise<Reading> {
+  async read(request: ReadRequest, options: StatementOptions): Promise<Reading> {
     return (await this.#select([request], options))[0]!;
   }
 
@@ -83,7 +85,7 @@ export class ObjectReader {
     this.#isReading = false;
   }
 
-  async #select(requests: readonly ReadRequest[], options: QueryOptions): Promise<readonly Reading[]> {
+  async #select(requests: readonly ReadRequest[], options: StatementOptions): Promise<readonly Reading[]> {
     const text = requests.some(({ withEpoch }) => withEpoch) ? selectWithEpoch : selectObjects;
     const ranges = JSON.stringify(requests.map((request, at) => ({ ...request, at })));
     const rows = await this.#table.query(text, [this.#prefix, ranges], options);

@@ -4,9 +4,9 @@
  */
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { SQL_STATES, sqlStateOf } from "../../postgres/database-errors.ts";
-import type { Database, QueryOptions } from "../../postgres/database.ts";
+import type { Database, StatementOptions } from "../../postgres/database.ts";
 import type { SqlRow, SqlValue } from "../../postgres/drivers.ts";
-import { DEFAULT_TABLE_SCHEMA, Table, type TableDefinition } from "../../postgres/table.ts";
+import { DEFAULT_TABLE_SCHEMA, SqlTable, type TableDefinition } from "../../postgres/sql-table.ts";
 
 const OBJECTS: TableDefinition = {
   name: "d_engine_objects",
@@ -47,7 +47,7 @@ export class ObjectTable {
   readonly #database: Database;
   readonly #options: ObjectTableOptions;
   /** Where the table is created, if the deployment has none. */
-  readonly #own: Table;
+  readonly #own: SqlTable;
   /** The name of the table, once it is known to exist. */
   #name: string | undefined;
   #locating: Promise<string | undefined> | undefined;
@@ -55,16 +55,16 @@ export class ObjectTable {
   constructor(database: Database, options: ObjectTableOptions) {
     this.#database = database;
     this.#options = options;
-    this.#own = new Table(database, OBJECTS, options.schema, { lane: "discovery" });
+    this.#own = new SqlTable(database, OBJECTS, options.schema, { lane: "discovery" });
   }
 
   /** Resolves with no rows if there is no table. */
-  async query(text: StatementText, values: readonly SqlValue[], options: QueryOptions): Promise<readonly SqlRow[]> {
+  async query(text: StatementText, values: readonly SqlValue[], options: StatementOptions): Promise<readonly SqlRow[]> {
     return (await this.#runIfPresent(text, values, options)) ?? [];
   }
 
   /** Creates the table if there is none. */
-  async write(text: StatementText, values: readonly SqlValue[], options: QueryOptions): Promise<readonly SqlRow[]> {
+  async write(text: StatementText, values: readonly SqlValue[], options: StatementOptions): Promise<readonly SqlRow[]> {
     const rows = await this.#runIfPresent(text, values, options);
     return rows ?? (await this.#own.withTable(() => this.#run(this.#own.name, text, values, options)));
   }
@@ -72,7 +72,7 @@ export class ObjectTable {
   async #runIfPresent(
     text: StatementText,
     values: readonly SqlValue[],
-    options: QueryOptions,
+    options: StatementOptions,
   ): Promise<readonly SqlRow[] | undefined> {
     for (let isRepeated = false; ; isRepeated = true) {
       const name = this.#name ?? (await (this.#locating ??= this.#locate().finally(() => (this.#locating = undefined))));
@@ -88,7 +88,12 @@ export class ObjectTable {
     }
   }
 
-  async #run(name: string, text: StatementText, values: readonly SqlValue[], options: QueryOptions): Promise<readonly SqlRow[]> {
+  async #run(
+    name: string,
+    text: StatementText,
+    values: readonly SqlValue[],
+    options: StatementOptions,
+  ): Promise<readonly SqlRow[]> {
     const server = this.limitation === undefined ? TIMELINE : START_TIME;
     // The OID changes when the table is restored from a dump, but not when it is moved to another schema.
     const oid = `'${name.replaceAll("'", "''")}'::pg_catalog.regclass::pg_catalog.oid`;
@@ -102,7 +107,7 @@ export class ObjectTable {
     }
   }
 
-  async #revealsTimeline(options: QueryOptions): Promise<boolean> {
+  async #revealsTimeline(options: StatementOptions): Promise<boolean> {
     try {
       await this.#database.query(`SELECT ${TIMELINE}`, [], options);
     } catch (error) {

@@ -3,7 +3,7 @@
  * empty unless the row is held back, which moves it out of the index range that the relay polls.
  */
 import type { SqlRow } from "../../../../postgres/drivers.ts";
-import type { Queryable } from "../../../../postgres/table.ts";
+import type { Queryable } from "../../../../postgres/sql-table.ts";
 import type { OutboxBacklog } from "./outbox-api.ts";
 import {
   CURRENT_XMAX,

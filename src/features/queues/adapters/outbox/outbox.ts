@@ -15,7 +15,7 @@ import { createNodeClock } from "../../../../host/node-clock.ts";
 import { isPostgresConnection } from "../../../../postgres/connection.ts";
 import { Database } from "../../../../postgres/database.ts";
 import { createOutboxTable, prepareOutboxTable } from "../../../../postgres/outbox-schema.ts";
-import { checkTableSchema, readUrlParameter, type Queryable, type Table } from "../../../../postgres/table.ts";
+import { checkTableSchema, readUrlParameter, type Queryable, type SqlTable } from "../../../../postgres/sql-table.ts";
 import type { AddOptions } from "../../api.ts";
 import type { JobQueue } from "../../client/job-queue.ts";
 import type { PackedJobs } from "../../client/producer.ts";
@@ -97,7 +97,7 @@ interface OutboxParts {
   /** Of its keys. */
   readonly prefix: string;
   readonly database: Database | PgliteDatabase;
-  readonly table: Table;
+  readonly table: SqlTable;
   readonly deployment: Deployment;
 }
 

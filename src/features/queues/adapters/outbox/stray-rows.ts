@@ -1,7 +1,7 @@
 /** Finds the rows of an outbox's name that its relay does not poll: those of 1.0.0-rc.2, other deployments and other schemas. */
 import type { Supervisor } from "../../../../client/supervision/supervisor.ts";
 import { EngineError } from "../../../../errors.ts";
-import type { Queryable, Table } from "../../../../postgres/table.ts";
+import type { Queryable, SqlTable } from "../../../../postgres/sql-table.ts";
 import { OutboxRelay } from "./outbox-relay.ts";
 import { OUTBOX_FULL_SCAN, OutboxTable } from "./outbox-table.ts";
 
@@ -15,11 +15,11 @@ const STRAY_AGE_SECONDS = { other: 60, rc2: 5 };
 export class StrayRows {
   readonly #outbox: Supervisor;
   readonly #database: Queryable;
-  readonly #table: Table;
+  readonly #table: SqlTable;
   /** The owner of the rows of 1.0.0-rc.2. Without its last character, it is the start of every later one. */
   readonly #rc2Owner: string;
 
-  constructor(outbox: Supervisor, database: Queryable, table: Table) {
+  constructor(outbox: Supervisor, database: Queryable, table: SqlTable) {
     this.#outbox = outbox;
     this.#database = database;
     this.#table = table;

@@ -5,7 +5,7 @@
 import { EngineError, invalidArgument, messageOf } from "../errors.ts";
 import type { PostgresConnection } from "./connection.ts";
 import { SQL_STATES, sqlStateOf } from "./database-errors.ts";
-import type { Database, QueryOptions } from "./database.ts";
+import type { Database, StatementOptions } from "./database.ts";
 
 export const DEFAULT_TABLE_SCHEMA = "d_engine";
 /** Maximum number of tables with one name. An application that clones a schema for each tenant may have many. */
@@ -36,19 +36,19 @@ export interface FoundTable {
   readonly isReadable: boolean;
 }
 
-/** Only what a Table needs of a Database. */
+/** Only what an SqlTable needs of a Database. */
 export type Queryable = Pick<Database, "query">;
 
-export class Table {
+export class SqlTable {
   /** Qualified and quoted. */
   readonly name: string;
   readonly #database: Queryable;
   readonly #definition: TableDefinition;
   readonly #schema: string;
-  readonly #options: QueryOptions;
+  readonly #options: StatementOptions;
 
   /** `schema` must have passed checkTableSchema(). */
-  constructor(database: Queryable, definition: TableDefinition, schema: string | undefined, options: QueryOptions = {}) {
+  constructor(database: Queryable, definition: TableDefinition, schema: string | undefined, options: StatementOptions = {}) {
     this.#database = database;
     this.#definition = definition;
     this.#schema = schema ?? DEFAULT_TABLE_SCHEMA;
