@@ -16,8 +16,17 @@ const DUPLICATE_STATES: ReadonlySet<string | undefined> = new Set(["23505", "42P
 /** Fails on a standby, whose rows may be stale. It requires no function that a provider withholds. */
 export const IS_PRIMARY = "(SELECT CASE WHEN pg_catalog.pg_is_in_recovery() THEN pg_catalog.txid_current() END) IS NULL";
 
+/**
+ * Any role could plant a table of this name, with its own rows and with policies that would run as our role. So a table counts only
+ * if its schema is the chosen one or on the search path, or if it belongs to our role, a superuser or the database's owner.
+ */
+const IS_TRUSTED = `(nspname = $2::text::name OR nspname = ANY (pg_catalog.current_schemas(false))
+  OR (pg_catalog.pg_has_role(relowner, 'MEMBER') AND NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user))
+  OR (SELECT rolsuper FROM pg_catalog.pg_roles WHERE oid = relowner)
+  OR relowner = (SELECT datdba FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()))`;
+
 const LIST_TABLES = `SELECT nspname::text,
-    (pg_catalog.has_schema_privilege(n.oid, 'USAGE') AND pg_catalog.has_table_privilege(c.oid, 'SELECT'))::text
+    (pg_catalog.has_schema_privilege(n.oid, 'USAGE') AND pg_catalog.has_table_privilege(c.oid, 'SELECT') AND ${IS_TRUSTED})::text
   FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
   WHERE ${IS_PRIMARY} AND relname = $1::text::name AND relkind IN ('r', 'p') AND relpersistence <> 't'
   ORDER BY nspname <> $2::text::name, nspname LIMIT ${POSTGRES_TABLES_MAX}`;
@@ -33,6 +42,7 @@ export interface TableDefinition {
 export interface FoundTable {
   /** Qualified and quoted. */
   readonly name: string;
+  /** Whether this role may read it, and can trust its owner. */
   readonly isReadable: boolean;
 }
 

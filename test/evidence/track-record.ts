@@ -442,6 +442,24 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "a heartbeat that starts as the engine closes leaves no unhandled rejection",
   },
   {
+    area: "Discovery and backup",
+    bug: "After a change of the search path in PostgreSQL, a replica started a second cluster.",
+    file: "test/interop/postgres-shared.interop.test.ts",
+    test: "a replica with another search path or tableSchema joins the same cluster",
+  },
+  {
+    area: "Discovery and backup",
+    bug: "Fencing tokens repeated if a promoted standby lacked a whole run of a service.",
+    file: "test/interop/postgres-shared.interop.test.ts",
+    test: "fencing tokens do not repeat after a failover has lost whole runs",
+  },
+  {
+    area: "Discovery and backup",
+    bug: "A pair never failed over while PostgreSQL took a second per statement.",
+    file: "test/interop/postgres-hosted.interop.test.ts",
+    test: "starts and fails over while each response is slow",
+  },
+  {
     area: "Locks and tasks",
     bug: "A restore repeated a scheduled run.",
     foundBy: BLACK_BOX,
@@ -594,6 +612,12 @@ export const TRACK_RECORD: readonly Bug[] = [
     foundBy: BLACK_BOX,
     file: "src/features/rate-limits/adapters/rate-limit-stores.test.ts",
     test: "a flood of keys denies only new keys of its own route",
+  },
+  {
+    area: "Queues and rate limits",
+    bug: "In a shared database, the outbox of one deployment took another's rows.",
+    file: "test/adapters/outbox-table.interop.test.ts",
+    test: "leaves another deployment's rows alone",
   },
   {
     area: "Channels and sessions",

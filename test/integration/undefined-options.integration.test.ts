@@ -76,7 +76,7 @@ import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express
 import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "d-engine/express-session";
 import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
 import { D_ENGINE, DEngineModule, type DEngineModuleOptions } from "d-engine/nestjs";
-import { openOutbox, type OutboxOptions } from "d-engine/postgres";
+import { createPostgresStore, openOutbox, type OutboxOptions, type PostgresStoreOptions } from "d-engine/postgres";
 import { createAdapter, createEmitter, type SocketIoAdapterOptions, type SocketIoEmitterOptions } from "d-engine/socket.io";
 import { NestFactory } from "@nestjs/core";
 import type { SessionData } from "express-session";
@@ -307,6 +307,8 @@ test("an engine and its calls ignore undefined options", async () => {
   const outbox: Undefined<OutboxOptions> = { name: undefined, tableSchema: undefined, onError: undefined, signal: undefined };
   // The options are checked before the database turns out to be unreachable.
   await assert.rejects(openOutbox(engine, { ...outbox, database: "postgres://127.0.0.1:1/none" }), { code: "UNAVAILABLE" });
+  const store: Undefined<PostgresStoreOptions> = { prefix: undefined, tableSchema: undefined };
+  createPostgresStore("postgres://127.0.0.1:1/none", store).close();
   const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
   const importOptions: Undefined<ImportOptions> = { ...call, ifExists: undefined, dryRun: undefined };
   assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);

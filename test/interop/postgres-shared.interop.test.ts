@@ -88,6 +88,16 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     assert.deepEqual(await schemasOf(server), ["clone", "public"]);
   });
 
+  test("a table that another role has created in its own schema is not used", async (context) => {
+    const { replicas, server, url } = await openHostedDatabase(context);
+    await server.query(`CREATE ROLE other; CREATE SCHEMA AUTHORIZATION other; SET ROLE other;
+      CREATE TABLE other.d_engine_objects AS SELECT '' AS prefix; GRANT ALL ON SCHEMA other TO app;
+      GRANT ALL ON other.d_engine_objects TO app`);
+    for (const each of [url, server.url]) await assert.rejects(replicas.open(each), { message: /does not trust its owner/ });
+    const first = await replicas.open(`${url}?tableSchema=d_engine`);
+    assert.equal((await replicas.open(url)).clusterId, first.clusterId);
+  });
+
   test("fencing tokens do not repeat after a failover has lost whole runs, and the loss is reported", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
     const run = async (address: string) => {

@@ -379,6 +379,11 @@ const EFFECTS: Readonly<
     ({ engine }) => engine.backup?.retentionMs,
     3_600_000,
   ],
+  "backup-synchronous-for": [
+    ["--backup-url", "s3://b", "--backup-synchronous-for", "5m"],
+    ({ engine }) => engine.backup?.synchronousForMs,
+    300_000,
+  ],
   "audit-log": [["--audit-log", "stdout"], ({ engine }) => engine.audit?.to, "stdout"],
   "audit-omit": [
     ["--audit-log", "stdout", "--audit-omit", "user=a+b&user=c&prefix=/d%2C,outcome=ok&operation=Put"],
