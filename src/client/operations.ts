@@ -6,6 +6,7 @@ import { AuthCalls } from "./auth/auth-calls.ts";
 import type { SenderContext } from "./calls/client-context.ts";
 import { ClusterCalls } from "./cluster/cluster-calls.ts";
 import { LocalMaintenance } from "./cluster/maintenance.ts";
+import { loadHistory } from "./data/load-history.ts";
 import { revisionAt, timeOf } from "./data/timestamps.ts";
 import { runTransaction } from "./data/transactions.ts";
 import { LocalWrites } from "./data/writes.ts";
@@ -49,7 +50,7 @@ export function createOperations(parts: OperationParts): Operations {
     revisionAt: (time, options) => revisionAt(context, time, options),
     timeOf: (revision, options) => timeOf(context, revision, options),
     async *history(target, options) {
-      yield* (await import("./data/history.ts")).readHistory(operations, context, target, options);
+      yield* (await loadHistory()).readHistory(operations, context, target, options);
     },
     lease: leases.lease.bind(leases),
     leases,

@@ -1,6 +1,6 @@
 /** Loads the features' metrics at the first scrape. */
 import type { Scope } from "../client/scope/scope.ts";
-import { loadInspector } from "../features/client.ts";
+import { loadInspector } from "../features/lazy-modules.ts";
 import { metric } from "./metrics/prometheus-format.ts";
 import type { FeatureMetric } from "./metrics/scrape.ts";
 

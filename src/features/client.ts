@@ -28,6 +28,7 @@ import { defineMethods } from "../client/define-methods.ts";
 import type { Primitives } from "../client/primitives.ts";
 import type { Recurrence } from "../client/recurrence.ts";
 import type { Inspection, Admin } from "./api.ts";
+import { loadInspector, loadJsonLines, loadRevert } from "./lazy-modules.ts";
 
 /**
  * Adds the methods of Features to `client`, which must close the returned scope before shutting down
@@ -62,12 +63,12 @@ function createFeatures(scope: Scope): Features {
     planRevert: async (range, options) => {
       // A relative time counts from the call, however long loading takes.
       const nowMs = scope.host.clock.wallNow();
-      return (await import("./undo/client/revert.ts")).planRevert(scope, range, options, nowMs);
+      return (await loadRevert()).planRevert(scope, range, options, nowMs);
     },
     async *export(range, options) {
-      yield* (await import("./undo/client/json-lines.ts")).exportLines(scope, range, options);
+      yield* (await loadJsonLines()).exportLines(scope, range, options);
     },
-    import: async (lines, options) => (await import("./undo/client/json-lines.ts")).importLines(scope, lines, options),
+    import: async (lines, options) => (await loadJsonLines()).importLines(scope, lines, options),
     lock: (name, ...rest) => acquireLock(scope, lockNamed(name), optionsOrCallback(...rest)),
     tryLock: (name, ...rest) => tryLock(scope, lockNamed(name), optionsOrCallback(...rest)),
     withLock: <T>(name: string | readonly string[], ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
@@ -89,13 +90,6 @@ function createFeatures(scope: Scope): Features {
     channel: (name, ...rest) => new NamedChannel(scope, name, optionsOrCallback(...rest)),
     register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };
-}
-
-let loading: Promise<typeof import("./inspection.ts")> | undefined;
-
-/** Only the first call takes real time, during which virtual time would pass, so test clusters make it in advance. */
-export function loadInspector(): NonNullable<typeof loading> {
-  return (loading ??= import("./inspection.ts"));
 }
 
 /** Most applications never use `client.inspect` and `client.admin`, so their implementation is loaded on demand. */

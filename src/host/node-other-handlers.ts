@@ -56,8 +56,8 @@ function hasOtherHandlers(signal: NodeJS.Signals): boolean {
  * An HTTP server that closes waits for its connections, but keeps alive those that were busy at that moment. From now on,
  * they end after their response, whoever has closed the server.
  */
-export async function closeConnectionsAfterResponses(): Promise<void> {
-  const { subscribe } = await import("node:diagnostics_channel");
+export function closeConnectionsAfterResponses(): void {
+  const { subscribe } = process.getBuiltinModule("node:diagnostics_channel");
   subscribe("http.server.response.finish", (message) => {
     const { server } = message as { readonly server: { readonly listening: boolean; closeIdleConnections(): void } };
     if (!server.listening) setImmediate(() => bestEffort(() => server.closeIdleConnections()));

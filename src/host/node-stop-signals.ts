@@ -10,6 +10,7 @@ import { inspect } from "node:util";
 import { isMainThread } from "node:worker_threads";
 import { EngineError, messageOf } from "../errors.ts";
 import { raceTimer, withUnrefTimers } from "./clock.ts";
+import { bestEffort } from "./best-effort.ts";
 import { DUPLICATE_SIGNAL_WINDOW_MS } from "./limits.ts";
 import { createNodeClock } from "./node-clock.ts";
 import { detectFileWatcher } from "./node-file-watchers.ts";
@@ -147,7 +148,7 @@ class ProcessStopSignals implements StopSignals {
 
   async #stop(signal: NodeJS.Signals, isInteractive: boolean): Promise<void> {
     const others = new OtherHandlers(signal);
-    closeConnectionsAfterResponses().catch(() => {}); // Without the channel, they end with their keep-alive timeout.
+    bestEffort(closeConnectionsAfterResponses); // Without the channel, they end with their keep-alive timeout.
     // Ignore EPIPE: Ctrl+C also stops the process that reads this one's output.
     for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
     // Calls fail once the cluster is sealed. If the application does not catch such an error, it must not abort the final upload.

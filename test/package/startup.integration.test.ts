@@ -40,6 +40,12 @@ for (const [entry, unneeded, maxFiles] of [
   });
 }
 
+test("the client's large chunks contain no import(), for which tsx would rewrite them at every start", () => {
+  const large = CHUNKS.filter((chunk) => /^client-(?:base|core)-/.test(chunk));
+  assert.equal(large.length, 2);
+  for (const chunk of large) assert.ok(!/\bimport\(/.test(readText(`dist/${chunk}`)), chunk);
+});
+
 test("the node's worker does not contain the disk's code", () => {
   assert.ok(bundledModules(repoPath("dist/disk-worker.mjs")).includes("src/storage/log/wal-recovery.js"));
   assert.ok(!bundledModules(repoPath("dist/worker.mjs")).includes("src/storage/log/wal-recovery.js"));

@@ -3,7 +3,7 @@ import type { TestContext } from "node:test";
 import type { Client } from "../client.ts";
 import type { KeyRange } from "../kv.ts";
 import { Replicas } from "./replicas.ts";
-import { loadInspector } from "../../features/client.ts";
+import { loadInspector } from "../../features/lazy-modules.ts";
 
 export async function openInspectedReplicas(context: TestContext): Promise<Replicas> {
   await loadInspector();
