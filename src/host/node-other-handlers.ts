@@ -6,6 +6,9 @@ import { bestEffort } from "./best-effort.ts";
 
 type ExitStatus = NonNullable<typeof process.exitCode>;
 
+/** How long the process may keep trying to end without an iteration of the event loop. */
+const EXIT_SPIN_MS_MAX = 500;
+
 /** Create it before any other listener of the signal runs, and only if the process is certain to exit. */
 export class OtherHandlers {
   /** Resolves when the process would have ended without us, or at once if the signal has no other listener. */
@@ -16,24 +19,33 @@ export class OtherHandlers {
   /** The real process.exit(). */
   // oxlint-disable-next-line no-restricted-properties -- the application has opted in
   readonly exit: (status?: ExitStatus) => never = process.exit.bind(process);
+  /** The time of the first attempt to end the process in this iteration of the event loop. */
+  #attemptedAt: number | undefined;
 
-  constructor(signal: NodeJS.Signals) {
+  /** `onSpin` is called if a loop relies on the process to end, and so starves our own steps. It must exit. */
+  constructor(signal: NodeJS.Signals, onSpin: () => void) {
     let resolve!: () => void;
     this.finished = new Promise((resolved) => (resolve = resolved));
     const finish = (): void => {
       this.isFinished = true;
       resolve();
     };
+    const onAttempt = (): void => {
+      finish();
+      if (this.#isSpinning()) onSpin();
+    };
+    const signalNumber = process.getBuiltinModule("node:os").constants.signals[signal];
     const kill = process.kill.bind(process);
     Object.assign(process, {
       exit: (status?: ExitStatus): void => {
         this.status ??= status;
-        finish();
+        onAttempt();
       },
       // NestJS removes its listener, and sends the signal again.
       kill: (pid: number, sent: string | number = "SIGTERM"): true => {
-        if (pid !== process.pid || sent !== signal || hasOtherHandlers(signal)) return kill(pid, sent);
-        finish();
+        const isRepeated = pid === process.pid && (sent === signal || sent === signalNumber);
+        if (!isRepeated || hasOtherHandlers(signal)) return kill(pid, sent);
+        onAttempt();
         return true;
       },
     });
@@ -42,6 +54,12 @@ export class OtherHandlers {
       finish();
     });
     if (!hasOtherHandlers(signal)) finish();
+  }
+
+  #isSpinning(): boolean {
+    if (this.#attemptedAt === undefined) setImmediate(() => (this.#attemptedAt = undefined));
+    this.#attemptedAt ??= performance.now();
+    return performance.now() > this.#attemptedAt + EXIT_SPIN_MS_MAX;
   }
 }
 

@@ -13,6 +13,7 @@ import { raceTimer, withUnrefTimers } from "./clock.ts";
 import { bestEffort } from "./best-effort.ts";
 import { DUPLICATE_SIGNAL_WINDOW_MS } from "./limits.ts";
 import { createNodeClock } from "./node-clock.ts";
+import { noteCrash, printAtExit } from "./node-exit.ts";
 import { detectFileWatcher } from "./node-file-watchers.ts";
 import { closeConnectionsAfterResponses, OtherHandlers } from "./node-other-handlers.ts";
 
@@ -22,6 +23,9 @@ const WATCH_GRACE_MS = 50;
 const STOP_HINT_DELAY_MS = 1_000;
 /** How long the exit waits for a slow reader of the process's output. */
 const EXIT_FLUSH_MS_MAX = 100;
+const SPIN_MESSAGE =
+  "exiting without finishing requests and jobs, because a loop that calls process.exit() blocks the event loop; " +
+  "that call returns during a stop, so leave the loop after it";
 
 /** Other copies and versions of the package in the process share these, so the shape may only grow. */
 export interface Stoppable {
@@ -118,6 +122,7 @@ class ProcessStopSignals implements StopSignals {
     const pending = [...this.#stoppables].flatMap((each) => each.onCrash?.() ?? []);
     if (pending.length === 0) return;
     this.#signaledAt = performance.now();
+    noteCrash();
     printStopProblem(`exiting after an uncaught exception: ${inspect(exception)}`);
     process.on("uncaughtException", () => {});
     void Promise.allSettled(pending).then(async () => {
@@ -147,7 +152,12 @@ class ProcessStopSignals implements StopSignals {
   };
 
   async #stop(signal: NodeJS.Signals, isInteractive: boolean): Promise<void> {
-    const others = new OtherHandlers(signal);
+    const exit = (): never => others.exit(this.#hasFailed ? 1 : (others.status ?? process.exitCode));
+    const others: OtherHandlers = new OtherHandlers(signal, () => {
+      bestEffort(() => printAtExit(SPIN_MESSAGE));
+      exit();
+    });
+    this.#keepListening();
     bestEffort(closeConnectionsAfterResponses); // Without the channel, they end with their keep-alive timeout.
     // Ignore EPIPE: Ctrl+C also stops the process that reads this one's output.
     for (const stream of [process.stdout, process.stderr]) stream.on("error", () => {});
@@ -174,7 +184,18 @@ class ProcessStopSignals implements StopSignals {
       await raceTimer(withUnrefTimers(createNodeClock()), remainingMs, Promise.race([others.finished, hurried]));
     }
     await flushOutput();
-    others.exit(this.#hasFailed ? 1 : (others.status ?? process.exitCode));
+    exit();
+  }
+
+  /**
+   * A handler may remove all listeners to restore the default action, with which the next signal would kill the process. This runs
+   * before Node.js's own listener, which would uninstall the native handler.
+   */
+  #keepListening(): void {
+    const emitter: NodeJS.EventEmitter = process;
+    emitter.prependListener("removeListener", (event: string, listener: unknown) => {
+      if (listener === this.#onSignal) emitter.on(event, this.#onSignal);
+    });
   }
 }
 

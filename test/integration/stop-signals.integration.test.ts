@@ -89,6 +89,17 @@ const OTHER_HANDLERS = {
   "exits at once": ["process.exit(7);", 7],
   "uses the engine, and exits later": [`await sleep(200); await engine.put("k", ""); process.exit(7);`, 7],
   "sends the signal again": [`await sleep(200); await engine.put("k", ""); process.kill(process.pid, "SIGTERM");`, 0],
+  "removes all listeners, and sends the signal's number": [
+    `process.removeAllListeners("SIGTERM"); process.kill(process.pid, 15);`,
+    0,
+  ],
+  "removes all listeners before a second signal arrives": [
+    `process.removeAllListeners("SIGTERM");
+    process.getBuiltinModule("node:child_process").execSync("kill " + process.pid);
+    process.exit(7);`,
+    7,
+  ],
+  "exits in a loop that waits for a timer": ["for (let i = 0; i < 7; i++) await sleep(100, process.exit(7));", 7],
   "closes the engine, and leaves the exit to Node.js": ["await engine.close();", 0],
 } as const;
 
@@ -114,4 +125,17 @@ test("a signal handler that never ends the process is reported, and delays it on
   const program = startApplication(context, cwd);
   assert.equal(await program.exited, 0);
   assert.match(program.stderr, /another handler of SIGTERM had not ended the process/);
+});
+
+test("a loop that only process.exit() would end does not hang the stop", { skip: NO_SIGNALS }, async (context) => {
+  const cwd = writeApplication(`
+    await Engine.open({ dataDir: "memory:", thread: "inline", handleSignals: true });
+    process.on("SIGTERM", async () => { for (;;) await process.exit(7); });
+    process.on("exit", () => console.log("exit listener"));
+    process.kill(process.pid, "SIGTERM");
+    await sleep(60_000);`);
+  const program = startApplication(context, cwd);
+  assert.equal(await program.exited, 7);
+  assert.match(program.stderr, /a loop that calls process\.exit\(\) blocks the event loop/);
+  assert.match(program.stdout, /exit listener/);
 });

@@ -239,6 +239,19 @@ test("a job that crashes every replica costs neither the cluster nor a write, an
   }
 });
 
+test("after an uncaught exception, a worker does not report that the engine has closed", OPTIONS, async (context) => {
+  const { start, isSealed } = await createDeployment(context);
+  const program = await start(
+    writeApplication(`${OPEN}
+    const onError = (error) => console.log("reported", error.code);
+    setInterval(() => engine.queue(String(performance.now())).work({ onError }, () => {}), 10);
+    await sleep(50);
+    throw new Error("on purpose");`),
+  );
+  assert.deepEqual([await program.exited, isSealed()], [1, true], program.stderr);
+  assert.doesNotMatch(program.stdout, /reported CLOSED/);
+});
+
 test("an application that handles uncaught exceptions keeps running", OPTIONS, async (context) => {
   const { startReady } = await createDeployment(context);
   const program = await startReady(

@@ -7,7 +7,7 @@ import { onAbort, type Cancellation } from "../../host/cancellation.ts";
 import { checkSignal, checkCallback } from "../validation.ts";
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
-import { isInExitHandler } from "../../host/node-exit.ts";
+import { hasCrashed, isInExitHandler } from "../../host/node-exit.ts";
 import { isDevelopment } from "../../host/node-process.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { ABORT_WAIT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../limits.ts";
@@ -147,8 +147,8 @@ export abstract class Supervisor implements BackgroundWork {
 
   /** Never throws. */
   report(error: unknown, subject?: Pick<ErrorContext, "jobId" | "item">): void {
-    // Errors in the exit handler are caused by the exit. Reporting them would bury the exception that caused it.
-    if (isInExitHandler()) return;
+    // These errors are caused by the exit. Reporting them would bury the exception that caused it.
+    if (isInExitHandler() || (hasCrashed() && EngineError.is(error, "CLOSED"))) return;
     const context = { kind: this.kind, name: this.name, ...subject };
     const { clock, log } = this.scope.host;
     const write = (thrown: unknown): void => (this.#failureLog ??= new FailureLog(clock, log)).write(thrown, context);
