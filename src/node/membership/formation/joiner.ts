@@ -30,6 +30,7 @@ interface Contact {
   address: string;
   backoffMs: number;
   timer: Timer | undefined;
+  loggedReason?: string;
 }
 
 /** Repeats the join request until the cluster admits this node. */
@@ -41,7 +42,7 @@ export class Joiner {
   readonly #contacts: readonly Contact[];
   readonly #startedAt: number;
   #respondedAt = Number.NEGATIVE_INFINITY;
-  #logged = { reason: "", at: Number.NEGATIVE_INFINITY };
+  #loggedAt = Number.NEGATIVE_INFINITY;
   #isClosed = false;
 
   constructor(context: NodeContext, peerProblems: PeerProblems, onJoined: (joined: JoinedResponse) => void) {
@@ -126,10 +127,10 @@ export class Joiner {
       case "wait":
         // Stay quiet at first, because an election takes a moment.
         if (response.reason !== undefined && now > this.#startedAt + JOIN_REJECTED_RETRY_MS)
-          this.#logReason(address, response.reason);
+          this.#logReason(contact, response.reason);
         return this.#retryIn(contact, heartbeatMs);
       case "rejected":
-        this.#logReason(address, response.reason);
+        this.#logReason(contact, response.reason);
         return this.#retryIn(contact, JOIN_REJECTED_RETRY_MS);
       case undefined: {
         // Replicas start together, so the discovered member is often just about to listen. A DNS name
@@ -141,7 +142,7 @@ export class Joiner {
           this.#respondedAt + 2 * JOIN_REJECTED_RETRY_MS,
           this.#startedAt + (options.discovered === undefined ? 0 : JOIN_RETRY_MS),
         );
-        if (now >= quietUntil) this.#logReason(address, problem);
+        if (now >= quietUntil) this.#logReason(contact, problem);
         this.#retryIn(contact, contact.backoffMs);
       }
     }
@@ -154,13 +155,15 @@ export class Joiner {
     contact.timer = clock.setTimer(delayMs, () => this.#sendRequest(contact));
   }
 
-  /** Logs why this node has not joined yet, if the reason has changed. Several contacts may alternate between reasons. */
-  #logReason(address: string, reason: string): void {
+  /** Logs why this node has not joined yet, unless that is the last reason that was logged for any contact. */
+  #logReason(contact: Contact, reason: string): void {
     const { identity, log, wake, environment } = this.#context;
     const now = environment.clock.now();
-    if (reason === this.#logged.reason || (this.#contacts.length > 1 && now < this.#logged.at + JOIN_RETRY_MS)) return;
-    this.#logged = { reason, at: now };
-    log("warn", "this node has not joined its cluster yet", { name: identity.name, contacted: address, reason });
+    if (this.#contacts.some(({ loggedReason }) => loggedReason === reason)) return;
+    if (this.#contacts.length > 1 && now < this.#loggedAt + JOIN_RETRY_MS) return;
+    contact.loggedReason = reason;
+    this.#loggedAt = now;
+    log("warn", "this node has not joined its cluster yet", { name: identity.name, contacted: contact.address, reason });
     wake();
   }
 }
