@@ -1,6 +1,6 @@
 /**
- * Tries a replica's stores and peer port without starting it. It writes only tables and temporary objects, so its cluster may be
- * running.
+ * Tries a replica's stores, keys and peer port without starting it. It writes only tables and temporary objects, so its cluster
+ * may be running.
  */
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -18,6 +18,7 @@ import { resolveOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { Ledger, withoutSocketPaths } from "../discovery/ledger/ledger.ts";
 import { StoreProbe } from "../discovery/ledger/store-probe.ts";
+import { checkDeploymentKeys } from "../discovery/startup/deployment-keys.ts";
 
 /** Checks that run at the same time publish their addresses under this cluster ID. */
 const CHECK_CLUSTER_ID = "0000000000000000";
@@ -49,6 +50,8 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }:
       if (bucket === buckets[0] && flaw !== undefined) throw new Error(`${bucket.url} ${flaw}; use another server for discovery`);
       yield `${bucket.url} is readable and writable${flaw === undefined ? ", and its conditional writes are atomic" : ""}`;
     }
+    const backupStore = backup && { bucket: buckets.at(-1)!, encryptionKey: backup.location.encryptionKey };
+    await checkDeploymentKeys({ ledger: new Ledger(buckets[0]!), backup: backupStore, node, clock, random });
     const greet = (socket: Socket): void => void socket.on("error", () => {}).end(advertise, () => socket.destroy());
     for (const endpoint of parseMemberEndpoints(listen ?? "") ?? [])
       servers.push(...(await listenAt(() => createServer(greet), endpoint).catch(rejectPort)).servers);

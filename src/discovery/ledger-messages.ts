@@ -3,6 +3,7 @@ import type { Win } from "../core/raft/configuration.ts";
 import type { Tiebreak } from "../core/raft/tiebreak.ts";
 
 export const OWN_PREFIX_ADVICE = "give this deployment keys of its own, and add prefix=NAME to its discovery and backup URLs";
+export const POSSIBLE_COPY_ADVICE: string = `If it is a copy or branch of another deployment's database, ${OWN_PREFIX_ADVICE}`;
 
 /** The part of a node's status that asks the replica to act. */
 export interface LedgerRequests {

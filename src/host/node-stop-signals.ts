@@ -188,8 +188,8 @@ class ProcessStopSignals implements StopSignals {
   }
 
   /**
-   * A handler may remove all listeners to restore the default action, with which the next signal would kill the process. This runs
-   * before Node.js's own listener, which would uninstall the native handler.
+   * A handler may remove all listeners to restore the default action, with which the next signal would kill the process. This
+   * runs before Node.js's own listener, which would uninstall the native handler.
    */
   #keepListening(): void {
     const emitter: NodeJS.EventEmitter = process;

@@ -1,7 +1,7 @@
 /** The alarms and warnings of a member, for its status and its diagnostics. */
 import { dateOf } from "../host/clock.ts";
 import { unencryptedBackupWarning } from "./backup-messages.ts";
-import type { Recovery, Redundancy } from "../discovery/ledger-messages.ts";
+import { POSSIBLE_COPY_ADVICE, type Recovery, type Redundancy } from "../discovery/ledger-messages.ts";
 import type { MembersState, NodeInspection, NodeStatus } from "./messages.ts";
 import { WARNING_PHRASES } from "./warning-kinds.ts";
 
@@ -77,7 +77,7 @@ export function describeRecovery(recovery: Recovery): string {
   if (recovery.isAfterFailover === true)
     return (
       `${WARNING_PHRASES.failover}, or was restored or copied. This cluster continues from the seal of ${lostCluster}; ` +
-      `if the service ran again after ${end}, those writes are lost`
+      `if the service ran again after ${end}, those writes are lost. ${POSSIBLE_COPY_ADVICE}`
     );
   const prefix = `${WARNING_PHRASES.recovery} ${lostCluster} at ${time(recoveredAtMs)}`;
   if (source === "none") return `${prefix}; no copy survived, so all of its data is lost`;

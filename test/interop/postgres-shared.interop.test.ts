@@ -1,6 +1,8 @@
 /** Discovery in a database that others share, migrate and copy. */
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
+import { run as runCli } from "../../src/cli/test/run-cli.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
 import { createPostgresStore } from "../../src/postgres.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
 import { openHostedDatabase, poll, untilRedundant, warningsOf } from "../support/postgres-replicas.ts";
@@ -22,6 +24,21 @@ async function fork(context: TestContext, primary: PostgresServer): Promise<Post
   await standby.stopReplication();
   await standby.promote();
   return standby;
+}
+
+/** Returns what `check deployment` prints on stderr, with one key for both purposes. */
+async function checkDeployment(url: string, key: string, backupUrl = url): Promise<string> {
+  const [port] = await freePorts(1);
+  const environment = {
+    D_ENGINE_DISCOVERY: url,
+    D_ENGINE_BACKUP_URL: backupUrl,
+    D_ENGINE_JOIN_KEY: key,
+    D_ENGINE_BACKUP_ENCRYPTION_KEY: key,
+    D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${port}`,
+  };
+  const { code, stderr } = await runCli(["check", "deployment"], { environment });
+  assert.equal(code === 0, stderr === "", stderr);
+  return stderr;
 }
 
 describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrency: 4 }, () => {
@@ -116,22 +133,32 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     assert.doesNotMatch(lost.warnings, /failed over/);
     const [continued, restarted] = await Promise.all([run(withFirst.url), run(withoutAny.url)]);
     for (const next of [continued, restarted]) assert.ok(next.fencingToken > lost.fencingToken && next.jobToken > lost.jobToken);
-    assert.match(continued.warnings, /has failed over while no replica ran.*those writes are lost/);
+    assert.match(continued.warnings, /has failed over while no replica ran.*those writes are lost.*add prefix=NAME/);
   });
 
   test("a replica with its own keys on a copy of the database names the remedy, which works", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
-    const production = await replicas.open(url, { backup: { url, ...PRODUCTION_KEYS } });
+    const production = await replicas.open(url, { backup: { url, ...PRODUCTION_KEYS }, joinKey: PRODUCTION_KEYS.encryptionKey });
     const ofRunning = await fork(context, server);
     await production.put("k", "1");
-    const openStaging = (address: string) =>
-      replicas.open(address, { backup: { url: address, encryptionKey: "s".repeat(32) }, joinKey: "s".repeat(32) });
+    const key = "s".repeat(32);
+    const env = { D_ENGINE_BACKUP_ENCRYPTION_KEY: key };
+    const openStaging = (address: string, backupUrl = address) =>
+      replicas.open(address, { backup: { url: backupUrl }, joinKey: key, env });
     await assert.rejects(openStaging(ofRunning.url), { code: "UNAUTHENTICATED", message: COPY });
+    assert.match(await checkDeployment(ofRunning.url, key), COPY);
+    assert.equal(await checkDeployment(url, PRODUCTION_KEYS.encryptionKey), "");
     await production.close();
     const ofSealed = await fork(context, server);
     await assert.rejects(openStaging(ofSealed.url), { code: "INVALID_ARGUMENT", message: /appears to be a copy/ });
     await assert.rejects(openStaging(url), { code: "INVALID_ARGUMENT", message: COPY });
-    assert.equal(await (await openStaging(`${ofSealed.url}?prefix=staging`)).get("k"), undefined);
+    assert.match(await checkDeployment(ofSealed.url, key), COPY);
+    assert.equal(await checkDeployment(url, PRODUCTION_KEYS.encryptionKey), "");
+    const prefixed = `${ofSealed.url}?prefix=staging`;
+    const message = /the backup URL lacks the parameter prefix=staging/;
+    await assert.rejects(openStaging(prefixed, ofSealed.url), { code: "INVALID_ARGUMENT", message });
+    assert.match(await checkDeployment(prefixed, key, ofSealed.url), message);
+    assert.equal(await (await openStaging(prefixed)).get("k"), undefined);
   });
 
   for (const keepsEpoch of [false, true])

@@ -13,6 +13,7 @@ import { isLastRun } from "../ledger/run-claim.ts";
 import { DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
 import { copyError } from "../node/twins.ts";
 import type { Replica } from "../running/replica.ts";
+import { checkBackupOwner } from "./backup-owner.ts";
 import { ClusterMonitor } from "./cluster-monitor.ts";
 import { expectedCluster, nextAction, nextActionWithoutLedger } from "./next-action.ts";
 import type { Action, ClaimReason, Facts, Observations, Read } from "./next-action.ts";
@@ -222,6 +223,7 @@ class ClusterDiscovery {
       case "open":
         return this.#starter.start(newest, identity);
       case "prepare":
+        if (newest === undefined) await this.#context.waitUnlessMisconfigured(checkBackupOwner(ledger, host.backup?.bucket));
         return this.#next!.prepare(newest, { restoreToMs, sealedState });
       case "claim":
         return this.#claim(action.reason, observed);

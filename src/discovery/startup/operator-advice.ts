@@ -1,7 +1,7 @@
 /** The messages that say why a starting replica waits or fails because of the ledger, and what an operator can do about it. */
 import { EngineError } from "../../errors.ts";
 import { isJoinKeyMismatch } from "../../transport/socket-errors.ts";
-import { OWN_PREFIX_ADVICE } from "../ledger-messages.ts";
+import { OWN_PREFIX_ADVICE, POSSIBLE_COPY_ADVICE } from "../ledger-messages.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
 import { expectedCluster, type FailureReason, type Observations, type WaitReason } from "./next-action.ts";
 
@@ -32,7 +32,10 @@ export function describeWait(reason: WaitReason, observed: Observations, { ledge
         "for the copies of survivors and for old locks to expire"
       );
     case "failover":
-      return `${ledgerUrl} has failed over since the last seal, and may have forgotten a cluster that is running`;
+      return (
+        `${ledgerUrl} has failed over since the last seal, and may have forgotten a cluster that is running. ` +
+        POSSIBLE_COPY_ADVICE
+      );
     case "leasedElsewhere":
       return (
         `${ledgerUrl} has failed over, or was restored or copied. Cluster ${clusterId} uses ifQuorumLost: "recover", ` +
@@ -111,7 +114,7 @@ export function describeVanished(clusterId: string, loss: string): string {
 export function describePossibleCopy(ledgerUrl: string, clusterId: string): string {
   return (
     `${ledgerUrl} was copied or restored, or has failed over, since cluster ${clusterId} last wrote to it. ` +
-    `If it is a copy or branch of another deployment's database, ${OWN_PREFIX_ADVICE}`
+    POSSIBLE_COPY_ADVICE
   );
 }
 
@@ -130,7 +133,19 @@ export function otherDeploymentError(error: EngineError, ledgerUrl: string, { ha
     : `the cluster in ${ledgerUrl} has another ${key}. If that is another deployment's, because the database is shared, ` +
       `or is a copy or branch of its database, ${OWN_PREFIX_ADVICE}`;
   const variable = error.code === "UNAUTHENTICATED" ? "D_ENGINE_JOIN_KEY" : "D_ENGINE_BACKUP_ENCRYPTION_KEY";
-  return new EngineError(error.code, `${message}. Otherwise, correct ${variable}`, error.details, { cause: error });
+  const reason = `${message}. Otherwise, correct ${variable}`;
+  // The CLI words an invalid argument anew, from its reason.
+  const details = EngineError.is(error, "INVALID_ARGUMENT") ? { ...error.details, reason } : error.details;
+  return new EngineError(error.code, reason, details, { cause: error });
+}
+
+/** Returns undefined unless the two URLs lead to one database, and only one of them has a prefix. */
+export function describeLonePrefix(ledgerUrl: string | undefined, backupUrl: string | undefined): string | undefined {
+  const describe = (url: string | undefined, name: string, other: string | undefined): string | undefined =>
+    other?.startsWith(`${url}?prefix=`) === true
+      ? `the ${name} URL lacks the parameter ${other.slice(`${url}?`.length)}; add it, so that both URLs name the same deployment`
+      : undefined;
+  return describe(backupUrl, "backup", ledgerUrl) ?? describe(ledgerUrl, "discovery", backupUrl);
 }
 
 function abandonOption(clusterId: string): string {

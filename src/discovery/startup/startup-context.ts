@@ -6,6 +6,7 @@ import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts
 import type { Ledger } from "../ledger/ledger.ts";
 import { StoreVerifier } from "../ledger/store-verifier.ts";
 import type { ReplicaContext } from "../running/replica.ts";
+import { describeLonePrefix } from "./operator-advice.ts";
 import type { PredecessorReader, PredecessorReaderOptions } from "./predecessor-reader.ts";
 import { ReplicaDirectory, type InitialMember, type ReplicaDisk } from "./replica-directory.ts";
 import { describeBootstrap, WaitReporter, type WaitReporterHost } from "./wait-reporter.ts";
@@ -36,7 +37,11 @@ export class StartupContext {
   constructor(host: DiscoveryHost) {
     const { node, discovery, disk, ledger } = host;
     this.host = host;
-    this.waits = new WaitReporter(host, describeBootstrap(discovery, disk.path));
+    this.waits = new WaitReporter(
+      host,
+      describeBootstrap(discovery, disk.path),
+      describeLonePrefix(ledger?.url, host.backup?.bucket.url),
+    );
     this.directory = new ReplicaDirectory(disk, host.random);
     this.store = ledger && new StoreVerifier({ ...host, bucket: ledger.bucket });
     const name = node.name || node.defaultName;

@@ -70,19 +70,45 @@ interface Cause {
   readonly isRoutine?: boolean;
 }
 
+/** What the earlier statuses of a waiting node have shown. */
+class NodeHistory {
+  /** When it last was admitted, had a leader, or lost a peer. */
+  changedAt = Number.NEGATIVE_INFINITY;
+  /** Whether a leader has admitted or led it, so that the addresses are known to work. */
+  hasMetLeader = false;
+  #last: NodeStatus | undefined;
+
+  record(status: NodeStatus, now: number): void {
+    const last = this.#last ?? status;
+    this.#last = status;
+    const isAdmitted = status.clusterId !== last.clusterId;
+    this.hasMetLeader ||= isAdmitted || status.leader !== undefined;
+    if (isAdmitted || last.leader !== undefined || status.peerProblems.length > last.peerProblems.length) this.changedAt = now;
+  }
+
+  /** Returns whether evidence of a leader from this time is newer than the change, which may have been the leader's death. */
+  isCurrent(evidenceAt: number): boolean {
+    // A poll finds a heartbeat that was written up to one interval earlier.
+    return evidenceAt > this.changedAt + DISCOVERY_POLL_MS_MAX;
+  }
+}
+
 export class WaitReporter {
   readonly #host: WaitReporterHost;
   readonly #startedAt: number;
   readonly #bootstrapAdvice: string;
+  readonly #settingsAdvice: string | undefined;
   readonly #causes = new Map<string, { since: number; loggedAt: number; warnedAt: number }>();
   readonly #silence: Timer;
   #last: Cause | undefined;
   #rejection = { problem: "", at: Number.NEGATIVE_INFINITY };
 
-  constructor(host: WaitReporterHost, bootstrapAdvice: string) {
+  /** `settingsAdvice` names a likely mistake in the settings, which any cause may stem from. */
+  constructor(host: WaitReporterHost, bootstrapAdvice: string, settingsAdvice?: string) {
     this.#host = host;
     this.#startedAt = host.clock.now();
     this.#bootstrapAdvice = bootstrapAdvice;
+    this.#settingsAdvice = settingsAdvice;
     this.#silence = host.clock.setTimer(DISCOVERY_SILENCE_MS_MAX, () => {
       const message =
         `still starting after ${DISCOVERY_SILENCE_MS_MAX / 1_000} seconds, ` +
@@ -98,7 +124,8 @@ export class WaitReporter {
 
   /** Call this repeatedly for as long as the cause lasts. */
   report(cause: Cause): void {
-    const { reason, key = reason, patienceMs = DISCOVERY_PATIENCE_MS, minMs = DISCOVERY_CAUSE_MS_MIN, isRoutine } = cause;
+    const { key = cause.reason, patienceMs = DISCOVERY_PATIENCE_MS, minMs = DISCOVERY_CAUSE_MS_MIN, isRoutine } = cause;
+    const reason = this.#settingsAdvice === undefined ? cause.reason : `${cause.reason}. Note that ${this.#settingsAdvice}`;
     const now = this.#host.clock.now();
     this.#last = cause;
     const times = this.#causes.get(key) ?? { since: now, loggedAt: Number.NEGATIVE_INFINITY, warnedAt: Number.NEGATIVE_INFINITY };
@@ -134,7 +161,9 @@ export class WaitReporter {
 
   /** Reports why the node is not ready, until the returned function is called. */
   watchNode(inspect: () => WaitingNode): () => void {
-    return this.#repeat(() => this.#diagnose(inspect()));
+    const history = new NodeHistory();
+    history.record(inspect().status, this.#host.clock.now());
+    return this.#repeat(() => this.#diagnose(inspect(), history));
   }
 
   /** A cause that is interrupted starts over. */
@@ -178,8 +207,9 @@ export class WaitReporter {
     return this.#host.clock.now() < leaderAt + LEADER_SILENCE_MS / 2;
   }
 
-  #diagnose({ status, join, cluster }: WaitingNode): Cause {
+  #diagnose({ status, join, cluster }: WaitingNode, history: NodeHistory): Cause {
     const now = this.#host.clock.now();
+    history.record(status, now);
     const name = `cluster ${cluster?.clusterId ?? status.clusterId}`;
     if (status.isSealed === true)
       return { reason: "this member sealed its cluster, and must finish uploading the backup", patienceMs: LEADER_SILENCE_MS };
@@ -195,12 +225,12 @@ export class WaitReporter {
     }
     const rejection = status.peerProblems.find((each) => each.includes(JOIN_REJECTION));
     if (rejection !== undefined) return { key: "rejection", reason: rejection, isRoutine: true };
-    const cause = this.#diagnoseNoLeader({ status, join, cluster }, name);
+    const cause = this.#diagnoseNoLeader({ status, join, cluster }, name, history);
     return copyAdvice === undefined ? cause : { ...cause, reason: `${copyAdvice}. Otherwise, ${cause.reason}` };
   }
 
   /** Explains a node that no peer has rejected, and that has no leader nevertheless. `name` names the cluster. */
-  #diagnoseNoLeader({ status, join, cluster }: WaitingNode, name: string): Cause {
+  #diagnoseNoLeader({ status, join, cluster }: WaitingNode, name: string, history: NodeHistory): Cause {
     const { clock, node } = this.#host;
     const now = clock.now();
     const hasJoined = status.clusterId !== "";
@@ -216,7 +246,8 @@ export class WaitReporter {
     if (cluster?.advice !== undefined) return { key: "vanished", reason: cluster.advice, minMs: 0 };
     if (cluster === undefined)
       return { key: "quorum", reason: `${name} has no quorum, or has not been found yet${details}. ${advice}`, isRoutine: true };
-    if (hasJoined && !isDialOnly(node) && now < cluster.reachedAt + 2 * DISCOVERY_POLL_MS_MAX) {
+    const reachesCluster = history.isCurrent(cluster.reachedAt) && now < cluster.reachedAt + 2 * DISCOVERY_POLL_MS_MAX;
+    if (hasJoined && !isDialOnly(node) && reachesCluster) {
       const reason =
         `${name} is running with a quorum, and this replica reaches it, ` +
         `but its leader does not reach this replica at ${own}. ${advice}. ` +
@@ -225,15 +256,16 @@ export class WaitReporter {
     }
     if (!hasJoined && problems.length === 0)
       return { reason: `${name} has not admitted this replica yet`, patienceMs: LEADER_SILENCE_MS, isRoutine: true };
-    const hasLeader = this.#hasLeader(cluster);
+    const hasLeader = history.isCurrent(cluster.leaderAt) && this.#hasLeader(cluster);
     const abandoning =
       `${name} is to be abandoned (D_ENGINE_ABANDON_CLUSTER), ` +
       `but must first show no leader for ${LEADER_SILENCE_MS / 1_000} seconds, so this start takes about 40`;
     if (cluster.isAbandoned === true && !hasLeader) return { reason: abandoning };
+    const silenceAdvice = history.hasMetLeader ? "This replica has reached its leader before, so that may have stopped" : advice;
     const reason = hasLeader
       ? `${name} is running with a quorum, so nothing may replace it, ` +
         `but this replica has no connection to its leader${details}. ${advice}`
-      : `${name} has no reachable leader${details}; watching it for ${LEADER_SILENCE_MS / 1_000} seconds. ${advice}`;
+      : `${name} has no reachable leader${details}; watching it for ${LEADER_SILENCE_MS / 1_000} seconds. ${silenceAdvice}`;
     // While some peer responds, the rest may be stale addresses, and the cluster may be electing a leader or being sealed.
     const isCutOff = problems.length >= (hasJoined ? 1 : join.length);
     const patienceMs = isCutOff ? DISCOVERY_PATIENCE_MS : LEADER_SILENCE_MS;

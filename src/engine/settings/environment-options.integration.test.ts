@@ -89,6 +89,7 @@ test("Engine.open and serve derive the same options from every variable", async 
     D_ENGINE_RESTORE_TO: "2026-03-01T14:02:00Z",
     D_ENGINE_ZONE: "a",
     D_ENGINE_IF_QUORUM_LOST: "recover",
+    D_ENGINE_BACKUP_SYNCHRONOUS_FOR: "30s",
   };
   environments.push({ ...unlisted, ...discovery, D_ENGINE_JOIN_KEY: KEY });
   for (const env of environments) {

@@ -44,7 +44,10 @@ export async function openWithVariables<T>(
   } catch (error) {
     if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
     // Name the variables, because the invalid option may come from one of them and not from the application's code.
-    throw invalidArgument(error.details.argument, `${error.details.reason} (the environment sets ${used.join(", ")})`);
+    const note = ` (the environment sets ${used.join(", ")})`;
+    // The message may have advice that the reason lacks.
+    const details = { ...error.details, reason: error.details.reason + note };
+    throw new EngineError("INVALID_ARGUMENT", error.message + note, details, { cause: error.cause });
   }
 }
 
