@@ -134,6 +134,8 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     const [continued, restarted] = await Promise.all([run(withFirst.url), run(withoutAny.url)]);
     for (const next of [continued, restarted]) assert.ok(next.fencingToken > lost.fencingToken && next.jobToken > lost.jobToken);
     assert.match(continued.warnings, /has failed over while no replica ran.*those writes are lost.*add prefix=NAME/);
+    // Otherwise a second failover, which loses this run too, could start below it.
+    assert.ok(continued.fencingToken < Date.now() * 1_000, "a recovery has left the revision ahead of the clock");
   });
 
   test("a replica with its own keys on a copy of the database names the remedy, which works", async (context) => {

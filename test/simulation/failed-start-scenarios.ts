@@ -29,6 +29,15 @@ function namesOf({ bucket }: SimDeployment, pattern: RegExp): readonly string[] 
   return [...bucket.objects.keys()].filter((name) => pattern.test(name));
 }
 
+/** Holds back the newest cluster's own heartbeats whose text matches, while its backup keeps working. */
+function holdHeartbeats({ bucket, claims }: SimDeployment, pattern: RegExp): void {
+  const { clusterId } = claims.at(-1)!;
+  bucket.holds = (_, name, bytes) => {
+    const text = new TextDecoder().decode(bytes);
+    return name.includes(`heartbeats/${clusterId}`) && text.includes('"author"') && pattern.test(text);
+  };
+}
+
 function assertNoLoss({ claims }: SimDeployment): void {
   assert.ok(
     claims.every(({ recovery, revision }) => recovery === undefined && revision < 1e6),
@@ -82,6 +91,81 @@ export const SCENARIOS: Scenarios = {
     if (deployment.bucket.failureRate === 0) assert.ok(namesOf(deployment, /\/base_/).length <= 2, "the bases accumulate");
   },
 
+  "a crash loop on one disk renews the period, so its rollback continues on another": async (seed) => {
+    const deployment = await deploy(1, { ...withDefaults(seed), maxRequestGapMs: 600 });
+    const [{ disk }] = deployment.running as [SimReplica];
+    for (let start = 0; start < 4; start++) {
+      killAll(deployment);
+      const replica = deployment.start({ disk });
+      await deployment.until("it has restarted", () => replica.engine !== undefined);
+      await deployment.scheduler.advance(20_000);
+    }
+    killAll(deployment);
+    await expectStart(deployment, 10_000);
+    await deployment.settle();
+    assertNoLoss(deployment);
+  },
+
+  "a first base that takes longer than the period does not use it up": async (seed) => {
+    const deployment = new SimDeployment({ ...withDefaults(seed), synchronousForMs: 5_000 });
+    deployment.bucket.rejectedNames = /\/base_/;
+    const replica = deployment.start();
+    await deployment.scheduler.advance(10_000);
+    assert.equal(replica.engine, undefined);
+    deployment.bucket.rejectedNames = undefined;
+    await deployment.until("it is open", () => replica.engine !== undefined);
+    await deployment.scheduler.advance(2_000);
+    killAll(deployment);
+    await expectStart(deployment, 10_000);
+    await deployment.settle();
+  },
+
+  "a replica that was joining as the only voter died continues as soon as a new one would": async (seed) => {
+    const deployment = await deploy(1, withDefaults(seed));
+    const [leader] = deployment.running as [SimReplica];
+    const joiner = deployment.start();
+    await deployment.scheduler.advance(0);
+    while (joiner.raft()?.leader === undefined) await deployment.scheduler.advance(1);
+    deployment.crash(leader);
+    await deployment.until("it has resumed the cluster", () => deployment.claims.length === 2 || !joiner.process.alive, 15_000);
+  },
+
+  "a timeline that is being deleted is not taken for one without writes": async (seed) => {
+    for (let deletions = 1; deletions <= 3; deletions++) {
+      const deployment = await deploy(1, withDefaults(seed));
+      const { bucket, scheduler } = deployment;
+      await scheduler.advance(2_000);
+      deployment.isIdle = true;
+      killAll(deployment);
+      const first = deployment.claims[0]!.clusterId;
+      let remaining = deletions;
+      bucket.holds = (operation, name) => operation === "delete" && name.startsWith(first) && remaining-- <= 0;
+      await expectStart(deployment, 10_000);
+      killAll(deployment);
+      // This is what a replica sees that has listed the second timeline just before its base was stored.
+      for (const name of namesOf(deployment, /\/base_/)) if (!name.startsWith(first)) bucket.objects.delete(name);
+      await expectWaiting(deployment, [deployment.start()], /lacks some of them/);
+    }
+  },
+
+  "a delayed heartbeat does not lengthen the lease": async (seed) => {
+    const deployment = await deploy(1, withDefaults(seed));
+    const { bucket, scheduler } = deployment;
+    const [replica] = deployment.running as [SimReplica];
+    deployment.isIdle = true;
+    // Slow reads ask for a long silence, but those heartbeats arrive only after their numbers were used and deleted.
+    bucket.extraLatencyMs = 700;
+    holdHeartbeats(deployment, /"silenceMs":(?!5000\b)/);
+    while (bucket.held.length === 0) await scheduler.advance(10);
+    bucket.extraLatencyMs = 0;
+    await scheduler.advance(6_000);
+    bucket.release();
+    await scheduler.advance(200);
+    isolate(deployment, [replica]);
+    await scheduler.advance(5_000);
+    assert.ok(!replica.raft()!.ready, "two clusters may serve: the lease outlasts the newest heartbeat's silence");
+  },
+
   "no replica accepts a write before a slow first base is stored": async (seed) => {
     const deployment = new SimDeployment(withDefaults(seed));
     const { bucket, scheduler } = deployment;
@@ -95,7 +179,7 @@ export const SCENARIOS: Scenarios = {
   },
 
   "a cluster that is cut off or paused stops before its successor starts, and its lock has no second holder": async (seed) => {
-    for (const fault of ["isolated", "paused"]) {
+    for (const fault of ["isolated", "isolated except from its backup", "paused"]) {
       const deployment = await deploy(2, { ...withDefaults(seed), maxRequestGapMs: 400, clockDrift: 0.04 });
       const { scheduler, random, network, bucket } = deployment;
       const old = deployment.running;
@@ -103,12 +187,19 @@ export const SCENARIOS: Scenarios = {
       deployment.onOpened(old[0]!, old[0]!.engine!);
       await scheduler.advance(random.between(500, 3_000));
       isolate(deployment, old);
+      if (fault.endsWith("backup")) {
+        bucket.cutOff.clear();
+        // A heartbeat, and the check for a successor, each begin with one of these.
+        bucket.stall = (operation, process) =>
+          /list|has/.test(operation) && old.some((replica) => replica.process === process) ? "before" : undefined;
+      }
       if (fault === "paused") for (const { process } of old) process.pause();
       const successor = await expectStart(deployment, 10_000);
       await expectWrite(deployment, successor, 1_000);
       for (const { process } of old) process.resume();
       await scheduler.advance(random.between(0, 5_000));
       bucket.cutOff.clear();
+      bucket.stall = undefined;
       network.heal();
       await deployment.until("the old replicas have stopped", () => old.every(({ process }) => !process.alive));
       for (const { disk } of old) deployment.start({ disk });
@@ -199,6 +290,18 @@ export const SCENARIOS: Scenarios = {
     await expectWaiting(deployment, [deployment.start()], /ABANDON_CLUSTER/);
   },
 
+  "a cluster that fails to record the end of its period stays synchronous": async (seed) => {
+    const deployment = await deploy(1, { ...withDefaults(seed), synchronousForMs: 3_000 });
+    holdHeartbeats(deployment, /^(?!.*"synchronous")/);
+    while (deployment.bucket.held.length === 0) await deployment.scheduler.advance(10);
+    deployment.bucket.rejectedNames = /\/log_/;
+    await deployment.scheduler.advance(1_000);
+    killAll(deployment);
+    deployment.bucket.rejectedNames = undefined;
+    await expectStart(deployment, 10_000);
+    await deployment.settle();
+  },
+
   "a cluster that is killed or cut off as its period ends is resumed without loss, or not at all": async (seed) => {
     for (let offsetMs = 0; offsetMs < 3_000; offsetMs += 250) {
       const deployment = await deploy(1, { ...withDefaults(seed), synchronousForMs: 2_000 });
@@ -214,14 +317,16 @@ export const SCENARIOS: Scenarios = {
   },
 
   "a replica does not resume from a backup that lacks a part of the tail, or belongs elsewhere": async (seed) => {
-    for (const isEmptied of [false, true]) {
+    for (const fault of ["missing", "damaged", "emptied"]) {
       const deployment = await deploy(1, withDefaults(seed));
       const { bucket, scheduler } = deployment;
       bucket.rejectedNames = /\/log_/;
       await scheduler.advance(3_000);
       killAll(deployment);
-      const lost = isEmptied ? namesOf(deployment, /^(?!discovery)/) : namesOf(deployment, /\/tail\/\d/).slice(-4, -3);
-      for (const name of lost) bucket.objects.delete(name);
+      const lost = fault === "emptied" ? namesOf(deployment, /^(?!discovery)/) : namesOf(deployment, /\/tail\/\d/).slice(-4, -3);
+      for (const name of lost)
+        if (fault === "damaged") bucket.objects.set(name, bucket.objects.get(name)!.subarray(0, -1));
+        else bucket.objects.delete(name);
       await expectWaiting(deployment, [deployment.start()], /lacks some of them/);
     }
   },

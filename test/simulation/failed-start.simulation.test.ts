@@ -5,7 +5,8 @@ import { testMutants, testScenarios } from "./scenario-tests.ts";
 
 const RECORDER = "discovery/running/heartbeat-recorder.ts";
 const READER = "discovery/startup/predecessor-reader.ts";
-const LOSES = /was lost|issued twice/;
+/** A successor either lacks a write, or finds the gap in the tail. */
+const LOSES = /was lost|issued twice|lacks some of them/;
 
 // The short form leaves out the exhaustive one.
 testScenarios(Object.fromEntries(Object.entries(SCENARIOS).filter(([name]) => !IS_SHORT || !name.includes("at every step"))));
@@ -26,13 +27,13 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
   [
     "the lease outlasts the silence",
     "a cluster that is cut off or paused",
-    /two clusters|stale read/,
+    /two clusters|was lost/,
     [RECORDER, "(synchronous?.silenceMs ?? LEADER_SILENCE_MS) : 0", "LEADER_SILENCE_MS : 0"],
   ],
   [
     "a deposed leader's entries win",
     "leaders are deposed",
-    /was lost|issued twice|lacks some/,
+    LOSES,
     ["backup/log-tail.ts", "a.term - b.term ||", "b.term - a.term ||"],
   ],
   [
@@ -49,7 +50,7 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
   ],
   [
     "a leader ends the period before it has recorded that",
-    "a cluster that is killed or cut off as",
+    "a cluster that fails to record",
     LOSES,
     [RECORDER, "isSynchronous: synchronous !== undefined", "isSynchronous: (synchronous?.remainingMs ?? 0) > 1_200"],
   ],
@@ -63,6 +64,18 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
     "an empty backup counts as a cluster without writes",
     "a replica does not resume",
     /started although|was lost/,
-    [READER, "if (!names.includes(tailMarkerName(clusterId))) return undefined;", ""],
+    [READER, "bucket.has(tailMarkerName(clusterId))", "Promise.resolve(true)"],
+  ],
+  [
+    "the marker is deleted last",
+    "a timeline that is being deleted",
+    /started although|was lost/,
+    ["discovery/running/sealed-timelines.ts", "Number(b === marker) - Number(a === marker)", "0"],
+  ],
+  [
+    "a heartbeat that is not the newest lengthens the lease",
+    "a delayed heartbeat",
+    /two clusters/,
+    [RECORDER, "silenceMs > this.#confirmedSilenceMs ||", ""],
   ],
 ]);

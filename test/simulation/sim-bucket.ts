@@ -30,6 +30,9 @@ export class SimBucket {
   readonly cutOff: Set<FaultyProcess> = new Set();
   /** Selects the requests that never get a response, and says whether they take effect. */
   stall: ((operation: string, process: FaultyProcess) => "before" | "after" | undefined) | undefined;
+  /** Selects the writes and deletions that are sent only once release() is called. */
+  holds: ((operation: "create" | "delete", name: string, bytes?: Uint8Array) => boolean) | undefined;
+  readonly held: (() => void)[] = [];
   /** When a stalled request times out. By default it never does. */
   stallTimeoutMs: number | undefined;
   /** Objects get their timestamps from the host that stores them, as on some shared file systems. */
@@ -52,6 +55,15 @@ export class SimBucket {
 
   constructor(random: SimRandom) {
     this.#random = random;
+  }
+
+  release(): void {
+    this.holds = undefined;
+    for (const send of this.held.splice(0)) send();
+  }
+
+  #unlessHeld<T>(isHeld: boolean | undefined, send: () => Promise<T>): Promise<T> {
+    return isHeld === true ? new Promise((resolve) => this.held.push(() => resolve(send()))) : send();
   }
 
   /**
@@ -127,7 +139,13 @@ export class SimBucket {
     return {
       url: "s3://simulated",
       create: (name, bytes) =>
-        send("create", () => store(name, bytes), bytes.length <= this.maxObjectBytes && this.rejectedNames?.test(name) !== true),
+        this.#unlessHeld(this.holds?.("create", name, bytes), () =>
+          send(
+            "create",
+            () => store(name, bytes),
+            bytes.length <= this.maxObjectBytes && this.rejectedNames?.test(name) !== true,
+          ),
+        ),
       get: (name) => send("get", () => objects().get(name)),
       has: (name) => send("has", () => objects().has(name)),
       list: async (prefix, visit) => {
@@ -140,7 +158,7 @@ export class SimBucket {
         );
         for (const object of listed) visit(object);
       },
-      delete: (name) => send("delete", () => void objects().delete(name)),
+      delete: (name) => this.#unlessHeld(this.holds?.("delete", name), () => send("delete", () => void objects().delete(name))),
       close: () => {},
       ...(this.usesHostClocks ? { clockId: () => `${process?.machine.name} ${process?.machine.wallOffsetMs}` } : {}),
     };

@@ -29,6 +29,7 @@ test("a heartbeat that starts as the engine closes leaves no unhandled rejection
     verifyLedger: () => Promise.resolve(true),
     onRecorded: () => assert.fail("nothing can be recorded"),
     onTooSlow: () => {},
+    onAsynchronous: () => {},
     onFenced: () => {},
     onLeasedElsewhere: () => {},
     onSecondLeader: () => {},

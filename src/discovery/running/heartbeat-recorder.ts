@@ -47,6 +47,8 @@ export interface HeartbeatRecorderOptions {
   onLeasedElsewhere(): void;
   /** Called if the synchronous period is to end early. */
   onTooSlow(): void;
+  /** Called when this leader has ended it. */
+  onAsynchronous(): void;
   /** Called if this leader has a quorum, but another one that outranks it keeps recording heartbeats. */
   onSecondLeader(): void;
 }
@@ -84,6 +86,10 @@ export class HeartbeatRecorder {
   #rival: Rival | undefined;
   /** When this leader ends the synchronous period. */
   #synchronousUntil: { readonly term: number; readonly at: number } | undefined;
+  /** Whether the application has the engine. Until then the period does not run, because the release may yet fail to start. */
+  #isOpen = false;
+  /** The longest silence that this leader has seen in the newest heartbeat. No later heartbeat has a shorter one. */
+  #confirmedSilenceMs = SYNCHRONOUS_SILENCE_MS_MIN;
   /** How long the last read of the newest heartbeat took, and how many in a row have been too slow. */
   #readMs = Number.POSITIVE_INFINITY;
   #slowReads = 0;
@@ -97,10 +103,12 @@ export class HeartbeatRecorder {
   /** Called after a failover of the bucket, which may have lost the last heartbeat. */
   forgetLast(): void {
     this.#last = undefined;
+    this.#confirmedSilenceMs = SYNCHRONOUS_SILENCE_MS_MIN;
   }
 
-  /** Called when the application gets the engine of a new cluster, however long its first base has taken. */
-  restartSynchronousPeriod(): void {
+  /** Called when the application gets the engine. */
+  onOpen(): void {
+    this.#isOpen = true;
     this.#synchronousUntil &&= { ...this.#synchronousUntil, at: this.#clock.now() + this.#options.synchronousForMs };
   }
 
@@ -173,9 +181,13 @@ export class HeartbeatRecorder {
       ...(epoch === undefined ? {} : { epoch, timeMs: Math.floor(this.#clock.wallNow()) }),
     };
     if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
-    // Such a record lets the node drop the lease, or commit without the backup.
-    const isRelaxing = synchronous === undefined && (!heartbeat.isLeased || newest?.synchronous !== undefined);
+    // Such a record lets the node hold the lease for longer, commit without the backup, or drop the lease.
+    const silenceMs = synchronous?.silenceMs ?? Number.POSITIVE_INFINITY;
+    const isRelaxing = silenceMs > this.#confirmedSilenceMs || (synchronous === undefined && !heartbeat.isLeased);
     if (renewsLease && !(await this.#confirm(ledger, heartbeat, { mustBeNewest: isRelaxing }))) return;
+    if (renewsLease && ledger === this.#options.getLedger())
+      this.#confirmedSilenceMs = Math.max(this.#confirmedSilenceMs, silenceMs);
+    if (period !== undefined && synchronous === undefined) this.#options.onAsynchronous();
     this.#last = { ...heartbeat, startedAt };
     const leaseMs = renewsLease ? CLUSTER_LEASE_SHARE * (synchronous?.silenceMs ?? LEADER_SILENCE_MS) : 0;
     const promises = { isLeased: heartbeat.isLeased, isSynchronous: synchronous !== undefined };
@@ -188,8 +200,10 @@ export class HeartbeatRecorder {
   #continuePeriod(period: SynchronousPeriod, term: number, read: ReadLatency): SynchronousPeriod | undefined {
     if (this.#status.ledgerRequests?.clusterLease === "unneeded") return undefined;
     const now = this.#clock.now();
-    if (this.#synchronousUntil?.term !== term)
-      this.#synchronousUntil = { term, at: now + Math.min(period.remainingMs, this.#options.synchronousForMs) };
+    const { synchronousForMs } = this.#options;
+    if (!this.#isOpen) this.#synchronousUntil = { term, at: now + synchronousForMs };
+    else if (this.#synchronousUntil?.term !== term)
+      this.#synchronousUntil = { term, at: now + Math.min(period.remainingMs, synchronousForMs) };
     const remainingMs = Math.ceil(this.#synchronousUntil.at - now);
     if (remainingMs <= 0) return undefined;
     this.#slowReads = read.idleMs > SYNCHRONOUS_READ_MS_MAX ? this.#slowReads + 1 : 0;

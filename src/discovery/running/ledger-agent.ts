@@ -101,6 +101,7 @@ export class LedgerAgent {
       onFenced: () => options.onEnded(),
       onLeasedElsewhere: () => options.onEnded("its database has failed over, and the cluster lease is bound to the old primary"),
       onTooSlow: () => this.#log("warn", TOO_SLOW, { url: this.ledger.url }),
+      onAsynchronous: () => this.#log("info", "the cluster has started up; writes no longer wait for the backup", {}),
       onSecondLeader: () => this.#onLost("this cluster has a second leader, probably on a copy of a data directory"),
     });
     internals.status.onUpdate = () => this.#wakeups.forEach((wakeup) => wakeup.notify());
@@ -154,8 +155,8 @@ export class LedgerAgent {
     void this.#repeat("verify the discovery bucket", () => store.poll());
   }
 
-  restartSynchronousPeriod(): void {
-    this.#heartbeats.restartSynchronousPeriod();
+  onOpen(): void {
+    this.#heartbeats.onOpen();
   }
 
   onClosing(): void {

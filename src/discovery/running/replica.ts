@@ -99,6 +99,11 @@ export class Replica implements Departure {
     status.log(...record);
   }
 
+  /** By the configuration that this member knows. */
+  get isVoter(): boolean {
+    return this.#members.some(({ id, role }) => id === this.engine.memberId && role === "voter");
+  }
+
   /** Whether this member had begun to leave before it restarted, or has replaced one that had. */
   get hasResigned(): boolean {
     const self = this.#members.find(({ id }) => id === this.engine.memberId);
@@ -141,7 +146,6 @@ export class Replica implements Departure {
   /** Called once the backup of a cluster that this replica has claimed has a base. */
   async onFirstBase(): Promise<void> {
     const { ledger, backup, generation } = this.#context;
-    this.#agent?.restartSynchronousPeriod();
     if (generation?.isResumed !== true || !Number.isFinite(backup!.retentionMs)) return;
     // The application may crash as soon as it runs.
     const deleting = deleteResumedTimelines(ledger!, backup!.bucket, generation.number);
@@ -156,6 +160,7 @@ export class Replica implements Departure {
   start(run: MemberRun): void {
     assert(!this.#isStarted, "the background work of a replica starts once");
     this.#isStarted = true;
+    this.#agent?.onOpen();
     this.#agent?.watchRun(run);
     this.#agent?.watchLeader();
     this.#agent?.watchStore(this.#context.store!);

@@ -1,7 +1,7 @@
 /** Applies the backup's retention period to the timelines that scaling to zero, recoveries and restores leave behind. */
 import { assert } from "../../core/assert.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
-import { isTailName } from "../../backup/log-tail.ts";
+import { isTailName, tailMarkerName } from "../../backup/log-tail.ts";
 import { isPartName } from "../../backup/timeline.ts";
 import type { Ledger } from "../ledger/ledger.ts";
 
@@ -64,6 +64,7 @@ async function listSome(bucket: Bucket, clusterId: string): Promise<readonly str
   await bucket.list(`${clusterId}/`, ({ name }) => {
     if (names.length < DISCOVERY_PRUNE_NAMES_MAX && (isPartName(name) || isTailName(name))) names.push(name);
   });
-  // Bases come first, so that an interrupted deletion leaves nothing that looks restorable.
-  return names.sort();
+  // The marker and the bases come first, so that an unfinished deletion leaves nothing that looks restorable, or unused.
+  const marker = tailMarkerName(clusterId);
+  return names.sort().sort((a, b) => Number(b === marker) - Number(a === marker));
 }

@@ -30,6 +30,8 @@ interface WatchedCluster {
 export class ClusterMonitor {
   /** Whether `abandonCluster` was used to replace a lost ledger. The cluster itself may be intact, so it is not abandoned. */
   hasReplacedLedger = false;
+  /** Whether the node that is starting has no vote yet. */
+  isLearner = false;
   readonly #context: StartupContext;
   #watched: WatchedCluster | undefined;
   #epoch: string | undefined;
@@ -133,7 +135,8 @@ export class ClusterMonitor {
     const { clock, discovery, node, backup, log } = host;
     const isAbandoned = clusterId === discovery.abandonCluster && !this.hasReplacedLedger;
     const getFencePolicy = (): FencePolicy => {
-      const resumes = backup && (directory.readIdentity()?.clusterId === clusterId ? "patiently" : "promptly");
+      const mayFormQuorum = directory.readIdentity()?.clusterId === clusterId && !this.isLearner;
+      const resumes = backup && (mayFormQuorum ? "patiently" : "promptly");
       return isDialOnly(node) ? {} : { isAbandoned, recovers: discovery.recoversAutomatically, resumes };
     };
     const getLedger = (): Ledger => new Ledger(ledger.bucket, this.#epoch);

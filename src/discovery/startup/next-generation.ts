@@ -83,7 +83,7 @@ export class NextGeneration {
   async #readStartingState(newest: Generation, { restoreToMs, sealedState }: PrepareOptions): Promise<StartingState> {
     const { discovery, backup } = this.#context.host;
     const { clusterId, sealedIndex } = newest;
-    const predecessor = await this.#context.loadPredecessorReader(this.#ledger);
+    const predecessor = await this.#context.loadPredecessorReader(this.#ledger, this.#monitor.epoch);
     if (sealedIndex === undefined && this.#monitor.isResumable && restoreToMs === undefined) {
       const state = await waitOnFailure(predecessor.readResumed(newest));
       if (state !== undefined) return state;

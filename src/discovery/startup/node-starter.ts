@@ -203,6 +203,7 @@ export class NodeStarter {
       }
       if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
       waits.checkJoinKey(this.#inspect(attempt));
+      this.#monitor.isLearner = !replica.isVoter;
       if (engine.leader() !== undefined) this.#monitor.onLeader();
       else if (await this.#isOutdated(attempt)) return false;
     }

@@ -97,7 +97,10 @@ export function describeIncompleteBackup(clusterId: string, backupUrl: string | 
 }
 
 export function describeIncompleteTail(clusterId: string, backupUrl: string | undefined): string {
-  const problem = backupUrl === undefined ? "this replica has no backup settings" : `${backupUrl} lacks some of them`;
+  const problem =
+    backupUrl === undefined
+      ? "this replica has no backup settings"
+      : `${backupUrl} lacks some of them, or they are damaged or were written with another encryptionKey`;
   return (
     `cluster ${clusterId} backed up all of its writes, but ${problem}. ` +
     `Give this replica the cluster's backup settings, or set ${abandonOption(clusterId)} to continue without them`

@@ -13,7 +13,7 @@ import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/clock.ts";
 import { randomId } from "../../host/random.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
-import { revisionAtTime } from "../../node/membership/identity/start-revision.ts";
+import { revisionAtTime, START_REVISION_MIN } from "../../node/membership/identity/start-revision.ts";
 import { createMachine } from "../../node/persistence/node-machine.ts";
 import type { Recovery } from "../ledger-messages.ts";
 import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
@@ -22,8 +22,16 @@ import { findOfferedBase } from "./surviving-copy.ts";
 import { planCheckedRestore } from "../../backup/restore/later-writes.ts";
 import type { BackupTarget } from "../../client/backup-access.ts";
 
+/**
+ * The margin for revisions that follow the time. It amounts to ten seconds, which is less than a start waits after a failover, so
+ * no recovery leaves them ahead of the clock. It covers ten million lost writes even if that clock is wrong.
+ */
+const TIME_REVISION_BUMP = 10_000_000;
+
 export interface PredecessorReaderOptions extends Pick<BackupReaderOptions, "clock" | "random" | "signal"> {
   readonly ledger: Ledger;
+  /** The bucket's current epoch, if it has epochs and a revision is to be reserved. */
+  readonly epoch?: string | undefined;
   readonly backup: { readonly bucket: Bucket; readonly encryptionKey: string | undefined } | undefined;
 }
 
@@ -80,20 +88,21 @@ export class PredecessorReader {
 
   /**
    * Returns a state with every write of a cluster that was fenced while its backup was synchronous, or undefined if this backup
-   * lacks some.
+   * lacks some, or they cannot be decoded.
    */
   async readResumed(generation: GenerationStart): Promise<StartingState | undefined> {
     const { clusterId } = generation;
     const objects = (await this.#reader?.list(`${clusterId}/`)) ?? [];
     const names = objects.map(({ name }) => name);
-    if (!names.includes(tailMarkerName(clusterId))) return undefined;
+    // A listing is no snapshot. A successor deletes the marker first, so if it is still there, nothing else was deleted.
+    if (!(await this.#reader?.request((bucket) => bucket.has(tailMarkerName(clusterId))))) return undefined;
     const timeline = findLastWithBase(objects);
     try {
       if (timeline === undefined) return await this.#readInitialState(generation);
       const state = await replayPlan(this.#reader!, { timeline, chain: this.#findChain(timeline) }, {});
       return await this.#continueFrom(await replayTail(this.#reader!, state, names), objects);
     } catch (error) {
-      if (EngineError.is(error, "NOT_FOUND")) return undefined;
+      if (EngineError.is(error, "NOT_FOUND") || EngineError.is(error, "CORRUPT")) return undefined;
       throw error;
     }
   }
@@ -123,9 +132,12 @@ export class PredecessorReader {
     const { random, clock } = this.#options;
     const copy = await this.#findCopy(generation, toTimeMs);
     const state = copy === undefined ? this.#createEmptyState() : await this.#replayCopy(copy);
-    const margin = RECOVERY_REVISION_BUMP;
+    // A failover can lose a recovery together with its claim, and then only the time orders the next one after it.
+    const { epoch } = this.#options;
+    const margin = epoch !== undefined && generation.revision >= START_REVISION_MIN ? TIME_REVISION_BUMP : RECOVERY_REVISION_BUMP;
     const minRevision = revisionAtTime(clock.wallNow());
-    const request = { cluster: `after ${generation.clusterId}`, member: randomId(random), margin, minRevision, isDryRun: false };
+    const cluster = `after ${generation.clusterId}${epoch ?? ""}`;
+    const request = { cluster, member: randomId(random), margin, minRevision, isDryRun: false };
     const reserved =
       this.#reader === undefined ? minRevision : await claimRevision(this.#reader, await this.#reader.list(), request);
     const recovery: Recovery = {

@@ -66,10 +66,10 @@ export class StartupContext {
     });
   }
 
-  async loadPredecessorReader(ledger: Ledger): Promise<PredecessorReader> {
+  async loadPredecessorReader(ledger: Ledger, epoch?: string): Promise<PredecessorReader> {
     const { backup, clock, random, discovery } = this.host;
     const module = await import("./predecessor-reader.ts");
-    return new module.PredecessorReader({ ledger, backup, clock, random, signal: discovery.signal });
+    return new module.PredecessorReader({ ledger, epoch, backup, clock, random, signal: discovery.signal });
   }
 
   /** Uploads what the directory of a fenced cluster's member has beyond the backup. No node may have it open. */
