@@ -551,11 +551,11 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
   "abandoning a cluster that never uploaded keeps the data of its predecessor": async (seed) => {
     const deployment = await deploy(1, withBucket(seed));
     await deployment.scaleTo(0);
-    deployment.bucket.maxObjectBytes = 120;
+    deployment.bucket.rejectedNames = /\/(?:base|log)_/;
     await deployment.scaleTo(1);
     deployment.crash(deployment.running[0]!);
     await deployment.scheduler.advance(100);
-    deployment.bucket.maxObjectBytes = Number.POSITIVE_INFINITY;
+    deployment.bucket.rejectedNames = undefined;
     deployment.start({ abandonCluster: deployment.clusters[1] });
     await deployment.settle();
   },
