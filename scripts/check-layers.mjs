@@ -34,7 +34,7 @@ const LAYERS = {
   discovery:
     "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup engine discovery/ledger-messages.ts discovery/platform discovery/node",
   engine:
-    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup features/client.ts features/metrics.ts discovery discovery/platform discovery/ledger-messages.ts",
+    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup features/client.ts features/lazy-modules.ts features/metrics.ts discovery discovery/platform discovery/ledger-messages.ts",
   wire: "errors.ts core core/kv host rpc protocol",
   remote:
     "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
@@ -71,7 +71,7 @@ const ROLES = {
   adapters: ["limits api commands state client", "errors.ts core host postgres client engine adapters"],
 };
 /** The registries that list parts of another role. */
-const REGISTRY_ROLES = { inspection: "client" };
+const REGISTRY_ROLES = { inspection: "client", "lazy-modules": "client" };
 /** The features that each feature builds on. */
 const DEPENDENCIES = { tasks: ["locks"], distributions: ["locks", "tasks"], queues: ["locks"], channels: ["collections"] };
 /** The package's entry points, which alone may import a feature directly. */
