@@ -105,6 +105,18 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     assert.deepEqual(await schemasOf(server), ["clone", "public"]);
   });
 
+  test("a replica does not prefer the default table to one that an earlier version has filled after a rollback", async (context) => {
+    const { replicas, url, queryAsApp } = await openHostedDatabase(context);
+    await (await replicas.open(url)).close();
+    await queryAsApp(`CREATE TABLE public.d_engine_objects (LIKE d_engine.d_engine_objects INCLUDING ALL);
+      INSERT INTO public.d_engine_objects TABLE d_engine.d_engine_objects`);
+    const message = /several tables.*\(d_engine\..*"public".*set tableSchema/;
+    await assert.rejects(replicas.open(url), { code: "INVALID_ARGUMENT", message });
+    await (await replicas.open(`${url}?tableSchema=d_engine`)).close();
+    await queryAsApp("DELETE FROM public.d_engine_objects WHERE prefix = ''");
+    await replicas.open(url);
+  });
+
   test("a table that another role has created in its own schema is not used", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
     await server.query(`CREATE ROLE other; CREATE SCHEMA AUTHORIZATION other; SET ROLE other;

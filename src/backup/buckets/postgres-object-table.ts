@@ -128,14 +128,17 @@ export class ObjectTable {
     const hasOwn = tables.length > others.length;
     const readable = tables.filter(({ isReadable }) => isReadable).map(({ name }) => name);
     const used = others.length === 0 ? [] : await this.#findUsed(readable);
-    const candidates = used.length > 0 ? used : others.filter(({ isReadable }) => !isReadable).map(({ name }) => name);
+    const unreadable = others.filter(({ isReadable }) => !isReadable).map(({ name }) => name);
     this.advice = undefined;
     if (used.length === 1 && used[0] !== own) {
       this.advice = describeMisplaced(used[0]!, own, hasOwn ? undefined : (schema ?? DEFAULT_TABLE_SCHEMA));
       return (this.#name = used[0]);
     }
-    if (candidates.length > 0 && !used.includes(own) && (schema === undefined || used.length > 0))
-      throw invalidArgument(argument, describeAmbiguous(candidates, { isReadable: used.length > 0 }));
+    // The default table is no more likely to be current: after a rollback, 1.0.0-rc.2 starts a cluster in another one.
+    if (used.length > 1 && (schema === undefined || !used.includes(own)))
+      throw invalidArgument(argument, describeAmbiguous(used, { isReadable: true }));
+    if (used.length === 0 && unreadable.length > 0 && schema === undefined)
+      throw invalidArgument(argument, describeAmbiguous(unreadable, { isReadable: false }));
     return (this.#name = hasOwn ? own : undefined);
   }
 
@@ -166,7 +169,8 @@ function describeMisplaced(found: string, own: string, newSchema: string | undef
 function describeAmbiguous(names: readonly string[], { isReadable }: { readonly isReadable: boolean }): string {
   const list = names.slice(0, 5).join(", ");
   return isReadable
-    ? `several tables have objects of this deployment (${list}); set tableSchema to the schema of the one that its replicas use`
+    ? `several tables have objects of this deployment (${list}); set tableSchema to the schema of the one that its replicas ` +
+        "use, or used last. Or delete the rows with its prefix from the others"
     : `this role cannot read ${list}, or does not trust its owner. If that has this deployment's objects, grant access ` +
         `and set tableSchema to its schema. If it belongs to another application, set tableSchema, for example to ${DEFAULT_TABLE_SCHEMA}`;
 }
