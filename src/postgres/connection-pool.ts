@@ -1,11 +1,13 @@
 /**
  * The two connections that a process has to one database, which discovery, the backup and the outboxes share
- * (docs/decisions/173-share-two-connections.md). Statements wait in two lanes, and each lane has one in flight. So discovery
- * never waits for an upload or for the outbox, as long as both connections work.
+ * (docs/decisions/173-share-two-connections.md). Statements wait in lanes, and each lane has one in flight. The backup and the
+ * outboxes take turns on one connection, so that discovery waits for neither, as long as both connections work.
  */
+import { isDeepStrictEqual } from "node:util";
 import { overLimitError } from "../errors.ts";
 import { nextBackoff } from "../host/backoff.ts";
 import type { Timer } from "../host/clock.ts";
+import { randomUuid } from "../host/node-builtins.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { codeOf, isStatementError, SQL_STATES } from "./database-errors.ts";
 import type { Connector, DriverConnection, SqlRow, SqlValue } from "./drivers.ts";
@@ -22,18 +24,25 @@ const POSTGRES_CONNECT_TIMEOUT_MS = 30_000;
 const POSTGRES_CONNECT_HEDGE_MS = 4_000;
 /** First delay after a failure to connect, while another connection works. Some providers block repeated failed logins. */
 const POSTGRES_RECONNECT_MS_MIN = 1_000;
+/** The backup waits this long for an outbox's statement, such as a scan of many rows, and then shares discovery's connection. */
+const POSTGRES_OUTBOX_TURN_MS = 4_000;
 /** Maximum number of statements that wait for a connection. */
 const POSTGRES_WAITING_MAX = 1_000;
 
 const HANDSHAKE = "SELECT current_user::text";
 /**
  * A backend that waits for a lock does not notice that its client has gone, so each timeout would use up another of the server's
- * connections. The server shows only the start of a long statement.
+ * connections. It is found by its tag, because behind a pooler its process ID may serve another client by now.
  */
 const CANCEL = `SELECT pg_catalog.pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock'
-  AND usename = session_user AND datname = pg_catalog.current_database() AND pg_catalog.starts_with($1::text, query)`;
+  AND usename = session_user AND datname = pg_catalog.current_database() AND pg_catalog.starts_with(query, $1::text)`;
 
-export type StatementLane = "discovery" | "background";
+export type StatementLane = "discovery" | "background" | "outbox";
+
+export interface PoolUser extends Connector {
+  /** An outbox's settings are the application's, and are not used while discovery or the backup has any. */
+  readonly isOutbox: boolean;
+}
 
 export interface Statement {
   readonly text: string;
@@ -47,6 +56,10 @@ export interface Statement {
 
 interface Slot {
   readonly connection: DriverConnection;
+  /** Whose settings it has. */
+  readonly user: PoolUser;
+  /** A unique comment that precedes each statement. It fits into the 100 bytes of those that a server shows at least. */
+  readonly tag: string;
   readonly startedAt: number;
   isOpen: boolean;
   /** When it is due to be replaced, and when the server last responded. */
@@ -61,39 +74,39 @@ const pools = new Set<ConnectionPool>();
 export class ConnectionPool {
   /** Why the last attempt to connect has failed, if it has. */
   connectError: unknown;
-  /** One for each user of the pool. The first is tried next. */
-  readonly #connectors: Connector[];
+  /** The first is tried next. */
+  readonly #users: PoolUser[];
   readonly #clock = createNodeClock();
   readonly #slots = new Set<Slot>();
   #waiting: Statement[] = [];
+  /** An outbox's statement for which the backup no longer waits. */
+  #overdue: Statement | undefined;
   #retry = { at: 0, delayMs: 0 };
   #hedge: Timer | undefined;
 
-  private constructor(connector: Connector) {
-    this.#connectors = [connector];
+  private constructor(user: PoolUser) {
+    this.#users = [user];
   }
 
-  /** Returns the process's pool for the connector's database and role. The caller must release it. Never rejects. */
-  static async acquire(connector: Connector): Promise<ConnectionPool> {
+  /** Returns the process's pool for the user's database and role. The caller must release it. Never rejects. */
+  static async acquire(user: PoolUser): Promise<ConnectionPool> {
     for (const pool of pools) {
-      const [other] = pool.#connectors as [Connector];
-      const isSameLogin =
-        connector.target === other.target && (connector.password ?? other.password) === (other.password ?? connector.password);
-      if (!isSameLogin) continue;
-      const mayDiffer = connector.mayChangeRole || other.mayChangeRole;
-      if ((mayDiffer && !(await pool.#hasRoleOf(connector))) || !pools.has(pool)) continue;
-      pool.#connectors.unshift(connector);
+      if (!pool.#users.every((other) => canShare(user, other))) continue;
+      const mayDiffer = [user, ...pool.#users].some(({ mayChangeRole }) => mayChangeRole);
+      if ((mayDiffer && !(await pool.#hasRoleOf(user))) || !pools.has(pool)) continue;
+      if (user.isOutbox && pool.#owner !== undefined) pool.#users.push(user);
+      else pool.#users.unshift(user);
       return pool;
     }
-    const pool = new ConnectionPool(connector);
+    const pool = new ConnectionPool(user);
     pools.add(pool);
     return pool;
   }
 
   /** Closes the connections after their last user. */
-  release(connector: Connector): void {
-    this.#connectors.splice(this.#connectors.indexOf(connector), 1);
-    if (this.#connectors.length > 0) return;
+  release(user: PoolUser): void {
+    this.#users.splice(this.#users.indexOf(user), 1);
+    if (this.#users.length > 0) return this.#dispatch();
     pools.delete(this);
     this.#hedge?.cancel();
     for (const slot of this.#slots) {
@@ -112,20 +125,26 @@ export class ConnectionPool {
     this.#dispatch();
   }
 
-  /** One that is in flight runs to its end, because dropping its connection would affect the other users. */
+  /** One that is in flight runs to its end, because its connection may be the last that works. The seal need not wait for it. */
   withdraw(statement: Statement): void {
-    this.#waiting = this.#waiting.filter((each) => each !== statement);
+    if (this.#waiting.includes(statement)) this.#waiting = this.#waiting.filter((each) => each !== statement);
+    else if (statement.lane === "outbox") this.#overdue = statement;
   }
 
   /** Takes a third connection for one statement. */
-  async #hasRoleOf(connector: Connector): Promise<boolean> {
+  async #hasRoleOf(user: PoolUser): Promise<boolean> {
     const readRole = (pool: ConnectionPool): Promise<unknown> =>
       new Promise((resolve) =>
         pool.enqueue({ ...createStatement(HANDSHAKE, []), resolve: (rows) => resolve(rows[0]![0]), reject: () => resolve(pool) }),
       );
-    const other = new ConnectionPool(connector);
-    const [role, otherRole] = await Promise.all([readRole(this), readRole(other).finally(() => other.release(connector))]);
+    const other = new ConnectionPool(user);
+    const [role, otherRole] = await Promise.all([readRole(this), readRole(other).finally(() => other.release(user))]);
     return role === otherRole;
+  }
+
+  /** Discovery or the backup, if either uses the pool. */
+  get #owner(): PoolUser | undefined {
+    return this.#users.find(({ isOutbox }) => !isOutbox);
   }
 
   get #hasOpenConnection(): boolean {
@@ -139,12 +158,15 @@ export class ConnectionPool {
 
   /** Returns the oldest statement whose lane is free. */
   #findNext(): Statement | undefined {
-    const lanes = [...this.#slots].map(({ busy }) => busy?.statement?.lane);
-    return this.#waiting.find(({ lane }) => !lanes.includes(lane));
+    const inFlight = [...this.#slots].flatMap(({ busy }) => busy?.statement ?? []);
+    const takesTurns = (statement: Statement): boolean => statement.lane !== "discovery" && statement !== this.#overdue;
+    return this.#waiting.find((next) => !inFlight.some((sent) => sent.lane === next.lane || [sent, next].every(takesTurns)));
   }
 
   #dispatch(): void {
-    if (this.#connectors.length === 0) return;
+    if (this.#users.length === 0) return;
+    // An outbox may have been the first user.
+    if (this.#owner !== undefined) for (const slot of this.#idle) if (slot.user.isOutbox) this.#drop(slot);
     this.#replaceExpired();
     for (const slot of this.#idle) {
       const statement = this.#findNext();
@@ -174,8 +196,11 @@ export class ConnectionPool {
     if (this.#slots.size >= POSTGRES_CONNECTIONS_MAX || (other?.isOpen === true && now < this.#retry.at)) return;
     const isHedge = other?.isOpen === false;
     if (isHedge && now < other.startedAt + POSTGRES_CONNECT_HEDGE_MS) return;
-    const connection = this.#connectors[0]!.connect(() => this.#onClosed(slot));
-    const slot: Slot = { connection, startedAt: now, isOpen: false, expiresAt: 0, respondedAt: now, busy: undefined };
+    const next = this.#users[0]!;
+    const user = next.isOutbox ? (this.#owner ?? next) : next;
+    const connection = user.connect(() => this.#onClosed(slot), user === next ? undefined : next.supplyPassword);
+    const tag = `/* d-engine ${randomUuid()} */ `;
+    const slot: Slot = { connection, user, tag, startedAt: now, isOpen: false, expiresAt: 0, respondedAt: now, busy: undefined };
     this.#slots.add(slot);
     this.#hedge?.cancel();
     this.#hedge = this.#clock.setTimer(POSTGRES_CONNECT_HEDGE_MS, () => this.#dispatch());
@@ -201,7 +226,7 @@ export class ConnectionPool {
     this.#retry = { at: this.#clock.now() + delayMs, delayMs };
     this.connectError = error;
     // Another user's pool may have a function that supplies the new password.
-    this.#connectors.push(this.#connectors.shift()!);
+    this.#users.push(this.#users.shift()!);
     if (!this.#hasOpenConnection) this.#rejectWaiting(error);
   }
 
@@ -216,7 +241,14 @@ export class ConnectionPool {
 
   #send(slot: Slot, statement: Statement): void {
     this.withdraw(statement);
+    const endTurn = (): void => {
+      if (slot.busy?.statement === statement) this.#overdue = statement;
+      this.#dispatch();
+    };
+    const turn = statement.lane === "outbox" ? this.#clock.setTimer(POSTGRES_OUTBOX_TURN_MS, endTurn) : undefined;
+    turn?.unref?.();
     this.#run(slot, statement, statement.timeoutMs, (error, rows) => {
+      turn?.cancel();
       if (error === undefined) return statement.resolve(rows!);
       statement.reject(error, { wasSent: true });
       // The address may lead to the primary by now.
@@ -225,7 +257,7 @@ export class ConnectionPool {
       this.#drop(slot);
       // A server that has vanished leaves its connections open, and TCP takes many minutes to notice.
       for (const other of this.#idle) this.#ping(other);
-      if (error instanceof Timeout && statement.text !== CANCEL) this.#waiting.unshift(createStatement(CANCEL, [statement.text]));
+      if (error instanceof Timeout && statement.text !== CANCEL) this.#waiting.unshift(createStatement(CANCEL, [slot.tag]));
     });
   }
 
@@ -248,7 +280,7 @@ export class ConnectionPool {
     const expire = (): void => this.#clock.defer(() => finish(new Timeout(`no response within ${timeoutMs} ms`)));
     const busy = { statement, timer: this.#clock.setTimer(timeoutMs, expire) };
     slot.busy = busy;
-    slot.connection.run(statement?.text ?? HANDSHAKE, statement?.values ?? []).then(
+    slot.connection.run(slot.tag + (statement?.text ?? HANDSHAKE), statement?.values ?? []).then(
       (rows) => finish(undefined, rows),
       (error: unknown) => finish(error ?? new Error("the driver gave no reason")),
     );
@@ -267,6 +299,11 @@ export class ConnectionPool {
 }
 
 class Timeout extends Error {}
+
+function canShare(a: PoolUser, b: PoolUser): boolean {
+  const isSameLogin = a.target === b.target && (a.password ?? b.password) === (b.password ?? a.password);
+  return isSameLogin && (a.isOutbox || b.isOutbox || isDeepStrictEqual(a.tls, b.tls));
+}
 
 /** Returns a statement whose outcome is ignored. */
 function createStatement(text: string, values: readonly SqlValue[]): Statement {

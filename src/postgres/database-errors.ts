@@ -8,6 +8,7 @@ export const SQL_STATES = {
   insufficientPrivilege: "42501",
   undefinedColumn: "42703",
   undefinedTable: "42P01",
+  lockNotAvailable: "55P03",
 } as const;
 
 /** What the drivers' errors have in common. `routine` is the server's function that raised it. */

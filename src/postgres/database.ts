@@ -3,16 +3,26 @@
  * poolers work. Errors contain no password.
  */
 import { EngineError, invalidArgument, messageOf } from "../errors.ts";
-import { ConnectionPool, POSTGRES_STATEMENT_TIMEOUT_MS, type StatementLane, type Statement } from "./connection-pool.ts";
+import { Cancellation } from "../host/cancellation.ts";
+import { createNodeClock } from "../host/node-clock.ts";
+import {
+  ConnectionPool,
+  POSTGRES_STATEMENT_TIMEOUT_MS,
+  type PoolUser,
+  type StatementLane,
+  type Statement,
+} from "./connection-pool.ts";
 import type { PostgresConnection } from "./connection.ts";
 import { SQL_STATES, sqlStateOf, toDatabaseError } from "./database-errors.ts";
 import { resolveSource, type Connector, type DatabaseSource, type SqlRow, type SqlValue } from "./drivers.ts";
 
 /** Maximum attempts of a statement that fails to serialize, which happens only if the default isolation level has been raised. */
 const POSTGRES_ATTEMPTS_MAX = 5;
+/** An outbox's statement waits this long for a lock. It then leaves the connection to others for as long, and is repeated. */
+const OUTBOX_LOCK_TIMEOUT_MS = 200;
 
 export interface StatementOptions {
-  /** Default: "background". */
+  /** Default: "background". An outbox has its own. */
   readonly lane?: StatementLane | undefined;
   /** Counts from when the statement is sent. */
   readonly timeoutMs?: number | undefined;
@@ -20,7 +30,7 @@ export interface StatementOptions {
 
 interface Membership {
   readonly pool: ConnectionPool;
-  readonly connector: Connector;
+  readonly user: PoolUser;
 }
 
 export class Database {
@@ -28,15 +38,19 @@ export class Database {
   readonly url: string;
   readonly #source: DatabaseSource;
   readonly #argument: string;
+  readonly #isOutbox: boolean;
+  readonly #clock = createNodeClock();
+  readonly #lockWaits = new Cancellation();
   #joining: Promise<Membership> | undefined;
   #membership: Membership | undefined;
   readonly #pending = new Set<Statement>();
   #isClosed = false;
 
   /** Loads no driver and opens no connection yet. Throws INVALID_ARGUMENT, which names `argument`. */
-  constructor(source: string | PostgresConnection, argument: string) {
+  constructor(source: string | PostgresConnection, argument: string, { isOutbox = false }: { readonly isOutbox?: boolean } = {}) {
     this.#source = resolveSource(source, argument);
     this.#argument = argument;
+    this.#isOutbox = isOutbox;
     this.url = this.#source.url;
   }
 
@@ -59,32 +73,48 @@ export class Database {
    */
   async query(text: string, values: readonly SqlValue[] = [], options: StatementOptions = {}): Promise<readonly SqlRow[]> {
     const { lane = "background", timeoutMs = POSTGRES_STATEMENT_TIMEOUT_MS } = options;
-    for (let attempt = 1; ; attempt++) {
+    const request = this.#isOutbox
+      ? { text: withLockTimeout(text, values), values: [], lane: "outbox" as const, timeoutMs }
+      : { text, values, lane, timeoutMs };
+    const deadline = this.#clock.now() + timeoutMs;
+    for (let conflicts = 0; ;) {
       try {
-        return await this.#run({ text, values, lane, timeoutMs });
+        return await this.#run(request, { isWrite: !text.startsWith("SELECT") });
       } catch (error) {
-        if (sqlStateOf(error) !== SQL_STATES.serializationFailure || attempt === POSTGRES_ATTEMPTS_MAX) throw error;
+        const state = sqlStateOf(error);
+        if (state === SQL_STATES.serializationFailure && ++conflicts < POSTGRES_ATTEMPTS_MAX) continue;
+        if (state !== SQL_STATES.lockNotAvailable || !this.#isOutbox || this.#clock.now() >= deadline) throw error;
+        await this.#lockWaits.sleep(this.#clock, OUTBOX_LOCK_TIMEOUT_MS);
+        if (this.#lockWaits.isCancelled()) throw error;
       }
     }
+  }
+
+  /** From now on, an outbox's statement is not repeated for a lock, which would use up the time for a shutdown. */
+  stopWaitingForLocks(): void {
+    this.#lockWaits.cancel(() => this.#closedError(false));
   }
 
   /** Rejects the statements in flight. An application's pool stays open. */
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    this.stopWaitingForLocks();
     for (const statement of this.#pending) {
       this.#membership!.pool.withdraw(statement);
       statement.reject(this.#closedError(true), { wasSent: true });
     }
-    this.#membership?.pool.release(this.#membership.connector);
+    this.#membership?.pool.release(this.#membership.user);
   }
 
-  async #run(request: Omit<Statement, "resolve" | "reject">): Promise<readonly SqlRow[]> {
+  async #run(
+    request: Omit<Statement, "resolve" | "reject">,
+    { isWrite }: { readonly isWrite: boolean },
+  ): Promise<readonly SqlRow[]> {
     const membership = this.#isClosed ? undefined : (this.#membership ?? (await (this.#joining ??= this.#join())));
     if (membership === undefined || this.#isClosed) throw this.#closedError(false);
     let statement: Statement;
     return await new Promise<readonly SqlRow[]>((resolve, reject) => {
-      const isWrite = !request.text.startsWith("SELECT");
       statement = { ...request, resolve, reject: (error, { wasSent }) => reject(this.#toError(error, wasSent && isWrite)) };
       this.#pending.add(statement);
       membership.pool.enqueue(statement);
@@ -92,10 +122,10 @@ export class Database {
   }
 
   async #join(): Promise<Membership> {
-    const connector = await this.loadConnector();
-    const pool = await ConnectionPool.acquire(connector);
-    if (this.#isClosed) pool.release(connector);
-    return (this.#membership = { pool, connector });
+    const user = { ...(await this.loadConnector()), isOutbox: this.#isOutbox };
+    const pool = await ConnectionPool.acquire(user);
+    if (this.#isClosed) pool.release(user);
+    return (this.#membership = { pool, user });
   }
 
   #toError(error: unknown, mayHaveApplied: boolean): EngineError {
@@ -105,4 +135,22 @@ export class Database {
   #closedError(mayHaveApplied: boolean): EngineError {
     return new EngineError("CLOSED", `the connections to ${this.url} are closed`, {}, { mayHaveApplied });
   }
+}
+
+/**
+ * A statement takes its locks before it runs, so it cannot set the timeout itself. Two statements in one message share a
+ * transaction and a round trip, but cannot have parameters, so the values become literals.
+ */
+function withLockTimeout(text: string, values: readonly SqlValue[]): string {
+  const inlined = text.replaceAll(/"[^"]*"|'[^']*'|\$(\d+)/g, (token, position: string | undefined) =>
+    position === undefined ? token : toLiteral(values[Number(position) - 1]!),
+  );
+  return `SET LOCAL lock_timeout = ${OUTBOX_LOCK_TIMEOUT_MS}; ${inlined}`;
+}
+
+/** An escape string means the same whatever `standard_conforming_strings` is. The server rejects an escaped NUL. */
+function toLiteral(value: SqlValue): string {
+  if (value === null) return "NULL";
+  const text = typeof value === "string" ? value : `\\x${Buffer.from(value).toString("hex")}`;
+  return `E'${text.replaceAll(/['\\]/g, "$&$&").replaceAll("\0", "\\000")}'`;
 }

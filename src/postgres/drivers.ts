@@ -1,4 +1,5 @@
 /** Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
+import { Socket } from "node:net";
 import { setImmediate } from "node:timers/promises";
 import { invalidArgument } from "../errors.ts";
 import { POSTGRES_URL_PROBLEM, redactPostgresUrl, isPostgresConnection, type PostgresConnection } from "./connection.ts";
@@ -10,6 +11,8 @@ import loadPostgresDriver from "./load-postgres-driver.cts";
  * Our statements depend on no other setting than these.
  */
 const STARTUP_PARAMETERS: ReadonlySet<string> = new Set(["application_name", "options", "role"]);
+
+const CLOSED_WHILE_CONNECTING = "the server closed the connection; it may have too many";
 
 /** The drivers encode other types differently, so a statement casts from text, as in `$1::text::jsonb`. */
 export type SqlValue = string | Uint8Array | null;
@@ -30,11 +33,17 @@ export interface Connector {
   readonly target: unknown;
   /** Undefined if a function supplies it. */
   readonly password: string | undefined;
+  /** Calls that function. */
+  readonly supplyPassword: PasswordSupplier | undefined;
+  /** The driver's TLS settings, for comparison. */
+  readonly tls: unknown;
   /** Whether a hook or a startup parameter may set another role than the user's. */
   readonly mayChangeRole: boolean;
-  /** `onClosed` is called when the connection has been lost. */
-  connect(onClosed: () => void): DriverConnection;
+  /** `onClosed` is called when the connection has been lost. `password` replaces the connector's own. */
+  connect(onClosed: () => void, password?: PasswordSupplier): DriverConnection;
 }
+
+type PasswordSupplier = () => unknown;
 
 /** What an option names as a database. */
 export interface DatabaseSource {
@@ -46,8 +55,11 @@ export interface DatabaseSource {
 
 type DriverSettings = Readonly<Record<string, unknown>>;
 
+interface PgResult {
+  readonly rows?: readonly SqlRow[];
+}
 interface PgQueryable {
-  query(statement: object): Promise<{ readonly rows?: readonly SqlRow[] }>;
+  query(statement: object): Promise<PgResult | PgResult[]>;
 }
 interface PgClient extends PgQueryable {
   readonly _connected: boolean;
@@ -78,15 +90,20 @@ type CreatePostgresJs = (settings: string | DriverSettings) => PostgresJs;
 
 /**
  * Runs one statement on a connection as it is, for example inside its transaction, and rejects with the driver's error. The
- * statement is unnamed, so it works through a pooler in transaction mode.
+ * statement is unnamed, so it works through a pooler in transaction mode. If it has no values, a SET may precede it.
  */
 export async function runStatement(
   connection: PostgresConnection,
   text: string,
   values: readonly SqlValue[] = [],
 ): Promise<readonly SqlRow[]> {
-  if ("unsafe" in connection) return await (connection as PostgresJs).unsafe(text, values).values();
-  return (await (connection as PgQueryable).query({ text, values, rowMode: "array" })).rows ?? [];
+  if ("unsafe" in connection) {
+    const result = await (connection as PostgresJs).unsafe(text, values).values();
+    // A list of results lacks the properties of one.
+    return "command" in result ? result : (result.at(-1) as readonly unknown[] as SqlRow[]);
+  }
+  const result = await (connection as PgQueryable).query({ text, values, rowMode: "array" });
+  return [result].flat().at(-1)!.rows ?? [];
 }
 
 /** Takes only the settings of an application's pool, so that its load cannot delay a statement. Throws INVALID_ARGUMENT. */
@@ -137,9 +154,9 @@ async function loadUrlConnector(url: string, argument: string): Promise<Connecto
  */
 function withCertificateFallback(strict: Connector, loadFallback: () => Promise<Connector | undefined>): Connector {
   let chosen: Connector | undefined;
-  const connect = (onClosed: () => void): DriverConnection => {
-    if (chosen !== undefined) return chosen.connect(onClosed);
-    let connection = strict.connect(onClosed);
+  const connect: Connector["connect"] = (onClosed, password) => {
+    if (chosen !== undefined) return chosen.connect(onClosed, password);
+    let connection = strict.connect(onClosed, password);
     let hasEnded = false;
     const run: DriverConnection["run"] = async (text, values) => {
       try {
@@ -150,7 +167,7 @@ function withCertificateFallback(strict: Connector, loadFallback: () => Promise<
         const fallback = isUntrustedCertificate(error) ? await loadFallback() : undefined;
         if (fallback === undefined || chosen === strict || hasEnded) throw error;
         chosen = fallback;
-        connection = fallback.connect(onClosed);
+        connection = fallback.connect(onClosed, password);
         return await connection.run(text, values);
       }
     };
@@ -184,11 +201,12 @@ function createPgConnector(template: PgPool): Connector {
   const { options } = template;
   const parsed = parsePgSettings(template);
   const startupOptions = (parsed["connectionParameters"] as DriverSettings | undefined)?.["options"];
-  const connect = (onClosed: () => void): DriverConnection => {
+  const connect: Connector["connect"] = (onClosed, password) => {
     const pool = new (template.constructor as PgPoolClass)({
       ...options,
       // It is not enumerable.
       ...("password" in options && { password: options["password"] }),
+      ...(password && { Client: withPassword(template.Client, password) }),
       min: 0,
       max: 1,
       allowExitOnIdle: true,
@@ -217,19 +235,38 @@ function createPgConnector(template: PgPool): Connector {
   return {
     // A function that opens the socket, like that of the Cloud SQL connector, may lead anywhere.
     target: options["stream"] === undefined ? formatTarget(parsed) : options,
-    password: typeof parsed["password"] === "string" ? parsed["password"] : undefined,
+    ...describePassword(parsed["password"], parsed["connectionParameters"]),
+    tls: parsed["ssl"],
     mayChangeRole: Boolean(template.listenerCount("connect") || options["onConnect"] || options["verify"] || startupOptions),
     connect,
+  };
+}
+
+/** A connection string would override the option. */
+function withPassword(Client: PgPool["Client"], password: PasswordSupplier): unknown {
+  return function (settings: DriverSettings) {
+    return Object.assign(new Client(settings), { password });
+  };
+}
+
+/** `parameters` are what the driver passes to a function. */
+function describePassword(password: unknown, ...parameters: unknown[]): Pick<Connector, "password" | "supplyPassword"> {
+  return {
+    password: typeof password === "string" ? password : undefined,
+    supplyPassword: typeof password === "function" ? (): unknown => password(...parameters) : undefined,
   };
 }
 
 /** postgres.js takes parsed options as they are, which is how it opens its own connection for LISTEN. */
 function createPostgresJsConnector(postgres: CreatePostgresJs, options: DriverSettings): Connector {
   const { role, options: startupOptions } = options["connection"] as DriverSettings;
-  const connect = (onClosed: () => void): DriverConnection => {
+  const connect: Connector["connect"] = (onClosed, password) => {
     let rejectStatement: ((error: Error) => void) | undefined;
+    const socket = needsSingleSocket(options) ? createSingleSocket(options) : undefined;
     const sql = postgres({
       ...options,
+      ...(socket && { socket: socket.open }),
+      ...(password && { pass: password }),
       min: 0,
       max: 1,
       unref_sockets: true,
@@ -243,7 +280,7 @@ function createPostgresJsConnector(postgres: CreatePostgresJs, options: DriverSe
       types: {},
       // The driver would retry some failures to connect in silence. It reports the others before the next iteration.
       backoff: () => {
-        void setImmediate().then(() => rejectStatement?.(new Error("the server closed the connection; it may have too many")));
+        void setImmediate().then(() => rejectStatement?.(new Error(CLOSED_WHILE_CONNECTING)));
         return 1;
       },
       onclose: onClosed,
@@ -257,14 +294,36 @@ function createPostgresJsConnector(postgres: CreatePostgresJs, options: DriverSe
           rejectStatement = reject;
           runStatement(sql, text, values).then(resolve, reject);
         }),
-      end: () => void Promise.allSettled([sql.end({ timeout: 0 })]),
+      end: () => void Promise.allSettled([sql.end({ timeout: 0 })]).then(socket?.destroy),
     };
   };
   const hasOwnSocket = Boolean(options["socket"] || options["path"] || options["open"]) || typeof options["user"] !== "string";
   return {
     target: hasOwnSocket ? options : formatTarget(options),
-    password: typeof options["pass"] === "string" ? options["pass"] : undefined,
+    ...describePassword(options["pass"]),
+    tls: options["ssl"],
     mayChangeRole: Boolean(role || startupOptions),
     connect,
+  };
+}
+
+/** Version 3 is the one without `query_timeout`. With several hosts, it must reconnect by itself to try the next. */
+function needsSingleSocket(options: DriverSettings): boolean {
+  return !("query_timeout" in options) && !options["socket"] && (options["host"] as readonly string[]).length === 1;
+}
+
+/** postgres.js 3 reconnects without a pause if its socket closes during the login, and never destroys one that it has ended. */
+function createSingleSocket(options: DriverSettings): { readonly open: () => Socket; readonly destroy: () => void } {
+  const [[host], [port], path] = [options["host"] as [string], options["port"] as [number], options["path"]];
+  // The driver takes the name for TLS from `host`.
+  const socket = Object.assign(new Socket(), { host, port });
+  let isUsed = false;
+  return {
+    open: () => {
+      if (isUsed || socket.destroyed) throw new Error(CLOSED_WHILE_CONNECTING);
+      isUsed = true;
+      return typeof path === "string" ? socket.connect(path) : socket.connect(port, host);
+    },
+    destroy: () => void socket.destroy(),
   };
 }

@@ -64,6 +64,19 @@ describe("a database", { skip: WITHOUT_POSTGRES }, () => {
       await Promise.all(statements);
     });
 
+    test(`from ${name} passes an outbox any value, and keeps its lock timeout to its own transactions`, async () => {
+      const source = createSource(bouncer.url);
+      const outbox = new Database(source, "database", { isOutbox: true });
+      closers.push(() => (outbox.close(), typeof source === "string" || source.end()));
+      const value = "é'\\'; $2 $& \"";
+      const text = `SELECT $1::text AS "$2", encode($2::bytea, 'hex'), $3::text, '$1', current_setting('lock_timeout')`;
+      assert.deepEqual(
+        [...(await outbox.query(text, [value, Uint8Array.of(0, 255), null]))],
+        [[value, "00ff", null, "$1", "200ms"]],
+      );
+      assert.deepEqual([...(await open(bouncer.url).query("SELECT current_setting('lock_timeout')"))], [["0"]]);
+    });
+
     test(`from ${name} creates a schema and a table while others do the same`, async () => {
       // Each role has connections of its own.
       const roles = Array.from({ length: 6 }, (_, at) => `racer${index}_${at}`);

@@ -18,7 +18,7 @@ import { copyPackage } from "../support/edited-package.ts";
 import { repoPath } from "../support/paths.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
 import { openHostedDatabase, poll, untilRedundant } from "../support/postgres-replicas.ts";
-import { postgresUrl, WITHOUT_POSTGRES, type PostgresServer } from "../support/postgres.ts";
+import { POSTGRES_PASSWORD, postgresUrl, WITHOUT_POSTGRES, type PostgresServer } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const SLOW_WAIT_MS = 400_000;
@@ -91,6 +91,100 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     await pair[0].close({ leave: false });
     await pair[1].put("k", "1");
     await migration.end();
+  });
+
+  test("a locked outbox delays neither the backup nor the seal, even on one connection", async (context) => {
+    const { replicas, server, url } = await openHostedDatabase(context);
+    await server.query("ALTER ROLE app CONNECTION LIMIT 1");
+    const engine = await replicas.open(url);
+    const outbox = await openOutbox(engine, { database: url });
+    const migration = new pg.Client(server.url).on("error", () => {});
+    await migration.connect();
+    await migration.query("BEGIN; LOCK d_engine.d_engine_outbox");
+    const backlog = assert.rejects(outbox.getBacklog(), { message: /lock timeout/ });
+    await poll(async () => (await migration.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount! > 0);
+    // The cluster is new, so each write waits for the backup.
+    for (const value of ["1", "2"]) await engine.put("k", value);
+    await engine.close();
+    await backlog;
+    assert.equal((await server.query("SELECT FROM d_engine.d_engine_objects WHERE name LIKE '%seal'")).length, 1);
+    await migration.end();
+  });
+
+  test("the backup overtakes an outbox's slow statement, and leaves it only one connection", async (context) => {
+    const { url } = await openHostedDatabase(context);
+    const [backup, outbox] = [new Database(url, "url"), new Database(url, "url", { isOutbox: true })];
+    context.after(() => backup.close());
+    await Promise.all([backup.query("SELECT 1"), outbox.query("SELECT 1")]);
+    const scan = () => assert.rejects(outbox.query("SELECT pg_sleep(600)", [], { timeoutMs: 600_000 }), { code: "CLOSED" });
+    const scans = [scan(), scan()];
+    for (const _ of [1, 2]) await backup.query("SELECT 1");
+    outbox.close();
+    await Promise.all([...scans, backup.query("SELECT 1")]);
+  });
+
+  for (const [driver, createSource, createPool] of [
+    [
+      "pg",
+      (url: string) => url,
+      (url: string, password: () => string) => postgres(url, { password: password as never }),
+    ] as const,
+    [
+      "postgres.js",
+      (url: string) => postgres(url),
+      (url: string, password: () => string) =>
+        new pg.Pool({ host: "127.0.0.1", port: Number(new URL(url).port), user: "app", database: "postgres", password }),
+    ] as const,
+  ])
+    test(`discovery on ${driver} takes only the password from an outbox's pool, whichever came first`, async (context) => {
+      const { server, url } = await openHostedDatabase(context);
+      let password = POSTGRES_PASSWORD;
+      const pool = createPool(url, () => password);
+      const outbox = new Database(pool, "database", { isOutbox: true });
+      const discovery = new Database(createSource(`${url}?application_name=discovery`), "url");
+      context.after(() => [outbox, discovery].forEach((database) => database.close()));
+      const readName = async (): Promise<unknown> => (await discovery.query("SELECT current_setting('application_name')"))[0]![0];
+      await outbox.query("SELECT 1");
+      assert.equal(await readName(), "discovery");
+      password = "rotated";
+      await server.query("ALTER ROLE app PASSWORD 'rotated'");
+      await server.query("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'app'");
+      let name: unknown;
+      await poll(async () => (name = await readName().catch(() => undefined)) !== undefined);
+      assert.equal(name, "discovery");
+    });
+
+  test("discovery's connections are encrypted although the backup's and the outbox's settings would not be", async (context) => {
+    const { server, url } = await openHostedDatabase(context);
+    await server.requireTls(MEMBER_TLS);
+    const discovery = new Database(new pg.Pool({ connectionString: url, ssl: { ca: String(MEMBER_TLS.ca) } }), "discovery");
+    const [backup, outbox] = [new Database(url, "backup"), new Database(url, "database", { isOutbox: true })];
+    context.after(() => [discovery, backup, outbox].forEach((database) => database.close()));
+    await discovery.query("SELECT 1");
+    await assert.rejects(backup.query("SELECT 1"), { message: /add sslmode=require/ });
+    await outbox.query("SELECT 1");
+    await Promise.all([outbox.query("SELECT pg_sleep(0.2)"), discovery.query("SELECT 1", [], { lane: "discovery" })]);
+    assert.equal(discovery.connectProblem, undefined);
+  });
+
+  test("a timeout cancels no statement of the application, however little of it the server shows", async (context) => {
+    const { server, url, queryAsApp } = await openHostedDatabase(context);
+    await queryAsApp("CREATE TABLE orders ()");
+    const [holder, hidden, similar] = [new pg.Client(server.url), new pg.Client(url), new pg.Client(url)];
+    for (const client of [holder, hidden, similar]) await client.on("error", () => {}).connect();
+    await server.query("GRANT SET ON PARAMETER track_activities TO app");
+    await hidden.query("SET track_activities = off");
+    await holder.query("BEGIN; LOCK orders");
+    const waiting = Promise.all([hidden.query("TABLE orders"), similar.query("TABLE orders")]);
+    await poll(async () => (await holder.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount === 2);
+    const database = new Database(url, "url");
+    context.after(() => database.close());
+    await assert.rejects(database.query("TABLE orders LIMIT 1", [], { timeoutMs: 500 }), { code: "UNAVAILABLE" });
+    // It follows the cancellation.
+    await database.query("SELECT 1");
+    await holder.query("COMMIT");
+    await waiting;
+    await Promise.all([holder.end(), hidden.end(), similar.end()]);
   });
 
   test("a pool whose hook sets another role shares no connection", async (context) => {

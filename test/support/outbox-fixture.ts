@@ -31,7 +31,7 @@ export function openObservedPool(url: string, onResult: (text: string, rows: rea
     const query = client.query.bind(client) as (statement: unknown) => Promise<pg.QueryResult>;
     client.query = (async (statement: string | pg.QueryConfig) => {
       const result = await query(statement);
-      await onResult(typeof statement === "string" ? statement : statement.text, result.rows as unknown[][]);
+      await onResult(typeof statement === "string" ? statement : statement.text, [result].flat().at(-1)!.rows as unknown[][]);
       return result;
     }) as never;
   });

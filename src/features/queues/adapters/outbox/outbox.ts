@@ -79,7 +79,7 @@ export async function openOutbox(client: Client, options: OutboxOptions): Promis
   const schema = checkTableSchema(options.tableSchema ?? urlSchema, "tableSchema");
   const { host } = scopeOf(client);
   rejectIfEtcd(host, "outbox", "etcd has no queues");
-  const database = isPglite(source) ? new PgliteDatabase(source) : new Database(source, "database");
+  const database = isPglite(source) ? new PgliteDatabase(source) : new Database(source, "database", { isOutbox: true });
   try {
     const table = createOutboxTable(database, schema);
     await Promise.all([prepareOutboxTable(database, table), trackInstalledDrizzle()]);
@@ -134,6 +134,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
     this.#deployment = deployment;
     this.#table = this.#createTable(table.name);
     this.shutdown.stopping.onCancel(() => this.#wake());
+    if (database instanceof Database) this.shutdown.stopping.onCancel(() => database.stopWaitingForLocks());
     this.shutdown.ended.onCancel(() => database.close());
     this.start(["outbox", this.scope.namespace, name]);
     void this.#monitor();
@@ -325,6 +326,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
     const sample = (): UsageSample => ({ kind: "outbox", name: this.name, values });
     sources.add(sample);
     const sweep = { at: 0, intervalMs: 0 };
+    let previousLagMs = Number.POSITIVE_INFINITY;
     while (!stopping.isCancelled()) {
       const isFull = this.#clock.now() >= sweep.at;
       if (isFull) {
@@ -335,7 +337,10 @@ class PostgresOutbox extends Supervisor implements Outbox {
         const { rows, heldRows, lagMs } = await this.#table.count({ isFull });
         values = { rows, heldRows, lagSeconds: lagMs / 1_000 };
         const advice = heldRows > 0 ? "see the relay's errors" : "check the cluster, and that this name serves one database";
-        if (lagMs > OUTBOX_LAG_WARNING_MS) this.warn(`has rows that have waited for over a minute: ${advice}`, {});
+        // Rows may have waited while no replica ran, which is no problem if the relay is catching up.
+        const isStuck = heldRows > 0 || lagMs > previousLagMs;
+        previousLagMs = lagMs;
+        if (isStuck && lagMs > OUTBOX_LAG_WARNING_MS) this.warn(`has rows that have waited for over a minute: ${advice}`, {});
         if (isFull) await this.#reportStrayRows();
       } catch (error) {
         values = {};
