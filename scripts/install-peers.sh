@@ -50,6 +50,7 @@ redis       micromamba
 libraries   micromamba
 postgres    micromamba
 outbox      npm
+old-drivers npm
 shutdown    npm
 nextjs      npm
 tinyproxy   apt-get
@@ -148,6 +149,12 @@ install_outbox() {
   printf 'model Order {\n  id Int @id\n  @@map("orders")\n}\n' >>schema.prisma
   CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=$(type -P true) node_modules/.bin/prisma generate --schema schema.prisma
   provide "OUTBOX_LIBRARIES=$PWD"
+}
+
+# Earlier versions that many applications still have, and that behave differently.
+install_old-drivers() {
+  npm install --prefix . --ignore-scripts --no-audit --no-fund postgres@3.4.12 kysely@0.27.6
+  provide "OLD_DRIVERS=$PWD"
 }
 
 # Libraries that install signal handlers.

@@ -72,7 +72,8 @@ async function checkOutbox(url: string, { isRequired }: { readonly isRequired: b
   const table = createOutboxTable(database, schema);
   try {
     await prepareOutboxTable(database, table);
-    return `${table.name} in ${database.url} is ready for an outbox`;
+    const condition = schema === undefined ? "" : `, if you pass tableSchema: "${schema}" to openOutbox()`;
+    return `${table.name} in ${database.url} is ready for an outbox${condition}`;
   } catch (error) {
     if (isRequired || !EngineError.is(error, "PERMISSION_DENIED")) throw error;
     if ((await table.findAll()).some(({ name, isReadable }) => name === table.name || isReadable)) throw error;

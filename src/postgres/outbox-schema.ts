@@ -17,6 +17,7 @@ const DEFINITION: TableDefinition = {
     "held_in text NOT NULL DEFAULT '', job bytea NOT NULL, added_at timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp(), " +
     `${XID_COLUMN}, UNIQUE (outbox, held_in, position), ${XID_INDEX}`,
   privileges: "SELECT, INSERT, UPDATE, DELETE",
+  schemaSetting: "as an option of openOutbox(), which does not inherit discovery's",
 };
 
 export function createOutboxTable(database: Queryable, schema: string | undefined): SqlTable {

@@ -37,6 +37,8 @@ export interface TableDefinition {
   readonly columns: string;
   /** As in GRANT. */
   readonly privileges: string;
+  /** Where the user sets `tableSchema`. Default: "as a parameter of the URL or as an option". */
+  readonly schemaSetting?: string;
 }
 
 export interface FoundTable {
@@ -94,10 +96,10 @@ export class SqlTable {
   async explain(error: unknown): Promise<unknown> {
     if (sqlStateOf(error) !== SQL_STATES.insufficientPrivilege) return error;
     const role = (await this.#database.query("SELECT pg_catalog.quote_ident(current_user)", [], this.#options))[0]![0]!;
-    const { columns, privileges } = this.#definition;
+    const { columns, privileges, schemaSetting = "as a parameter of the URL or as an option" } = this.#definition;
     const schema = quote(this.#schema);
     const message =
-      `${messageOf(error)}. Either set tableSchema, as a parameter of the URL or as an option, to a schema in which ${role} ` +
+      `${messageOf(error)}. Either set tableSchema, ${schemaSetting}, to a schema in which ${role} ` +
       `may create tables, or run the package's deploy/postgres/tables.sql. For this table alone, run this as the owner of the ` +
       `database: CREATE SCHEMA IF NOT EXISTS ${schema}; GRANT USAGE ON SCHEMA ${schema} TO ${role}; ` +
       `CREATE TABLE IF NOT EXISTS ${this.name} (${columns}); GRANT ${privileges} ON ${this.name} TO ${role};`;

@@ -88,6 +88,15 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual(await payloadsOf(successor.queue("q")), ["production"]);
   });
 
+  test("does not warn about a row that has only waited for a replica to start", async (context) => {
+    const { pool, engine, outbox, warnings, commit, open } = await setUp(context);
+    await outbox.close();
+    await commit(engine.queue("q"), 1);
+    await pool.query(`UPDATE ${TABLE} SET added_at = added_at - interval '1 hour'`);
+    await untilBacklog(await open(engine));
+    assert.doesNotMatch(warnings.join("\n"), /over a minute/);
+  });
+
   test("adds a job under a tenant's search path and role, which needs only INSERT", async (context) => {
     const { pool, engine, outbox } = await setUp(context);
     await pool.query(`CREATE SCHEMA tenant; CREATE TABLE tenant.d_engine_outbox (LIKE ${TABLE} INCLUDING ALL);
@@ -237,12 +246,17 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     const ready = /^ok: d_engine.d_engine_outbox in postgres:.* is ready/m;
     assert.match(await check(directUrl), ready);
     assert.match(await check(pathToFileURL(temporaryDirectory()).href, "--outbox", directUrl), ready);
+    const inPublic = await check(pathToFileURL(temporaryDirectory()).href, "--outbox", `${directUrl}?tableSchema=public`);
+    assert.match(inPublic, /is ready.*pass tableSchema: "public" to openOutbox/);
     await pool.query(`CREATE ROLE checked LOGIN PASSWORD '${POSTGRES_PASSWORD}'; GRANT USAGE ON SCHEMA d_engine TO checked;
       GRANT ALL ON ALL TABLES IN SCHEMA d_engine TO checked; REVOKE INSERT ON ${TABLE} FROM checked`);
     const url = postgresUrl(suite.server.port, { user: "checked", database });
     assert.match(await check(url), /^failed: .*GRANT SELECT, INSERT, UPDATE, DELETE ON d_engine.d_engine_outbox TO checked/);
     const unused = `${url}?tableSchema=other`;
-    assert.match(await check(pathToFileURL(temporaryDirectory()).href, "--outbox", unused), /^failed: .*CREATE SCHEMA/);
+    assert.match(
+      await check(pathToFileURL(temporaryDirectory()).href, "--outbox", unused),
+      /^failed: .*option of openOutbox.*CREATE SCHEMA/,
+    );
   });
 
   test("is not required by check deployment of a role that may not create its table", async (context) => {

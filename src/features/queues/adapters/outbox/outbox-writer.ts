@@ -1,12 +1,9 @@
 /** The statements that run in the application's transaction. Adding requires no privilege but INSERT. */
 import type { OutboxRow, OutboxTable } from "./outbox-table.ts";
-import { notOpenError, type TransactionRunner } from "./transaction-runner.ts";
+import { notOpenError, XID, type TransactionRunner } from "./transaction-runner.ts";
 
 /** Limits on one INSERT, which ends with the first row beyond the size. */
 const OUTBOX_INSERT = { maxRows: 1_000, maxBytes: 1_048_576 };
-
-const XID = "pg_catalog.pg_current_xact_id()";
-const SELECT_XID = `SELECT ${XID}::text AS value`;
 
 type Target = Pick<OutboxTable, "name" | "owner">;
 
@@ -25,7 +22,7 @@ export interface NewRows {
 export async function insertRows(runner: TransactionRunner, table: Target, { queue, rows, validation }: NewRows): Promise<void> {
   const pages = toPages(rows);
   const isImmediate = pages.length === 1 && validation === undefined && runner.isIdleInTransaction();
-  const xid = isImmediate ? [] : await runner.select(SELECT_XID);
+  const xid = isImmediate ? [] : [await runner.readXid()];
   if (validation !== undefined) await validation;
   const text = `INSERT INTO ${table.name} (id, outbox, queue, lane, job)
     SELECT id, $1::text, $2::text, lane, pg_catalog.decode(job, 'base64')
@@ -40,8 +37,7 @@ export async function insertRows(runner: TransactionRunner, table: Target, { que
 
 /** Deletes the rows that the transaction itself has inserted, and returns them in order. */
 export async function takeOwnRows(runner: TransactionRunner, table: Target): Promise<Pick<OutboxRow, "id" | "queue" | "job">[]> {
-  const [xid] = await runner.select(SELECT_XID);
-  if (xid !== (await runner.select(SELECT_XID))[0]) throw notOpenError();
+  if ((await runner.readXid()) !== (await runner.readXid())) throw notOpenError();
   const text = `WITH taken AS (DELETE FROM ${table.name} WHERE outbox = $1::text AND xid = ${XID} RETURNING *)
     SELECT pg_catalog.json_build_array(id, queue, pg_catalog.encode(job, 'base64'))::text AS value FROM taken ORDER BY position`;
   return (await runner.select(text, [table.owner])).map((value) => {

@@ -13,12 +13,19 @@ import { isPglite } from "./pglite-database.ts";
 
 const LIBRARIES = "pg, postgres.js, PGlite, Drizzle, Knex, Kysely, MikroORM, pg-promise, Prisma 7 or 8, Sequelize or TypeORM";
 
+export const XID = "pg_catalog.pg_current_xact_id()";
+
+/** postgres.js 3 and Kysely 0.27 run a late statement in the connection's next transaction, and keep no trace of the end. */
+const firstXids = new WeakMap<object, string>();
+
 type Rows = readonly object[];
 type Run = (text: string, values: string[]) => PromiseLike<Rows>;
 
 export interface TransactionRunner {
   /** The statement must use each parameter once, in order, and select one text column, named `value`. */
   select(text: string, values?: string[]): Promise<string[]>;
+  /** Resolves with the ID of the transaction. Rejects if the same object has stood for another one, and can stand for only one. */
+  readXid(): Promise<string>;
   /** Returns true only if a statement that is passed now is certain to run in an open transaction, with none before it. */
   isIdleInTransaction(): boolean;
 }
@@ -56,12 +63,20 @@ export function createTransactionRunner(transaction: unknown): TransactionRunner
     const reason = `must be a transaction of ${LIBRARIES}, or an object with executeSql(text, values)`;
     throw invalidArgument("transaction", `${reason}, got ${describeValue(transaction)}`);
   }
+  const select: TransactionRunner["select"] = async (text, values = []) => {
+    if (isDrizzle && hasDrizzleTransactionEnded(transaction as object)) throw notOpenError();
+    const rows = await run(text, values);
+    if (!Array.isArray(rows)) throw invalidArgument("transaction", `must return { rows }, but rows is ${describeValue(rows)}`);
+    return (rows as Rows).map((row) => Object.values(row)[0] as string);
+  };
   return {
-    select: async (text, values = []) => {
-      if (isDrizzle && hasDrizzleTransactionEnded(transaction as object)) throw notOpenError();
-      const rows = await run(text, values);
-      if (!Array.isArray(rows)) throw invalidArgument("transaction", `must return { rows }, but rows is ${describeValue(rows)}`);
-      return (rows as Rows).map((row) => Object.values(row)[0] as string);
+    select,
+    readXid: async () => {
+      const [xid] = (await select(`SELECT ${XID}::text AS value`)) as [string];
+      if (!isOneTransaction(target)) return xid;
+      if ((firstXids.get(target) ?? xid) !== xid) throw notOpenError();
+      firstXids.set(target, xid);
+      return xid;
     },
     isIdleInTransaction: () => {
       const client = target as Shapes["pg"];
@@ -107,6 +122,13 @@ function findRun(value: unknown): Run | undefined {
   if (isPgClient(value) || isPgPool || isPostgresJs)
     return (text, values) => runStatement(value as PostgresConnection, text, values);
   return undefined;
+}
+
+/** Returns whether it is a transaction of postgres.js or Kysely, as opposed to a connection that may run several. */
+function isOneTransaction(value: unknown): value is object {
+  return (
+    hasMethods(value, "unsafe", "savepoint") || (hasMethods(value, "selectFrom") && memberOf(value, "isTransaction") === true)
+  );
 }
 
 function isPgClient(value: unknown): boolean {
