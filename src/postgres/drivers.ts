@@ -1,7 +1,7 @@
 /** Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
 import { Socket } from "node:net";
-import { setImmediate } from "node:timers/promises";
 import { invalidArgument } from "../errors.ts";
+import { createNodeClock } from "../host/node-clock.ts";
 import { POSTGRES_URL_PROBLEM, redactPostgresUrl, isPostgresConnection, type PostgresConnection } from "./connection.ts";
 import { isUntrustedCertificate } from "./database-errors.ts";
 import loadPostgresDriver from "./load-postgres-driver.cts";
@@ -280,7 +280,7 @@ function createPostgresJsConnector(postgres: CreatePostgresJs, options: DriverSe
       types: {},
       // The driver would retry some failures to connect in silence. It reports the others before the next iteration.
       backoff: () => {
-        void setImmediate().then(() => rejectStatement?.(new Error(CLOSED_WHILE_CONNECTING)));
+        createNodeClock().defer(() => rejectStatement?.(new Error(CLOSED_WHILE_CONNECTING)));
         return 1;
       },
       onclose: onClosed,

@@ -17,8 +17,8 @@ const DUPLICATE_STATES: ReadonlySet<string | undefined> = new Set(["23505", "42P
 export const IS_PRIMARY = "(SELECT CASE WHEN pg_catalog.pg_is_in_recovery() THEN pg_catalog.txid_current() END) IS NULL";
 
 /**
- * Any role could plant a table of this name, with its own rows and with policies that would run as our role. So a table counts only
- * if its schema is the chosen one or on the search path, or if it belongs to our role, a superuser or the database's owner.
+ * Any role could plant a table of this name, with its own rows and with policies that would run as our role. So a table counts
+ * only if its schema is the chosen one or on the search path, or if it belongs to our role, a superuser or the database's owner.
  */
 const IS_TRUSTED = `(nspname = $2::text::name OR nspname = ANY (pg_catalog.current_schemas(false))
   OR (pg_catalog.pg_has_role(relowner, 'MEMBER') AND NOT (SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user))
