@@ -12,7 +12,7 @@ export interface OutboxOptions extends BackgroundOptions {
   readonly database: string | PostgresConnection | PgliteInstance;
   /** Each database of a cluster needs its own name. Defaults to "default". */
   readonly name?: string | undefined;
-  /** The schema of its table, whatever discovery's is. Defaults to this parameter of `database`, if that is a URL, or "d_engine". */
+  /** The schema of its table, whatever discovery's is. Defaults to this parameter of a `database` URL, or "d_engine". */
   readonly tableSchema?: string | undefined;
 }
 

@@ -24,7 +24,7 @@ type Run = (text: string, values: string[]) => PromiseLike<Rows>;
 export interface TransactionRunner {
   /** The statement must use each parameter once, in order, and select one text column, named `value`. */
   select(text: string, values?: string[]): Promise<string[]>;
-  /** Resolves with the ID of the transaction. Rejects if the same object has stood for another one, and can stand for only one. */
+  /** Resolves with the ID of the transaction. Rejects if the object belongs to an earlier one, as far as we know. */
   readXid(): Promise<string>;
   /** Returns true only if a statement that is passed now is certain to run in an open transaction, with none before it. */
   isIdleInTransaction(): boolean;
