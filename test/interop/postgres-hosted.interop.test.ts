@@ -250,7 +250,8 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     test(`health() and the doctor report a database that is ${fault === "slow" ? "silent" : fault}`, async (context) => {
       const { replicas, server } = await openHostedDatabase(context);
       const route = await startRoute(context, server);
-      const engine = await replicas.open(route.appUrl);
+      // While its backup is synchronous, a cluster stops without the database.
+      const engine = await replicas.open(route.appUrl, { backup: { url: route.appUrl, intervalMs: 100, synchronousForMs: 0 } });
       await using listener = await serve(engine, { listen: "127.0.0.1:0" });
       const FAILING = /the discovery bucket is failing: [^"]*postgres:\/\/127/;
       route.setFault(fault);
