@@ -33,7 +33,7 @@ async function execute(command: ReplicaCommand | CommonCommand): Promise<unknown
       return perform(engine, command.body, { consistency: "linearizable" });
     case "changes":
       // With PostgreSQL, the first revision derives from the time.
-      return readChanges(engine, command.through, Math.max(1, (await engine.maintenance.status()).compactRevision) + 1);
+      return readChanges(engine, command.through, Math.max(2, (await engine.maintenance.status()).compactRevision));
     case "health":
     case "leader": {
       const { live, ready } = engine.health();
