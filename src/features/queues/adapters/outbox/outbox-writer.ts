@@ -37,7 +37,9 @@ export async function insertRows(runner: TransactionRunner, table: Target, { que
 
 /** Deletes the rows that the transaction itself has inserted, and returns them in order. */
 export async function takeOwnRows(runner: TransactionRunner, table: Target): Promise<Pick<OutboxRow, "id" | "queue" | "job">[]> {
-  if ((await runner.readXid()) !== (await runner.readXid())) throw notOpenError();
+  // Outside a transaction, each statement has an ID of its own.
+  const xid = await runner.readXid();
+  if ((await runner.readXid()) !== xid) throw notOpenError();
   const text = `WITH taken AS (DELETE FROM ${table.name} WHERE outbox = $1::text AND xid = ${XID} RETURNING *)
     SELECT pg_catalog.json_build_array(id, queue, pg_catalog.encode(job, 'base64'))::text AS value FROM taken ORDER BY position`;
   return (await runner.select(text, [table.owner])).map((value) => {
