@@ -65,9 +65,8 @@ describe("a cluster with discovery in PostgreSQL", { skip: WITHOUT_POSTGRES, con
     test(`that vanishes ${age} waits for an operator if the database has failed over since`, async (context) => {
       const { replicas, route, promote, isolate } = await setUp(context);
       const first = await replicas.open(route.url, options);
-      await first.put("k", "1");
-      await poll(() => replicas.countLogs(/uploaded a backup base/) > 0);
-      await sleep(1_000);
+      const { revision } = await first.put("k", "1");
+      await poll(async () => (await first.maintenance.status()).backup?.restorableRevision === revision);
       isolate();
       const promoted = await promote();
       const stop = new AbortController();
