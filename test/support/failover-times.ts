@@ -7,6 +7,8 @@ const ELECTION_TIMEOUT_MS = 1000;
 
 /** Writes through any of the nodes until a write succeeds. Returns the elapsed time. */
 export async function measureFailover(clients: RecordedClients, nodes: readonly TestNode[], sinceMs: number): Promise<number> {
+  // The other writers must stop too. Once their nodes are killed, they would retry without ever yielding to the event loop.
+  let isAcked = false;
   const writeUntilAcked = async (node: TestNode): Promise<void> => {
     for (;;) {
       const { outcome } = await clients.call(
@@ -15,7 +17,8 @@ export async function measureFailover(clients: RecordedClients, nodes: readonly 
         { kind: "put", key: "key/service", value: `s${performance.now()}.${node.pid}`, ttlMs: undefined },
         "linearizable",
       );
-      if (outcome === "ok") return;
+      isAcked ||= outcome === "ok";
+      if (isAcked) return;
     }
   };
   await Promise.any(nodes.map(writeUntilAcked));
