@@ -70,12 +70,8 @@ const CHUNKS = {
     "protocol/limits",
     "thread-files",
   ],
-  small: [
-    // tsx rewrites every file that contains import(), at a cost that grows with its size.
-    ...["client/data/load-history", "features/lazy-modules"],
-    // The CLI needs these without an engine or a server.
-    ...["engine/limits", "discovery/limits", "postgres/connection", "protocol/processes/process-messages"],
-  ],
+  // tsx rewrites every file that contains import(), at a cost that grows with its size.
+  "client-imports": ["client/data/load-history", "features/lazy-modules"],
   "client-core": [
     "client/client-core",
     "client/operations",
@@ -85,6 +81,8 @@ const CHUNKS = {
     "host/node-tracing",
   ],
   rpc: ["rpc/grpc/client", "wire/"],
+  // The CLI needs these without an engine or a server, and connect() must not load them.
+  "engine-limits": ["engine/limits", "discovery/limits", "postgres/connection", "protocol/processes/process-messages"],
   settings: ["engine/settings/setting", "engine/settings/member-settings", "engine/settings/peer-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   "engine-open": ["sharing/open-shared-engine", "engine/factory"],

@@ -18,13 +18,13 @@ const CHUNKS = readdirSync(repoPath("dist")).filter((name) => name.endsWith(".js
 
 for (const [entry, unneeded, maxFiles] of [
   ["index", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/|features\/client)/, 5],
-  ["engine/embedded-engine", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 5],
+  ["engine/embedded-engine", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 6],
   ["remote/network-client", /^src\/(?:engine\/open-engine|server\/serve\.js|cli\/)/, 10],
-  ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 15],
-  ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 16],
+  ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 16],
+  ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 17],
   ["engine/settings/environment-options", /^src\/cli\//, 10],
-  ["server/serve", /^src\/cli\//, 8],
-  ["server/threads/server-thread", /^src\/(?:node\/node\.js|backup\/restore|cli\/)/, 9],
+  ["server/serve", /^src\/cli\//, 9],
+  ["server/threads/server-thread", /^src\/(?:node\/node\.js|backup\/restore|cli\/)/, 10],
 ] as const) {
   test(`src/${entry}.ts loads few files, and no code that it does not need`, () => {
     const chunks = new Set(CHUNKS.filter((chunk) => bundledModules(repoPath(`dist/${chunk}`)).includes(`src/${entry}.js`)));
