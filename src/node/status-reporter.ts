@@ -89,7 +89,8 @@ export class StatusReporter {
     const hasCommittedInTerm =
       raft?.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term && !membership.readiness.isCutOff(raft, now);
     const servesReads = this.#status?.hasCaughtUp === true || reads.hasCaughtUp;
-    const isCurrent = hasCommittedInTerm && raft.hasCaughtUp && servesReads;
+    // Until the entry that adds it arrives, a new member lists everybody as a learner.
+    const isCurrent = hasCommittedInTerm && raft.hasCaughtUp && servesReads && raft.configuration.incoming.length > 0;
     const hasCaughtUp = raft !== undefined && !membership.pairReadiness.isWaiting(raft, isCurrent, now) && isCurrent;
     const isStalled = raft !== undefined && membership.readiness.isStalled(raft, isCurrent, now);
     const isTakingOver = !hasCommittedInTerm && raft !== undefined && membership.liveness.hasPartnerExited(raft);

@@ -16,6 +16,8 @@ import type { Connector, DriverConnection, SqlRow, SqlValue } from "./drivers.ts
 const POSTGRES_CONNECTIONS_MAX = 2;
 /** Connections are replaced at this age, so that they leave a deposed primary that still accepts them. */
 const POSTGRES_CONNECTION_MS = 60_000;
+/** A connection's replacement waits this long, because the server counts the old one until its backend has exited. */
+const POSTGRES_DISCONNECT_MS = 500;
 /** Default timeout of a statement, from when it is sent. postgres.js takes two round trips, which may each take 3 seconds. */
 export const POSTGRES_STATEMENT_TIMEOUT_MS = 8_000;
 /** Timeout for connecting, which takes up to eight round trips. */
@@ -184,10 +186,17 @@ export class ConnectionPool {
     const open = [...this.#slots].filter(({ isOpen }) => isOpen);
     const expired = this.#idle.filter(({ expiresAt }) => now >= expiresAt);
     if (expired.length === 0) return;
-    if (open.some(({ expiresAt }) => now < expiresAt)) return expired.forEach((slot) => this.#drop(slot));
+    if (open.some(({ expiresAt }) => now < expiresAt)) return expired.forEach((slot) => this.#retire(slot));
     if (now < this.#retry.at) return;
-    if (open.length === POSTGRES_CONNECTIONS_MAX) this.#drop(expired.toSorted((a, b) => a.respondedAt - b.respondedAt)[0]!);
+    if (open.length === POSTGRES_CONNECTIONS_MAX) this.#retire(expired.toSorted((a, b) => a.respondedAt - b.respondedAt)[0]!);
     this.#connect();
+  }
+
+  /** Drops a working connection while another one is open. */
+  #retire(slot: Slot): void {
+    this.#drop(slot);
+    this.#retry.at = Math.max(this.#retry.at, this.#clock.now() + POSTGRES_DISCONNECT_MS);
+    this.#clock.setTimer(POSTGRES_DISCONNECT_MS, () => this.#dispatch()).unref?.();
   }
 
   #connect(): void {
