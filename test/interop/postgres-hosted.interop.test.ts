@@ -41,6 +41,9 @@ async function loadWithout(driver: "pg" | "postgres"): Promise<typeof Engine> {
   return ((await import(pathToFileURL(path.join(project, "dist/index.js")).href)) as { Engine: typeof Engine }).Engine;
 }
 
+// Copying blocks the event loop, and with it the proxies between the replicas of any test that is running.
+const [onlyPg, onlyPostgresJs] = [await loadWithout("postgres"), await loadWithout("pg")];
+
 describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrency: 8 }, () => {
   const SOURCES = [
     ["pg", (url: string) => url] as const,
@@ -297,7 +300,6 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
 
   test("the application's URL works with either driver, and a setting that cannot work is rejected with its remedy", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
-    const [onlyPg, onlyPostgresJs] = [await loadWithout("postgres"), await loadWithout("pg")];
     const check = async (parameters: string, library?: typeof Engine): Promise<void> => {
       await (await replicas.open(`${url}?${parameters}`, { library })).close();
     };

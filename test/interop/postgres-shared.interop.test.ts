@@ -178,7 +178,7 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
   for (const keepsEpoch of [false, true])
     test(`a replica with production's keys on a ${keepsEpoch ? "branch" : "copy"} does not join production`, async (context) => {
       const { replicas, server, url } = await openHostedDatabase(context);
-      const production = await replicas.open(url);
+      const production = await replicas.open(url, { backup: { url, synchronousForMs: 0 } });
       await poll(async () => (await server.query("SELECT FROM d_engine.d_engine_objects WHERE name ~ 'heartbeats'")).length > 0);
       const copy = keepsEpoch ? await server.startBranch() : await fork(context, server);
       context.after(() => copy.close());
@@ -198,7 +198,8 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     const { replicas, server } = await openHostedDatabase(context);
     const route = await PostgresProxy.start(server);
     context.after(() => route.close());
-    const leader = await replicas.open(route.url);
+    // In its first minute, a cluster would stop without its database.
+    const leader = await replicas.open(route.url, { backup: { url: route.url, synchronousForMs: 0 } });
     await poll(async () => (await server.query("SELECT FROM d_engine.d_engine_objects WHERE name ~ 'heartbeats'")).length > 0);
     const promoted = await fork(context, server);
     route.setFault("unreachable");
