@@ -93,7 +93,7 @@ test("a replica that exits unsealed says what the next start needs, and resumes 
   s3.fault = "slow";
   await exit(context, last);
   assert.match(last.stderr, TOO_SLOW);
-  assert.match(last.stderr, /A start with this data directory loses nothing\. A start on an empty disk /);
+  assert.match(last.stderr, /A start with this data directory loses nothing\. So does a start on an empty disk/);
   s3.fault = undefined;
   const next = await start(context, cwd, s3.url);
   next.child.stdin!.write("\n");
