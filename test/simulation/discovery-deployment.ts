@@ -64,6 +64,8 @@ export interface SimReplica {
   readonly disk: FaultyDisk;
   readonly abort: AbortController;
   readonly logs: string[];
+  /** The logged warnings and errors. */
+  readonly complaints: string[];
   /** Undefined until Engine.open resolves. */
   engine: EmbeddedEngine | undefined;
   openError: Error | undefined;
@@ -175,6 +177,7 @@ export class SimDeployment {
       disk: disk ?? new FaultyDisk({ scheduler, random: random.split("disk"), segmentBytes: 64 << 10 }),
       abort: new AbortController(),
       logs: [],
+      complaints: [],
       warnings: [],
       engine: undefined,
       openError: undefined,
@@ -340,9 +343,10 @@ export class SimDeployment {
     const { name, process, disk } = replica;
     const { hasBackup, synchronousForMs = 0 } = this.#options;
     const clock = process.applicationClock;
-    const log = ({ message, fields }: LogRecord, warning?: string): void => {
+    const log = ({ level, message, fields }: LogRecord, warning?: string): void => {
       if (warning !== undefined) replica.warnings.push(warning);
       replica.logs.push(`${message} ${Object.values(fields).join(" ")}`);
+      if (level === "warn" || level === "error") replica.complaints.push(replica.logs.at(-1)!);
       this.scheduler.note(`${name} ${replica.logs.at(-1)}`);
     };
     const { node, settings, discovery } = resolveOptions({

@@ -153,6 +153,27 @@ export const SCENARIOS: Scenarios = {
     await kill(deployment, old);
   },
 
+  "a deployment in a cluster's first minute logs no problem, although the old release exits before its removal": async (seed) => {
+    const deployment = await deploy(0, { ...withBucket(seed), synchronousForMs: 60_000, maxRequestGapMs: 500 });
+    const isRemovedByLeader = (): boolean => deployment.replicas.some(({ logs }) => logs.some((line) => /^removing/.test(line)));
+    let old = await startRelease(deployment, 2, { release: "first" });
+    for (let round = 1; !isRemovedByLeader(); round++) {
+      assert.ok(round <= 8, "every member has waited for its removal");
+      const next = await startRelease(deployment, 2, { release: `v${round}` });
+      deployment.bucket.extraLatencyMs = 150;
+      for (const replica of old) deployment.stop(replica);
+      await expectRoles(deployment, 2, 0);
+      deployment.bucket.extraLatencyMs = 0;
+      await deployment.settle();
+      old = next;
+    }
+    const complaints = deployment.replicas.flatMap((replica) => replica.complaints);
+    assert.deepEqual(
+      complaints.filter((line) => !/slow request|cannot connect to peer/.test(line)),
+      [],
+    );
+  },
+
   "overlapping releases keep their pair for as long as both run, also under a new leader": async (seed) => {
     const deployment = await createDeployment(seed);
     const old = await startRelease(deployment, 3, { release: "old" });

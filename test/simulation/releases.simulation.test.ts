@@ -28,6 +28,12 @@ testMutants("test/simulation/release-scenarios.ts", [
     ["discovery/node/departures.ts", "= isVoter && (", "= ("],
   ],
   [
+    "a member that has left counts as lost",
+    "a deployment in a cluster's first minute",
+    /unreachable learner/,
+    ["node/membership/changes/autopilot.ts", "this.#removeDeparted(raft, left.id)", "this.#removeLearner(raft, left.id)"],
+  ],
+  [
     "learners are promoted during an overlap",
     "overlapping releases keep",
     /keep changing/,

@@ -38,6 +38,7 @@ interface Proposal {
   readonly removed?: MemberId;
   /** For the log: the members that the change is about, and what it does. */
   readonly unreachable: readonly MemberId[];
+  readonly level?: "info" | "warn";
   readonly message: string;
   readonly fields?: Readonly<Record<string, string | number>>;
 }
@@ -105,7 +106,7 @@ export class Autopilot implements PolledComponent {
     const left = members.find(
       ({ id, isLeaving }) => isLeaving === true && learners.includes(id) && this.#liveness.isUnreachable(id),
     );
-    if (left !== undefined) return this.#removeLearner(raft, left.id);
+    if (left !== undefined) return this.#removeDeparted(raft, left.id);
     // A learner added by an operator may not have started yet, so it does not count as lost.
     const hasStarted = (id: MemberId): boolean => members.some((member) => member.id === id && member.incarnation !== "");
     const isEvicted = (id: MemberId): boolean =>
@@ -162,8 +163,14 @@ export class Autopilot implements PolledComponent {
     this.#propose(raft, { voters, removed: unreachable, unreachable: [unreachable], message: "removing an unreachable learner" });
   }
 
+  /** This is routine: a member waits only briefly for its own removal, and in a new cluster each change waits for the backup. */
+  #removeDeparted(raft: Raft, id: MemberId): void {
+    const { incoming: voters } = raft.configuration;
+    this.#propose(raft, { voters, removed: id, unreachable: [id], level: "info", message: "removing a member that has left" });
+  }
+
   /** Returns whether the change was proposed. A majority of the new voters must be reachable. */
-  #propose(raft: Raft, { voters, removed, unreachable, message, fields }: Proposal): boolean {
+  #propose(raft: Raft, { voters, removed, unreachable, level = "warn", message, fields }: Proposal): boolean {
     assert(
       unreachable.every((id) => !voters.includes(id)),
       "an unreachable member does not keep its vote",
@@ -174,7 +181,7 @@ export class Autopilot implements PolledComponent {
     if (!proposeVoters(raft, voters, removed)) return false;
     const { log, identity } = this.#context;
     const unreachableMs = Math.round(Math.min(...unreachable.map((id) => this.#liveness.unreachableMs(id))));
-    log("warn", message, { name: identity.name, unreachable: names, unreachableMs, ...fields });
+    log(level, message, { name: identity.name, unreachable: names, unreachableMs, ...fields });
     return true;
   }
 }
