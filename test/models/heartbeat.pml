@@ -8,6 +8,9 @@
  * only within a lease. A successor that has seen a record with isLeased for longer than L creates a
  * fence after it, lists again, and starts if the fence is the newest record.
  *
+ * With WAIVER, a leader that has seen its record without isLeased as the newest may serve without a lease
+ * for the rest of its term, even before it has committed in it. It then never promises the lease by itself.
+ *
  * Property: once a successor has started, no leader has a lease, and none can serve without one.
  *
  * Only the terms are bounded. Abstractions:
@@ -56,6 +59,7 @@ bool isChangePending; /* whether a log that can still win an election has the ot
 bool flag[TERMS]; /* in its latest configuration */
 bool isCommitted[TERMS]; /* whether it has committed that configuration, in its term */
 bool isReady[TERMS]; /* whether it has committed in its term */
+bool isWaived[TERMS];
 
 /* The period of length L from the time that one leader noted. */
 #define OVER 0
@@ -90,7 +94,7 @@ inline decide() {
   :: isLeased = IS_LEASED(newest)
 #endif
   :: isReady[t] -> isLeased = false
-  :: flag[t] && isCommitted[t] -> isLeased = true
+  :: flag[t] && isCommitted[t] && !isWaived[t] -> isLeased = true
   :: flag[t] && isCommitted[t] -> isLeased = false; isTurningOff = true
   fi
 }
@@ -129,7 +133,13 @@ active [TERMS] proctype leader() provided (_pid < newestTerm) {
       attemptBy = (attemptBy == t -> NOBODY : attemptBy);
       if
       :: isTurningOff
-      :: else -> goto done
+#ifdef WAIVER
+      :: !isLeased && !isTurningOff
+#endif
+#ifdef WAIVES_DESPITE_PROMISE
+      :: isLeased
+#endif
+      :: !isTurningOff -> goto done
       fi
     }
     atomic {
@@ -145,7 +155,10 @@ active [TERMS] proctype leader() provided (_pid < newestTerm) {
 #ifdef RENEW_WHILE_TURNING_OFF
       lateWrite = (newest != FENCE && TERM(newest) <= t + 1 -> RECORD(t + 1, true) : lateWrite);
 #endif
-      appendFlag(false);
+      if
+      :: isTurningOff -> appendFlag(false)
+      :: else -> isWaived[t] = true
+      fi;
 done:
       isLeased = false;
       isTurningOff = false;
@@ -183,7 +196,7 @@ active [TERMS] proctype raft() provided (newestTerm > 0) {
 #elif defined(TRUST_EARLIER_RECORD)
   :: d_step { isCommitted[t] && flag[t] && newest == RECORD(t + 1, false) -> appendFlag(false) }
 #endif
-  :: d_step { hasSuccessorStarted -> assert(!HAS_LEASE && (flag[t] || newestTerm != t + 1)) }
+  :: d_step { hasSuccessorStarted -> assert(!HAS_LEASE && (flag[t] && !isWaived[t] || newestTerm != t + 1)) }
   od
 }
 

@@ -138,6 +138,12 @@ const CONFIGURATIONS: readonly Configuration[] = [
     reachable: { REACH_SUCCESSOR: "a successor starts" },
   },
   {
+    name: "serving without a lease that is no longer promised",
+    model: "heartbeat.pml",
+    flags: "TERMS=2 WAIVER",
+    mutants: { WAIVES_DESPITE_PROMISE: "a leader serves without a lease that its record promises" },
+  },
+  {
     name: "the synchronous backup of a new cluster",
     isInShortForm: true,
     model: "synchronous.pml",

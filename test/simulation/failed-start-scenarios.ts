@@ -272,6 +272,12 @@ export const SCENARIOS: Scenarios = {
     await expectWrite(pair, pair.leader, 5_000);
   },
 
+  "a cluster starts although a renewal takes longer than the lease lasts": async (seed) => {
+    const deployment = new SimDeployment({ ...withDefaults(seed), maxRequestGapMs: 600 });
+    deployment.bucket.extraLatencyMs = 8_000;
+    await expectWrite(deployment, await expectStart(deployment, 10 * MINUTE_MS), 5_000);
+  },
+
   "after a minute a cluster does not depend on the bucket, and its loss needs an operator": async (seed) => {
     const deployment = await deploy(2, { ...withDefaults(seed), maxRequestGapMs: 600 });
     const { scheduler, bucket } = deployment;

@@ -61,6 +61,12 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
     [RECORDER, "SYNCHRONOUS_SILENCE_READS = 10", "SYNCHRONOUS_SILENCE_READS = 0"],
   ],
   [
+    "dropping the lease needs the lease",
+    "a cluster starts although",
+    /no progress/,
+    ["discovery/node/ledger-link.ts", "if (withdrawsLease(report))", "if (false)"],
+  ],
+  [
     "an empty backup counts as a cluster without writes",
     "a replica does not resume",
     /started although|was lost/,

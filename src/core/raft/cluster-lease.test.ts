@@ -45,6 +45,23 @@ test("a leader with a synchronous backup commits only what it has stored in its 
   assert.equal(raft.commitIndex, third.index);
 });
 
+test("a waiver of the cluster lease counts only in the term of its leader", () => {
+  const cluster = new TestCluster({ letters: "ABC" });
+  const leader = cluster.elect("A");
+  const { raft } = leader;
+  const { term } = raft;
+  raft.proposeClusterLease(true);
+  const { index } = leader.propose("first")!;
+  cluster.settle();
+  raft.waiveClusterLease(term - 1);
+  assert.ok(raft.commitIndex < index);
+  raft.waiveClusterLease(term);
+  assert.equal(raft.commitIndex, index);
+
+  cluster.elect("B");
+  assert.deepEqual([raft.term, raft.lacksClusterLease], [term + 1, true]);
+});
+
 test("the only voter stays the leader while it waits for the cluster lease", () => {
   const cluster = new TestCluster({ letters: "A" });
   const { raft } = cluster.elect("A");

@@ -23,6 +23,18 @@ export function extendClusterLease(state: RaftState, startedAt: number, duration
   advanceCommit(state);
 }
 
+/**
+ * Lets the leader of `term` serve without the lease, because the store promises it to no successor anymore. Dropping it from the
+ * configuration takes a commit, which would never happen if each renewal took longer than the lease lasts. Only a later leader
+ * can promise the lease again, so the waiver ends with the term.
+ */
+export function waiveClusterLease(state: RaftState, term: number): void {
+  if (term !== state.term) return;
+  state.lease.waivedTerm = term;
+  state.flushNeeded = true;
+  advanceCommit(state);
+}
+
 /** Records that the backup has the log of this term's leader through `index`. */
 export function onBackedUp(state: RaftState, term: number, index: number): void {
   if (term !== state.term || index <= state.backedUpIndex) return;

@@ -33,6 +33,8 @@ export class LeaderLeaseState {
   suspendedAt: number = Number.NEGATIVE_INFINITY;
   /** The end of the cluster lease (cluster-lease.ts). */
   clusterLeaseUntil: number = Number.NEGATIVE_INFINITY;
+  /** The term in which this member may lead without it. */
+  waivedTerm: number | undefined;
   /** How often this member has stepped down for lack of it, since it last renewed it in time. */
   leaselessTerms = 0;
   /** Whether its renewals promise a synchronous backup. Undefined before the first. */

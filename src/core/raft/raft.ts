@@ -22,7 +22,7 @@ import {
   onRequestVoteReply,
   onTimeoutNow,
 } from "./election.ts";
-import { extendClusterLease, onBackedUp } from "./cluster-lease.ts";
+import { extendClusterLease, onBackedUp, waiveClusterLease } from "./cluster-lease.ts";
 import { advanceCommit, appendConfiguration } from "./commit.ts";
 import type { Configuration, MemberId, Win } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
@@ -439,6 +439,11 @@ export class Raft {
   /** Reports a renewal of the cluster lease that started at `startedAt`, on the monotonic clock. */
   extendClusterLease(startedAt: number, durationMs: number, isSynchronous = false): void {
     extendClusterLease(this.#state, startedAt, durationMs, isSynchronous);
+  }
+
+  /** Reports that the store no longer promises the cluster lease, and that the leader of `term` will not promise it again. */
+  waiveClusterLease(term: number): void {
+    waiveClusterLease(this.#state, term);
   }
 
   /** Whether this member, as the leader, commits only what the backup has. Undefined until it has renewed the cluster lease. */

@@ -216,6 +216,7 @@ export class RaftState {
 
   /** The time from which a leader must neither commit nor serve reads (cluster-lease.ts). */
   get servesUntil(): number {
+    if (this.lease.waivedTerm === this.term) return Number.POSITIVE_INFINITY;
     return this.configurations.latest.needsClusterLease === true ? this.lease.clusterLeaseUntil : Number.POSITIVE_INFINITY;
   }
 

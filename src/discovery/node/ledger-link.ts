@@ -101,6 +101,7 @@ export class LedgerLink implements PolledComponent {
       case "heartbeat":
         this.#heartbeat = report;
         raft?.extendClusterLease(report.startedAt, report.leaseMs, report.isSynchronous);
+        if (withdrawsLease(report)) raft?.waiveClusterLease(report.term);
     }
     this.recheck();
   }
@@ -149,6 +150,11 @@ export class LedgerLink implements PolledComponent {
     if (wantsLease !== (raft.configuration.needsClusterLease === true) && (wantsLease || !isLeased))
       raft.proposeClusterLease(wantsLease);
   }
+}
+
+/** Such a record is reported with a lease only if it was confirmed as the newest. */
+function withdrawsLease({ leaseMs, wantsLease, isLeased, isSynchronous }: Report<"heartbeat">): boolean {
+  return leaseMs > 0 && !wantsLease && !isLeased && !isSynchronous;
 }
 
 /** Until this leader has committed an entry, another may yet be elected with a log that drops the lease. */
