@@ -81,11 +81,26 @@ const CHUNKS = {
     "host/node-tracing",
   ],
   rpc: ["rpc/grpc/client", "wire/"],
-  // The CLI needs these without an engine or a server, and connect() must not load them.
-  "engine-limits": ["engine/limits", "discovery/limits", "postgres/connection", "protocol/processes/process-messages"],
+  // The CLI needs these without an engine or a server, and connect() must not load them. It is small enough for import().
+  "engine-limits": [
+    "engine/lazy-imports",
+    "engine/limits",
+    "discovery/limits",
+    "postgres/connection",
+    "protocol/processes/process-messages",
+  ],
   settings: ["engine/settings/setting", "engine/settings/member-settings", "engine/settings/peer-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
-  "engine-open": ["sharing/open-shared-engine", "engine/factory"],
+  // Most of what Engine.open needs at first. The modules that call import() are in the next chunk, for tsx's sake.
+  "engine-base": [
+    ...["engine-internals", "factory", "options/resolve-options", "urgent-log"].map((name) => `engine/${name}`),
+    "host/node-line-output",
+    "node/threads/thread-port",
+    "sharing/node-options",
+    "sharing/process-leases",
+    "storage/data-directory-lock",
+  ],
+  "engine-open": ["sharing/open-shared-engine"],
   engine: ["engine/embedded-engine"],
   "data-directory": ["engine/directory-lock", "engine/member-identity"],
   "server-core": ["server/serve"],

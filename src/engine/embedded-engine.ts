@@ -43,6 +43,7 @@ import { assert } from "../core/assert.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import type { ClientContext } from "../client/calls/client-context.ts";
 import { EventLoopProbe } from "../host/event-loop-probe.ts";
+import { loadReadBackup } from "./lazy-imports.ts";
 import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
 
 /** A blocked destination of the audit log must not use up `closeTimeoutMs`. */
@@ -162,7 +163,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const tracing = findTracing();
     defineMethods(this, traceOperations(createOperations({ context, status, reads, watches, heldLeases, random }), tracing));
     const host: FeatureHost = {
-      loadBackupReader: () => import("../backup/read-backup.ts"),
+      loadBackupReader: loadReadBackup,
       clock,
       random,
       timeoutMs: settings.timeoutMs,

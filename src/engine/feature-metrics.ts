@@ -1,6 +1,7 @@
 /** Loads the features' metrics at the first scrape. */
 import type { Scope } from "../client/scope/scope.ts";
 import { loadInspector } from "../features/lazy-modules.ts";
+import { loadFeatureMetrics } from "./lazy-imports.ts";
 import { metric } from "./metrics/prometheus-format.ts";
 import type { FeatureMetric } from "./metrics/scrape.ts";
 
@@ -11,15 +12,9 @@ export interface ScrapedMetrics {
   readonly privateText: string;
 }
 
-let loading: Promise<typeof import("../features/metrics.ts")> | undefined;
-
-function load(): NonNullable<typeof loading> {
-  return (loading ??= import("../features/metrics.ts"));
-}
-
 /** Never rejects. Omits the series that cannot be read. */
 export async function featureMetrics(scope: Scope): Promise<ScrapedMetrics> {
-  const parts = await Promise.allSettled((await load()).scrapeFeatures(scope).map(async (part) => await part));
+  const parts = await Promise.allSettled((await loadFeatureMetrics()).scrapeFeatures(scope).map(async (part) => await part));
   const metrics = parts.flatMap((part) => (part.status === "fulfilled" ? part.value : []));
   const render = (wanted: FeatureMetric["visibility"]): string =>
     metrics
@@ -31,5 +26,5 @@ export async function featureMetrics(scope: Scope): Promise<ScrapedMetrics> {
 
 /** For test clusters, whose virtual time would pass while a module loads. */
 export async function preloadInspection(): Promise<void> {
-  await Promise.all([load(), loadInspector()]);
+  await Promise.all([loadFeatureMetrics(), loadInspector()]);
 }

@@ -16,21 +16,27 @@ const runModule = (source: string): string =>
 
 const CHUNKS = readdirSync(repoPath("dist")).filter((name) => name.endsWith(".js"));
 
+/** Returns the chunk that has a module of src/, and those that it imports statically. */
+function listLoadedChunks(entry: string): ReadonlySet<string> {
+  const chunks = new Set(CHUNKS.filter((chunk) => bundledModules(repoPath(`dist/${chunk}`)).includes(`src/${entry}.js`)));
+  assert.equal(chunks.size, 1);
+  for (const chunk of chunks)
+    for (const [, imported] of readText(`dist/${chunk}`).matchAll(/^import .*"\.\/(.+\.js)";$/gm)) chunks.add(imported!);
+  return chunks;
+}
+
 for (const [entry, unneeded, maxFiles] of [
   ["index", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/|features\/client)/, 5],
   ["engine/embedded-engine", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 6],
   ["remote/network-client", /^src\/(?:engine\/open-engine|server\/serve\.js|cli\/)/, 10],
   ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 16],
-  ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 17],
+  ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 18],
   ["engine/settings/environment-options", /^src\/cli\//, 10],
   ["server/serve", /^src\/cli\//, 9],
   ["server/threads/server-thread", /^src\/(?:node\/node\.js|backup\/restore|cli\/)/, 10],
 ] as const) {
   test(`src/${entry}.ts loads few files, and no code that it does not need`, () => {
-    const chunks = new Set(CHUNKS.filter((chunk) => bundledModules(repoPath(`dist/${chunk}`)).includes(`src/${entry}.js`)));
-    assert.equal(chunks.size, 1);
-    for (const chunk of chunks)
-      for (const [, imported] of readText(`dist/${chunk}`).matchAll(/^import .*"\.\/(.+\.js)";$/gm)) chunks.add(imported!);
+    const chunks = listLoadedChunks(entry);
     const modules = [...chunks].flatMap((chunk) => bundledModules(repoPath(`dist/${chunk}`)));
     assert.deepEqual(
       modules.filter((name) => unneeded.test(name)),
@@ -40,10 +46,11 @@ for (const [entry, unneeded, maxFiles] of [
   });
 }
 
-test("the client's large chunks contain no import(), for which tsx would rewrite them at every start", () => {
-  const large = CHUNKS.filter((chunk) => /^client-(?:base|core)-/.test(chunk));
-  assert.equal(large.length, 2);
-  for (const chunk of large) assert.ok(!/\bimport\(/.test(readText(`dist/${chunk}`)), chunk);
+test("no large chunk that Engine.open loads calls import(), for which tsx would rewrite it at every start", () => {
+  for (const chunk of listLoadedChunks("engine/embedded-engine")) {
+    const text = readText(`dist/${chunk}`);
+    assert.ok(text.length < 40_000 || !/\bimport\("/.test(text), chunk);
+  }
 });
 
 test("the node's worker does not contain the disk's code", () => {
