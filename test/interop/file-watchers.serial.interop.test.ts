@@ -74,6 +74,7 @@ interface Setup {
   readonly file: string;
   readonly source?: (edit: number) => string;
   readonly environment?: Readonly<Record<string, string>>;
+  readonly maxRestartMs?: number;
 }
 
 async function start(context: TestContext, command: string, { file, source = plainApplication, ...setup }: Setup) {
@@ -108,27 +109,33 @@ async function start(context: TestContext, command: string, { file, source = pla
 for (const [command, setup] of Object.entries<Setup>({
   "node --watch server.js": { file: "server.js" },
   "nodemon server.js": { file: "server.js" },
-  "nodemon --exec tsx server.ts": { file: "server.ts", environment: { D_ENGINE_DATA_DIR: "data" } },
+  // This is no tool's default, and nodemon must start tsx too. It must only not wait for the job's grace period or lease.
+  "nodemon --exec tsx server.ts": { file: "server.ts", environment: { D_ENGINE_DATA_DIR: "data" }, maxRestartMs: 4_000 },
   "pm2 start server.js --watch": { file: "server.js" },
   "tsx watch server.ts": { file: "server.ts" },
   "nest start --watch": { file: "src/main.ts", source: nestApplication },
 })) {
-  test(`${command} restarts once per edit, within two seconds, and the job continues`, OPTIONS, async (context) => {
-    const { edit, events, waitFor } = await start(context, command, setup);
-    await waitFor("running 0");
-    const restartsMs: number[] = [];
-    for (let number = 1; number <= EDITS; number++) {
+  const { maxRestartMs = RESTART_MS_MAX } = setup;
+  test(
+    `${command} restarts once per edit, within ${maxRestartMs / 1_000} seconds, and the job continues`,
+    OPTIONS,
+    async (context) => {
+      const { edit, events, waitFor } = await start(context, command, setup);
+      await waitFor("running 0");
+      const restartsMs: number[] = [];
+      for (let number = 1; number <= EDITS; number++) {
+        await sleep(QUIET_MS);
+        const editedAt = performance.now();
+        edit(number);
+        await Promise.all([waitFor(`ready ${number}`), waitFor(`running ${number}`)]);
+        restartsMs.push(Math.round(performance.now() - editedAt));
+      }
       await sleep(QUIET_MS);
-      const editedAt = performance.now();
-      edit(number);
-      await Promise.all([waitFor(`ready ${number}`), waitFor(`running ${number}`)]);
-      restartsMs.push(Math.round(performance.now() - editedAt));
-    }
-    await sleep(QUIET_MS);
-    context.diagnostic(`from an edit until the job runs again: ${restartsMs.join(", ")} ms`);
-    assert.equal(events().filter((event) => event.startsWith("started")).length, 1 + EDITS, events().join());
-    assert.ok(Math.max(...restartsMs) < RESTART_MS_MAX, restartsMs.join());
-  });
+      context.diagnostic(`from an edit until the job runs again: ${restartsMs.join(", ")} ms`);
+      assert.equal(events().filter((event) => event.startsWith("started")).length, 1 + EDITS, events().join());
+      assert.ok(Math.max(...restartsMs) < maxRestartMs, restartsMs.join());
+    },
+  );
 }
 
 test("without watching, or in production, the same tools leave a job its grace period", OPTIONS, async (context) => {
