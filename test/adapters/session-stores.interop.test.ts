@@ -19,9 +19,9 @@ import { TEST_TIMEOUT } from "./replicas.ts";
 import { Browser, MAX_AGE_MS, startExpress, startFastify, type Action, type Application } from "./session-applications.ts";
 import type { ReplicaCommand } from "./session-replica-process.ts";
 import { SHORTEN_TTLS } from "./store-comparison.ts";
-import { firstSeed, scaled } from "../support/depth.ts";
+import { firstSeed, IS_SHORT, scaled } from "../support/depth.ts";
 
-const RUNS = scaled(15);
+const RUNS = IS_SHORT ? 5 : scaled(15);
 const ACTIONS: readonly Action[] = ["view", "view", "view", "count", "count", "login", "logout"];
 /** Each exceeds a tenth of every TTL, so no touch is skipped after one. No sum of them is close to a TTL. */
 const PAUSES_MS = [0.37, 0.37, 1.07].map((share) => share * MAX_AGE_MS);
@@ -80,13 +80,14 @@ test("our store agrees with the memory store of express-session", async (context
   assert.equal(await compare(context, cluster, [ours, theirs], [...ACTIONS, "remember"]), undefined);
 });
 
-test("the comparison detects a store whose touch does nothing", async (context) => {
-  const cluster = await openCluster(context);
-  const mutant = createExpressSessionStore(cluster.engine("n1"));
-  mutant.touch = (_id, _session, callback) => callback?.();
-  const applications = [await startExpress(mutant), await startExpress(new expressSession.MemoryStore())] as const;
-  assert.match(String(await compare(context, cluster, applications, ACTIONS)), /deep-equal/);
-});
+if (!IS_SHORT)
+  test("the comparison detects a store whose touch does nothing", async (context) => {
+    const cluster = await openCluster(context);
+    const mutant = createExpressSessionStore(cluster.engine("n1"));
+    mutant.touch = (_id, _session, callback) => callback?.();
+    const applications = [await startExpress(mutant), await startExpress(new expressSession.MemoryStore())] as const;
+    assert.match(String(await compare(context, cluster, applications, ACTIONS)), /deep-equal/);
+  });
 
 test("our store agrees with the memory store of @fastify/session", async (context) => {
   const cluster = await openCluster(context);

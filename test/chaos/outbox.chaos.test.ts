@@ -9,7 +9,7 @@ import type { OrderRuns, OutboxCommand } from "../support/outbox-process.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { ProcessCluster, type NodeProcess } from "../support/process-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { scaled } from "../support/depth.ts";
+import { IS_SHORT, scaled } from "../support/depth.ts";
 
 type Replica = NodeProcess<OutboxCommand>;
 
@@ -116,7 +116,8 @@ test("each committed transaction becomes one job while the relay and the databas
   run(context, scaled(1_600), scaled(5)),
 );
 
-test("a relay that ignores its predecessor's receipts is detected", OPTIONS, async (context) => {
-  const edit: BundleEdit = ["this.#relayed.add(", "String("];
-  await assert.rejects(run(context, 800, 0, [edit]), { message: /no row becomes two jobs/ });
-});
+if (!IS_SHORT)
+  test("a relay that ignores its predecessor's receipts is detected", OPTIONS, async (context) => {
+    const edit: BundleEdit = ["this.#relayed.add(", "String("];
+    await assert.rejects(run(context, 800, 0, [edit]), { message: /no row becomes two jobs/ });
+  });

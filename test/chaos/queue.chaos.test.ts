@@ -15,7 +15,7 @@ import { ChaosMembers } from "./members.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ProxyNetwork } from "./proxy-network.ts";
 import { CHAOS_QUEUE, COMPLETIONS, TOKENS, type QueueLoadCommand, type QueueNotification } from "./queue-load.ts";
-import { firstSeed, scaled } from "../support/depth.ts";
+import { firstSeed, scaled, unlessShort } from "../support/depth.ts";
 
 const SECONDS = scaled(15);
 const SEED = firstSeed();
@@ -184,8 +184,10 @@ async function connectToServer(t: TestContext): Promise<Awaited<ReturnType<typeo
 for (const where of ["embedded", "through connect()"]) {
   for (const [kind, handler] of [
     ["plain", block],
-    ["blocking after a microtask", () => Promise.resolve().then(block)],
-    ["blocking after a timer", () => sleep(10).then(block)],
+    ...unlessShort([
+      ["blocking after a microtask", () => Promise.resolve().then(block)],
+      ["blocking after a timer", () => sleep(10).then(block)],
+    ] as const),
   ] as const) {
     test(`a batch of synchronous handlers does not add up to a dead worker: ${kind}, ${where}`, async (t) => {
       await using client = where === "embedded" ? await Engine.open({ dataDir: temporaryDirectory() }) : await connectToServer(t);

@@ -1,8 +1,9 @@
-/** Visits every screen of `dev --demo` in both themes and on a phone, and checks it with axe. */
+/** Visits every screen of `dev --demo` in both themes and on a phone, and checks it with axe. The short form audits one. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { WITHOUT_BROWSER as skip } from "../support/browser.ts";
+import { IS_SHORT, unlessShort } from "../support/depth.ts";
 import { DashboardPage } from "./dashboard-page.ts";
 
 const SCREENS: readonly (readonly [name: string, route: string, text: string | RegExp])[] = [
@@ -36,12 +37,12 @@ test("the demo fills every screen, and each is accessible", { skip }, async (con
   for (const [name, route, text] of SCREENS) {
     await dashboard.go(route);
     await dashboard.sees(text);
-    await dashboard.audit(name);
+    if (!IS_SHORT || name === "queues") await dashboard.audit(name);
   }
   await dashboard.sees(/^[1-9][\d.]*\/s$/);
   await dashboard.page.setViewportSize({ width: 390, height: 820 });
   const narrow = new Set(["history", "locks", "queues", "jobs", "failures", "failed-job", "groups", "cluster"]);
-  for (const [name, route, text] of SCREENS.filter(([each]) => narrow.has(each))) {
+  for (const [name, route, text] of unlessShort(SCREENS).filter(([each]) => narrow.has(each))) {
     await dashboard.go(route);
     await dashboard.sees(text);
     await dashboard.audit(`narrow-${name}`);

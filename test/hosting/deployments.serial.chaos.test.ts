@@ -14,8 +14,8 @@ import { IS_SHORT, scaled } from "../support/depth.ts";
 const DEPLOYMENTS = scaled(2);
 const skip = (await namespacesUnavailableReason()) ?? false;
 
-/** One platform for each order in which replicas are replaced without an outage. */
-const SHORT_FORM = ["Fly.io", "Kubernetes", "Railway"];
+/** One platform that replaces its replicas one at a time, and one that replaces them all at once. */
+const SHORT_FORM = ["Fly.io", "Railway"];
 const platforms = Object.entries(PLATFORMS).filter(([name]) => !IS_SHORT || SHORT_FORM.includes(name));
 
 for (const [name, { graceMs, order }] of platforms) {

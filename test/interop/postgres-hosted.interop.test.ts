@@ -50,7 +50,7 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     ...unlessShort([["postgres.js", (url: string) => postgres(url)] as const]),
   ];
   for (const [driver, toSource] of SOURCES)
-    test(`a pair with ${driver} starts and fails over while each response is slow`, { timeout: 1_500_000 }, async (context) => {
+    test(`a pair with ${driver} starts and fails over while each response is slow`, { timeout: 900_000 }, async (context) => {
       const { replicas, server } = await openHostedDatabase(context);
       const routes = [await startRoute(context, server), await startRoute(context, server)];
       const setDelay = (delayMs: number): void => routes.forEach((route) => (route.delayMs = delayMs));
@@ -254,7 +254,7 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
       assert.equal((await next.get("k"))?.text(), "1");
     });
 
-  for (const fault of ["unreachable", "slow"] as const)
+  for (const fault of ["unreachable", ...unlessShort(["slow"] as const)] as const)
     test(`health() and the doctor report a database that is ${fault === "slow" ? "silent" : fault}`, async (context) => {
       const { replicas, server } = await openHostedDatabase(context);
       const route = await startRoute(context, server);
@@ -276,7 +276,7 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
       CREATE FUNCTION pg_catalog.pg_current_wal_lsn() RETURNS pg_lsn LANGUAGE plpgsql
       AS $$ BEGIN RAISE object_not_in_prerequisite_state; END $$`,
   };
-  for (const [how, sql] of Object.entries(WITHHELD))
+  for (const [how, sql] of Object.entries(WITHHELD).slice(IS_SHORT ? 1 : 0))
     test(`if the WAL functions ${how}, a pair works, and no two servers share an epoch`, async (context) => {
       const { replicas, server, url } = await openHostedDatabase(context);
       await server.query(sql);

@@ -4,6 +4,7 @@ import { describe, test, type TestContext } from "node:test";
 import { run as runCli } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { createPostgresStore } from "../../src/postgres.ts";
+import { unlessShort } from "../support/depth.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
 import { openHostedDatabase, poll, untilRedundant, warningsOf } from "../support/postgres-replicas.ts";
 import { POSTGRES_PASSWORD, postgresUrl, WITHOUT_POSTGRES, type PostgresServer } from "../support/postgres.ts";
@@ -76,7 +77,7 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     assert.doesNotMatch(await warningsOf(engine), MISPLACED);
   });
 
-  for (const hasOwnTable of [false, true])
+  for (const hasOwnTable of [false, ...unlessShort([true])])
     test(`an earlier version's table is used until it is moved${hasOwnTable ? " into an existing one" : ""}`, async (context) => {
       const { replicas, server, url, queryAsApp } = await openHostedDatabase(context);
       const old = await replicas.open(`${url}?tableSchema=public`);
@@ -175,7 +176,7 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     assert.equal(await (await openStaging(prefixed)).get("k"), undefined);
   });
 
-  for (const keepsEpoch of [false, true])
+  for (const keepsEpoch of [...unlessShort([false]), true])
     test(`a replica with production's keys on a ${keepsEpoch ? "branch" : "copy"} does not join production`, async (context) => {
       const { replicas, server, url } = await openHostedDatabase(context);
       const production = await replicas.open(url, { backup: { url, synchronousForMs: 0 } });

@@ -9,12 +9,13 @@ import { AwsClient } from "aws4fetch";
 import { Engine } from "d-engine";
 import { withBackupReader } from "../../src/backup/read-backup.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
+import { unlessShort } from "../support/depth.ts";
 import { S3_KEYS as keys, seaweedArguments } from "../support/seaweedfs.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 for (const [name, program, honorsConditions] of [
   ["SeaweedFS", process.env["S3_SEAWEEDFS"], true],
-  ["rclone", process.env["S3_RCLONE"], false],
+  ...unlessShort([["rclone", process.env["S3_RCLONE"], false] as const]),
 ] as const) {
   test(
     `a backup to ${name} is restored, and concurrent restores get different revisions`,

@@ -31,7 +31,7 @@ interface Configuration {
     | "read-leases.pml";
   /** Macros, separated by spaces. */
   readonly flags: string;
-  /** Set for one configuration of each model, which the short form searches. */
+  /** The short form searches only these small ones, because no change of the product affects a model. */
   readonly isInShortForm?: true;
   /** The macros that remove a safeguard or an assumption, and what each does. */
   readonly mutants?: Readonly<Record<string, string>>;
@@ -109,7 +109,6 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "late claims in a database that fails over",
-    isInShortForm: true,
     model: "pair.pml",
     flags: "MEMBERS=2 VOTERS=3 TERMS=2 ENTRIES=4 WRITES=0 CHANGES=1 PROMOTION",
     mutants: {
@@ -121,7 +120,6 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "the lease in the bucket",
-    isInShortForm: true,
     model: "heartbeat.pml",
     flags: "TERMS=3",
     mutants: {
@@ -139,13 +137,13 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "serving without a lease that is no longer promised",
+    isInShortForm: true,
     model: "heartbeat.pml",
     flags: "TERMS=2 WAIVER",
     mutants: { WAIVES_DESPITE_PROMISE: "a leader serves without a lease that its record promises" },
   },
   {
     name: "the synchronous backup of a new cluster",
-    isInShortForm: true,
     model: "synchronous.pml",
     flags: "TERMS=3 ENTRIES=4",
     mutants: {
@@ -177,7 +175,6 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "twins",
-    isInShortForm: true,
     model: "runs.pml",
     flags: "DISKS=3 STARTS=4",
     mutants: {
@@ -191,7 +188,6 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "a bucket that converges late",
-    isInShortForm: true,
     model: "regions.pml",
     flags: "MEMBERS=3",
     mutants: {
@@ -222,7 +218,6 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "reads and commits on one of a pair",
-    isInShortForm: true,
     model: "reads.pml",
     flags: "MEMBERS=2 VOTERS=3 TERMS=4 ENTRIES=3 TIEBREAK",
   },
@@ -244,7 +239,6 @@ const CONFIGURATIONS: readonly Configuration[] = [
   },
   {
     name: "read leases across a change of leader",
-    isInShortForm: true,
     model: "read-leases.pml",
     flags: "TERMS=2 WRITES=1 REQUESTS=2",
     mutants: {

@@ -11,7 +11,20 @@ const PROBATION = "discovery/node/probation.ts";
 const REJOIN = "discovery/running/rejoining-port.ts";
 const SPLIT_BRAIN = /issued twice|was lost/;
 
-testScenarios(SCENARIOS);
+testScenarios(SCENARIOS, {
+  slow: [
+    "a new leader does not leave the quorum",
+    "replicas that never close",
+    "a silent voter",
+    "a replacement skips",
+    "a crash loop neither hides",
+    "replicas that share a name",
+    "a leaderless survivor",
+    "a replica whose disk stays slow",
+    "a survivor's copy",
+    "a leader that cannot reach the bucket",
+  ],
+});
 
 testMutants("test/simulation/availability-scenarios.ts", [
   [

@@ -7,9 +7,9 @@ import type { SwarmProfile } from "./fault-plan.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { BACKUPS, CROWDED, PRUNED_BACKUPS } from "./profiles.ts";
 import { simulate } from "./simulation.ts";
-import { unlessShort } from "../support/depth.ts";
+import { firstIfShort, unlessShort } from "../support/depth.ts";
 
-const SEEDS = [1, 2, 3, 4, 5, 6];
+const SEEDS = firstIfShort([1, 2, 3, 4, 5, 6]);
 /** Simulated clients' writes do not share log entries, but keys that expire together do. */
 const EXPIRING: SwarmProfile = {
   ...BACKUPS,

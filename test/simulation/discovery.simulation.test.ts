@@ -6,7 +6,17 @@ const DISCOVERY = "discovery/startup/cluster-discovery.ts";
 const ACTION = "discovery/startup/next-action.ts";
 const GENERATION = "discovery/startup/next-generation.ts";
 
-testScenarios(SCENARIOS);
+testScenarios(SCENARIOS, {
+  slow: [
+    "replicas scale from 1 to 5, 2, 0 and 3 with DNS and a backup",
+    "all replicas crash and come back with their disks at new",
+    "the claimant of a seal crashes",
+    "old disks come back after a seal",
+    "replicas restore a time once",
+    "a member of a pair opens on a full disk",
+    "voters spread over zones",
+  ],
+});
 
 testMutants("test/simulation/discovery-scenarios.ts", [
   [

@@ -1,5 +1,4 @@
 /** Clusters that die in their first minute, and the mutants that the checks must detect. */
-import { IS_SHORT } from "../support/depth.ts";
 import { SCENARIOS } from "./failed-start-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
@@ -8,8 +7,7 @@ const READER = "discovery/startup/predecessor-reader.ts";
 /** A successor either lacks a write, or finds the gap in the tail. */
 const LOSES = /was lost|issued twice|lacks some of them/;
 
-// The short form leaves out the exhaustive one.
-testScenarios(Object.fromEntries(Object.entries(SCENARIOS).filter(([name]) => !IS_SHORT || !name.includes("at every step"))));
+testScenarios(SCENARIOS, { slow: ["a failed start after a scale from zero"] });
 
 testMutants("test/simulation/failed-start-scenarios.ts", [
   [

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { MODES, SCENARIOS, simulate, type Outcome } from "./orchestrator.ts";
-import { seeds } from "../support/depth.ts";
+import { IS_SHORT, seeds } from "../support/depth.ts";
 
 /**
  * Seeds that have found bugs: a dead voter that was kept in a promotion, a learner that never forgot its leader,
@@ -13,7 +13,7 @@ const REGRESSIONS = [15, 50, 397, 1_850_821_311];
 
 test("no deployment has two serving clusters, lacks an acknowledged write, or needs an operator without cause", async (context) => {
   const outcomes: Outcome[] = [];
-  for (const seed of seeds([...REGRESSIONS, 1, 2, 3, 4])) outcomes.push(await simulate(seed));
+  for (const seed of seeds(IS_SHORT ? 2 : [...REGRESSIONS, 1, 2, 3, 4])) outcomes.push(await simulate(seed));
   const total = (field: "writes" | "tiebreaks" | "recoveries" | "hasWaited", of = outcomes): number =>
     of.reduce((sum, outcome) => sum + Number(outcome[field]), 0);
   for (const mode of MODES) {

@@ -6,9 +6,9 @@ import { BACKED_UP_QUEUES, QUEUES } from "./profiles.ts";
 import { SCENARIOS } from "./queue-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { simulate } from "./simulation.ts";
-import { unlessShort } from "../support/depth.ts";
+import { firstIfShort, unlessShort } from "../support/depth.ts";
 
-const SEEDS = [1, 2, 3];
+const SEEDS = firstIfShort([1, 2, 3]);
 const TERM = "backup/upload/upload-term.ts";
 const PLAN = "backup/restore/restore-plan.ts";
 const BOOTSTRAP = "core/kv/snapshots/bootstrap-state.ts";

@@ -5,7 +5,7 @@ import { testMutants, testScenarios } from "./scenario-tests.ts";
 const PAIRING = "discovery/node/release-pairing.ts";
 const RELEASES = "discovery/node/release-overlap.ts";
 
-testScenarios(SCENARIOS);
+testScenarios(SCENARIOS, { slow: ["a release that has no name", "a failed rollout", "scaling up"] });
 
 testMutants("test/simulation/release-scenarios.ts", [
   ["names are ignored", "a named release", /no progress/, [RELEASES, "releases.length > 1", "false"]],

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { buildEdited } from "./mutants/mutant-bundle.ts";
-import { seeds, unlessShort } from "../support/depth.ts";
+import { IS_SHORT, seeds, unlessShort } from "../support/depth.ts";
 
 export type Scenarios = Readonly<Record<string, (seed: number) => Promise<void>>>;
 
@@ -13,8 +13,11 @@ type Mutant = readonly [name: string, scenario: string, violation: RegExp, ...ed
 
 const SEEDS = seeds(1);
 
-export function testScenarios(scenarios: Scenarios): void {
+/** The short form leaves out the `slow` scenarios, each of which is given by the start of its name. */
+export function testScenarios(scenarios: Scenarios, { slow = [] }: { readonly slow?: readonly string[] } = {}): void {
+  for (const start of slow) assert.equal(Object.keys(scenarios).filter((name) => name.startsWith(start)).length, 1, start);
   for (const [name, run] of Object.entries(scenarios)) {
+    if (IS_SHORT && slow.some((start) => name.startsWith(start))) continue;
     test(name, async (context) => {
       for (const seed of SEEDS) {
         try {

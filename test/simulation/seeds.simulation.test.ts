@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { simulate } from "./simulation.ts";
-import { seeds } from "../support/depth.ts";
+import { IS_SHORT, seeds } from "../support/depth.ts";
 
 // `npm run sim -- --seeds N` runs more.
-for (const seed of seeds([6, 1, 2])) {
+for (const seed of seeds(IS_SHORT ? [6] : [6, 1, 2])) {
   test(`seed ${seed} upholds every invariant, recovers, and has linearizable histories`, async () => {
     await simulate({ seed });
   });

@@ -8,7 +8,7 @@ const RUNS = "discovery/ledger/run-claim.ts";
 const TWINS = "discovery/node/twins.ts";
 const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost|a twin is running/;
 
-testScenarios(SCENARIOS);
+testScenarios(SCENARIOS, { slow: ["a copy of a running replica joins"] });
 
 testMutants("test/simulation/split-brain-scenarios.ts", [
   [

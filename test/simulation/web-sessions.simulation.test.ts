@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { SwarmProfile } from "./fault-plan.ts";
 import { WEB_SESSION_PAIRS, WEB_SESSIONS } from "./profiles.ts";
 import { simulate } from "./simulation.ts";
-import { seeds } from "../support/depth.ts";
+import { IS_SHORT, seeds } from "../support/depth.ts";
 
 const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
   "a pair": WEB_SESSION_PAIRS,
@@ -22,7 +22,7 @@ const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
 for (const [name, profile] of Object.entries(CLUSTERS)) {
   test(`no read misses an acknowledged save or logout, with ${name}`, async (context) => {
     const totals = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0 };
-    for (const seed of seeds(3)) {
+    for (const seed of seeds(IS_SHORT ? 1 : 3)) {
       const { faults } = await simulate({ seed, profile }).catch((error: unknown) => {
         throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
       });

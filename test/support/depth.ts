@@ -12,6 +12,9 @@ export const IS_SHORT: boolean = DEPTH === 1;
 /** Returns the cases that the short form leaves out, such as slow mutants, which check the tests and not the product. */
 export const unlessShort = <T>(cases: readonly T[]): readonly T[] => (IS_SHORT ? [] : cases);
 
+/** Returns all cases, or only the first in the short form. */
+export const firstIfShort = <T>(cases: readonly T[]): readonly T[] => (IS_SHORT ? cases.slice(0, 1) : cases);
+
 const [FIRST_SEED, LAST_SEED = FIRST_SEED] = D_ENGINE_TEST_SEEDS?.split("-").map(Number) ?? [];
 
 const range = (first: number, count: number): number[] => Array.from({ length: count }, (_, at) => first + at);

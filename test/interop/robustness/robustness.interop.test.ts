@@ -12,7 +12,7 @@ import { test, type TestContext } from "node:test";
 import { CliProcess } from "../../../src/cli/test/processes.ts";
 import { startServed } from "../../../src/server/test/wire.ts";
 import { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
-import { seeds } from "../../support/depth.ts";
+import { IS_SHORT, seeds } from "../../support/depth.ts";
 import { copyPackage } from "../../support/edited-package.ts";
 import { CLI } from "../../support/paths.ts";
 import { temporaryDirectory } from "../../support/temporary-directory.ts";
@@ -21,8 +21,8 @@ import { Driver, DRIVER_PATH, type Outcome, type Verdict } from "./driver.ts";
 import { persistedRequests } from "./persisted-requests.ts";
 import { SCHEDULES, type Mutant, type Schedule } from "./schedules.ts";
 
-/** The targeted schedules, and two of the others. */
-const ROUNDS_AT_DEPTH_ONE = 5;
+/** The short form has only the targeted schedules. */
+const ROUNDS_PER_DEPTH = IS_SHORT ? 3 : 5;
 /** On an overloaded machine, a mutant's wrong response may come too late, or an election may disturb its schedule. */
 const MUTANT_ATTEMPTS_MAX = 3;
 const WORKLOADS = ["EtcdPutDeleteLease", "Kubernetes", "EtcdPut", "KubernetesCreateDelete"];
@@ -115,12 +115,12 @@ async function assertCaught(context: TestContext, plan: RoundPlan, { find, repla
 }
 
 const options = { skip: DRIVER_PATH === undefined && "ETCD_ROBUSTNESS is not set", timeout: 600_000 };
-for (const plan of seeds(ROUNDS_AT_DEPTH_ONE).map(planRound)) {
+for (const plan of seeds(ROUNDS_PER_DEPTH).map(planRound)) {
   const { seed, workload, schedule } = plan;
   const { name, mutant } = schedule;
   const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${seed}: ${workload}, ${name}`;
   void test(title, options, (context) => assertAccepted(context, plan));
-  if (mutant === undefined) continue;
+  if (mutant === undefined || IS_SHORT) continue;
   const mutantTitle = `etcd's robustness framework rejects the history of a mutant, round ${seed}: ${workload}, ${mutant.name}`;
   void test(mutantTitle, options, (context) => assertCaught(context, plan, mutant));
 }

@@ -5,9 +5,9 @@ import { test } from "node:test";
 import { buildSimulator, WITHOUT_ASSERTIONS } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { FUZZ_TARGETS, simulate as fuzz } from "../test/queue-fuzzer.ts";
 import { simulate } from "../test/queue-simulation.ts";
-import { scaled, seeds, unlessShort } from "../../../../test/support/depth.ts";
+import { IS_SHORT, scaled, seeds, unlessShort } from "../../../../test/support/depth.ts";
 
-const SEEDS = scaled(20);
+const FUZZ_SEEDS = IS_SHORT ? 15 : scaled(60);
 const STEPS = 800;
 const MUTANT_SEEDS_MAX = 40;
 
@@ -41,7 +41,7 @@ test("queues agree with the reference model in long runs, which reach every outc
 
 for (const target of FUZZ_TARGETS) {
   test(`queues survive many corrupt ${target}`, () => {
-    for (let seed = 1; seed <= 3 * SEEDS; seed++) assert.doesNotThrow(() => fuzz({ seed, steps: 300, target }), `seed ${seed}`);
+    for (let seed = 1; seed <= FUZZ_SEEDS; seed++) assert.doesNotThrow(() => fuzz({ seed, steps: 300, target }), `seed ${seed}`);
   });
 }
 

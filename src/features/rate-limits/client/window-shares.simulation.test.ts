@@ -4,7 +4,7 @@ import { pathToFileURL } from "node:url";
 import { buildEdited, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
 import { endsWithItsWindow, neverDeniesEarly, staysWithinTolerance } from "../test/tolerance-scenarios.ts";
-import { unlessShort } from "../../../../test/support/depth.ts";
+import { IS_SHORT, unlessShort } from "../../../../test/support/depth.ts";
 
 const SHARES = "features/rate-limits/client/window-shares.ts";
 const RULES = "features/rate-limits/state/counter-rules.ts";
@@ -41,7 +41,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly scenario: type
 ];
 
 test("a limiter keeps the promises of its tolerance with more seeds", async () => {
-  for (let seed = 2; seed <= 10; seed++)
+  for (let seed = 2; seed <= (IS_SHORT ? 3 : 10); seed++)
     for (const scenario of [staysWithinTolerance, neverDeniesEarly, endsWithItsWindow]) await scenario(createTestCluster, seed);
 });
 
