@@ -84,7 +84,9 @@ async function checkOutbox(url: string, { isRequired }: { readonly isRequired: b
 }
 
 function rejectPort(cause: unknown): never {
-  throw new Error(`${messageOf(cause)}; if a replica runs here, set another port in D_ENGINE_LISTEN_PEER_URLS`);
+  const message = messageOf(cause);
+  const advice = message.includes("EADDRINUSE") ? "if a replica runs here, set another port in" : "check";
+  throw new Error(`${message}; ${advice} D_ENGINE_LISTEN_PEER_URLS`);
 }
 
 /** Continues until `signal` aborts, because the others may still have to reach this check. */

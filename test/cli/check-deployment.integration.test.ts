@@ -59,6 +59,11 @@ test("check deployment reports missing settings, a port in use, and an address t
     [{ D_ENGINE_DISCOVERY: "" }, EXIT.usage, /D_ENGINE_DISCOVERY: must be the URL/],
     [{ D_ENGINE_LISTEN_PEER_URLS: "" }, EXIT.usage, /D_ENGINE_JOIN_KEY/],
     [{ D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${port}` }, EXIT.rejected, /EADDRINUSE.*set another port/],
+    [
+      { D_ENGINE_LISTEN_PEER_URLS: `https://192.0.2.77:${port}`, D_ENGINE_JOIN_KEY: "k".repeat(32) },
+      EXIT.rejected,
+      /; check D_ENGINE_LISTEN_PEER_URLS/,
+    ],
     [{ D_ENGINE_INITIAL_ADVERTISE_PEER_URLS: `http://127.0.0.1:${port}` }, EXIT.rejected, /does not lead to/],
   ] as const) {
     const result = await run(CHECK, { environment: { ...environment, ...variables } });
