@@ -155,7 +155,8 @@ export const SCENARIOS: Scenarios = {
 
   "a deployment in a cluster's first minute logs no problem, although the old release exits before its removal": async (seed) => {
     const deployment = await deploy(0, { ...withBucket(seed), synchronousForMs: 60_000, maxRequestGapMs: 500 });
-    const isRemovedByLeader = (): boolean => deployment.replicas.some(({ logs }) => logs.some((line) => /^removing/.test(line)));
+    const isRemovedByLeader = (): boolean =>
+      deployment.replicas.some(({ logs }) => logs.some((line) => line.startsWith("removing")));
     let old = await startRelease(deployment, 2, { release: "first" });
     for (let round = 1; !isRemovedByLeader(); round++) {
       assert.ok(round <= 8, "every member has waited for its removal");

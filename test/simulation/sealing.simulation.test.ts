@@ -127,7 +127,7 @@ const MUTANTS = [
     /cannot be restored/,
     STARTER,
     "await replica.waitForFirstBase();",
-    ";",
+    "undefined;",
   ],
   [
     "a restore ignores later timelines",
