@@ -40,6 +40,7 @@ export interface Finding {
     | "shared-host"
     | "backup"
     | "quota"
+    | "queue"
     | "event-loop";
   /** "critical" if the cluster is failing requests or risking data, or is about to. */
   readonly severity: "warning" | "critical";
@@ -68,6 +69,7 @@ export function diagnose(diagnostics: Diagnostics): Finding[] {
     ...checkClocks(reporters),
     ...checkHosts(reporters),
     ...checkBackup(reporters, warnings),
+    ...(reporters.find(({ id }) => id === diagnostics.leader)?.report.findings ?? []),
   ].toSorted((a, b) => Number(b.severity === "critical") - Number(a.severity === "critical"));
 }
 

@@ -7,6 +7,7 @@ import type { NodeContext } from "./context/node-context.ts";
 import type { StateBatch } from "./context/replicated-state.ts";
 import type { Listing } from "./listings/listing-page.ts";
 import type { Call, CallHandlers, CallKind } from "../protocol/call-table.ts";
+import type { FeatureFinding } from "../protocol/diagnostics-messages.ts";
 import type { CallId, FromNode, NodeInspection } from "../protocol/messages.ts";
 
 export interface NodeFeature {
@@ -44,6 +45,8 @@ export interface FeatureLookups<Query extends object = object> {
   /** Returns whether a parsed query, which may come from any client, is a valid one of this feature. */
   accepts(query: object): boolean;
   read(call: Call<"lookup">, query: Query): Uint8Array;
+  /** Returns a bounded number of problems for the doctor. Only administrators see them, so they may name anything. */
+  diagnose?(now: number): readonly FeatureFinding[];
   /** Set if its lookups can be long polls. */
   readonly waits?: LookupWaits<Query>;
 }

@@ -17,4 +17,5 @@ export type EncodedMemberEvent = Encoded<Public.MemberEvent>;
 export type EncodedMemberReport = Encoded<Public.MemberReport>;
 export type EncodedMemberSample = Encoded<Public.MemberSample>;
 export type EncodedSlowRequest = Encoded<Public.SlowRequest>;
+export type FeatureFinding = NonNullable<Public.MemberReport["findings"]>[number];
 export type { ThreadDelay } from "./diagnostics.ts";

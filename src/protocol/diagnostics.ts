@@ -94,6 +94,13 @@ export interface MemberReport {
   readonly backup?: BackupStatus;
   /** The age of the oldest write that the backup lacks, or 0 if it lacks none. Absent until the first base is stored. */
   readonly backupLagMs?: number;
+  /** Problems with the application's work, such as a queue without a worker. Only the leader reports them. */
+  readonly findings?: readonly {
+    readonly check: "queue";
+    readonly severity: "warning" | "critical";
+    readonly message: string;
+    readonly advice: string;
+  }[];
   /** The process's open file descriptors and their limit. Reported on Linux only. */
   readonly openFiles: number | undefined;
   readonly maxOpenFiles: number | undefined;

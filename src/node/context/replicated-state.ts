@@ -9,6 +9,7 @@ import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
+import type { FeatureFinding } from "../../protocol/diagnostics-messages.ts";
 import type { ReadCall, AuthStaleness, CallId, FromNode } from "../../protocol/messages.ts";
 import type { CallHandlers, CallKind } from "../../protocol/call-table.ts";
 import type { PendingCalls } from "./node-component.ts";
@@ -126,6 +127,8 @@ export interface ReplicatedState extends PendingCalls {
   leaderBatch?(clockMs: number, isDiskFull: boolean): StateBatch | undefined;
   /** The lease clock reading at which leaderBatch() will next have something to propose, absent other changes. */
   leaderBatchAt?(isDiskFull: boolean): number;
+  /** Returns the features' findings for the doctor. */
+  diagnose?(now: number): readonly FeatureFinding[];
   /** Undefined for a state without history. */
   readonly oldestRevisionAgeMs?: number;
   /** The key-value data, if this state has any. Only key-value data can be kept in a record store. */

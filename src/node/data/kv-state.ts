@@ -33,6 +33,7 @@ import {
   type SharedMemory,
   type TimedCall,
 } from "../../protocol/messages.ts";
+import type { FeatureFinding } from "../../protocol/diagnostics-messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import { PinnedHistoryLimiter } from "./pinned-history.ts";
 import { isManualOnly } from "../context/retention-policy.ts";
@@ -160,6 +161,10 @@ export class KvState implements ReplicatedState {
     this.#authSubscribers = new AuthSubscribers(host, machine);
     this.#pinnedHistory = new PinnedHistoryLimiter(this.#maintenance, this.#ranges, options.minPinnedHistoryBytes);
     this.handlers = this.#createHandlers();
+  }
+
+  diagnose(now: number): readonly FeatureFinding[] {
+    return this.#lookups.diagnose(now);
   }
 
   #createHandlers(): StateHandlers {

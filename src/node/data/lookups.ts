@@ -8,6 +8,7 @@ import { invalidArgument, overLimitError, type EngineError } from "../../errors.
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { Call } from "../../protocol/call-table.ts";
+import type { FeatureFinding } from "../../protocol/diagnostics-messages.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { queueTimeoutError } from "../call-errors.ts";
 import { NODE_FEATURES } from "../../features/node.ts";
@@ -35,6 +36,7 @@ export class Lookups implements LookupContext {
   readonly #waits: readonly LookupWaits[];
   /** Bounded by the limit on callers' pending calls. */
   readonly #pending = new Map<CallId, PendingLookup>();
+  #findings: readonly FeatureFinding[] = [];
 
   constructor(context: ReadContext) {
     this.#context = context;
@@ -68,6 +70,12 @@ export class Lookups implements LookupContext {
     let earliest = Number.POSITIVE_INFINITY;
     if (!this.machine.applying) for (const { deadline } of this.#waits) earliest = Math.min(earliest, deadline);
     return earliest;
+  }
+
+  /** In the middle of an entry, it repeats the last findings. */
+  diagnose(now: number): readonly FeatureFinding[] {
+    if (!this.machine.applying) this.#findings = this.#features.flatMap((feature) => feature.diagnose?.(now) ?? []);
+    return this.#findings;
   }
 
   /** Queues a call that may now read the state. */

@@ -146,12 +146,13 @@ export class DiagnosticsCalls implements PendingCalls {
   }
 
   #createReport(sinceMs: number): OwnReport {
-    const { environment, options, transport } = this.#context;
+    const { environment, options, state, transport } = this.#context;
     const { monitor } = this.#sources;
     const status = this.#sources.status();
     const inspection = this.#sources.inspect();
     const { term, commitIndex, appliedIndex, revision, keys, dataBytes, maxDataBytes, diskBytes, certificates, backup } =
       inspection;
+    const findings = status.role === "leader" && state.isReady ? (state.diagnose?.(environment.clock.now()) ?? []) : [];
     const isNew = ({ recordedAtMs }: { readonly recordedAtMs: number }): boolean => recordedAtMs > sinceMs;
     return {
       version: VERSION,
@@ -174,6 +175,7 @@ export class DiagnosticsCalls implements PendingCalls {
       certificates,
       ...(backup === undefined ? {} : { backup }),
       ...(inspection.backupLagMs === undefined ? {} : { backupLagMs: inspection.backupLagMs }),
+      ...(findings.length === 0 ? {} : { findings }),
       threads: monitor.threads(),
       recentSyncs: monitor.sampler.recentSyncs(),
       samples: monitor.sampler.since(sinceMs),

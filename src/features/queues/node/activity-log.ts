@@ -6,6 +6,7 @@ import type { RunCounts } from "../state/queue-store.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { countJobs, type SampledBacklog, type LoggedActivity } from "../state/queue-lookups.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
+import { UnattendedQueues } from "./unattended-queues.ts";
 
 /** A member counts the runs of the most recently active queues, for the last hour of their activity. That takes up to 15 MB. */
 const ACTIVITY_INTERVAL_MS = 10_000;
@@ -15,6 +16,7 @@ const ACTIVITY_QUEUES_MAX = 200;
 const SAMPLES_PER_STEP_MAX = 4;
 
 export class ActivityLog {
+  readonly unattended: UnattendedQueues;
   /** By prefixText, in the order of their last intervals. */
   readonly #queues = new Map<string, LoggedActivity["intervals"][number][]>();
   readonly #backlogs = new Map<string, SampledBacklog[]>();
@@ -27,6 +29,7 @@ export class ActivityLog {
 
   constructor(context: LookupContext) {
     this.#context = context;
+    this.unattended = new UnattendedQueues(context, (prefixText) => this.#msSinceWorker(prefixText));
   }
 
   record(prefixText: string, wallMs: number, { started, waitedMs, completed, failed }: RunCounts): void {
@@ -54,6 +57,7 @@ export class ActivityLog {
 
   /** Takes the samples that are due. Returns when the next ones are. */
   step(now: number): number {
+    this.unattended.step(now);
     if (this.#changed.size > 0 && this.#sampleAt === Number.POSITIVE_INFINITY)
       this.#sampleAt = now + ACTIVITY_INTERVAL_MS - (this.#wallMs() % ACTIVITY_INTERVAL_MS);
     if (now >= this.#sampleAt && this.#due.length === 0) {
@@ -63,8 +67,10 @@ export class ActivityLog {
     }
     if (this.#due.length === 0) return this.#sampleAt;
     const sampledAt = ACTIVITY_INTERVAL_MS * Math.round(this.#wallMs() / ACTIVITY_INTERVAL_MS);
-    for (const prefixText of this.#due.splice(0, SAMPLES_PER_STEP_MAX))
+    for (const prefixText of this.#due.splice(0, SAMPLES_PER_STEP_MAX)) {
       append(this.#backlogs, prefixText, this.#sample(prefixText, sampledAt));
+      this.unattended.check(prefixText, now);
+    }
     return this.#due.length > 0 ? now : this.#sampleAt;
   }
 
@@ -74,6 +80,17 @@ export class ActivityLog {
     // A backlog that has not changed since this member started has no sample yet.
     if (samples.length === 0 && current.waiting + current.delayed > 0) this.onChanged(prefixText);
     return { intervalMs: ACTIVITY_INTERVAL_MS, intervals: this.#queues.get(prefixText) ?? [], backlog: [...samples, current] };
+  }
+
+  /** Returns how long ago the queue last had a run or a worker, rounded down to an interval, or Infinity if none was seen. */
+  #msSinceWorker(prefixText: string): number {
+    const wallMs = this.#wallMs();
+    const ranUntil = (this.#queues.get(prefixText)?.at(-1)?.startedAt ?? Number.NEGATIVE_INFINITY) + ACTIVITY_INTERVAL_MS;
+    const samples = this.#backlogs.get(prefixText) ?? [];
+    const last = samples.findLastIndex(({ workers }) => workers > 0);
+    // A sample holds until the next one.
+    const registeredUntil = last < 0 ? Number.NEGATIVE_INFINITY : (samples[last + 1]?.sampledAt ?? wallMs);
+    return wallMs - Math.max(ranUntil, registeredUntil);
   }
 
   #sample(prefixText: string, sampledAt: number): SampledBacklog {

@@ -25,7 +25,12 @@ export const QUEUE_NODE: NodeFeature = {
   },
   createLookups(context): FeatureLookups<QueueLookup> {
     const waits = new QueueWaits(context);
-    return { waits, accepts: isQueueLookup, read: (call, query) => read(context.machine.features.queues, waits, call, query) };
+    return {
+      waits,
+      accepts: isQueueLookup,
+      read: (call, query) => read(context.machine.features.queues, waits, call, query),
+      diagnose: (now) => waits.activity.unattended.diagnose(now),
+    };
   },
   leaderTask: { dueAt: schedulesDueAt, plan: planSchedules },
 };
