@@ -45,6 +45,7 @@ export async function seedDemo(engine: Engine): Promise<void> {
   await engine.queue("emails", QUEUE_OPTIONS).addBulk(
     ["closed", "full", "closed", "slow", "closed"].map((domain, at) => ({
       id: `receipt-${1_001 + at}`,
+      name: "send-receipt",
       data: { template: "receipt", to: `orders@${domain}.example` },
       group: TENANTS[at],
     })),

@@ -18,6 +18,7 @@ const SCREENS: readonly (readonly [name: string, route: string, text: string | R
   ["runs", "schedules?name=tasks/exchange-rates", "responded with status 503"],
   ["queues", "queues", "thumbnails"],
   ["jobs", "queues?name=emails&state=failed", "SMTP 550"],
+  ["named-jobs", "queues?name=emails&q=send-receipt", "send-receipt"],
   ["failures", "queues?name=emails&tab=failures", "SMTP *: mailbox * is unavailable"],
   ["failed-job", "queues?name=emails&job=receipt-1004", "ETIMEDOUT"],
   ["active-job", "queues?name=exports&job=yearly-orders", /^\s*\d+%$/],

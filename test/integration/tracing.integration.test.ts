@@ -126,7 +126,8 @@ test(
 
       const queue = client.queue("mail");
       queue.work(() => client.count({ prefix: "k" }));
-      await traced("producer", () => queue.add("hello"));
+      await traced("producer", () => queue.add({}, { name: "hello" }));
+      assert.equal(attributeOf(await expectSpan("producer > send mail > process mail"), "d_engine.job.name"), "hello");
       await expectSpan("producer > send mail > process mail > d-engine count > d_engine.remote.Remote/range");
 
       await traced("startup", async () => {

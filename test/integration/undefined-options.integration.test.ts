@@ -243,6 +243,7 @@ test("an engine and its calls ignore undefined options", async () => {
   const add: Undefined<AddOptions> = {
     ...policy,
     id: undefined,
+    name: undefined,
     delayMs: undefined,
     group: undefined,
     unique: undefined,
@@ -263,6 +264,7 @@ test("an engine and its calls ignore undefined options", async () => {
   };
   const work: Undefined<WorkOptions> = {
     id: undefined,
+    onFailed: undefined,
     concurrency: undefined,
     ttlMs: undefined,
     maxAppLagMs: undefined,

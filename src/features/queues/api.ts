@@ -39,6 +39,11 @@ export interface JobPolicy {
 
 export interface AddOptions extends JobPolicy {
   /**
+   * The kind of job, such as "welcome", by which handlers, operators and metrics tell a queue's jobs apart. It need not be
+   * unique. At most 240 bytes as a JSON string.
+   */
+  readonly name?: string | undefined;
+  /**
    * Up to 256 characters; defaults to a unique ID. Adding a job is a no-op while one with the same
    * ID exists, including a completed or failed job that is still retained. A canceled one is replaced.
    */
@@ -132,6 +137,8 @@ export interface JobError extends StoredError {
 /** What a handler receives. */
 export interface QueueJob<Data = unknown> {
   readonly id: string;
+  /** The `name` with which it was added, or that of its schedule. */
+  readonly name?: string | undefined;
   readonly data: Data;
   readonly priority: number;
   readonly addedAt: Date;
@@ -199,7 +206,7 @@ export type QueueHandler<Data = unknown, Result = unknown> = (
 ) => Result | Snoozed | PromiseLike<Result | Snoozed>;
 
 /** `ttlMs` is how long the jobs of a dead worker wait before they are requeued. */
-export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs">, BackgroundOptions {
+export interface WorkOptions<Data = unknown> extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs">, BackgroundOptions {
   /**
    * Tells apart the workers of one queue in one client. A worker replaces those with the same `id` that were started in an
    * earlier tick, as a hot reload requires.
@@ -207,6 +214,18 @@ export interface WorkOptions extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs">,
   readonly id?: string | undefined;
   /** Maximum number of jobs that this worker runs at once. Defaults to 1. */
   readonly concurrency?: number | undefined;
+  /**
+   * Called once a failed attempt of this worker is durable: the handler threw or timed out, or its staged writes failed. It is
+   * also called, with LOST, when this worker fails a job that has exceeded `maxStalls`. `onError` receives these errors too, and
+   * whatever this function throws. A job whose payload is invalid goes only to `onError`.
+   *
+   * It runs at most once, so a crash or an outage can skip it. close() waits for it, and the worker claims fewer jobs while
+   * more than `concurrency` calls are pending.
+   *
+   * @example
+   * receipts.work({ onFailed: (job, error, { willRetry }) => willRetry || console.error(job.data, error) }, () => {});
+   */
+  readonly onFailed?: ((job: QueueJob<Data>, error: unknown, outcome: { readonly willRetry: boolean }) => unknown) | undefined;
 }
 
 /** Totals since the worker started. */
@@ -236,6 +255,8 @@ export interface QueueWorker extends BackgroundWork {
 /** A stored job. */
 export interface JobInfo<Result = unknown> {
   readonly id: string;
+  /** The `name` with which it was added, or that of its schedule. */
+  readonly name?: string | undefined;
   readonly state: JobState;
   /** The stored payload, not validated. A payload larger than 1 KiB is discarded when the job completes. */
   readonly data: unknown;
@@ -298,7 +319,7 @@ export interface WorkerInfo {
   readonly state: "running" | "closing" | "dead";
 }
 
-/** Its jobs have this policy and group. */
+/** Its jobs have this policy and group, and are named after it. */
 export interface JobScheduleOptions extends RecurrenceOptions, JobPolicy, Pick<AddOptions, "group">, CallOptions {}
 
 /** The arguments of upsertSchedule(), for declareSchedules(). */
@@ -388,7 +409,7 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
   addOp(data: In, options?: AddOptions): JobOp;
   /** Starts a worker. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. */
   work(handler: QueueHandler<Out, Result>): QueueWorker;
-  work(options: WorkOptions | undefined, handler: QueueHandler<Out, Result>): QueueWorker;
+  work(options: WorkOptions<Out> | undefined, handler: QueueHandler<Out, Result>): QueueWorker;
 
   get(id: string, options?: CallOptions): Promise<JobInfo<Result> | undefined>;
   /**

@@ -17,6 +17,8 @@ export const JOB_PAYLOAD_BYTES_MAX: number = 1 << 20;
 export const JOB_INLINE_PAYLOAD_BYTES_MAX = 1_024;
 /** Maximum size of the options that only workers interpret, such as the backoff and the trace context. Replicated. */
 export const JOB_OPTIONS_BYTES_MAX = 512;
+/** Maximum size of a job's name as a JSON string, with its quotes. The other options can take 260 bytes. */
+export const JOB_NAME_BYTES_MAX = 240;
 export const JOB_RESULT_BYTES_MAX = 65_536;
 /** Maximum size of an error, and of a stack trace. It allows for 2,000 characters that JSON must escape. Replicated. */
 export const JOB_ERROR_BYTES_MAX = 16_384;

@@ -3,7 +3,7 @@ import { escapeLabel, type MetricSample } from "../../engine/metrics/prometheus-
 import type { Lister } from "../../client/listings/lister.ts";
 import { metricsOf } from "../../client/scope/scope.ts";
 import { scrapeRequest, labelsOf, privateMetric, usageMetrics, type FeatureMetric } from "../../engine/metrics/scrape.ts";
-import { createQueueTotals } from "./client/worker.ts";
+import { createClientTotals } from "./client/run-counts.ts";
 import { QUEUE_METRICS_QUEUES_MAX } from "./limits.ts";
 import { readQueues, JOB_STATES } from "./client/queue-pages.ts";
 
@@ -37,12 +37,13 @@ export async function queueMetrics(lister: Lister): Promise<FeatureMetric[]> {
 }
 
 export function localQueueMetrics(lister: Lister): FeatureMetric[] {
-  const totals = [...(metricsOf(lister.scope.host, createQueueTotals) ?? [])];
-  const runs = totals.flatMap(([name, counters]) =>
-    (["completed", "retried", "failed", "canceled", "stalled"] as const).map((outcome) => ({
-      labels: { queue: escapeLabel(name), outcome },
-      value: counters[outcome],
-    })),
+  const totals = [...(metricsOf(lister.scope.host, createClientTotals)?.queues ?? [])];
+  // Prometheus reserves the label `job` for the scrape's job.
+  const runs = totals.flatMap(([queue, { unnamed, named }]) =>
+    [["", unnamed] as const, ...named].flatMap(([name, counts]) => {
+      const labels = { queue: escapeLabel(queue), ...(name !== "" && { job_name: escapeLabel(name) }) };
+      return Object.entries(counts).map(([outcome, value]) => ({ labels: { ...labels, outcome }, value }));
+    }),
   );
   const totalOf = (name: "claims" | "wastedClaims"): MetricSample[] =>
     totals.map(([queue, counters]) => ({ labels: { queue: escapeLabel(queue) }, value: counters[name] }));

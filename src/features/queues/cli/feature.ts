@@ -47,6 +47,7 @@ const jobs = namespacedCommand("queue list-jobs <queue> [state]")
     const page = await queueOf(client, line).list({ ...pageOf(line, signal), state, order });
     const text = formatColumns(page.jobs, {
       ID: (job) => job.id,
+      ...(page.jobs.some((job) => job.name !== undefined) && { NAME: (job: JobInfo) => job.name }),
       STATE: (job) => job.state,
       ADDED: (job) => formatJobTime(job.addedAt),
       ATTEMPTS: (job) => job.attemptsMade,
@@ -58,6 +59,7 @@ const jobs = namespacedCommand("queue list-jobs <queue> [state]")
 function describeJob(job: JobInfo): string {
   const rows = [
     ["id", job.id],
+    ["name", job.name ?? ""],
     ["state", job.isCanceling ? "active, being canceled" : job.state],
     ["priority", job.priority],
     ["added", formatJobTime(job.addedAt)],
@@ -93,6 +95,7 @@ const add = namespacedCommand("queue add <queue> <json>")
   .description("Add a job whose payload is JSON, and print its ID.")
   .notes("The payload is validated only when a worker runs it.")
   .option("--id <id>", "Job ID. Nothing is added if a job with this ID exists")
+  .option("--name <name>", "Kind of job, such as welcome")
   .option("--delay <time>", "Delay before the job can run, such as 30s")
   .option("--group <name>", "Group of the job, such as a tenant")
   .option("--unique <key>", "Add nothing while an unfinished job has this key")
@@ -106,6 +109,7 @@ const add = namespacedCommand("queue add <queue> <json>")
     const [unique, throttle, debounce] = ["unique", "throttle", "debounce"].map((name) => line.text(name));
     const options = {
       id: line.text("id"),
+      name: line.text("name"),
       delayMs: debounce === undefined ? delayMs : undefined,
       group: line.text("group"),
       unique: unique === undefined ? undefined : { key: unique },

@@ -22,15 +22,15 @@ void test("queue work takes a job's outcome from its program, and kills that on 
   const queue = engine.queue("q", { defaults: { maxAttempts: 2, backoff: { delayMs: 0 } } });
   const scripts = {
     hang: HANG,
-    json: "console.log(JSON.stringify(['ID', 'ATTEMPT', 'TOKEN'].map((name) => process.env['D_ENGINE_JOB_' + name])))",
+    json: "console.log(JSON.stringify(['ID', 'NAME', 'ATTEMPT', 'TOKEN'].map((name) => process.env['D_ENGINE_JOB_' + name])))",
     text: "console.log('plain text')",
     flood: "console.log('x'.repeat(1e6))",
     retried: "console.error('out of paper'); process.exitCode = 1",
     final: "process.exitCode = 65",
   };
-  await queue.addBulk(Object.entries(scripts).map(([id, data]) => ({ id, data })));
+  await queue.addBulk(Object.entries(scripts).map(([id, data]) => ({ id, name: "script", data })));
   const cli = new CliProcess(context, ["queue", "work", "q", "--endpoints", address, "--concurrency", "3", "--", ...PROGRAM]);
-  assert.match(String(await queue.waitForResult("json")), /^json,1,\d+$/);
+  assert.match(String(await queue.waitForResult("json")), /^json,script,1,\d+$/);
   assert.equal(await queue.waitForResult("text"), "plain text");
   assert.equal(await queue.waitForResult("flood"), undefined);
   for (const id of ["retried", "final"]) await assert.rejects(queue.waitForResult(id), { code: "REJECTED" });

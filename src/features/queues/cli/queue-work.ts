@@ -27,8 +27,8 @@ const HAS_PROCESS_GROUPS = process.platform !== "win32";
 export const workCommand: CliCommand = serverCommand("queue work <queue> [command...]")
   .description("Run COMMAND for each job of QUEUE, until interrupted.")
   .notes(
-    "COMMAND reads the payload as JSON from stdin. D_ENGINE_JOB_ID, D_ENGINE_JOB_GROUP, D_ENGINE_JOB_ATTEMPT and " +
-      "D_ENGINE_JOB_TOKEN are set.",
+    "COMMAND reads the payload as JSON from stdin. D_ENGINE_JOB_ID, D_ENGINE_JOB_NAME, D_ENGINE_JOB_GROUP, " +
+      "D_ENGINE_JOB_ATTEMPT and D_ENGINE_JOB_TOKEN are set.",
     "Status 0 completes the job, with up to 64 KiB of stdout as its result: as JSON if it is valid, and otherwise as a string.",
     "Status 65 fails the job at once. Any other status fails the attempt, with the end of stderr as its error.",
     "If the job is canceled, times out or is lost, or --grace ends, COMMAND and its descendants receive SIGTERM, and SIGKILL",
@@ -56,10 +56,11 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
     const run = async (job: QueueJob, context: QueueJobContext): Promise<unknown> => {
       const [file = "", ...args] = line.rest;
       const input = `${jsonTextOf(job.data) ?? "null"}\n`;
-      if (`${job.id}${job.group}`.includes("\0"))
-        throw new Error("its ID or group contains a NUL character, which an environment variable cannot hold");
+      if (`${job.id}${job.name}${job.group}`.includes("\0"))
+        throw new Error("its ID, name or group contains a NUL character, which an environment variable cannot hold");
       const variables = {
         D_ENGINE_JOB_ID: job.id,
+        D_ENGINE_JOB_NAME: job.name ?? "",
         D_ENGINE_JOB_GROUP: job.group ?? "",
         D_ENGINE_JOB_ATTEMPT: `${job.attempt}`,
         D_ENGINE_JOB_TOKEN: `${context.token}`,

@@ -21,7 +21,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
     assert.match(result.stdout + result.stderr, text);
     assert.equal(result.code, code);
   };
-  await expectOutput(["queue", "add", "mail", '{"to":"ann"}', "--id", "a", "--max-attempts", "1"], /^a\n$/);
+  await expectOutput(["queue", "add", "mail", '{"to":"ann"}', "--id", "a", "--name", "hi", "--max-attempts", "1"], /^a\n$/);
   await expectOutput(["queue", "add", "mail", "1", "--id", "a"], /already exists/);
   await expectOutput(["queue", "add", "mail", "{"], /must be valid JSON/, EXIT.usage);
   await expectOutput(["queue", "add", 'mail"2', "2", "--delay", "1h", "--priority=-1"], /^\w+-0*1-\w+\n$/);
@@ -38,10 +38,10 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
     ["queue", "list"],
     /mail"2 +0 +1 +0 +0 +0 +0 +0 +no\nmail +0 +0 +0 +0 +1 +0 +0 +yes\ninner \(in app\/\) +1 /,
   );
-  await expectOutput(["queue", "list-jobs", "mail", "failed"], /\na +failed +\S+Z +1 +no mailbox\n$/);
-  await expectOutput(["queue", "list-jobs", "mail"], /\na +failed /);
+  await expectOutput(["queue", "list-jobs", "mail", "failed"], /\na +hi +failed +\S+Z +1 +no mailbox\n$/);
+  await expectOutput(["queue", "list-jobs", "mail"], /\na +hi +failed /);
   await expectOutput(["queue", "list-jobs", "mail", "lost"], /must be one of/, EXIT.usage);
-  await expectOutput(["queue", "get", "mail", "a"], /state +failed.*data +\{"to":"ann"\}.*no mailbox/s);
+  await expectOutput(["queue", "get", "mail", "a"], /name +hi\nstate +failed.*data +\{"to":"ann"\}.*no mailbox/s);
   await expectOutput(
     ["queue", "configure", "mail", '{"globalConcurrency":7,"maxBacklog":null,"rateLimit":null}'],
     /globalConcurrency +7\n/,
@@ -58,7 +58,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
     'd_engine_queue_jobs{queue="mail",state="failed"} 1',
     String.raw`d_engine_queue_jobs{queue="mail\"2",state="delayed"} 1`,
     'd_engine_queue_paused{queue="mail"} 1',
-    'd_engine_queue_runs_total{queue="mail",outcome="failed"} 1',
+    'd_engine_queue_runs_total{queue="mail",job_name="hi",outcome="failed"} 1',
   ])
     assert.ok(metrics.includes(`\n${line}\n`), line);
 

@@ -4,7 +4,7 @@ import { Cancellation } from "../../../host/cancellation.ts";
 import { dateOf, withUnrefTimers } from "../../../host/clock.ts";
 import { inSpan } from "../../../host/tracing.ts";
 import type { Lease } from "../../../client/lease.ts";
-import type { QueueJobContext } from "../api.ts";
+import type { QueueJob, QueueJobContext } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
@@ -51,7 +51,7 @@ export interface AttemptTenure {
 type HandlerOutcome =
   | { readonly kind: "returned"; readonly result: unknown }
   | { readonly kind: "threw" | "mismatch"; readonly error: unknown }
-  | { readonly kind: "skipped" };
+  | { readonly kind: "skipped"; readonly input?: RunInput };
 
 interface RunInput {
   readonly payload: Uint8Array;
@@ -67,6 +67,9 @@ export class Attempt {
   readonly #worker: WorkerContext;
   readonly #host: FeatureHost;
   readonly #options: codec.JobOptions;
+  readonly #name: string | undefined;
+  /** Set once the payload has been validated. */
+  #job: QueueJob | undefined;
   #staged: { readonly compare: Comparison[]; readonly success: Op[] } | undefined;
   #progress: ProgressReporter | undefined;
   #snoozeMs: number | undefined;
@@ -80,17 +83,21 @@ export class Attempt {
     this.#worker = tenure.worker;
     this.#host = tenure.worker.scope.host;
     this.#options = codec.decodeOptions(claim.options);
+    this.#name = codec.jobNameOf(this.id, this.#options);
   }
 
-  /** Resolves once the outcome is recorded. Rejects if the payload cannot be read. */
+  /** Resolves once the outcome is recorded, and `onFailed` has settled. Rejects if the payload cannot be read. */
   async run(): Promise<void> {
     const { claim } = this;
     const isExhausted = claim.stalls > claim.maxStalls;
     let outcome: HandlerOutcome = { kind: "skipped" };
     try {
       if (claim.wasStalled && !isExhausted) this.#reportStall("it runs again");
-      if (!isExhausted && !this.cancellation.isCancelled())
-        outcome = await this.#invoke(claim.payload === undefined ? await this.#readInput() : (claim as RunInput));
+      // A failed job may not be retained, so its payload is read for onFailed beforehand.
+      if ((!isExhausted || this.#worker.onFailed !== undefined) && !this.cancellation.isCancelled()) {
+        const input = claim.payload === undefined ? await this.#readInput() : (claim as RunInput);
+        outcome = isExhausted ? { kind: "skipped", input } : await this.#invoke(input);
+      }
     } finally {
       this.#hasEnded = true;
       this.#host.heartbeat();
@@ -114,8 +121,7 @@ export class Attempt {
       case "mismatch":
         return await this.#defer(outcome.error);
       case "skipped":
-        this.#reportStall("the job has failed");
-        await this.#acknowledge("giveUp");
+        return await this.#failExhausted(outcome.input);
     }
   }
 
@@ -135,11 +141,13 @@ export class Attempt {
     this.#worker.report(error, { jobId: this.id });
   }
 
-  #reportStall(consequence: string): void {
+  #reportStall(consequence: string): EngineError {
     const { stalls, token } = this.claim;
-    this.#worker.count("stalled");
+    this.#worker.count("stalled", this.#name);
     const times = stalls === 1 ? "once" : `${stalls} times`;
-    this.#report(codec.stallError(this.id, `its worker died or lost its lease (${times} so far), so ${consequence}`, token));
+    const error = codec.stallError(this.id, `its worker died or lost its lease (${times} so far), so ${consequence}`, token);
+    this.#report(error);
+    return error;
   }
 
   async #readInput(): Promise<RunInput> {
@@ -153,7 +161,7 @@ export class Attempt {
   }
 
   async #invoke({ payload, progress }: RunInput): Promise<HandlerOutcome> {
-    const { id, claim } = this;
+    const { id } = this;
     const { queue, handler } = this.#worker;
     try {
       const decoded = codec.decodeValue(payload, queue.keepsJson);
@@ -165,19 +173,7 @@ export class Attempt {
         return { kind: "mismatch", error: invalidValue(queue.prefix + id, toValueIssues(validation.issues)) };
       this.#host.heartbeat();
       this.#throwIfLost();
-      const { priority, addedAt, attemptsMade, maxAttempts } = claim;
-      const data = (validation ?? decoded).value;
-      const job = {
-        id,
-        data,
-        priority,
-        addedAt: dateOf(addedAt),
-        attempt: attemptsMade + 1,
-        maxAttempts,
-        group: codec.decodeName(claim.group),
-        progress: progress.length === 0 ? undefined : codec.decodeValue(progress)?.value,
-        scheduledAt: codec.scheduledAtOf(id, this.#options),
-      };
+      const job = (this.#job = this.#toJob((validation ?? decoded).value, progress));
       const span = startProcessSpan(queue, job, this.#options.traceparent);
       const call = (): unknown => handler(job, this.#createContext());
       const isPlain = span === undefined && this.#options.attemptTimeoutMs === undefined;
@@ -185,6 +181,22 @@ export class Attempt {
     } catch (error) {
       return { kind: "threw", error };
     }
+  }
+
+  #toJob(data: unknown, progress: Uint8Array): QueueJob {
+    const { id, claim } = this;
+    return {
+      id,
+      name: this.#name,
+      data,
+      priority: claim.priority,
+      addedAt: dateOf(claim.addedAt),
+      attempt: claim.attemptsMade + 1,
+      maxAttempts: claim.maxAttempts,
+      group: codec.decodeName(claim.group),
+      progress: progress.length === 0 ? undefined : codec.decodeValue(progress)?.value,
+      scheduledAt: codec.scheduledAtOf(id, this.#options),
+    };
   }
 
   async #withTimeout(call: () => unknown): Promise<unknown> {
@@ -222,7 +234,7 @@ export class Attempt {
     const { compare, success } = this.#staged;
     const txn = { compare, success: [queue.calls.toOp(this.id, { kind: "ackAndClaim", ...ackAndClaim }), ...success] };
     try {
-      if ((await this.#retry(() => queue.scope.client.txn(txn))).succeeded) return this.#worker.count("completed");
+      if ((await this.#retry(() => queue.scope.client.txn(txn))).succeeded) return this.#worker.count("completed", this.#name);
       const message = "a comparison passed to stage() did not hold when the job completed";
       throw new EngineError("REJECTED", message, { reason: "comparison" });
     } catch (error) {
@@ -230,12 +242,41 @@ export class Attempt {
       // An earlier try may have completed the job, in which case there is no failure to report.
       const ackResult = await this.#acknowledgeFailure(error);
       if (ackResult !== "lost" && ackResult !== "canceled") this.#report(error);
+      await this.#notifyOfFailure(ackResult, error);
     }
   }
 
   async #fail(error: unknown): Promise<void> {
     this.#report(error);
-    await this.#acknowledgeFailure(error);
+    await this.#notifyOfFailure(await this.#acknowledgeFailure(error), error);
+  }
+
+  /** Fails a job that has exceeded its stalls. Its payload is decoded afterward, in case that is what kills its workers. */
+  async #failExhausted(input: RunInput | undefined): Promise<void> {
+    const { queue } = this.#worker;
+    const error = this.#reportStall("the job has failed");
+    const ackResult = await this.#acknowledge("giveUp");
+    const decoded = input && codec.decodeValue(input.payload, queue.keepsJson);
+    if (input === undefined || decoded === undefined) return;
+    try {
+      const validation = await queue.schema?.["~standard"].validate(decoded.value);
+      if (validation?.issues !== undefined) throw invalidValue(queue.prefix + this.id, toValueIssues(validation.issues));
+      this.#job = this.#toJob((validation ?? decoded).value, input.progress);
+    } catch (invalid) {
+      this.#report(invalid);
+    }
+    await this.#notifyOfFailure(ackResult, error);
+  }
+
+  /** Never rejects. */
+  async #notifyOfFailure(ackResult: AckResult, error: unknown): Promise<void> {
+    if (this.#job === undefined || (ackResult !== "retried" && ackResult !== "failed")) return;
+    try {
+      await this.#worker.onFailed?.(this.#job, error, { willRetry: ackResult === "retried" });
+    } catch (cause) {
+      // The job's own error has been reported already.
+      if (cause !== error) this.#report(new Error("onFailed threw", { cause }));
+    }
   }
 
   #acknowledgeFailure(error: unknown): Promise<AckResult> {
@@ -257,7 +298,7 @@ export class Attempt {
 
   async #acknowledge(outcome: RunOutcome, delayMs = 0, value = codec.NO_BYTES, stack = codec.NO_BYTES): Promise<AckResult> {
     const result = await this.#tenure.acknowledge(this.#toAck(outcome, delayMs, value, stack));
-    if (result !== "lost" && result !== "released") this.#worker.count(result);
+    if (result !== "lost" && result !== "released") this.#worker.count(result, this.#name);
     return result;
   }
 

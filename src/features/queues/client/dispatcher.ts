@@ -6,7 +6,7 @@ import { AsyncResource } from "node:async_hooks";
 import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { processName } from "../../../host/node-process.ts";
-import type { WorkerStats, QueueHandler } from "../api.ts";
+import type { WorkerStats, QueueHandler, WorkOptions } from "../api.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
 import { encodeValue } from "./job-codec.ts";
 import type { QueueContext } from "./queue-context.ts";
@@ -38,10 +38,11 @@ const ACK_FIXED_BYTES = 29;
 export interface WorkerContext extends Pick<Supervisor, "scope" | "report" | "warn" | "repeat"> {
   readonly queue: QueueContext;
   readonly handler: QueueHandler;
+  readonly onFailed?: WorkOptions["onFailed"];
   readonly concurrency: number;
   /** The number of running handlers, including those of earlier tenures. */
   readonly active: number;
-  count(counter: keyof WorkerStats): void;
+  count(counter: keyof WorkerStats, jobName?: string): void;
   onActiveChanged(by: number): void;
 }
 

@@ -16,6 +16,8 @@ import { CANCELING, decodeErrors, listOf } from "../state/queue-records.ts";
 import { JOB_ERROR_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
+  /** Read it with jobNameOf(). */
+  readonly name?: unknown;
   /** The W3C trace context of the producer. */
   readonly traceparent?: unknown;
   /** Set if the job's ID ends with the time of an occurrence. */
@@ -73,9 +75,16 @@ export function scheduledAtOf(id: string, { isScheduled }: JobOptions): Date | u
   return Number.isNaN(time?.getTime()) ? undefined : time;
 }
 
+/** A scheduled job is named after its schedule, with which its ID starts. */
+export function jobNameOf(id: string, { name, isScheduled }: JobOptions): string | undefined {
+  if (typeof name === "string" && name !== "") return name;
+  const end = isScheduled === true ? id.lastIndexOf("@") : 0;
+  return end > 0 ? id.slice(0, end) : undefined;
+}
+
 export function encodeOptions(options: JobOptions): Uint8Array {
-  const { backoff, attemptTimeoutMs, traceparent, isScheduled } = options;
-  return (backoff ?? attemptTimeoutMs ?? traceparent ?? isScheduled) === undefined ? NO_BYTES : encodeValue(options);
+  const { name, backoff, attemptTimeoutMs, traceparent, isScheduled } = options;
+  return (name ?? backoff ?? attemptTimeoutMs ?? traceparent ?? isScheduled) === undefined ? NO_BYTES : encodeValue(options);
 }
 
 /** Invalid options are ignored. */
@@ -114,7 +123,10 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson 
   const state = STATES_OF_LISTS[listOf(record)]!;
   const isFinished = listOf(record) > CANCELING;
   const keyEnd = record.key.indexOf(KEY_GROUP_SEPARATOR);
-  const stack = stackOf({ stack: decodeValue(record.stack)?.value });
+  const jobName = record.options.length === 0 ? undefined : jobNameOf(id, decodeJson(record.options) ?? NO_OPTIONS);
+  const stacks = decodeValue(record.stack)?.value;
+  // BullMQ's jobs store the stacks of several attempts, oldest first.
+  const stack = stackOf({ stack: Array.isArray(stacks) ? (stacks.at(-1) as unknown) : stacks });
   const errors = decodeErrors(record.errors).map(({ startedAt, failedAt, cause }, at, all): JobError => {
     const stored = decodeValue(cause)?.value;
     const { name, owner } = Object(stored) as Record<string, unknown>;
@@ -130,6 +142,7 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson 
   });
   return {
     id,
+    ...(jobName !== undefined && { name: jobName }),
     state,
     data: decodeValue(payload, keepsJson)?.value,
     priority,

@@ -8,9 +8,9 @@ import { KNOWN_ADD } from "./queue-options.ts";
 import type { QueueContext } from "./queue-context.ts";
 
 /** The options of add() that are also common properties of a payload, and a payload that could be the name of a job. */
-const AMBIGUOUS_OPTIONS: ReadonlySet<string> = new Set(["id", "group", "priority"]);
+const AMBIGUOUS_OPTIONS: ReadonlySet<string> = new Set(["id", "name", "group", "priority"]);
 const JOB_NAME = /^[a-z][\w .:-]{0,63}$/i;
-const ADD_ADVICE = "add() takes (data, options); if a job needs a name, put it in the data";
+const ADD_ADVICE = "add() takes (data, options); to name a job, call add(data, { name })";
 const warnedOfNames = new WeakSet<FeatureHost>();
 
 /**
@@ -23,7 +23,8 @@ export function checkNotNamed({ scope, name, schema }: QueueContext, data: unkno
   if (third !== undefined) throw invalidArgument("options", `must be the last argument. ${ADD_ADVICE}`);
   if (unknown !== undefined)
     throw invalidArgument("options", `unknown option ${unknown}; valid options are ${[...KNOWN_ADD].join(", ")}. ${ADD_ADVICE}`);
-  if (!keys.includes("id") || schema !== undefined || data === options.id || warnedOfNames.has(scope.host)) return;
+  if (!(keys.includes("id") || keys.includes("name")) || data === options.id || data === options.name) return;
+  if (schema !== undefined || warnedOfNames.has(scope.host)) return;
   if (!keys.every((key) => AMBIGUOUS_OPTIONS.has(key)) || !JOB_NAME.test(data as string)) return;
   warnedOfNames.add(scope.host);
   const problem = `queue ${name} stores a string as the payload, and takes { ${keys.join(", ")} } as options`;

@@ -120,9 +120,14 @@ export class Producer {
     return { ...command, options: encodeOptions({ ...this.#toJobOptions(options), isScheduled: true }) };
   }
 
-  #toJobOptions({ backoff, attemptTimeoutMs }: JobPolicy, traceparent?: string): JobOptions {
+  #toJobOptions({ name, backoff, attemptTimeoutMs }: AddOptions, traceparent?: string): JobOptions {
     const { defaults } = this.#queue;
-    return { backoff: backoff ?? defaults.backoff, attemptTimeoutMs: attemptTimeoutMs ?? defaults.attemptTimeoutMs, traceparent };
+    return {
+      name,
+      backoff: backoff ?? defaults.backoff,
+      attemptTimeoutMs: attemptTimeoutMs ?? defaults.attemptTimeoutMs,
+      traceparent,
+    };
   }
 
   #send({ id, command }: PreparedJob, options: CallOptions): Promise<AddResult> {

@@ -94,6 +94,13 @@ test("calls in the signatures of BullMQ, pg-boss and schedule() are rejected ins
   assert.equal(await queue.upsertSchedule("s", "@daily", { name: "ann", id: 7 }), true);
 });
 
+test("add(name, data) points to the name option, even if the data has only a name", async (context) => {
+  const { queue, warnings } = await openQueue(context);
+  await assert.rejects(queue.add("welcome", { to: "ann" } as never), { message: /call add\(data, \{ name \}\)/ });
+  await queue.add("welcome", { name: "Ann" });
+  assert.match(warnings.join(), /stores a string as the payload, and takes \{ name \} as options/);
+});
+
 test("add(name, { id }), which may be intended, warns once", async (context) => {
   const { queue, warnings } = await openQueue(context);
   await queue.add("welcome", { id: "a", delayMs: 1 });

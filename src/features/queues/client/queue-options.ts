@@ -2,6 +2,7 @@
 import { invalidArgument } from "../../../errors.ts";
 import {
   CALL_OPTIONS,
+  checkCallback,
   checkLeaseTiming,
   checkNumber,
   checkOptions,
@@ -10,7 +11,7 @@ import {
 } from "../../../client/validation.ts";
 import type { AddOptions, JobPolicy, JobRateLimit, QueueOptions, QueueSettings, Retention, WorkOptions } from "../api.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
-import { JOB_DELAY_RANGE, JOB_DELAY_MS_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
+import { JOB_DELAY_RANGE, JOB_DELAY_MS_MAX, JOB_NAME_BYTES_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
 import { checkSchema } from "../../../client/schema.ts";
 import { KEY_MODES } from "../commands/queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
@@ -23,7 +24,7 @@ const KNOWN_SETTINGS: ReadonlySet<string> = new Set(Object.keys(fromStoredSettin
 const KNOWN_QUEUE: ReadonlySet<string> = new Set(["schema", "defaults", ...KNOWN_SETTINGS]);
 export const POLICY_OPTIONS: readonly string[] = ["priority", "maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"];
 const KNOWN_POLICY: ReadonlySet<string> = new Set(POLICY_OPTIONS);
-const KNOWN_JOB: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "delayMs", "group", ...KEY_MODES]);
+const KNOWN_JOB: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "id", "name", "delayMs", "group", ...KEY_MODES]);
 export const KNOWN_ADD: ReadonlySet<string> = new Set([...KNOWN_JOB, ...CALL_OPTIONS]);
 const UNLIMITED = { min: 0, max: Number.POSITIVE_INFINITY, integer: false };
 
@@ -109,8 +110,16 @@ export function checkAddOptions(options: AddOptions, known: ReadonlySet<string> 
   checkOptions(options, known, "options");
   checkPolicy(options);
   if (options.id !== undefined) checkName(options.id, "id");
+  if (options.name !== undefined) checkJobName(options.name);
   checkNumber(options.delayMs, "delayMs", JOB_DELAY_RANGE);
   if (options.group !== undefined) checkName(options.group, "group");
+}
+
+function checkJobName(name: string): void {
+  checkName(name, "name", JOB_NAME_BYTES_MAX - '""'.length);
+  const bytes = Buffer.byteLength(JSON.stringify(name));
+  if (bytes <= JOB_NAME_BYTES_MAX) return;
+  throw invalidArgument("name", `may take ${JOB_NAME_BYTES_MAX} bytes as a JSON string, got ${bytes}; put details in the data`);
 }
 
 export function checkConcurrency(concurrency: number | undefined): void {
@@ -121,9 +130,10 @@ export function checkWorkOptions(options: WorkOptions, host: FeatureHost): void 
   const misplaced = [...KNOWN_SETTINGS].find((name) => Object.hasOwn(Object(options) as object, name));
   if (misplaced !== undefined)
     throw invalidArgument(misplaced, "applies to all workers, so pass it to queue(name, options) instead of work()");
-  checkOptions(options, new Set(["id", "concurrency", "ttlMs", "maxAppLagMs", "onError", "signal"]), "options");
+  checkOptions(options, new Set(["id", "concurrency", "ttlMs", "maxAppLagMs", "onError", "onFailed", "signal"]), "options");
   const { id, ttlMs = host.ttlMs, maxAppLagMs } = options;
   checkConcurrency(options.concurrency);
+  if (options.onFailed !== undefined) checkCallback(options.onFailed, "onFailed");
   checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   if (id !== undefined) checkName(id, "id");
 }

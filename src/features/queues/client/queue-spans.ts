@@ -1,5 +1,6 @@
 /** The spans of a queue, named as in OpenTelemetry's conventions for messaging. */
 import type { SpanOptions, TraceSpan } from "../../../host/tracing.ts";
+import type { QueueJob } from "../api.ts";
 import type { QueueContext } from "./queue-context.ts";
 
 export function startSendSpan(queue: QueueContext): TraceSpan | undefined {
@@ -10,12 +11,17 @@ export function startSendSpan(queue: QueueContext): TraceSpan | undefined {
 /** The span of an attempt is a child of the one that added the job. */
 export function startProcessSpan(
   queue: QueueContext,
-  { id, attempt }: { readonly id: string; readonly attempt: number },
+  { id, name, attempt }: QueueJob,
   traceparent: unknown,
 ): TraceSpan | undefined {
   const { tracing } = queue.scope.host;
   if (tracing === undefined) return undefined;
-  const attributes = { ...attributesOf(queue, "process"), "messaging.message.id": id, "d_engine.job.attempt": attempt };
+  const attributes = {
+    ...attributesOf(queue, "process"),
+    "messaging.message.id": id,
+    "d_engine.job.attempt": attempt,
+    ...(name !== undefined && { "d_engine.job.name": name }),
+  };
   return tracing.startRemote(`process ${queue.name}`, { kind: "consumer", attributes }, traceparent);
 }
 

@@ -6,29 +6,21 @@ import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkConcurrency, checkWorkOptions } from "./queue-options.ts";
 import type { QueueContext } from "./queue-context.ts";
 import { WorkerTenure } from "./worker-tenure.ts";
-import { toFeatureLease, metricsOf } from "../../../client/scope/scope.ts";
-import { QUEUE_METRICS_QUEUES_MAX } from "../limits.ts";
+import { toFeatureLease } from "../../../client/scope/scope.ts";
+import { countRun, createOutcomeCounts, queueTotalsOf, type QueueTotals } from "./run-counts.ts";
 import { checkCallback } from "../../../client/validation.ts";
 import type { WorkerContext } from "./dispatcher.ts";
-
-type Counters = Record<keyof WorkerStats, number>;
-
-function createCounters(): Counters {
-  return { completed: 0, retried: 0, failed: 0, canceled: 0, stalled: 0, claims: 0, wastedClaims: 0 };
-}
-
-/** The totals of a client's workers, by queue name. */
-export const createQueueTotals = (): Map<string, Counters> => new Map();
 
 export class Worker extends Supervisor implements QueueWorker, WorkerContext {
   readonly queue: QueueContext;
   concurrency: number;
   readonly handler: QueueHandler;
+  readonly onFailed: WorkOptions["onFailed"];
   active = 0;
   readonly #options: WorkOptions;
-  readonly #counters = createCounters();
+  readonly #counters = { ...createOutcomeCounts(), claims: 0, wastedClaims: 0 };
   /** The totals of all of the client's workers for this queue, if it has metrics. */
-  readonly #totals: Counters;
+  readonly #totals: QueueTotals | undefined;
   #tenure: WorkerTenure | undefined;
 
   /** Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
@@ -37,14 +29,13 @@ export class Worker extends Supervisor implements QueueWorker, WorkerContext {
     checkCallback(handler, "handler");
     const { scope, name } = queue;
     super(scope, "queue", name, options);
-    const queueStats = metricsOf(scope.host, createQueueTotals);
+    const { onFailed } = options;
     this.queue = queue;
     this.#options = { ...options };
     this.concurrency = options.concurrency ?? 1;
     this.handler = (job, context) => this.call(() => handler(job, context));
-    this.#totals = queueStats?.get(name) ?? createCounters();
-    if (queueStats !== undefined && (queueStats.has(name) || queueStats.size < QUEUE_METRICS_QUEUES_MAX))
-      queueStats.set(name, this.#totals);
+    this.onFailed = onFailed && ((job, error, outcome) => this.call(() => onFailed(job, error, outcome)));
+    this.#totals = queueTotalsOf(scope.host, name);
     this.start(["queue", scope.namespace, name, options.id]);
   }
 
@@ -62,9 +53,10 @@ export class Worker extends Supervisor implements QueueWorker, WorkerContext {
     this.#tenure?.notify();
   }
 
-  count(counter: keyof WorkerStats): void {
+  count(counter: keyof WorkerStats, jobName?: string): void {
     this.#counters[counter]++;
-    this.#totals[counter]++;
+    if (counter !== "claims" && counter !== "wastedClaims") countRun(this.scope.host, this.name, jobName, counter);
+    else if (this.#totals !== undefined) this.#totals[counter]++;
   }
 
   onActiveChanged(by: number): void {

@@ -229,7 +229,7 @@ function readFilter(params: CallParams<keyof JobFilter>) {
     (group === undefined || job.group === group) &&
     (error === undefined || errorPatternOf(job) === error) &&
     (needle === undefined ||
-      [job.id, job.key, job.group, ...spellingsOf(job.data), ...job.errors.map(describeStoredError)].some((each) =>
+      [job.id, job.name, job.key, job.group, ...spellingsOf(job.data), ...job.errors.map(describeStoredError)].some((each) =>
         each?.toLowerCase().includes(needle),
       ));
   const state = params.optional("text", "state") as JobState | undefined;

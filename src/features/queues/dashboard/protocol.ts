@@ -4,7 +4,7 @@ import type { Base64, NoParams, WithCursor } from "../../../dashboard/protocol.t
 import type { JobState, JobInfo, QueueCounts, QueueSettings, QueueActivity, Queue, JobScheduleInfo } from "../api.ts";
 
 export type QueueName = { name: string; namespace: string };
-/** `text` is sought in a job's ID, key, group, payload and errors. `error` is the pattern of a FailureKind. */
+/** `text` is sought in a job's ID, name, key, group, payload and errors. `error` is the pattern of a FailureKind. */
 export type JobFilter = Partial<Record<"text" | "group" | "error", string | undefined>> & { state?: JobState | undefined };
 export type JobAction = "retry" | "promote" | "cancel" | "remove";
 

@@ -178,6 +178,7 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   return {
     claim: formatHandle(run),
     id,
+    name: codec.jobNameOf(id, options),
     token,
     attempt: attemptsMade + 1,
     maxAttempts,

@@ -3,6 +3,7 @@ import type { SERVICES } from "../../../wire/schema/tables.generated.ts";
 import type { Schema, Fields } from "../../../server/operations/schema.ts";
 import {
   JOB_DELAY_MS_MAX,
+  JOB_NAME_BYTES_MAX,
   JOB_PAYLOAD_BYTES_MAX,
   JOB_PRIORITY_MAX,
   JOB_PROGRESS_BYTES_MAX,
@@ -56,6 +57,7 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
       { data },
       {
         id: described(NAME, "Nothing is added while a job with this ID exists, which makes the request safe to retry."),
+        name: described(NAME, `The kind of job. At most ${JOB_NAME_BYTES_MAX} bytes as a JSON string.`),
         delayMs: DELAY,
         priority,
         maxAttempts: integer(1),
@@ -89,7 +91,7 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
           items: object({ name: STRING, message: STRING, failedAt: TIME }, { stack: STRING, worker: STRING }),
         },
       },
-      { data, progress, result, group: STRING, dueAt: TIME, startedAt: TIME, finishedAt: TIME },
+      { name: STRING, data, progress, result, group: STRING, dueAt: TIME, startedAt: TIME, finishedAt: TIME },
     ),
   ),
   Cancel: operation(
@@ -134,7 +136,7 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
             maxAttempts: COUNT,
             addedAt: TIME,
           },
-          { data, progress, attemptTimeoutMs: DURATION, group: STRING, scheduledAt: TIME },
+          { name: STRING, data, progress, attemptTimeoutMs: DURATION, group: STRING, scheduledAt: TIME },
         ),
       },
     ),

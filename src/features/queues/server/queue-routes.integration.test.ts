@@ -35,11 +35,12 @@ void test("a job is added, claimed, checkpointed, snoozed, retried and completed
   context.after(() => second.close({ graceMs: 0 }));
   const [post, other] = [poster(address), poster(second.addresses[0]!)];
   const data = '{"big": 12345678901234567891}';
-  const added = await post("jobs", `{"data":${data},"id":"a/é","group":"g","backoff":{"delayMs":60000,"jitter":0}}`);
+  const added = await post("jobs", `{"data":${data},"id":"a/é","name":"n","group":"g","backoff":{"delayMs":60000,"jitter":0}}`);
   assert.equal(added.text, '{"id":"a/é","added":true}\n');
   const first = await post("claims", { worker: "me" });
   assert.ok(first.text.includes(`"data":${data}`));
   assert.deepEqual([first["job"].id, first["job"].group, first["job"].attempt], ["a/é", "g", 1]);
+  assert.deepEqual([first["job"].name, (await post("jobs/a%2F%C3%A9", "GET"))["name"]], ["n", "n"]);
   const queue = engine.queue("q");
   assert.equal((await queue.listWorkers()).workers[0]!.owner, "me");
   const run = `claims/${first["job"].claim}`;

@@ -21,6 +21,7 @@ import { linkWith, route } from "../../../dashboard/ui/state/route.ts";
 import {
   Excerpt,
   formatAttempts,
+  JobName,
   linkToQueue,
   NameLink,
   ProgressBar,
@@ -52,7 +53,7 @@ export function Jobs({ queue, counts, canWrite }: QueueProps) {
         </div>
       </div>
       <div class="toolbar row">
-        <SearchBox param="q" label="Search IDs, payloads, errors and groups" />
+        <SearchBox param="q" label="Search IDs, names, payloads, errors and groups" />
         {Object.entries({ group, error }).map(
           ([param, value]) =>
             value && (
@@ -101,6 +102,7 @@ function JobRow({ queue, job }: { queue: QueueName; job: Job }) {
   return (
     <tr>
       <td class="wide">
+        <JobName job={job} />
         <NameLink href={linkToQueue(queue, { job: id })} name={id} />
         <Excerpt text={data} />
         {state === "active" && progress && <Excerpt text={`progress: ${progress}`} />}

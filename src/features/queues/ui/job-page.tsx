@@ -69,6 +69,7 @@ export function JobView({ queue, id, canWrite }: QueueProps & { id: string }) {
               <Card>
                 <Facts
                   facts={{
+                    Name: job.name && showName(job.name),
                     State: <StateBadge job={job} />,
                     Group: job.group && <a href={linkToQueue(queue, { group: job.group })}>{showName(job.group)}</a>,
                     "Deduplication key": job.key && showName(job.key),

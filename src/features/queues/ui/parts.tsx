@@ -56,6 +56,13 @@ export const NameLink = ({ href, name }: { href: string; name: string }) => (
   </a>
 );
 
+export const JobName = ({ job: { name } }: { job: Job }) =>
+  name === undefined ? null : (
+    <strong class="excerpt" title={showFullName(name)}>
+      {showName(name)}
+    </strong>
+  );
+
 export const GroupLink = ({ queue, group }: { queue: QueueName; group: string | undefined }) =>
   group === undefined ? <>–</> : <NameLink href={linkToQueue(queue, { state: "all", group })} name={group} />;
 

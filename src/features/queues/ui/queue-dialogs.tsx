@@ -9,7 +9,7 @@ import { bestEffort } from "../../../host/best-effort.ts";
 import { decodeText, encodeText } from "../../../host/text.ts";
 import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
-import { Excerpt, showName } from "./parts.tsx";
+import { Excerpt, JobName, showName } from "./parts.tsx";
 import type { JobAction, JobDetails, JobFilter, QueueName } from "../dashboard/protocol.ts";
 
 const ACTIONS = {
@@ -114,6 +114,7 @@ function BulkDialog({ queue, filter, action, cursor: start }: BulkProps & { acti
                 {sample.map((job) => (
                   <tr>
                     <td>
+                      <JobName job={job} />
                       <code class="excerpt">{showName(job.id)}</code>
                       <Excerpt text={job.data} />
                       {job.error && <Excerpt text={job.error} isError />}
