@@ -43,7 +43,7 @@ const SECTIONS = [
       ["migration", "etcd"],
       ["guides/from-etcd3", "The etcd3 client"],
       ["guides/replacing-redis", "Redis"],
-      ["guides/from-bullmq", "BullMQ"],
+      ["guides/bullmq", "BullMQ"],
       ["guides/from-redlock", "redlock"],
       ["guides/from-postgres-advisory-locks", "Postgres advisory locks"],
     ],

@@ -8,6 +8,7 @@ export type { PostgresStoreOptions };
 export type { PgConnection, PostgresConnection, PostgresJsConnection } from "./postgres/connection.ts";
 export { openOutbox } from "./features/queues/adapters/outbox/outbox.ts";
 export type {
+  BullmqQueue,
   Outbox,
   OutboxBacklog,
   OutboxOptions,

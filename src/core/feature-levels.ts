@@ -27,6 +27,8 @@ export const FEATURE_LEVEL_MIN = 2;
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // The baseline: everything that docs/formats.md does not mark with a level.
   { since: "1.0.0-rc.2" },
+  // Flows, and the commands of BullMQ's backend.
+  { since: "1.0.0-rc.3" },
 ];
 
 /** The highest level that this build supports. */

@@ -10,6 +10,7 @@ const load = (name: string): object => createRequire(import.meta.url)(repoPath(`
 
 test("the CommonJS builds of the adapters load their libraries and have the same exports", async () => {
   for (const name of [
+    "bullmq",
     "express-rate-limit",
     "express-session",
     "fastify",

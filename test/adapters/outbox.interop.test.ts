@@ -3,7 +3,9 @@ import { randomUUID } from "node:crypto";
 import { pathToFileURL } from "node:url";
 import { describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Queue, setDefaultBackendFactory } from "bullmq";
 import { connect, Engine } from "d-engine";
+import { createBackendFactory } from "d-engine/bullmq";
 import { openOutbox } from "d-engine/postgres";
 import { serve } from "d-engine/server";
 import { createTestCluster } from "d-engine/testing";
@@ -52,6 +54,42 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     const { state, priority, maxAttempts } = (await queue.get(id))!;
     assert.deepEqual([state, priority, maxAttempts, await payloadsOf(queue)], ["delayed", 3, 7, [{ to: "ann" }]]);
     assert.equal((await queue.getSettings()).maxBacklog, 10);
+  });
+
+  test("adds BullMQ's jobs with their queue's defaults, if the transaction commits", async (context) => {
+    const { pool, engine, outbox, closers } = await setUp(context);
+    setDefaultBackendFactory(createBackendFactory(engine));
+    const queue = new Queue<{ to: string }>("q", { connection: {}, defaultJobOptions: { attempts: 7 } });
+    closers.push(() => queue.close());
+    const rolledBack = transact(pool, async (tx) => {
+      await outbox.add(tx, queue, "rolled back", { to: "nobody" });
+      throw new Error("declined");
+    });
+    await assert.rejects(rolledBack, /declined/);
+    const { id } = await transact(pool, async (tx) => {
+      const parent = { id: "1", queue: "bull:q" };
+      await assert.rejects(outbox.add(tx, queue, "child", { to: "ann" }, { parent }), { message: /^parent/ });
+      // @ts-expect-error -- the payload has the queue's type
+      await assert.rejects(outbox.add(tx, queue, "large", "x".repeat(1 << 20)), { message: /^data/ });
+      await assert.rejects(outbox.add(tx, queue, { to: "ann" } as never, {} as never), { message: /^name/ });
+      const opts = { deduplication: { id: "once" } };
+      await outbox.addBulk(
+        tx,
+        queue,
+        ["first", "duplicate"].map((name) => ({ name, data: { to: "bob" }, opts })),
+      );
+      return await outbox.add(tx, queue, "later", { to: "ann" }, { delay: 60_000 });
+    });
+    await untilBacklog(outbox);
+    const later = (await queue.getJob(id))!;
+    assert.deepEqual(
+      [later.name, later.data, later.opts.attempts, await later.getState()],
+      ["later", { to: "ann" }, 7, "delayed"],
+    );
+    assert.deepEqual(
+      (await queue.getWaiting()).map(({ name }) => name),
+      ["first"],
+    );
   });
 
   test("continues after the key of its turn has been deleted", async (context) => {

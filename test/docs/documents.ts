@@ -67,6 +67,7 @@ const LINKED_PACKAGES: readonly string[] = [
   "@opentelemetry",
   "@types",
   "zod",
+  "bullmq",
   "etcd3",
   "@fastify",
   "@nestjs",

@@ -20,6 +20,8 @@ import { Engine, connect, type Client, type ObjectStore, type Queue, type QueueJ
 import { createPostgresStore, type Outbox, type PostgresConnection, type SqlExecutor } from "d-engine/postgres";
 import { objectStoreSuite } from "d-engine/testing";
 import { test } from "node:test";
+import { setDefaultBackendFactory } from "bullmq";
+import { createBackendFactory } from "d-engine/bullmq";
 import { createExpressStore } from "d-engine/express-rate-limit";
 import { dEnginePlugin } from "d-engine/fastify";
 import { createFastifyStore } from "d-engine/fastify-rate-limit";

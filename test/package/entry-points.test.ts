@@ -39,6 +39,7 @@ test("the package has exactly these entry points", () => {
     "./server",
     "./dashboard",
     "./testing",
+    "./bullmq",
     "./express-rate-limit",
     "./express-session",
     "./fastify",

@@ -12,8 +12,8 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "features/queues/state/stalled-jobs.ts",
-        find: "this.#jobs.requeue(queue, ref, job, 0);",
-        replace: "store.deleteJob(queue, ref);",
+        find: "else this.requeueStalled(queue, ref, job, worker.info);",
+        replace: "else store.deleteJob(queue, ref);",
       },
     ],
   },

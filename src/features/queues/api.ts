@@ -72,6 +72,34 @@ export interface AddOptions extends JobPolicy {
   readonly debounce?: { readonly key: string; readonly delayMs: number; readonly maxWaitMs?: number | undefined } | undefined;
 }
 
+/** A job that starts only once its children have ended. Until then it counts as delayed, and its `delayMs` has not begun. */
+export interface FlowJob<Data = unknown> extends Omit<AddOptions, "unique" | "throttle" | "debounce"> {
+  readonly data: Data;
+  readonly children?: readonly FlowChild[] | undefined;
+}
+
+/** Its `id` defaults to that of its parent, a dot and its position. */
+export interface FlowChild extends FlowJob {
+  /** Another queue of the same client. Defaults to the parent's. */
+  readonly queue?: Pick<Queue, "name" | "prefix"> | undefined;
+  /**
+   * What happens if it fails for good or is canceled. By default its parent fails without running, as it does if an unfinished
+   * child is removed. To recover, retry the child, and then the parent.
+   */
+  readonly ifFailed?: "failParent" | "ignore" | undefined;
+}
+
+export interface JobChild {
+  /** The name of its queue. */
+  readonly queue: string;
+  readonly id: string;
+  /** "ignored" is a failure that its parent tolerates. */
+  readonly state: "pending" | "completed" | "ignored" | "failed";
+  /** Copies that last as long as the parent, however the child is retained. */
+  readonly result: unknown;
+  readonly error: StoredError | undefined;
+}
+
 /** At most `max` jobs start in any `windowMs`. */
 export interface JobRateLimit {
   readonly max: number;
@@ -274,6 +302,9 @@ export interface JobInfo<Result = unknown> {
   readonly key: string | undefined;
   /** Whether it has been canceled, and is still active until its handler ends. */
   readonly isCanceling: boolean;
+  /** Set if it is part of a flow. A job that waits for its children is delayed, and has no `dueAt`. */
+  readonly parent?: Pick<JobChild, "queue" | "id"> | undefined;
+  readonly hasChildren?: true | undefined;
   readonly progress: unknown;
   readonly maxAttempts: number;
   /** The number of attempts that have ended. */
@@ -407,6 +438,17 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * the whole transaction rejects with OVERLOADED. The schema must be synchronous.
    */
   addOp(data: In, options?: AddOptions): JobOp;
+  /**
+   * Adds a job and its descendants atomically, and resolves with its ID. A flow has at most 10,000 jobs, and must fit into one
+   * request. With an `id`, a retry is idempotent for as long as its jobs are retained. Rejects like add(), and with REJECTED if a
+   * child's ID belongs to another flow. It requires read and write permission on all of its queues.
+   *
+   * @example
+   * await receipts.addFlow({ data: { order }, children: [{ name: "render", data: { order } }] });
+   */
+  addFlow(flow: FlowJob<In>, options?: CallOptions): Promise<{ readonly id: string }>;
+  /** Returns all children of a job, by state. Rejects with NO_SPACE if the store was too full to keep a child's result. */
+  getChildren(id: string, options?: CallOptions): Promise<readonly JobChild[]>;
   /** Starts a worker. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. */
   work(handler: QueueHandler<Out, Result>): QueueWorker;
   work(options: WorkOptions<Out> | undefined, handler: QueueHandler<Out, Result>): QueueWorker;

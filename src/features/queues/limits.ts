@@ -24,6 +24,10 @@ export const JOB_RESULT_BYTES_MAX = 65_536;
 export const JOB_ERROR_BYTES_MAX = 16_384;
 /** Maximum size of a job's progress. Each report rewrites the job's record. Replicated. */
 export const JOB_PROGRESS_BYTES_MAX = 4_096;
+/** Maximum size of the options of a BullMQ job. Replicated. */
+export const JOB_METADATA_BYTES_MAX = 16_384;
+/** Maximum size of a BullMQ job's progress, of its log, and of its stack traces, and of a published event. Replicated. */
+export const JOB_TEXT_BYTES_MAX = 65_536;
 /** Maximum size of a schedule's payload, which is rewritten for each occurrence, and of its timetable. Replicated. */
 export const SCHEDULE_PAYLOAD_BYTES_MAX = 65_536;
 export const SCHEDULE_TIMETABLE_BYTES_MAX = 1_024;
@@ -59,3 +63,5 @@ export const QUEUE_MAINTENANCE_STEP_JOBS = 128;
 export const RETENTION_SLACK_MS = 1_000;
 /** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */
 export const QUEUE_METRICS_QUEUES_MAX = 100;
+/** A member keeps at least this many events of a queue, which is BullMQ's default, unless they are large. Not replicated. */
+export const QUEUE_EVENTS_MAX = 10_000;

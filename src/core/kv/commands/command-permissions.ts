@@ -57,10 +57,13 @@ export function recordPermissions(
   prefix: Uint8Array,
   command: RecordCommand,
 ): readonly RequiredPermission[] {
-  const { permissions } = commandSet.declarationOf(command.kind);
+  const declaration = commandSet.declarationOf(command.kind);
+  const { permissions } = declaration;
   if (permissions === "admin") return REQUIRES_ADMIN;
   const { lease } = command as { readonly lease?: string };
-  return writePermissions({ start: prefix, end: prefixEnd(prefix) }, permissions === "readWrite", lease);
+  const linked = declaration.linkedPrefix?.(command);
+  const own = writePermissions({ start: prefix, end: prefixEnd(prefix) }, permissions === "readWrite" || !!linked, lease);
+  return linked === undefined ? own : [...own, ...writePermissions({ start: linked, end: prefixEnd(linked) }, true)];
 }
 
 /** Returns whether a transaction can delete keys but cannot put any. */

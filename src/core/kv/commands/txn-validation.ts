@@ -65,7 +65,7 @@ interface TxnCounts {
 function checkBranches(txn: TxnCommand, maxOps: number, depth: number, counts: TxnCounts): RejectionCode | undefined {
   const { compare, success, failure } = txn;
   if (depth > TXN_DEPTH_MAX) return "txnDepth";
-  const ownOps = Math.max(compare.length, success.length, failure.length);
+  const ownOps = Math.max(compare.length, countOps(success), countOps(failure));
   counts.total += compare.length + success.length + failure.length;
   if (ownOps > maxOps || counts.total > TXN_OPS_CEILING) return "txnOps";
   for (const comparison of compare) {
@@ -73,6 +73,13 @@ function checkBranches(txn: TxnCommand, maxOps: number, depth: number, counts: T
     if (rejection !== undefined) return rejection;
   }
   return checkOps(success, maxOps - ownOps, depth, counts) ?? checkOps(failure, maxOps - ownOps, depth, counts);
+}
+
+function countOps(ops: readonly TxnCommandOp[]): number {
+  let count = ops.length;
+  for (const op of ops)
+    if (op.kind === "record" && TXN_COMMAND_SET.declarationOf(op.command.kind).inTxn?.isExemptFromMaxOps?.(op.command)) count--;
+  return count;
 }
 
 function checkCompare(compare: TxnCompare): RejectionCode | undefined {

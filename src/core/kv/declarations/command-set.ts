@@ -47,7 +47,14 @@ export interface RecordDeclaration<Command, Result> extends CommandTraits {
   /** Set if the result can be longer than the command. Returns its maximum size. */
   resultBytes?(command: Command): number;
   /** Set if a transaction may contain it. Its result there is the ID of an existing record, of at most `idBytes`, or nothing. */
-  readonly inTxn?: { accepts(command: Command): boolean; idBytes(command: Command): number };
+  readonly inTxn?: {
+    accepts(command: Command): boolean;
+    idBytes(command: Command): number;
+    /** Whether only the size of the request and TXN_OPS_CEILING limit how many of them a transaction has. */
+    isExemptFromMaxOps?(command: Command): boolean;
+  };
+  /** Returns another prefix whose records it changes, if any. It then requires permission to read and write both. */
+  linkedPrefix?(command: Command): Uint8Array | undefined;
   /** The build generates its codec (scripts/codecs.mjs). */
   readonly isHot?: true;
   /** A server relays it without decoding it, because a malformed one costs the state machine less than a valid one. */
@@ -71,6 +78,10 @@ type CommandOf<Command, Kind> = Command extends { readonly kind: infer Kinds }
 /** The type of each command's result. */
 export type ResultsOf<Command extends RecordCommand> = Readonly<Record<Command["kind"], unknown>>;
 
+export type CommandDeclarations<Command extends RecordCommand, Results extends ResultsOf<Command>> = {
+  readonly [Kind in Command["kind"]]: RecordDeclaration<CommandOf<Command, Kind>, Results[Kind]>;
+};
+
 export interface CommandSetDeclaration<
   Command extends RecordCommand,
   Results extends ResultsOf<Command>,
@@ -88,7 +99,7 @@ export interface CommandSetDeclaration<
   readonly isLeased?: true;
   /** Set if nothing waits for its records to change, so that other members need not apply its commands promptly. */
   readonly isUnobserved?: true;
-  readonly commands: { readonly [Kind in Command["kind"]]: RecordDeclaration<CommandOf<Command, Kind>, Results[Kind]> };
+  readonly commands: CommandDeclarations<Command, Results>;
   readonly rejections: Readonly<Record<Code, RejectionDeclaration>>;
 }
 

@@ -169,6 +169,7 @@ export class EntryApplier {
 
   #finish(): void {
     const context = this.#context;
+    context.features.onEntryEnd();
     this.entry = undefined;
     this.#callers.open(undefined);
     context.commands.close();

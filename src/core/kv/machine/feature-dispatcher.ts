@@ -42,6 +42,10 @@ export class FeatureDispatcher {
     else this.#byOpcode.get(commandSet.opcode)!.apply(prefix, command);
   }
 
+  onEntryEnd(): void {
+    for (const machine of this.#all) machine.onEntryEnd?.();
+  }
+
   onLeaseRemoved(lease: string): void {
     for (const machine of this.#all) machine.onLeaseRemoved?.(lease);
   }

@@ -398,8 +398,8 @@ function isUnversionedRecord(key: Uint8Array, value: Uint8Array, validators: rea
   const { prefix, tag, name } = splitRecordKey(key);
   if (!isRecordPrefix(prefix) || value.length < HEADER_BYTES) return false;
   const { list, rank, tiebreak } = headerOf(value);
-  if (!isCount(list) || Number.isNaN(rank) || !isCount(tiebreak)) return false;
-  return validators.some((each) => each.isValid(tag, name, value));
+  if (!isCount(list) || Number.isNaN(rank) || !Number.isSafeInteger(tiebreak)) return false;
+  return validators.some((each) => each.isValid(tag, name, value) && (isCount(tiebreak) || each.hasSignedTiebreak?.(value)));
 }
 
 function isValidTime(ms: number): boolean {

@@ -17,6 +17,8 @@ export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
 /** The state at the current entry and command. */
 export interface RecordContext {
   readonly data: MvccStore;
+  /** The entry's index in the log. */
+  readonly index: number;
   /** The entry's level (feature-levels.ts). */
   readonly featureLevel: number;
   /** The lease clock reading. */
@@ -50,6 +52,8 @@ export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
   onTimer(ref: RecordRef): void;
   /** Work that is due regardless of time. step() does a bounded part of it, and returns false if there is none. */
   readonly maintenance?: { readonly isPending: boolean; step(): boolean };
+  /** Writes what it has put off until the entry's last command. It must take constant time. */
+  onEntryEnd?(): void;
   /** A lease has expired or has been revoked. */
   onLeaseRemoved?(lease: string): void;
   /** Returns the prefix of the records that depend on a lease. Using the lease requires write permission on it. */
@@ -69,6 +73,8 @@ export interface TxnMachine<Command extends RecordCommand = RecordCommand> {
 export interface RecordValidator {
   /** Returns whether the record is one of this feature's, and is valid by itself. */
   isValid(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean;
+  /** Returns whether a valid record may have a negative tiebreak. By default none may. */
+  hasSignedTiebreak?(value: Uint8Array): boolean;
   /** Returns false if a valid record conflicts with the earlier ones. */
   accepts?(kv: UnpackedKv): boolean;
 }

@@ -36,6 +36,9 @@ function agreesWithArray(createIndex: () => ListIndex) {
       for (let other = 0; other <= 4; other++) {
         const refs = sorted.filter((entry) => entry.list === other).map((entry) => entry.ref);
         assert.deepEqual([index.seek(other), index.last(other)], [refs[0] ?? 0, refs.at(-1) ?? 0]);
+        const fromRank = sorted.filter((entry) => entry.list === other && entry.rank >= -1);
+        assert.equal(index.seekOffset(other, -1, first), fromRank[first]?.ref ?? 0);
+        assert.equal(index.countRank(other, -1, 0), fromRank.filter((entry) => entry.rank <= 0).length);
       }
     }
     for (const entry of sorted) {

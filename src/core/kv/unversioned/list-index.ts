@@ -78,15 +78,27 @@ export class ListIndex {
     return chunk !== undefined && this.#offset < chunk.length ? refAt(chunk, this.#offset, list) : 0;
   }
 
-  /** Returns the number of the list's records with this rank. It takes one step per chunk of them. */
-  countRank(list: number, rank: number): number {
+  /** Returns the number of the list's records with a rank in this range. It takes one step per chunk of them. */
+  countRank(list: number, rank: number, lastRank: number = rank): number {
     this.#locate(list, rank, -Infinity);
     const first = this.#chunk;
     const start = this.#offset;
-    this.#locate(list, rank, Infinity);
+    this.#locate(list, lastRank, Infinity);
     let length = this.#offset - start;
     for (let at = first; at < this.#chunk; at++) length += this.#chunks[at]!.length;
     return length / STRIDE;
+  }
+
+  /** Like seek(), but skips `offset` records. It takes one step per chunk of them. */
+  seekOffset(list: number, rank: number, offset: number): RecordRef {
+    this.#locate(list, rank, -Infinity);
+    let at = this.#offset + offset * STRIDE;
+    for (let index = this.#chunk; index < this.#chunks.length; index++) {
+      const chunk = this.#chunks[index]!;
+      if (at < chunk.length) return refAt(chunk, at, list);
+      at -= chunk.length;
+    }
+    return 0;
   }
 
   /** Returns the list's last record before this position, or 0 if there is none. */

@@ -132,8 +132,14 @@ export class UnversionedStore implements UnversionedScalars {
     return this.#index.last(list, rank, tiebreak);
   }
 
-  countRank(list: number, rank: number): number {
-    return this.#index.countRank(list, rank);
+  /** `lastRank` must not be below `rank`. */
+  countRank(list: number, rank: number, lastRank?: number): number {
+    return this.#index.countRank(list, rank, lastRank);
+  }
+
+  /** Like seek(), but skips `offset` records. */
+  seekOffset(list: number, rank: number, offset: number): RecordRef {
+    return this.#index.seekOffset(list, rank, offset);
   }
 
   /** Returns the sequence number at which the record was written. */

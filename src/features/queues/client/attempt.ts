@@ -56,6 +56,7 @@ type HandlerOutcome =
 interface RunInput {
   readonly payload: Uint8Array;
   readonly progress: Uint8Array;
+  readonly childFailure?: EngineError | undefined;
 }
 
 export class Attempt {
@@ -153,14 +154,15 @@ export class Attempt {
   async #readInput(): Promise<RunInput> {
     const { queue } = this.#worker;
     const found = await this.#retry(() => queue.calls.getJob(this.claim.id));
-    if (found?.record.token === this.claim.token) return { payload: found.payload, progress: found.record.progress };
+    if (found?.record.token === this.claim.token)
+      return { payload: found.payload, progress: found.record.progress, childFailure: codec.childFailureOf(found.record) };
     const moved = await this.#retry(() => queue.calls.getJob(canceledRunId(this.claim.token)));
     if (moved === undefined) throw codec.stallError(this.id, "its claim ended before it started", this.claim.token);
     this.markCanceled();
     return { payload: codec.NO_BYTES, progress: codec.NO_BYTES };
   }
 
-  async #invoke({ payload, progress }: RunInput): Promise<HandlerOutcome> {
+  async #invoke({ payload, progress, childFailure }: RunInput): Promise<HandlerOutcome> {
     const { id } = this;
     const { queue, handler } = this.#worker;
     try {
@@ -174,6 +176,10 @@ export class Attempt {
       this.#host.heartbeat();
       this.#throwIfLost();
       const job = (this.#job = this.#toJob((validation ?? decoded).value, progress));
+      if (childFailure !== undefined) {
+        this.#mayRetry = false;
+        throw childFailure;
+      }
       const span = startProcessSpan(queue, job, this.#options.traceparent);
       const call = (): unknown => handler(job, this.#createContext());
       const isPlain = span === undefined && this.#options.attemptTimeoutMs === undefined;

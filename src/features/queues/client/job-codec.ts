@@ -7,12 +7,13 @@ import { mapKey } from "../../../core/bytes.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { decodeJson, decodeText } from "../../../host/text.ts";
 import { STATES_OF_LISTS } from "./queue-calls.ts";
-import type { JobError, JobInfo, JobPolicy } from "../api.ts";
+import { decodeJobReference } from "../commands/job-reference.ts";
+import type { JobChild, JobError, JobInfo, JobPolicy } from "../api.ts";
 import { parseStoredError, stackOf, toStoredError } from "../../../client/supervision/error-serializer.ts";
 import { checkPolicy } from "./queue-options.ts";
 import { KEY_GROUP_SEPARATOR } from "./deduplication-options.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
-import { CANCELING, decodeErrors, listOf } from "../state/queue-records.ts";
+import { CANCELING, decodeErrors, isWaitingForChildren, listOf, type JobRecord } from "../state/queue-records.ts";
 import { JOB_ERROR_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
@@ -117,6 +118,20 @@ export function stallError(id: string, message: string, token?: number): EngineE
   return new EngineError("LOST", message, { resource: "job", name: id, ...(token !== undefined && { token }) });
 }
 
+/** Returns undefined if the reference is empty. */
+export function describeReference(reference: Uint8Array): Pick<JobChild, "queue" | "id"> | undefined {
+  const address = decodeJobReference(reference);
+  return address && { queue: decodeId(address.prefix).split("/").at(-2) ?? "", id: decodeId(address.id) };
+}
+
+/** Returns the error with which a parent must fail instead of running, if any. */
+export function childFailureOf({ extension }: JobRecord): EngineError | undefined {
+  const child = extension && describeReference(extension.failedChild);
+  if (child === undefined) return undefined;
+  const message = `its child ${child.id} of queue ${child.queue} has failed or was removed`;
+  return new EngineError("REJECTED", message, { reason: "childFailed" });
+}
+
 export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson = false): JobInfo {
   const { priority, attemptsMade, stalls, startedAt, finishedAt } = record;
   const id = decodeId(idBytes);
@@ -147,13 +162,15 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson 
     data: decodeValue(payload, keepsJson)?.value,
     priority,
     addedAt: dateOf(record.addedAt),
-    dueAt: state === "delayed" ? dateOf(record.dueAt) : undefined,
+    dueAt: state === "delayed" && !isWaitingForChildren(record) ? dateOf(record.dueAt) : undefined,
     startedAt: startedAt === 0 ? undefined : dateOf(startedAt),
     finishedAt: isFinished ? dateOf(finishedAt) : undefined,
     durationMs: isFinished && startedAt > 0 && startedAt >= record.readyAt ? Math.max(0, finishedAt - startedAt) : undefined,
     group: decodeName(record.group),
     key: decodeName(record.key.subarray(1, keyEnd < 0 ? undefined : keyEnd)),
     isCanceling: listOf(record) === CANCELING,
+    ...(record.extension?.parent.length && { parent: describeReference(record.extension.parent) }),
+    ...(record.extension?.family && { hasChildren: true as const }),
     progress: decodeValue(record.progress, keepsJson)?.value,
     maxAttempts: record.maxAttempts,
     attemptsMade,

@@ -7,6 +7,8 @@ import type { CallOptions } from "../../../client/kv.ts";
 import type {
   AddOptions,
   BulkOptions,
+  FlowJob,
+  JobChild,
   GroupSettings,
   JobInfo,
   JobPage,
@@ -38,9 +40,11 @@ import type { Scope } from "../../../client/scope/scope.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
 import { encodeValue, toJobInfo } from "./job-codec.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
-import { Producer, type PackedJobs } from "./producer.ts";
+import { addFlow } from "./flow-producer.ts";
+import { getChildren } from "./job-children.ts";
+import { Producer, type PackedJobs, type PreparedJob } from "./producer.ts";
 import { checkRateLimit, fromStoredSettings, POLICY_OPTIONS, toLimit, toStoredSettings, type JobInput } from "./queue-options.ts";
-import { createQueueContext, type QueueContext } from "./queue-context.ts";
+import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "./queue-context.ts";
 import { checkNotOptions } from "./misplaced-arguments.ts";
 import {
   JOB_STATES,
@@ -121,6 +125,21 @@ export class JobQueue implements Queue {
 
   addOp(data: unknown, options: AddOptions = {}): JobOp {
     return this.#producer.addOp(data, options);
+  }
+
+  addFlow(flow: FlowJob, options?: CallOptions): Promise<{ readonly id: string }> {
+    return inSpan(startSendSpan(this.#queue), async () => ({
+      id: await addFlow(this, this.#queue, flow, checkCall(options) ?? {}),
+    }));
+  }
+
+  async getChildren(id: string, options?: CallOptions): Promise<readonly JobChild[]> {
+    return await getChildren(this.#queue, toJobId(id), checkCall(options) ?? {});
+  }
+
+  /** For the flows of other queues. A test cluster wraps this object, so they cannot use contextOf(). */
+  prepareFlowJob(data: unknown, options: AddOptions): PreparedJob & { readonly context: QueueContext } {
+    return { ...this.#producer.prepare(data, options), context: this.#queue };
   }
 
   /** For the outbox, which may come from another copy of the package, and so cannot use contextOf(). */
@@ -219,6 +238,7 @@ export class JobQueue implements Queue {
     while (!(await this.#run({ kind: "delete" }, options)));
     const { client } = this.#queue.scope;
     await client.delete(this.prefix + DECLARED_NAMES_KEY, options);
+    await client.delete({ prefix: this.prefix + BULLMQ_KEYS }, options);
     this.#queue.unsavedSettings = this.#declaredSettings;
   }
 

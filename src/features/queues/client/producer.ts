@@ -21,7 +21,7 @@ import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 /** Default number of attempts, enough to outlast a brief failure of a dependency. */
 const QUEUE_ATTEMPTS_DEFAULT = 3;
 /** Default number of requeues after worker deaths. It exceeds 1 because replicas are killed for reasons other than their jobs. */
-const QUEUE_STALLS_MAX_DEFAULT = 3;
+export const QUEUE_STALLS_MAX_DEFAULT = 3;
 /** Limits on the jobs that addBulk() has in flight. */
 const QUEUE_BULK = { maxJobs: 1_000, maxBytes: 1_048_576 };
 /** Counts are stored as u32, and no job reaches more. */
@@ -35,7 +35,7 @@ interface IdSequence {
 
 const sequences = new WeakMap<FeatureHost, IdSequence>();
 
-interface PreparedJob {
+export interface PreparedJob {
   readonly id: string;
   readonly command: AddCommand;
   /** Set if the schema is asynchronous. Rejects with INVALID_VALUE. */
@@ -102,6 +102,11 @@ export class Producer {
     const { id, command, validation } = this.#prepare(data, options);
     if (validation !== undefined) throw invalidArgument("schema", "must be synchronous for addOp(); use add() instead");
     return this.#queue.calls.toOp(id, command);
+  }
+
+  /** Validates one job of a flow. */
+  prepare(data: unknown, options: AddOptions): PreparedJob {
+    return this.#prepare(data, options);
   }
 
   /** Validates jobs that are added later, and encodes them without the queue's settings. */

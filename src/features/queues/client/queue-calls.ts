@@ -7,6 +7,9 @@ import { EngineError } from "../../../errors.ts";
 import type { JobState, QueueCounts, QueueActivity } from "../api.ts";
 import type { AckAndClaimResult, AckResult } from "../commands/ack-and-claim-result.ts";
 import type { QueueCommand, AddCommand, AckAndClaim, QueueResults, Ack } from "../commands/queue-command.ts";
+import { EXTENDED_COMMANDS, type ExtendedCommand, type Outcome } from "../commands/extended-commands.ts";
+import type { ExtendedLookup, ExtendedLookupResults } from "../state/extended-lookups.ts";
+import { decodeEventPage, type EventPage, type EventPosition } from "../state/queue-events.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import type { QueueListingItems, QueueListing } from "../state/queue-listings.ts";
@@ -40,19 +43,21 @@ export function toQueueCounts({ waitingSince, ...counts }: JobCounts): QueueCoun
   return waitingSince === undefined ? counts : { ...counts, oldestWaitingAt: dateOf(waitingSince) };
 }
 
+const EXTENDED_LEVEL = EXTENDED_COMMANDS.addJob.featureLevel;
+
 /** By caller and queue prefix. Each function claims for its worker, and returns false if the worker cannot do so right now. */
 const idleWorkers = new WeakMap<InternalCalls, Map<string, Set<() => boolean>>>();
 
 export class QueueCalls {
-  readonly #calls: InternalCalls;
   /** The queue's prefix in the whole store. */
-  readonly #key: Uint8Array;
+  readonly key: Uint8Array;
+  readonly #calls: InternalCalls;
   readonly #keyText: string;
   readonly #idleWorkers: Map<string, Set<() => boolean>>;
 
   constructor(calls: InternalCalls, key: Uint8Array) {
     this.#calls = calls;
-    this.#key = key;
+    this.key = key;
     this.#keyText = mapKey(key);
     if (!idleWorkers.has(calls)) idleWorkers.set(calls, new Map());
     this.#idleWorkers = idleWorkers.get(calls)!;
@@ -61,6 +66,21 @@ export class QueueCalls {
   /** Resolves with whether the command had an effect. */
   run(command: QueueCommand, options?: CallOptions): Promise<boolean> {
     return this.#send(command, options, (result) => result === true);
+  }
+
+  /** Rejects with UNSUPPORTED until an upgrade from 1.0.0-rc.2 has been finished. */
+  async requireExtendedCommands(options?: CallOptions): Promise<void> {
+    const { context } = this.#calls;
+    if (!this.#hasExtendedCommands) await context.withFeatureLevel(EXTENDED_LEVEL, context.checkCall(options), async () => {});
+  }
+
+  get #hasExtendedCommands(): boolean {
+    return this.#calls.context.calls.featureLevel >= EXTENDED_LEVEL;
+  }
+
+  runExtended(command: ExtendedCommand, options?: CallOptions): Promise<Outcome> {
+    if (this.#hasExtendedCommands) return this.#send(command, options, (outcome) => outcome);
+    return this.requireExtendedCommands(options).then(() => this.runExtended(command, options));
   }
 
   add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {
@@ -101,7 +121,7 @@ export class QueueCalls {
 
   /** Returns an operation for a transaction, whose result says whether the command had an effect. */
   toOp(id: string, command: QueueCommand): JobOp {
-    return { id, job: { key: this.#key, command: QUEUE_COMMAND_SET.pack(command).slice() } };
+    return { id, job: { key: this.key, command: QUEUE_COMMAND_SET.pack(command).slice() } };
   }
 
   async counts(options?: CallOptions): Promise<QueueCounts> {
@@ -115,12 +135,12 @@ export class QueueCalls {
   }
 
   async getJob(id: Uint8Array, options?: LookupOptions, version?: number): Promise<FoundJob | undefined> {
-    const result = await this.#calls.lookUp(this.#key, { kind: "job", id: mapKey(id), version }, options);
+    const result = await this.#calls.lookUp(this.key, { kind: "job", id: mapKey(id), version }, options);
     return (decodeFoundJobs(result) ?? malformedLookupError()).jobs[0];
   }
 
   async listJobs(query: Omit<QueueLookup & { readonly kind: "jobs" }, "kind">, options: CallOptions): Promise<FoundJobs> {
-    return decodeFoundJobs(await this.#calls.lookUp(this.#key, { kind: "jobs", ...query }, options)) ?? malformedLookupError();
+    return decodeFoundJobs(await this.#calls.lookUp(this.key, { kind: "jobs", ...query }, options)) ?? malformedLookupError();
   }
 
   list<Kind extends keyof QueueListingItems>(
@@ -148,11 +168,30 @@ export class QueueCalls {
     const workers = this.#idleWorkers.get(this.#keyText) ?? new Set();
     this.#idleWorkers.set(this.#keyText, workers.add(claim));
     try {
-      return (await this.#lookUpJson<unknown[]>(query, options))[0] === true;
+      return (await this.pollClaimable(query, options))[0];
     } finally {
       workers.delete(claim);
       if (workers.size === 0) this.#idleWorkers.delete(this.#keyText);
     }
+  }
+
+  /** Resolves with whether a worker should claim, and when the first delayed job is due if only a claim promotes it. */
+  pollClaimable(
+    query: QueueLookup & { readonly kind: "claimable" },
+    options: LookupOptions,
+  ): Promise<[boolean, (number | null)?]> {
+    return this.#lookUpJson(query, options);
+  }
+
+  lookUp<Kind extends keyof ExtendedLookupResults>(
+    query: ExtendedLookup & { readonly kind: Kind },
+    options?: CallOptions,
+  ): Promise<ExtendedLookupResults[Kind]> {
+    return this.#lookUpJson(query, options);
+  }
+
+  async readEvents(after: EventPosition | undefined, options: LookupOptions): Promise<EventPage> {
+    return decodeEventPage(await this.#calls.lookUp(this.key, { kind: "events", after }, options)) ?? malformedLookupError();
   }
 
   waitForWorker(query: QueueLookup & { readonly kind: "worker" }, options: LookupOptions): Promise<WorkerState> {
@@ -160,7 +199,7 @@ export class QueueCalls {
   }
 
   async #lookUpJson<T>(query: QueueLookup, options: LookupOptions | undefined): Promise<T> {
-    return (decodeJson(await this.#calls.lookUp(this.#key, query, options)) as T | undefined) ?? malformedLookupError();
+    return (decodeJson(await this.#calls.lookUp(this.key, query, options)) as T | undefined) ?? malformedLookupError();
   }
 
   #send<Kind extends QueueCommand["kind"], T>(
@@ -169,10 +208,10 @@ export class QueueCalls {
     read: (result: QueueResults[Kind]) => T,
   ): Promise<T> {
     try {
-      const result = this.#calls.run(QUEUE_COMMAND_SET, this.#key, command, options, read);
+      const result = this.#calls.run(QUEUE_COMMAND_SET, this.key, command, options, read);
       const { calls } = this.#calls.context;
       if ("acks" in command) calls.onCostlyWork(command.acks.length);
-      else if (command.kind === "add") calls.onCostlyWork(1);
+      else if (command.kind === "add" || command.kind === "addJob" || command.kind === "pull") calls.onCostlyWork(1);
       return result;
     } catch (error) {
       return Promise.reject(error as Error);

@@ -10,6 +10,9 @@ import { checkQueueOptions, toStoredSettings } from "./queue-options.ts";
 
 export const QUEUES_PREFIX = "__d-engine/queues/";
 
+/** Below a queue's prefix: the keys of BullMQ's schedulers, metrics and metadata. */
+export const BULLMQ_KEYS = "bullmq/";
+
 export interface QueueContext {
   readonly name: string;
   readonly scope: Scope;

@@ -127,7 +127,7 @@ export async function listJobPage(queue: QueueContext, options: ListJobsOptions)
 
 /** A cursor is the position of the previous page's last job. */
 function parseCursor(cursor: string, lists: readonly number[]): JobPosition {
-  const [, list, rank, tiebreak] = (typeof cursor === "string" && /^jobs\.(\d)\.(-?\d{1,16})\.(\d{1,16})$/.exec(cursor)) || [];
+  const [, list, rank, tiebreak] = (typeof cursor === "string" && /^jobs\.(\d)\.(-?\d{1,16})\.(-?\d{1,16})$/.exec(cursor)) || [];
   if (!lists.includes(Number(list))) throw invalidCursor(cursor);
   return [Number(list), Number(rank), Number(tiebreak)];
 }

@@ -5,22 +5,27 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
 import { UNVERSIONED_RECORD_OVERHEAD_BYTES, COMMAND_BYTES_MAX } from "../../../core/limits.ts";
+import { readGroupLimits, writeGroupLimits, type GroupLimits } from "./queue-settings.ts";
+import { EXTENDED_COMMANDS, type ExtendedCommand, type ExtendedResults } from "./extended-commands.ts";
 import {
-  readGroupLimits,
-  readSettings,
-  writeGroupLimits,
-  writeSettings,
-  type GroupLimits,
-  type StoredSettings,
-} from "./queue-settings.ts";
+  COUNT,
+  COUNT_OR_INFINITY,
+  DELAY,
+  ID,
+  JOB,
+  NO_SETTINGS,
+  OPTIONAL_SETTINGS,
+  settingsField,
+  templateLayout,
+  type JobTemplate,
+  type NewJob,
+  type WithSettings,
+} from "./job-layouts.ts";
 import {
   JOB_ID_BYTES_MAX,
-  JOB_DELAY_MS_MAX,
   JOB_ERROR_BYTES_MAX,
   JOB_KEY_BYTES_MAX,
-  JOB_OPTIONS_BYTES_MAX,
   JOB_PAYLOAD_BYTES_MAX,
-  JOB_PRIORITY_MAX,
   JOB_PROGRESS_BYTES_MAX,
   JOB_RESULT_BYTES_MAX,
   QUEUE_CLAIM_BYTES_MAX,
@@ -33,14 +38,12 @@ import {
 import type { RejectionDeclaration, ResultBody, CommandSetDeclaration } from "../../../core/kv/declarations/command-set.ts";
 import {
   bytesField,
-  integerField,
   u32Field,
   codecOf,
   FLAG,
   choiceField,
   LEASE,
   listField,
-  type Codec,
   type Layout,
 } from "../../../core/kv/declarations/layout.ts";
 import {
@@ -56,24 +59,7 @@ const SCHEDULE_NAME_BYTES_MAX = JOB_ID_BYTES_MAX - 32;
 export const KEY_MODES = ["unique", "throttle", "debounce"] as const;
 export type KeyMode = (typeof KEY_MODES)[number];
 
-export interface JobTemplate {
-  /** Empty if the job belongs to none. */
-  readonly group: Uint8Array;
-  readonly options: Uint8Array;
-  readonly payload: Uint8Array;
-  readonly priority: number;
-  readonly maxAttempts: number;
-  readonly maxStalls: number;
-}
-
-export interface NewJob extends JobTemplate {
-  readonly id: Uint8Array;
-  /** The name of its deduplication key (deduplication-keys.ts), or empty. */
-  readonly key: Uint8Array;
-  /** For how long after this add its key may absorb later ones: a throttle drops them, and a debounce is postponed by them. */
-  readonly keyWindowMs: number;
-  readonly delayMs: number;
-}
+export type { JobTemplate, NewJob };
 
 export interface ScheduleDefinition {
   /** JSON, which only the leader interprets. */
@@ -147,82 +133,50 @@ export interface AckAndClaim {
   readonly wantsPoisonJobs: boolean;
 }
 
-export type QueueCommand = { readonly settings?: Partial<StoredSettings> | undefined } & (
-  | ({ readonly kind: "add" } & NewJob)
-  | ({ readonly kind: "register" } & WorkerRegistration)
-  | ({ readonly kind: "ackAndClaim" } & AckAndClaim)
-  /** An ackAndClaim that only acknowledges one run, and returns the same result if it is repeated (report-receipts.ts). */
-  | ({ readonly kind: "report" } & RunReport)
-  /** Records whether the worker is known to have received its claims, as it is by default. An unconfirmed claim uses no stall. */
-  | { readonly kind: "confirm"; readonly lease: string; readonly isConfirmed: boolean }
-  /** Like "retry", but it replaces the payload and discards the progress. */
-  | { readonly kind: "retryEdited"; readonly id: Uint8Array; readonly payload: Uint8Array }
-  | ({ readonly kind: "progress" } & ProgressReport)
-  | { readonly kind: "retry"; readonly id: Uint8Array }
-  | { readonly kind: "cancel"; readonly id: Uint8Array }
-  | { readonly kind: "promote"; readonly id: Uint8Array }
-  /** The job is removed only if the bit of its list is set in `lists`. */
-  | { readonly kind: "remove"; readonly id: Uint8Array; readonly lists: number }
-  | { readonly kind: "configureGroup"; readonly name: Uint8Array; readonly limits: Partial<GroupLimits> }
-  /** 0 ends a pause. Any other duration, which may be Infinity, can only prolong one. */
-  | { readonly kind: "pauseGroup"; readonly name: Uint8Array; readonly forMs: number }
-  /** `definition` is the result of packScheduleDefinition(). */
-  | { readonly kind: "upsertSchedule"; readonly name: Uint8Array; readonly definition: Uint8Array }
-  | { readonly kind: "removeSchedule"; readonly name: Uint8Array }
-  | { readonly kind: "pauseSchedule"; readonly name: Uint8Array; readonly isPaused: boolean }
-  | { readonly kind: "runSchedule"; readonly name: Uint8Array; readonly jobId: Uint8Array }
-  | ({ readonly kind: "advanceSchedule" } & ScheduleStep)
-  | { readonly kind: "configure" }
-  /** Removes a bounded number of jobs, and the queue once it has none. */
-  | { readonly kind: "delete" }
-);
+export type QueueCommand = BaseCommand | ExtendedCommand;
+
+/** The commands up to feature level 2. */
+export type BaseCommand = WithSettings &
+  (
+    | ({ readonly kind: "add" } & NewJob)
+    | ({ readonly kind: "register" } & WorkerRegistration)
+    | ({ readonly kind: "ackAndClaim" } & AckAndClaim)
+    /** An ackAndClaim that only acknowledges one run, and returns the same result if it is repeated (report-receipts.ts). */
+    | ({ readonly kind: "report" } & RunReport)
+    /** Records whether the worker is known to have received its claims, the default. An unconfirmed claim uses no stall. */
+    | { readonly kind: "confirm"; readonly lease: string; readonly isConfirmed: boolean }
+    /** Like "retry", but it replaces the payload and discards the progress. */
+    | { readonly kind: "retryEdited"; readonly id: Uint8Array; readonly payload: Uint8Array }
+    | ({ readonly kind: "progress" } & ProgressReport)
+    | { readonly kind: "retry"; readonly id: Uint8Array }
+    | { readonly kind: "cancel"; readonly id: Uint8Array }
+    | { readonly kind: "promote"; readonly id: Uint8Array }
+    /** The job is removed only if the bit of its list is set in `lists`. */
+    | { readonly kind: "remove"; readonly id: Uint8Array; readonly lists: number }
+    | { readonly kind: "configureGroup"; readonly name: Uint8Array; readonly limits: Partial<GroupLimits> }
+    /** 0 ends a pause. Any other duration, which may be Infinity, can only prolong one. */
+    | { readonly kind: "pauseGroup"; readonly name: Uint8Array; readonly forMs: number }
+    /** `definition` is the result of packScheduleDefinition(). */
+    | { readonly kind: "upsertSchedule"; readonly name: Uint8Array; readonly definition: Uint8Array }
+    | { readonly kind: "removeSchedule"; readonly name: Uint8Array }
+    | { readonly kind: "pauseSchedule"; readonly name: Uint8Array; readonly isPaused: boolean }
+    | { readonly kind: "runSchedule"; readonly name: Uint8Array; readonly jobId: Uint8Array }
+    | ({ readonly kind: "advanceSchedule" } & ScheduleStep)
+    | { readonly kind: "configure" }
+    /** Removes a bounded number of jobs, and the queue once it has none. */
+    | { readonly kind: "delete" }
+  );
 
 export type AddCommand = QueueCommand & { readonly kind: "add" };
 
 /**
  * An add returns the ID of the job whose key has absorbed it, if any. An ackAndClaim returns null if its claims were too large.
  */
-export interface QueueResults extends Readonly<Record<Exclude<QueueCommand["kind"], "add" | "ackAndClaim" | "report">, boolean>> {
+export interface QueueResults
+  extends Readonly<Record<Exclude<BaseCommand["kind"], "add" | "ackAndClaim" | "report">, boolean>>, ExtendedResults {
   readonly add: true | Uint8Array;
   readonly ackAndClaim: AckAndClaimResult | null;
   readonly report: AckResult;
-}
-
-/** `u8 1` and an f64 per setting, which is NaN if it is unchanged, or else `u8 0`. */
-function settingsField(isValid: (isPresent: boolean) => boolean): Codec<Partial<StoredSettings> | undefined> {
-  return {
-    read(reader) {
-      const settings = reader.flag() ? readSettings(reader) : undefined;
-      reader.check(isValid(settings !== undefined));
-      return settings;
-    },
-    write(writer, settings) {
-      writer.u8(Number(settings !== undefined));
-      if (settings !== undefined) writeSettings(writer, settings);
-    },
-  };
-}
-
-const SETTINGS = settingsField(() => true);
-/** A full store admits the commands that cannot create a queue, so they must not change one either. */
-const NO_SETTINGS = settingsField((isPresent) => !isPresent);
-const ID = bytesField(1, JOB_ID_BYTES_MAX);
-const COUNT = integerField(0);
-const COUNT_OR_INFINITY = integerField(0, Number.POSITIVE_INFINITY);
-const DELAY = integerField(0, JOB_DELAY_MS_MAX);
-const PRIORITY = integerField(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX);
-const JOB = { settings: NO_SETTINGS, id: ID };
-
-function templateLayout(maxPayloadBytes: number): Layout<JobTemplate> {
-  return {
-    group: bytesField(0, JOB_ID_BYTES_MAX),
-    options: bytesField(0, JOB_OPTIONS_BYTES_MAX),
-    payload: bytesField(0, maxPayloadBytes),
-    // Negative zero would be stored with other bytes.
-    priority: { ...PRIORITY, read: (reader) => PRIORITY.read(reader) | 0 },
-    maxAttempts: u32Field(1),
-    maxStalls: u32Field(),
-  };
 }
 
 const DEFINITION = codecOf<ScheduleDefinition>({
@@ -253,7 +207,9 @@ export type QueueRejectionCode =
   | "queueHasWorkers"
   | "jobCanceled"
   | "jobSuperseded"
-  | "entryFull";
+  | "entryFull"
+  | "parentMissing"
+  | "parentTaken";
 
 const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration>> = {
   maxBacklog: {
@@ -296,6 +252,12 @@ const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration
     isTransient: true,
     describe: () => "too many large jobs were changed at once: retry the call",
   },
+  parentMissing: { number: 62, reason: "parentMissing", describe: (queue) => `the parent of a job of ${queue} does not exist` },
+  parentTaken: {
+    number: 63,
+    reason: "parentTaken",
+    describe: (queue) => `a job of ${queue} with this ID exists, and has another parent: choose another ID`,
+  },
 };
 
 /** Its result is whether it had an effect. A full store admits it, so that it can be drained. */
@@ -316,12 +278,13 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
   overheadBytes: 2 * UNVERSIONED_RECORD_OVERHEAD_BYTES,
   rejections: QUEUE_REJECTIONS,
   commands: {
+    ...EXTENDED_COMMANDS,
     add: {
       ...CHANGE,
       code: 0,
       featureLevel: 1,
       layout: {
-        settings: SETTINGS,
+        settings: OPTIONAL_SETTINGS,
         id: ID,
         key: bytesField(0, JOB_KEY_BYTES_MAX),
         keyWindowMs: DELAY,
@@ -341,7 +304,7 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
       code: 1,
       featureLevel: 1,
       layout: {
-        settings: SETTINGS,
+        settings: OPTIONAL_SETTINGS,
         lease: LEASE,
         serial: COUNT,
         lastToken: COUNT,
@@ -435,21 +398,25 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
       ...CHANGE,
       code: 10,
       featureLevel: 1,
-      layout: { settings: SETTINGS, name: ID, limits: { read: readGroupLimits, write: writeGroupLimits } },
+      layout: { settings: OPTIONAL_SETTINGS, name: ID, limits: { read: readGroupLimits, write: writeGroupLimits } },
       audit: { operation: "GroupConfigure", fields: OF_NAME },
     },
     pauseGroup: {
       ...CHANGE,
       code: 11,
       featureLevel: 1,
-      layout: { settings: SETTINGS, name: ID, forMs: COUNT_OR_INFINITY },
+      layout: { settings: OPTIONAL_SETTINGS, name: ID, forMs: COUNT_OR_INFINITY },
       audit: { operation: "GroupPause", fields: OF_NAME },
     },
     upsertSchedule: {
       ...CHANGE,
       code: 12,
       featureLevel: 1,
-      layout: { settings: SETTINGS, name: bytesField(1, SCHEDULE_NAME_BYTES_MAX), definition: bytesField(0, COMMAND_BYTES_MAX) },
+      layout: {
+        settings: OPTIONAL_SETTINGS,
+        name: bytesField(1, SCHEDULE_NAME_BYTES_MAX),
+        definition: bytesField(0, COMMAND_BYTES_MAX),
+      },
       isValid: ({ definition }) => decodeDefinition(definition) !== undefined,
       audit: { operation: "ScheduleUpsert", fields: OF_NAME },
       growth: "record",
@@ -496,8 +463,11 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
   },
 };
 
-/** Whether a short command can rewrite a large record. An entry admits a limited number of those, to bound its memory. */
-export const IS_REWRITING: Readonly<Record<QueueCommand["kind"], boolean>> = {
+/**
+ * Whether a short command can rewrite a large record, as all extended ones are assumed to. An entry admits a limited number of
+ * those, to bound its memory.
+ */
+export const IS_REWRITING: Readonly<Record<BaseCommand["kind"], boolean>> = {
   report: false,
   confirm: false,
   retryEdited: true,

@@ -5,10 +5,10 @@ import { QueueWaits } from "./queue-waits.ts";
 import { schedulesDueAt, planSchedules } from "./schedule-planner.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, isQueueLookup, encodeFoundJob, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
-import type { QueueMachine } from "../state/queue-machine.ts";
+import { readExtended } from "../state/extended-lookups.ts";
 import { READY, POISON, SCHEDULES } from "../state/queue-records.ts";
 import { encodeJson } from "../../../host/text.ts";
-import type { NodeFeature, FeatureLookups } from "../../../node/feature-hooks.ts";
+import type { NodeFeature, FeatureLookups, LookupContext } from "../../../node/feature-hooks.ts";
 import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 
@@ -28,14 +28,15 @@ export const QUEUE_NODE: NodeFeature = {
     return {
       waits,
       accepts: isQueueLookup,
-      read: (call, query) => read(context.machine.features.queues, waits, call, query),
+      read: (call, query) => read(context, waits, call, query),
       diagnose: (now) => waits.activity.unattended.diagnose(now),
     };
   },
   leaderTask: { dueAt: schedulesDueAt, plan: planSchedules },
 };
 
-function read(queues: QueueMachine, waits: QueueWaits, { key, waitMs }: Call<"lookup">, query: QueueLookup): Uint8Array {
+function read(context: LookupContext, waits: QueueWaits, { key, waitMs }: Call<"lookup">, query: QueueLookup): Uint8Array {
+  const { queues } = context.machine.features;
   const { store } = queues;
   const queue = store.findQueue(key);
   switch (query.kind) {
@@ -62,7 +63,13 @@ function read(queues: QueueMachine, waits: QueueWaits, { key, waitMs }: Call<"lo
       return encodeJson(waits.activity.read(mapKey(key)));
     case "claimable": {
       const lists = query.wantsSuspect ? [READY, POISON] : [READY];
-      return encodeJson([queue !== undefined && lists.some((list) => queues.countClaimable(queue, list) > 0)]);
+      if (queue === undefined) return encodeJson([false]);
+      const isJobDue = query.dueAt === undefined && waits.untilDueMs(queue) <= 0;
+      return encodeJson([isJobDue || lists.some((list) => queues.countClaimable(queue, list) > 0), waits.firstDueAt(queue)]);
     }
+    case "events":
+      return waits.events.read(mapKey(key), query.after, context.machine.appliedIndex);
+    default:
+      return encodeJson(readExtended(queues, queue, query, context.clockMs()));
   }
 }

@@ -8,10 +8,12 @@
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { encodeFoundJob, readWorkerState, type QueueLookup, type WorkerState } from "../state/queue-lookups.ts";
 import type { QueueMachine } from "../state/queue-machine.ts";
-import { READY, POISON, listOf, COMPLETED, type JobRecord } from "../state/queue-records.ts";
-import type { RunCounts, QueueListener } from "../state/queue-store.ts";
+import { READY, POISON, listOf, COMPLETED, DELAYED, type JobRecord } from "../state/queue-records.ts";
+import type { RunCounts, QueueListener, StoredQueue } from "../state/queue-store.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
+import type { QueueEvent } from "../state/queue-events.ts";
+import { QueueEventLog } from "./queue-event-log.ts";
 import { ActivityLog } from "./activity-log.ts";
 import type { LookupWait, LookupWaits, LookupContext } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
@@ -26,7 +28,7 @@ const LOOKUP_WAIT_SCAN_MS = 250;
  */
 const WORKER_WAKE_MS = 100;
 
-type QueueWait = LookupWait<QueueLookup & { readonly kind: "job" | "worker" | "claimable" }>;
+type QueueWait = LookupWait<QueueLookup & { readonly kind: "job" | "worker" | "claimable" | "events" }>;
 type ClaimWait = QueueWait & { readonly query: { readonly kind: "claimable" } };
 
 interface WaitingQueue {
@@ -36,6 +38,7 @@ interface WaitingQueue {
   /** The waits for a job, by its ID, and for a worker, by its lease. */
   readonly jobs: Map<string, Set<QueueWait>>;
   readonly workers: Map<string, Set<QueueWait>>;
+  readonly eventReaders: Set<QueueWait>;
   /** The workers whose claims are expected, by lease. */
   readonly woken: Map<string, { readonly capacity: number; readonly until: number }>;
 }
@@ -43,6 +46,7 @@ interface WaitingQueue {
 export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   deadline: number = Number.POSITIVE_INFINITY;
   readonly activity: ActivityLog;
+  events: QueueEventLog;
   readonly #context: LookupContext;
   readonly #skipLog: SkipLog;
   readonly #waits = new Map<CallId, QueueWait>();
@@ -52,11 +56,14 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   readonly #changedWorkers = new Set<QueueWait>();
   /** The queues in which runs have been canceled. */
   readonly #canceling = new Set<WaitingQueue>();
+  /** The queues of BullMQ's for which our own workers wait, with when their first delayed job is due. */
+  readonly #dueAt = new Map<WaitingQueue, number>();
   #scanAt = Number.POSITIVE_INFINITY;
 
   constructor(context: LookupContext) {
     this.#context = context;
     this.activity = new ActivityLog(context);
+    this.events = new QueueEventLog(context.machine.appliedIndex);
     this.#skipLog = new SkipLog(context);
     this.#machine.store.listener = this;
   }
@@ -69,6 +76,8 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
 
   mustWait({ key }: Call<"lookup">, query: QueueLookup): boolean {
     const { store } = this.#machine;
+    if (query.kind === "events")
+      return query.after !== undefined && this.events.isCaughtUp(mapKey(key), query.after, this.#context.machine.appliedIndex);
     if (query.kind === "worker") return !hasWorkerChanged(readWorkerState(store, key, query.lease), query);
     if (query.kind !== "job") return query.kind === "claimable";
     const ref = store.findJob(key, mapKeyToBytes(query.id));
@@ -84,7 +93,14 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     const { call, query } = wait;
     const prefixText = mapKey(call.key);
     let queue = this.#queues.get(prefixText);
-    queue ??= { prefix: call.key, claimers: new Set(), jobs: new Map(), workers: new Map(), woken: new Map() };
+    queue ??= {
+      prefix: call.key,
+      claimers: new Set(),
+      jobs: new Map(),
+      workers: new Map(),
+      eventReaders: new Set(),
+      woken: new Map(),
+    };
     this.#queues.set(prefixText, queue);
     this.#waits.set(call.call, wait);
     this.#scanAt = Math.min(this.#scanAt, wait.waitUntil);
@@ -94,6 +110,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
       this.#changed.add(queue);
       return;
     }
+    if (query.kind === "events") return void queue.eventReaders.add(wait);
     const [waits, subject] = subjectOf(queue, query);
     waits.set(subject, (waits.get(subject) ?? new Set()).add(wait));
   }
@@ -104,10 +121,13 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   }
 
   clear(): QueueWait[] {
-    this.#machine.store.listener = this;
+    const { store } = this.#machine;
+    // A snapshot has skipped entries.
+    if (store.listener !== this) this.events = new QueueEventLog(this.#context.machine.appliedIndex);
+    store.listener = this;
     this.activity.onStateReplaced();
     const waits = [...this.#waits.values()];
-    for (const collection of [this.#waits, this.#queues, this.#changed, this.#changedWorkers, this.#canceling])
+    for (const collection of [this.#waits, this.#queues, this.#changed, this.#changedWorkers, this.#canceling, this.#dueAt])
       collection.clear();
     this.deadline = Number.POSITIVE_INFINITY;
     this.#scanAt = Number.POSITIVE_INFINITY;
@@ -152,6 +172,32 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     this.activity.record(prefixText, wallMs, activity);
   }
 
+  onEvent(prefixText: string, index: number, event: QueueEvent): void {
+    this.events.append(prefixText, index, event);
+    for (const wait of this.#queues.get(prefixText)?.eventReaders ?? []) this.#end(wait);
+  }
+
+  onEventsTrimmed(prefixText: string, maxCount: number): void {
+    this.events.trim(prefixText, maxCount);
+  }
+
+  onEvicted(prefixText: string): void {
+    this.#skipLog.onEvicted(prefixText);
+  }
+
+  /** Returns when the queue's first delayed job is due, if only a claim would promote it. */
+  firstDueAt(queue: StoredQueue): number {
+    const { records } = this.#machine.store;
+    return queue.bullmq === undefined ? Number.POSITIVE_INFINITY : records.firstRank(queue.id + DELAYED);
+  }
+
+  /** Returns how long one of our own workers must wait before it can claim that job. */
+  untilDueMs(queue: StoredQueue): number {
+    const dueAt = this.firstDueAt(queue);
+    if (dueAt === Number.POSITIVE_INFINITY || this.#machine.allowance(queue) === 0) return Number.POSITIVE_INFINITY;
+    return dueAt - this.#machine.store.data.wallMsAt(this.#context.clockMs());
+  }
+
   step(now: number): void {
     const machine = this.#machine;
     for (const wait of this.#changedWorkers)
@@ -168,6 +214,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     if (this.#canceling.size > 0) this.#canceling.clear();
     if (now >= this.#scanAt) this.#endExpired(now);
     this.deadline = Math.min(this.#scanAt, this.activity.step(now));
+    for (const [queue, dueAt] of this.#dueAt) if (dueAt <= now) this.#changed.add(queue);
     for (const queue of this.#changed) {
       this.#wakeWorkers(machine, queue, now);
       for (const { until } of queue.woken.values()) this.deadline = Math.min(this.deadline, until);
@@ -175,9 +222,23 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
       this.#changed.delete(queue);
       this.#dropIfUnused(queue);
     }
+    for (const dueAt of this.#dueAt.values()) this.deadline = Math.min(this.deadline, dueAt);
   }
 
-  #wakeWorkers(machine: QueueMachine, { prefix, claimers, woken }: WaitingQueue, now: number): void {
+  /** Wakes the workers with their own clocks that do not know of the first delayed job. Returns whether it is due for others. */
+  #checkDelayedJobs(queue: WaitingQueue, stored: StoredQueue, now: number): boolean {
+    const dueAt = this.firstDueAt(stored);
+    if (dueAt === Number.POSITIVE_INFINITY) return false;
+    for (const wait of queue.claimers) if (dueAt < (wait.query.dueAt ?? 0)) this.#end(wait);
+    if ([...queue.claimers].every(({ query }) => query.dueAt !== undefined)) return false;
+    const delayMs = this.untilDueMs(stored);
+    if (delayMs > 0) this.#dueAt.set(queue, now + delayMs);
+    return delayMs <= 0;
+  }
+
+  #wakeWorkers(machine: QueueMachine, queue: WaitingQueue, now: number): void {
+    const { prefix, claimers, woken } = queue;
+    this.#dueAt.delete(queue);
     let expected = 0;
     for (const [lease, { capacity, until }] of woken) {
       if (until <= now) woken.delete(lease);
@@ -185,12 +246,15 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     }
     const stored = claimers.size === 0 ? undefined : machine.store.findQueue(prefix);
     if (stored === undefined) return;
-    const ready = machine.countClaimable(stored, READY);
+    const isJobDue = this.#checkDelayedJobs(queue, stored, now);
+    const waiting = machine.countClaimable(stored, READY);
+    const ready = waiting + Number(isJobDue);
     const poisonJobs = machine.countClaimable(stored, POISON);
     for (const wait of claimers) {
       if (expected >= ready + poisonJobs) return;
       const { lease, capacity, wantsSuspect: wantsPoisonJobs } = wait.query;
       if (expected >= ready && !wantsPoisonJobs) continue;
+      if (waiting + poisonJobs === 0 && wait.query.dueAt !== undefined) continue;
       this.#end(wait);
       // Anyone who may read the queue can wait, but only its workers may make the others wait for their claims.
       if (machine.store.findLiveWorker(prefix, lease) === undefined) continue;
@@ -220,6 +284,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     this.#waits.delete(call.call);
     this.#changedWorkers.delete(wait);
     if (query.kind === "claimable") queue.claimers.delete(wait as ClaimWait);
+    else if (query.kind === "events") queue.eventReaders.delete(wait);
     else {
       const [waits, subject] = subjectOf(queue, query);
       waits.get(subject)!.delete(wait);
@@ -228,8 +293,10 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     if (!this.#changed.has(queue)) this.#dropIfUnused(queue);
   }
 
-  #dropIfUnused({ prefix, claimers, jobs, workers }: WaitingQueue): void {
-    if (claimers.size + jobs.size + workers.size === 0) this.#queues.delete(mapKey(prefix));
+  #dropIfUnused(queue: WaitingQueue): void {
+    const { prefix, claimers, jobs, workers, eventReaders } = queue;
+    if (claimers.size === 0) this.#dueAt.delete(queue);
+    if (claimers.size + jobs.size + workers.size + eventReaders.size === 0) this.#queues.delete(mapKey(prefix));
   }
 }
 
@@ -237,6 +304,9 @@ function hasWorkerChanged({ isAlive, version }: WorkerState, query: { readonly v
   return !isAlive || version > query.version;
 }
 
-function subjectOf({ jobs, workers }: WaitingQueue, query: QueueWait["query"]): [WaitingQueue["jobs"], string] {
+function subjectOf(
+  { jobs, workers }: WaitingQueue,
+  query: QueueLookup & { readonly kind: "job" | "worker" },
+): [WaitingQueue["jobs"], string] {
   return query.kind === "job" ? [jobs, query.id] : [workers, query.lease];
 }

@@ -1,4 +1,4 @@
-/** Warns of the occurrences that schedules skip. Every member does, as it applies their entries. */
+/** Warns of the occurrences that schedules skip, and of evicted jobs. Every member does, as it applies their entries. */
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
 import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
@@ -26,11 +26,24 @@ export class SkipLog {
     const context = this.#context;
     const now = context.clockMs();
     if (now - context.machine.clockMs > SKIP_AGE_MS_MAX) return;
-    const queue = decodeText(mapKeyToBytes(prefixText))?.replace(`${RESERVED_SEGMENT}queues/`, "").slice(0, -1);
-    const message = `schedule ${JSON.stringify(decodeText(name))} of queue ${JSON.stringify(queue)} skipped an occurrence`;
+    const message = `schedule ${JSON.stringify(decodeText(name))} of queue ${quotedName(prefixText)} skipped an occurrence`;
     const count = this.#warnings.record(message + reason, now);
     const record = { level: "warn", message, fields: { reason: SKIP_ADVICE[reason], count }, isRoutine: true } as const;
     // Every restart of a single node misses some, which is no reason for a process warning.
     if (count > 0) context.log(reason === "missed" ? record : { ...record, isUrgent: true });
   }
+
+  /** BullMQ's applications expect to find every finished job, unless they have set a limit. */
+  onEvicted(prefixText: string): void {
+    const context = this.#context;
+    const now = context.clockMs();
+    const count = now - context.machine.clockMs > SKIP_AGE_MS_MAX ? 0 : this.#warnings.record(prefixText, now);
+    if (count === 0) return;
+    const message = `queue ${quotedName(prefixText)} drops its oldest finished jobs, because they fill their share of the quota`;
+    context.log({ level: "warn", message, fields: { reason: "set removeOnComplete and removeOnFail", count }, isRoutine: true });
+  }
+}
+
+function quotedName(prefixText: string): string {
+  return JSON.stringify(decodeText(mapKeyToBytes(prefixText))?.replace(`${RESERVED_SEGMENT}queues/`, "").slice(0, -1));
 }

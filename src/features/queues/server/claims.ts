@@ -168,6 +168,8 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   if (payload === undefined) {
     const found = await queue.calls.getJob(claim.id);
     if (found?.record.token !== token) return undefined;
+    const failure = codec.childFailureOf(found.record);
+    if (failure !== undefined) return await giveUp(queue, run, await toFailure(queue, run, failure, false), "a child has failed");
     [payload, progress] = [found.payload, found.record.progress];
   }
   const data = toJsonField(payload);

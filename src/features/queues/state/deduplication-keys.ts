@@ -7,11 +7,13 @@
  *   throttle   It exists until its window ends, or its job is removed or canceled before it finishes.
  *   debounce   It names the job that runs next or is running, and the one that is blocked behind that. It also outlives a
  *              failure, so that the job can be retried only as long as no newer one has been added.
+ *   bullmq     It is like a throttle if it expires, and like a unique key if not. The latter can have a successor.
  */
 import type { ByteReader } from "../../../core/byte-reader.ts";
 import { equalBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { HEADER_BYTES, openRecord, recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { BULLMQ_KEY_MODE } from "../commands/extended-commands.ts";
 import { KEY_MODES, type KeyMode } from "../commands/queue-command.ts";
 import { TYPE_QUEUE_METADATA, beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
@@ -41,8 +43,9 @@ function outlivesJob(mode: KeyMode | undefined, { wasDropped, mayBeRetried }: Jo
   return mode === "throttle" ? !wasDropped : mayBeRetried;
 }
 
-export function modeOf(key: Uint8Array): KeyMode | undefined {
-  return key.length === 0 ? undefined : KEY_MODES[key[0]!];
+export function modeOf(key: Uint8Array): KeyMode | "bullmq" | undefined {
+  if (key.length === 0) return undefined;
+  return key[0] === BULLMQ_KEY_MODE ? "bullmq" : KEY_MODES[key[0]!];
 }
 
 export function decodeKey(reader: ByteReader): DeduplicationKey | undefined {
@@ -77,8 +80,9 @@ export class DeduplicationKeys {
   ): void {
     const { records } = this.#store;
     assert(job.length > 0, "a deduplication key names a job");
-    assert(successor.length === 0 || modeOf(name) === "debounce", "only a debounced job has a successor");
-    assert(expiresAt === Infinity || modeOf(name) === "throttle", "only a throttle expires");
+    const mode = modeOf(name);
+    assert(successor.length === 0 || mode === "debounce" || mode === "bullmq", "only a debounced job has a successor");
+    assert(expiresAt === Infinity || mode === "throttle" || mode === "bullmq", "only a throttle expires");
     const writer = beginPlain(TYPE_QUEUE_METADATA, id + DEDUPLICATION_KEYS, expiresAt, records.sequence + 1);
     writer.bytes(job);
     writer.bytes(successor);
@@ -99,8 +103,15 @@ export class DeduplicationKeys {
       this.put(queue, name, key.successor);
       return key.successor;
     }
-    if (!outlivesJob(modeOf(name), end)) this.#store.records.delete(this.#refOf(queue.prefix, name));
+    const mode = modeOf(name);
+    if (!outlivesJob(mode !== "bullmq" ? mode : key.expiresAt === Infinity ? "unique" : "throttle", end))
+      this.delete(queue, name);
     return undefined;
+  }
+
+  /** The key must exist. */
+  delete({ prefix }: StoredQueue, name: Uint8Array): void {
+    this.#store.records.delete(this.#refOf(prefix, name));
   }
 
   /** Removes a bounded number of throttles whose windows have ended. */

@@ -4,7 +4,8 @@
  */
 import { assert } from "../../../core/assert.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { RETENTION_SLACK_MS } from "../limits.ts";
+import type { RunEnd } from "../commands/extended-commands.ts";
+import { QUEUE_BATCH_JOBS_MAX, RETENTION_SLACK_MS } from "../limits.ts";
 import { maxAgeMs, maxRetained, type JobTransitions } from "./job-transitions.ts";
 import { JOB_SHARES, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
 import * as records from "./queue-records.ts";
@@ -25,11 +26,23 @@ export class JobRetention {
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
       const max = maxRetained(queue, list);
       for (let i = 0, ref; i < maxJobs && (ref = store.records.seek(queue.id + list)) !== 0; i++) {
-        const { finishedAt, hasKey } = records.readJobEnd(store.records.read(ref));
+        const { finishedAt, hasTies } = records.readJobEnd(store.records.read(ref));
         if (store.count(queue, list) <= max && finishedAt + maxAgeMs(queue, list) > store.wallMs) break;
-        if (hasKey) this.#jobs.delete(queue, ref);
+        if (hasTies) this.#jobs.delete(queue, ref);
         else store.deleteJob(queue, ref);
       }
+    }
+  }
+
+  /** Like trim(), for the limits of a job that has just finished. As in BullMQ, they apply to all jobs in its list. */
+  trimTo(queue: StoredQueue, list: number, { keepCount, keepMs, maxRemovals }: RunEnd): void {
+    const store = this.#store;
+    if (keepMs === Number.POSITIVE_INFINITY && store.count(queue, list) <= keepCount) return;
+    for (let i = 0, ref; i < QUEUE_BATCH_JOBS_MAX && (ref = store.records.seek(queue.id + list)) !== 0; i++) {
+      const { finishedAt, hasTies } = records.readJobEnd(store.records.read(ref));
+      if (store.count(queue, list) <= keepCount && (i >= maxRemovals || finishedAt + keepMs > store.jobClockMs)) break;
+      if (hasTies) this.#jobs.delete(queue, ref, true);
+      else store.deleteJob(queue, ref);
     }
   }
 
@@ -92,6 +105,7 @@ export class JobRetention {
       return undefined;
     }
     this.#jobs.delete(queue, oldest);
+    if (queue.bullmq !== undefined) store.listener?.onEvicted(queue.prefixText);
     return queue;
   }
 }

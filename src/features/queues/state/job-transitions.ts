@@ -11,10 +11,15 @@ import type { NewJob } from "../commands/queue-command.ts";
 import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
-import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
+import { JOB_INLINE_PAYLOAD_BYTES_MAX, QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
 import { ReportReceipts } from "./report-receipts.ts";
 import { GroupShares } from "./group-shares.ts";
+import { extensionOf, type JobExtension } from "./job-extension.ts";
+import { JobFlows } from "./job-flows.ts";
+
+/** A job's record, or its ID if it may have none. */
+type JobTarget = RecordRef | Uint8Array;
 
 /** Returns how many finished jobs a list retains. Canceled jobs are retained like failed ones. */
 export function maxRetained(queue: StoredQueue, list: number): number {
@@ -31,6 +36,7 @@ export class JobTransitions {
   readonly keys: DeduplicationKeys;
   readonly receipts: ReportReceipts;
   readonly shares: GroupShares;
+  readonly flows: JobFlows;
   readonly #store: QueueStore;
 
   constructor(store: QueueStore) {
@@ -39,6 +45,7 @@ export class JobTransitions {
     this.keys = new DeduplicationKeys(store);
     this.receipts = new ReportReceipts(store);
     this.shares = new GroupShares(store);
+    this.flows = new JobFlows(store, this);
   }
 
   /** Returns whether the job has finished, and is older than the queue retains. It then counts as absent. */
@@ -71,9 +78,10 @@ export class JobTransitions {
     if (duplicate !== undefined) return duplicate;
     if (sameId !== 0) this.#freeId(queue, sameId, id);
     const mode = modeOf(key);
+    if (mode !== "debounce" || this.findReplaced(queue, added) === 0) store.emit(queue, "added", id, { value: added.options });
     assert(key.length === 0 || mode !== undefined, "the name of a deduplication key starts with its mode");
     if (mode !== "debounce") {
-      this.#enqueue(queue, id, this.#create(queue, id, added, store.wallMs), delayMs);
+      this.#enqueue(queue, id, this.create(queue, id, added, store.wallMs), delayMs);
       if (mode !== undefined)
         this.keys.put(queue, key, id, EMPTY_BYTES, mode === "throttle" ? store.wallMs + keyWindowMs : Infinity);
       return undefined;
@@ -81,7 +89,7 @@ export class JobTransitions {
     const replaced = this.findReplaced(queue, added);
     if (replaced !== 0) return this.#replace(queue, replaced, added);
     const current = this.keys.find(queue.prefix, key)?.job;
-    const job = this.#create(queue, id, added, store.wallMs);
+    const job = this.create(queue, id, added, store.wallMs);
     const isBlocked = current !== undefined && store.isUnfinished(queue, current);
     const waitMs = Math.min(delayMs, keyWindowMs);
     if (isBlocked) this.block(queue, id, job, waitMs);
@@ -93,8 +101,42 @@ export class JobTransitions {
   /** Sets the due time of a job that is, or becomes, the successor of another. */
   block(queue: StoredQueue, id: Uint8Array, job: JobRecord, delayMs: number): void {
     this.#moveTo(job, queue.id + records.BLOCKED);
-    job.dueAt = this.#store.wallMs + delayMs;
+    job.dueAt = this.#store.jobClockMs + delayMs;
     this.#store.putJob(queue, id, job);
+  }
+
+  /** Blocks a new, running or finished job until its children have ended. */
+  waitForChildren(queue: StoredQueue, target: JobTarget, job: JobRecord): void {
+    const { holdsSlot } = job;
+    const from = job.list === 0 ? undefined : records.listOf(job);
+    this.#moveTo(job, queue.id + records.BLOCKED);
+    job.dueAt = records.AFTER_CHILDREN;
+    job.holdsSlot = false;
+    this.#store.emit(queue, "waiting-children", this.#idOf(queue, target), { from });
+    this.#save(queue, target, job);
+    if (holdsSlot) this.#leaveGroup(queue, job, true);
+  }
+
+  /** Moves a job to either end of those with its priority. */
+  makeWaiting(queue: StoredQueue, target: JobTarget, job: JobRecord, end: "front" | "back"): void {
+    job.order = end === "back" ? 0 : -(this.#store.records.sequence + 1);
+    this.#enqueue(queue, target, job, 0);
+  }
+
+  /** Delays a job that is not waiting, even by 0. It then goes to the back. */
+  delay(queue: StoredQueue, target: JobTarget, job: JobRecord, delayMs: number): void {
+    job.order = 0;
+    extensionOf(job).delayMs = delayMs;
+    this.#enqueue(queue, target, job, delayMs, 0, true);
+  }
+
+  /** Makes a bounded number of the delayed jobs that are due wait for a worker. */
+  promoteDue(queue: StoredQueue): void {
+    const { records: all, jobClockMs } = this.#store;
+    for (let i = 0; i < QUEUE_MAINTENANCE_STEP_JOBS && all.firstRank(queue.id + records.DELAYED) <= jobClockMs; i++) {
+      const due = all.seek(queue.id + records.DELAYED);
+      this.requeue(queue, due, this.#store.job(due), 0);
+    }
   }
 
   /** Makes a job that is not waiting wait for `delayMs`, and then for a worker, unless it is no longer wanted. */
@@ -106,33 +148,49 @@ export class JobTransitions {
   }
 
   /** `group` must be the job's, and allow it to start. */
-  claim(queue: StoredQueue, ref: RecordRef, job: JobRecord, workerId: number, group: Group | undefined): void {
+  claim(
+    queue: StoredQueue,
+    ref: RecordRef,
+    job: JobRecord,
+    workerId: number,
+    group: Group | undefined,
+    lock?: Pick<JobExtension, "lock" | "lockedUntil">,
+  ): void {
     assert(records.listOf(job) <= records.GROUPED, "only a waiting job is claimed");
     assert((group !== undefined) === job.group.length > 0, "a job is claimed through its group, if it has one");
     const store = this.#store;
     this.#moveTo(job, queue.id + records.ACTIVE);
     job.workerId = workerId;
     job.token = store.records.sequence + 1;
-    job.startedAt = store.wallMs;
+    job.startedAt = store.jobClockMs;
+    if (lock !== undefined) Object.assign(extensionOf(job), lock);
+    if (queue.bullmq !== undefined) store.emit(queue, "active", store.nameOf(queue, ref), { from: records.READY });
     job.holdsSlot = group !== undefined;
     store.saveJob(queue, ref, job);
     assert(job.token === store.records.sequence, "a fencing token is the sequence number of its claim, so tokens only increase");
     if (group !== undefined) this.groups.onClaimed(queue, group);
   }
 
-  /** Moves an unfinished job to a final list, or deletes it if it is not retained or does not fit. */
+  /** Moves an unfinished job to a final list. It is deleted instead if the queue does not retain it, or unless it `fits`. */
   finish(queue: StoredQueue, ref: RecordRef, job: JobRecord, list: number, fits = true): void {
     const store = this.#store;
     assert(records.listOf(job) < records.COMPLETED && list >= records.COMPLETED, "a job finishes once, until it is retried");
-    const { holdsSlot } = job;
+    const { holdsSlot, extension } = job;
+    const from = records.listOf(job);
     const isRetained = fits && maxRetained(queue, list) > 0 && !this.#hasLostId(queue, ref, job);
     if (job.isCharged) this.shares.refund(queue, store.nameOf(queue, ref), job);
-    if (list === records.COMPLETED && job.extraBytes > 0 && isRetained) {
+    if (extension !== undefined) {
+      extension.failedChild = EMPTY_BYTES;
+      // The records of its children are evicted with it.
+      if (extension.family !== 0) extension.childBytes = Math.min(this.flows.families.sizeOf(queue, extension.family), 2 ** 31);
+    }
+    // BullMQ keeps the payload, because it can retry a completed job.
+    if (list === records.COMPLETED && job.extraBytes > 0 && isRetained && queue.bullmq === undefined) {
       store.deletePayload(queue, ref);
       job.extraBytes = 0;
     }
     this.#moveTo(job, queue.id + list);
-    job.finishedAt = store.wallMs;
+    job.finishedAt = store.jobClockMs;
     job.holdsSlot = false;
     assert(!job.isCharged, "a finished job no longer counts toward its group's share");
     store.reportEnd(queue, ref, job);
@@ -144,10 +202,43 @@ export class JobTransitions {
         wasDropped: list === records.CANCELED,
         mayBeRetried: isRetained && list !== records.COMPLETED,
       });
+    if (records.isInFlow(job)) {
+      this.flows.onEnded(queue, store.nameOf(queue, ref), job);
+      if (!isRetained) this.flows.onDeleted(queue, store.nameOf(queue, ref), job, !fits);
+    }
+    if (queue.bullmq !== undefined) this.#emitEnd(queue, store.nameOf(queue, ref), job, from);
   }
 
-  /** Deletes a job that is not active. */
-  delete(queue: StoredQueue, ref: RecordRef): void {
+  #emitEnd(queue: StoredQueue, id: Uint8Array, job: JobRecord, from: number): void {
+    const store = this.#store;
+    const list = records.listOf(job);
+    if (list === records.COMPLETED) return store.emit(queue, "completed", id, { from, value: job.result });
+    store.emit(queue, "failed", id, { from, value: records.lastCauseOf(job) });
+    if (list === records.FAILED && job.attemptsMade >= job.maxAttempts)
+      store.emit(queue, "retries-exhausted", id, { number: job.attemptsMade });
+  }
+
+  /** Deletes a job on request. Unlike retention, that also ends the window of its BullMQ key. */
+  remove(queue: StoredQueue, ref: RecordRef, how: { readonly releasesParent: boolean; readonly isReported: boolean }): void {
+    const store = this.#store;
+    const id = store.nameOf(queue, ref);
+    const job = store.job(ref);
+    this.delete(queue, ref, how.releasesParent);
+    if (modeOf(job.key) === "bullmq") this.removeKey(queue, job.key, id);
+    if (how.isReported) store.emit(queue, "removed", id, { from: records.listOf(job), number: job.priority });
+  }
+
+  /** Returns whether the key existed, and was held by the job `id` unless that is empty. Its successor no longer waits. */
+  removeKey(queue: StoredQueue, name: Uint8Array, id: Uint8Array): boolean {
+    const key = this.keys.find(queue.prefix, name);
+    if (key === undefined || (id.length > 0 && !equalBytes(key.job, id))) return false;
+    this.keys.delete(queue, name);
+    if (key.successor.length > 0) this.#unblock(queue, key.successor);
+    return true;
+  }
+
+  /** Deletes a job. If its parent is waiting for it, that fails, unless `releasesParent`. */
+  delete(queue: StoredQueue, ref: RecordRef, releasesParent = false): void {
     const job = this.#store.job(ref);
     const isUnfinished = records.listOf(job) < records.COMPLETED;
     if (isUnfinished) this.#store.reportEnd(queue, ref, undefined);
@@ -155,12 +246,13 @@ export class JobTransitions {
     this.#store.deleteJob(queue, ref);
     if (isUnfinished && job.group.length > 0) this.#leaveGroup(queue, job, job.holdsSlot);
     if (job.key.length > 0) this.#releaseKey(queue, ref, job, { wasDropped: isUnfinished, mayBeRetried: false });
+    if (records.isInFlow(job)) this.flows.onDeleted(queue, this.#store.nameOf(queue, ref), job, releasesParent);
   }
 
   /** Returns whether a finished job may be retried, which it may not once a newer job has its `unique` or `debounce` key. */
   mayRetry(queue: StoredQueue, id: Uint8Array, job: JobRecord): boolean {
     const mode = modeOf(job.key);
-    if (mode === undefined || mode === "throttle") return true;
+    if (mode === undefined || mode === "throttle" || mode === "bullmq") return true;
     const holder = this.#holderOf(queue, job.key);
     return mode === "unique" ? holder === undefined : holder !== undefined && equalBytes(holder, id);
   }
@@ -177,13 +269,46 @@ export class JobTransitions {
     if (job.extraBytes > 0) this.#store.deletePayload(queue, ref);
     const id = this.#store.nameOf(queue, ref);
     const added = { ...job, id, payload: edited, keyWindowMs: 0, delayMs: 0 };
-    this.#restart(queue, ref, this.#create(queue, id, added, job.addedAt));
+    this.#restart(queue, ref, { ...this.create(queue, id, added, job.addedAt), list: job.list, extension: job.extension });
   }
 
-  #restart(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
-    const reset = { order: 0, startedAt: 0, finishedAt: 0, attemptsMade: 0, stalls: 0, deferrals: 0, wasStalled: false };
-    if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, this.#store.nameOf(queue, ref));
-    this.#enqueue(queue, ref, { ...job, ...reset, errors: EMPTY_BYTES, stack: EMPTY_BYTES }, 0);
+  /** Prepares a finished job for another run. The caller must then move it. */
+  reopen(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
+    const id = this.#store.nameOf(queue, ref);
+    Object.assign(job, { startedAt: 0, finishedAt: 0, wasStalled: false, result: EMPTY_BYTES });
+    if (records.listOf(job) !== records.COMPLETED) job.errors = EMPTY_BYTES;
+    if (job.extension !== undefined) job.extension.childBytes = 0;
+    if (modeOf(job.key) === "unique") this.keys.put(queue, job.key, id);
+    this.flows.onRestarted(queue, id, job);
+  }
+
+  /** The caller must then save the job. */
+  replacePayload(queue: StoredQueue, ref: RecordRef, job: JobRecord, payload: Uint8Array): void {
+    const id = this.#store.nameOf(queue, ref);
+    const { isCharged } = job;
+    this.shares.refund(queue, id, job);
+    if (job.extraBytes > 0) this.#store.deletePayload(queue, ref);
+    job.extraBytes = this.#storeLargePayload(queue, id, payload);
+    job.payload = job.extraBytes === 0 ? payload : EMPTY_BYTES;
+    if (isCharged) this.shares.charge(queue, id, job);
+  }
+
+  /** A parent waits for the children that are pending again, and fails again while one of them has failed. */
+  #restart(queue: StoredQueue, ref: RecordRef, finished: JobRecord): void {
+    const job = { ...finished, order: 0, attemptsMade: 0, stalls: 0, deferrals: 0, stack: EMPTY_BYTES };
+    this.reopen(queue, ref, job);
+    const { families } = this.flows;
+    const failed = families.first(queue, job.extension?.family ?? 0, "failed");
+    if (failed !== 0) extensionOf(job).failedChild = families.read(queue, failed).reference;
+    if (failed === 0 && this.flows.has(queue, job, "pending")) this.waitForChildren(queue, ref, job);
+    else this.#enqueue(queue, ref, job, 0);
+  }
+
+  /** Frees the ID of this job for a new one, and returns true, unless that would be a duplicate. */
+  takeId(queue: StoredQueue, ref: RecordRef, id: Uint8Array): boolean {
+    const yieldsId = this.#yieldsId(queue, this.#store.job(ref));
+    if (yieldsId) this.#freeId(queue, ref, id);
+    return yieldsId;
   }
 
   /** Returns whether a new job may take this one's ID. */
@@ -208,7 +333,10 @@ export class JobTransitions {
     store.reportEnd(queue, ref, { ...job, list: queue.id + records.CANCELED, sequence: job.token, finishedAt: store.wallMs });
     this.shares.refund(queue, id, job);
     store.deleteJob(queue, ref);
-    store.putJob(queue, records.canceledRunId(job.token), { ...job, key: EMPTY_BYTES, payload: EMPTY_BYTES, extraBytes: 0 });
+    const extension = job.extension && { ...job.extension, parent: EMPTY_BYTES, family: 0 };
+    const moved = { ...job, key: EMPTY_BYTES, payload: EMPTY_BYTES, extraBytes: 0, extension };
+    store.putJob(queue, records.canceledRunId(job.token), moved);
+    if (records.isInFlow(job)) this.flows.onDeleted(queue, id, job, false);
     if (job.key.length > 0) this.#releaseKey(queue, ref, job, { wasDropped: true, mayBeRetried: false });
   }
 
@@ -232,16 +360,9 @@ export class JobTransitions {
   }
 
   /** Stores a large payload, and returns a job without a position. */
-  #create(queue: StoredQueue, id: Uint8Array, added: NewJob, addedAt: number): JobRecord {
+  create(queue: StoredQueue, id: Uint8Array, added: NewJob, addedAt: number): JobRecord {
     const { group, key, options, payload, priority, maxAttempts, maxStalls } = added;
-    const isInline = payload.length <= JOB_INLINE_PAYLOAD_BYTES_MAX;
-    let extraBytes = 0;
-    if (!isInline) {
-      const payloadKey = recordKey(queue.prefix, records.TAG_PAYLOAD, id);
-      const value = records.encodePayload(payload);
-      this.#store.records.put(payloadKey, value);
-      extraBytes = recordBytes(payloadKey.length, value.length);
-    }
+    const extraBytes = this.#storeLargePayload(queue, id, payload);
     const job = {
       list: 0,
       groupId: 0,
@@ -266,15 +387,25 @@ export class JobTransitions {
       group,
       key,
       options,
-      payload: isInline ? payload : EMPTY_BYTES,
+      payload: extraBytes === 0 ? payload : EMPTY_BYTES,
       progress: EMPTY_BYTES,
       errors: EMPTY_BYTES,
       stack: EMPTY_BYTES,
       result: EMPTY_BYTES,
       isCharged: false,
+      extension: undefined,
     };
     if (group.length > 0) this.shares.charge(queue, id, job);
     return job;
+  }
+
+  /** Returns the logical size of the payload's own record, or 0 if it needs none. */
+  #storeLargePayload({ prefix }: StoredQueue, id: Uint8Array, payload: Uint8Array): number {
+    if (payload.length <= JOB_INLINE_PAYLOAD_BYTES_MAX) return 0;
+    const key = recordKey(prefix, records.TAG_PAYLOAD, id);
+    const value = records.encodePayload(payload);
+    this.#store.records.put(key, value);
+    return recordBytes(key.length, value.length);
   }
 
   /** Gives a debounced job a new payload, options and due time. Once its longest wait is over, it keeps its position. */
@@ -286,7 +417,8 @@ export class JobTransitions {
     this.shares.refund(queue, id, old);
     if (old.extraBytes > 0) store.deletePayload(queue, ref);
     // The longest wait starts again after a run.
-    const job = this.#create(queue, id, added, old.startedAt === 0 ? old.addedAt : store.wallMs);
+    const job = this.create(queue, id, added, old.startedAt === 0 ? old.addedAt : store.wallMs);
+    job.extension = old.extension;
     const delayMs = Math.max(0, Math.min(added.delayMs, job.addedAt + added.keyWindowMs - store.wallMs));
     if (delayMs === 0) job.order = old.order;
     if (records.listOf(old) === records.BLOCKED) this.block(queue, id, job, delayMs);
@@ -295,37 +427,49 @@ export class JobTransitions {
     return id;
   }
 
-  /** `target` is the job's record, or its ID if it may have none. */
   #enqueue(
     queue: StoredQueue,
-    target: RecordRef | Uint8Array,
+    target: JobTarget,
     job: JobRecord,
     delayMs: number,
-    readyAt = this.#store.wallMs,
+    readyAt = this.#store.jobClockMs,
+    isDelayed = delayMs > 0,
   ): void {
     const store = this.#store;
     assert(delayMs >= 0, "a delay is never negative");
-    const group = job.group.length > 0 && (delayMs === 0 || job.holdsSlot) ? this.groups.open(queue, job.group) : undefined;
+    const from = job.list === 0 ? undefined : records.listOf(job);
+    const group = job.group.length > 0 && (!isDelayed || job.holdsSlot) ? this.groups.open(queue, job.group) : undefined;
     // At concurrency 1, a job keeps its slot while it backs off, so that no later job overtakes it.
-    const freesSlot = job.holdsSlot && (delayMs === 0 || limitsOf(queue, group!).concurrency !== 1);
+    const freesSlot = job.holdsSlot && (!isDelayed || limitsOf(queue, group!).concurrency !== 1);
     if (freesSlot) job.holdsSlot = false;
-    if (delayMs > 0) {
+    if (isDelayed) {
       this.#moveTo(job, queue.id + records.DELAYED);
-      job.dueAt = store.wallMs + delayMs;
+      job.dueAt = store.jobClockMs + delayMs;
     } else {
       const ungroupedList = records.isPoison(job) ? records.POISON : records.READY;
       this.#moveTo(job, queue.id + (group === undefined ? ungroupedList : records.GROUPED));
       job.groupId = group?.id ?? 0;
       job.readyAt = readyAt;
+      if (from === records.DELAYED && job.extension !== undefined) job.extension.delayMs = 0;
       if (job.order === 0 || this.#isOrderTaken(queue, target, job)) job.order = store.records.sequence + 1;
     }
-    if (typeof target === "number") store.saveJob(queue, target, job);
-    else store.putJob(queue, target, job);
+    if (queue.bullmq !== undefined && (from === undefined || from > records.GROUPED))
+      store.emit(queue, isDelayed ? "delayed" : "waiting", this.#idOf(queue, target), { from, number: job.dueAt });
+    this.#save(queue, target, job);
     if (group !== undefined) this.#saveGroup(queue, group, freesSlot);
   }
 
+  #save(queue: StoredQueue, target: JobTarget, job: JobRecord): void {
+    if (typeof target === "number") this.#store.saveJob(queue, target, job);
+    else this.#store.putJob(queue, target, job);
+  }
+
+  #idOf(queue: StoredQueue, target: JobTarget): Uint8Array {
+    return typeof target === "number" ? this.#store.nameOf(queue, target) : target;
+  }
+
   /** Only a corrupt snapshot gives two jobs the same order, and a restore would need a set of all jobs to detect that. */
-  #isOrderTaken({ prefix }: StoredQueue, target: RecordRef | Uint8Array, job: JobRecord): boolean {
+  #isOrderTaken({ prefix }: StoredQueue, target: JobTarget, job: JobRecord): boolean {
     const store = this.#store;
     const ref = store.records.seek(job.list, records.rankOfJob(job), job.order);
     if (ref === 0 || store.records.header(ref).tiebreak !== job.order) return false;
@@ -345,10 +489,21 @@ export class JobTransitions {
   #releaseKey(queue: StoredQueue, ref: RecordRef, job: JobRecord, end: JobEnd): void {
     const store = this.#store;
     const id = this.keys.release(queue, job.key, store.nameOf(queue, ref), end);
-    const next = id === undefined ? 0 : store.findJob(queue.prefix, id);
+    if (id !== undefined) this.#unblock(queue, id);
+  }
+
+  #unblock(queue: StoredQueue, id: Uint8Array): void {
+    const store = this.#store;
+    const next = store.findJob(queue.prefix, id);
     const successor = next === 0 ? undefined : store.job(next);
-    if (successor !== undefined && records.listOf(successor) === records.BLOCKED)
-      this.#enqueue(queue, next, successor, Math.max(0, successor.dueAt - store.wallMs));
+    if (successor === undefined || records.listOf(successor) !== records.BLOCKED || records.isWaitingForChildren(successor))
+      return;
+    if (modeOf(successor.key) !== "bullmq")
+      return this.#enqueue(queue, next, successor, Math.max(0, successor.dueAt - store.wallMs));
+    // To BullMQ, the job is added only now, which uses up a number.
+    store.takeJobNumber(queue);
+    store.emit(queue, "added", id, { value: successor.options });
+    this.#enqueue(queue, next, { ...successor, list: 0, addedAt: store.jobClockMs }, extensionOf(successor).delayMs);
   }
 
   /** Clears the fields that ordered the job in its previous list. It must be the next record that is written. */
@@ -358,6 +513,10 @@ export class JobTransitions {
     job.dueAt = 0;
     job.workerId = 0;
     job.token = 0;
+    if (job.extension !== undefined) {
+      job.extension.lock = EMPTY_BYTES;
+      job.extension.lockedUntil = 0;
+    }
     job.sequence = this.#store.records.sequence + 1;
   }
 }

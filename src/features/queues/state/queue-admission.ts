@@ -8,13 +8,15 @@ import type { LimitExcess, CommandRejection } from "../../../core/kv/rejections.
 import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
 import { HEADER_BYTES, recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { DEDUPLICATION_KEY_BYTES } from "./deduplication-keys.ts";
+import { isExtendedCommand, type AddJobCommand } from "../commands/extended-commands.ts";
+import { EXTENSION_FIXED_BYTES } from "./job-extension.ts";
+import { FAMILY_ID_BYTES } from "./job-families.ts";
 import { GROUP_BYTES } from "./job-groups.ts";
 import type { JobTransitions } from "./job-transitions.ts";
 import {
   createsQueue,
   includesList,
   IS_REWRITING,
-  type NewJob,
   type ProgressReport,
   type QueueCommand,
   type WorkerRegistration,
@@ -43,14 +45,16 @@ export class QueueAdmission {
   }
 
   /** Returns why the command must not run, apart from user and prefix limits. */
-  check(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
+  check(prefix: Uint8Array, command: QueueCommand, isInTxn = false): CommandRejection | undefined {
     const store = this.#store;
     const queue = store.findQueue(prefix);
-    if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && IS_REWRITING[command.kind])
+    if (store.context.writtenBytes > ENTRY_SUPERSEDED_BYTES_MAX && (isExtendedCommand(command) || IS_REWRITING[command.kind]))
       return { code: "entryFull", max: ENTRY_SUPERSEDED_BYTES_MAX };
     switch (command.kind) {
       case "add":
         return this.#checkAdd(prefix, queue, command);
+      case "addJob":
+        return this.#checkParent(queue, command) ?? this.#checkAdd(prefix, queue, command, isInTxn);
       case "runSchedule": {
         const add = this.#schedules.findJobToRun(prefix, command);
         return add && this.#checkAdd(prefix, queue, add);
@@ -58,6 +62,7 @@ export class QueueAdmission {
       case "register":
         return this.#checkRegistration(prefix, queue, command);
       case "ackAndClaim":
+      case "pull":
         return queue !== undefined && store.findLiveWorker(prefix, command.lease)
           ? undefined
           : { code: "leaseNotFound", lease: command.lease };
@@ -98,7 +103,7 @@ export class QueueAdmission {
     if (command.kind === "add") return this.#checkAdd(prefix, this.#store.findQueue(prefix), command, true);
     return command.kind === "ackAndClaim"
       ? this.#checkClaim(prefix, command.lease, command.acks[0]!)
-      : this.check(prefix, command);
+      : this.check(prefix, command, true);
   }
 
   /** Estimates the records and bytes that the command adds. Returns undefined if it is never rejected for its growth. */
@@ -108,7 +113,8 @@ export class QueueAdmission {
       keys: 1,
       bytes: prefix.length + 2 + name.length + valueBytes,
     });
-    if (command.kind === "add") return this.#isDuplicate(queue, command, isInTxn) ? undefined : growthOfJob(prefix, command);
+    if (command.kind === "add" || command.kind === "addJob")
+      return this.#isDuplicate(queue, command, isInTxn) ? undefined : growthOfJob(prefix, command);
     if (command.kind === "retryEdited") {
       const ref = queue === undefined ? 0 : this.#store.findJob(prefix, command.id);
       const job = ref === 0 ? undefined : this.#store.job(ref);
@@ -147,10 +153,18 @@ export class QueueAdmission {
     return { code: isCrowded(budget) ? "storeCrowded" : "queueShare", max };
   }
 
+  #checkParent(queue: StoredQueue | undefined, { id, parent, isParentNew }: AddJobCommand): CommandRejection | undefined {
+    if (parent.length === 0) return undefined;
+    const { flows } = this.#jobs;
+    if (!isParentNew && flows.findParent(queue, parent) === undefined) return { code: "parentMissing" };
+    const ref = queue === undefined ? 0 : this.#store.findJob(queue.prefix, id);
+    return ref !== 0 && flows.hasOtherParent(queue!, this.#store.job(ref), parent) ? { code: "parentTaken" } : undefined;
+  }
+
   #checkAdd(
     prefix: Uint8Array,
     queue: StoredQueue | undefined,
-    command: AddCommand,
+    command: AddCommand | AddJobCommand,
     isInTxn = false,
   ): CommandRejection | undefined {
     const maxBacklog = command.settings?.maxBacklog ?? (queue?.settings ?? DEFAULT_SETTINGS).maxBacklog;
@@ -170,7 +184,9 @@ export class QueueAdmission {
    * Returns whether the add is certain to have no effect. A transaction's earlier operations may remove any job that has been
    * claimed.
    */
-  #isDuplicate(queue: StoredQueue | undefined, command: AddCommand, isInTxn: boolean): boolean {
+  #isDuplicate(queue: StoredQueue | undefined, command: AddCommand | AddJobCommand, isInTxn: boolean): boolean {
+    // These rules can store the new job nevertheless, and so can a transaction that first discards the old one.
+    if (command.kind === "addJob" && (command.keyRules !== 0 || isInTxn)) return false;
     const id = queue && this.#jobs.findDuplicate({ ...queue, settings: { ...queue.settings, ...command.settings } }, command);
     if (id === undefined || !isInTxn) return id !== undefined;
     const ref = this.#store.findJob(queue!.prefix, id);
@@ -196,13 +212,15 @@ export class QueueAdmission {
 
   /**
    * findClaimed() also finds a run under the reserved ID of its token, whatever ID the caller names. Any client can add a job
-   * with such an ID, so a valid claim does not prove that the named job exists. If it does exist, level 2 sets its progress,
-   * so rejecting that too would need a new feature level.
+   * with such an ID, so a valid claim does not prove that the named job is the claimed one. Level 2 checks only that it exists.
    */
   #checkProgress(prefix: Uint8Array, report: ProgressReport): CommandRejection | undefined {
+    const store = this.#store;
     const rejection = this.#checkClaim(prefix, report.lease, report);
     if (rejection !== undefined) return rejection;
-    return this.#store.findJob(prefix, report.id) === 0 ? { code: "claimLost" } : undefined;
+    const ref = store.findJob(prefix, report.id);
+    const isClaimed = ref !== 0 && (store.context.featureLevel < 3 || store.job(ref).token === report.token);
+    return isClaimed ? undefined : { code: "claimLost" };
   }
 
   /** Fences what a run writes besides its outcome. */
@@ -217,7 +235,8 @@ export class QueueAdmission {
 }
 
 /** Assumes that the job's group and deduplication key are new. */
-function growthOfJob(prefix: Uint8Array, { id, group, key, options, payload }: NewJob): StorageUsage {
+function growthOfJob(prefix: Uint8Array, job: AddCommand | AddJobCommand): StorageUsage {
+  const { id, group, key, options, payload } = job;
   const prefixBytes = prefix.length + 2;
   let keys = 1;
   let bytes = prefixBytes + id.length + records.JOB_FIXED_BYTES + options.length + payload.length;
@@ -233,6 +252,12 @@ function growthOfJob(prefix: Uint8Array, { id, group, key, options, payload }: N
   if (key.length > 0) {
     keys++;
     bytes += prefixBytes + 2 * key.length + DEDUPLICATION_KEY_BYTES + id.length;
+  }
+  if (job.kind === "addJob") bytes += EXTENSION_FIXED_BYTES + job.metadata.length;
+  // The parent's reference is in the job, and about as long as the prefix of the record that names the child.
+  if (job.kind === "addJob" && job.parent.length > 0) {
+    keys++;
+    bytes += 2 * job.parent.length + FAMILY_ID_BYTES + prefixBytes + id.length + HEADER_BYTES;
   }
   return { keys, bytes };
 }

@@ -11,7 +11,13 @@ export const JOB_SHARES: Readonly<Record<"unfinishedJobs" | "completedJobs" | "f
 };
 /** Workers are guaranteed space only until they take this share together, because anyone can create many queues. Replicated. */
 const GUARANTEED_WORKERS_SHARE = 1 / 64;
-const UNFINISHED = [records.TYPE_UNFINISHED_JOB, records.TYPE_QUEUE, records.TYPE_WORKER, records.TYPE_QUEUE_METADATA];
+const UNFINISHED = [
+  records.TYPE_UNFINISHED_JOB,
+  records.TYPE_QUEUE,
+  records.TYPE_WORKER,
+  records.TYPE_QUEUE_METADATA,
+  records.TYPE_CHILD,
+];
 const COMPLETED = [records.TYPE_COMPLETED_JOB];
 const FAILED = [records.TYPE_FAILED_JOB];
 const WORKERS = [records.TYPE_WORKER];

@@ -10,6 +10,7 @@ import { ByteWriter, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
+import { isExtendedLookup, type ExtendedLookup } from "./extended-lookups.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue, RunCounts } from "./queue-store.ts";
 import { JOB_ID_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
@@ -47,8 +48,18 @@ export type QueueLookup =
     }
   /** A WorkerState. A wait lasts until the worker is dead, or its version exceeds `version`. */
   | { readonly kind: "worker"; readonly lease: string; readonly version: number }
-  /** Whether the worker should claim. A wait lasts until it is its turn. `wantsSuspect` is `wantsPoisonJobs` on the wire. */
-  | { readonly kind: "claimable"; readonly lease: string; readonly capacity: number; readonly wantsSuspect: boolean };
+  /**
+   * Whether the worker should claim, and when the first delayed job is due. A wait lasts until it is its turn. `wantsSuspect` is
+   * `wantsPoisonJobs` on the wire. A worker with its own clock passes `dueAt`, and also wakes if a job is due before that.
+   */
+  | {
+      readonly kind: "claimable";
+      readonly lease: string;
+      readonly capacity: number;
+      readonly wantsSuspect: boolean;
+      readonly dueAt?: number | undefined;
+    }
+  | ExtendedLookup;
 
 export interface JobCounts {
   readonly waiting: number;
@@ -121,9 +132,15 @@ export function isQueueLookup(parsed: object): boolean {
     case "worker":
       return isLease(query.lease) && isCount(query.version);
     case "claimable":
-      return isLease(query.lease) && isCount(query.capacity) && query.capacity > 0 && typeof query.wantsSuspect === "boolean";
+      return (
+        isLease(query.lease) &&
+        isCount(query.capacity) &&
+        query.capacity > 0 &&
+        typeof query.wantsSuspect === "boolean" &&
+        isCount(query.dueAt ?? 0)
+      );
     default:
-      return false;
+      return isExtendedLookup(query);
   }
 }
 

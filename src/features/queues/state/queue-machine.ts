@@ -13,12 +13,15 @@ import {
   type AckResult,
 } from "../commands/ack-and-claim-result.ts";
 import type { Group } from "./job-groups.ts";
+import { isExtendedCommand, type ExtendedJob } from "../commands/extended-commands.ts";
+import { ExtendedMachine } from "./extended-machine.ts";
 import { JobTransitions } from "./job-transitions.ts";
 import { QueueAdmission } from "./queue-admission.ts";
 import {
   createsQueue,
   includesList,
   type AckAndClaim,
+  type BaseCommand,
   type NewJob,
   type ProgressReport,
   type QueueCommand,
@@ -56,6 +59,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   /** The body of the last command's result: that of an ackAndClaim, or the ID of the job whose key has absorbed an add. */
   readonly result: ByteWriter = new ByteWriter();
   readonly #schedules: StoredSchedules;
+  readonly #extended: ExtendedMachine;
 
   constructor(context: RecordContext) {
     this.store = new QueueStore(context);
@@ -63,6 +67,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     this.#schedules = new StoredSchedules(this.store);
     this.admission = new QueueAdmission(this.store, this.jobs, this.#schedules);
     this.maintenance = new QueueMaintenance(this.store, this.jobs);
+    this.#extended = new ExtendedMachine(this);
   }
 
   apply(prefix: Uint8Array, command: QueueCommand): void {
@@ -85,6 +90,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
 
   runInTxn(prefix: Uint8Array, command: QueueCommand): boolean | Uint8Array {
     if (this.#run(prefix, command)) return true;
+    if (command.kind === "addJob") return command.key.length > 0 && this.#extended.lastId;
     const isAbsorbed = command.kind === "add" && this.result.length > 0;
     return isAbsorbed ? this.result.written() : false;
   }
@@ -103,14 +109,20 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     this.result.length = 0;
     const queue = createsQueue(kind) ? store.findOrCreateQueue(prefix) : store.findQueue(prefix);
     assert(settings === undefined || createsQueue(kind), "only a command that can create a queue carries settings");
-    if (queue === undefined) return kind === "delete";
+    if (queue === undefined) return isExtendedCommand(command) ? this.#extended.run(prefix, queue, command) : kind === "delete";
     const isReconfigured = settings !== undefined && !includesSettings(queue.settings, settings);
     if (isReconfigured) this.#reconfigure(queue, settings);
     const { supersededBytes } = store.records;
-    const succeeded = this.#runOn(queue, command);
+    const succeeded =
+      kind !== "add" && isExtendedCommand(command)
+        ? this.#extended.run(prefix, queue, command)
+        : this.#runOn(queue, command as BaseCommand);
+    const isPlainAdd =
+      command.kind === "addJob"
+        ? succeeded && isPlain(queue, command)
+        : kind === "add" && supersededBytes === store.records.supersededBytes;
     // A new job is by far the most frequent command, and needs nothing else unless it has replaced a record.
-    if (kind === "add" && !isReconfigured && supersededBytes === store.records.supersededBytes)
-      store.listener?.onQueueChanged(queue.prefixText, undefined);
+    if (isPlainAdd && !isReconfigured) store.listener?.onQueueChanged(queue.prefixText, undefined);
     else this.maintenance.afterChange(queue, "lease" in command ? command.lease : undefined);
     return succeeded;
   }
@@ -118,7 +130,11 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   /** Returns a lower bound of the jobs that may be claimed now, in which a group counts as one. `list` is READY or POISON. */
   countClaimable(queue: StoredQueue, list: number): number {
     const waiting = this.store.count(queue, list) + this.store.count(queue, records.READY_GROUPS + list);
-    return waiting === 0 ? 0 : Math.min(waiting, this.#allowance(queue));
+    return waiting === 0 ? 0 : Math.min(waiting, this.allowance(queue));
+  }
+
+  onEntryEnd(): void {
+    this.store.saveJobNumbers();
   }
 
   onLeaseRemoved(lease: string): void {
@@ -131,7 +147,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     return ref === 0 ? undefined : splitRecordKey(this.store.records.key(ref)).prefix;
   }
 
-  #runOn(queue: StoredQueue, command: QueueCommand): boolean {
+  #runOn(queue: StoredQueue, command: BaseCommand): boolean {
     switch (command.kind) {
       case "add":
         return this.#add(queue, command);
@@ -184,7 +200,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         this.maintenance.retention.trim(queue, QUEUE_MAINTENANCE_STEP_JOBS);
         return true;
       case "delete":
-        return this.#deleteSome(queue);
+        assert(this.store.countWorkers(queue) === 0, "a queue is deleted only once it has no workers");
+        return this.deleteSome(queue, false);
     }
   }
 
@@ -216,7 +233,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       case "remove":
         if (!includesList(command.lists, list)) return false;
         assert(!records.isRunningList(list), "a running job is canceled, and never removed");
-        jobs.delete(queue, ref);
+        jobs.remove(queue, ref, { releasesParent: false, isReported: true });
         return true;
       case "retry":
       case "retryEdited":
@@ -225,6 +242,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         else jobs.retryEdited(queue, ref, job, command.payload);
         return true;
       case "promote":
+        if (records.isWaitingForChildren(job)) return false;
         if (list === records.DELAYED) jobs.requeue(queue, ref, job, 0);
         else if (list === records.BLOCKED) jobs.block(queue, command.id, job, 0);
         return list === records.DELAYED || list === records.BLOCKED;
@@ -289,6 +307,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
       else if (each === "retried" || each === "failed") activity.failed++;
     }
     beginAckAndClaimResult(result, ackResults);
+    if (queue.bullmq !== undefined && command.maxJobs > 0) this.jobs.promoteDue(queue);
     this.maintenance.retention.trim(queue, 2 * acks.length);
     this.maintenance.retention.trimToUsageLimits(queue, QUEUE_MAINTENANCE_STEP_JOBS + acks.length, this.store.context.user);
     if (command.serial > worker.serial && !worker.isClosing && store.context.supersededBytes < ENTRY_SUPERSEDED_BYTES_MAX)
@@ -302,10 +321,15 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     return ackResults;
   }
 
-  /** Returns how many claims the queue's own limits allow now. */
-  #allowance(queue: StoredQueue): number {
+  /** Returns how many claims a pause and the queue's concurrency allow now. It can be negative. */
+  countFreeSlots(queue: StoredQueue): number {
     const { paused, globalConcurrency } = queue.settings;
-    const slots = paused === 1 ? 0 : globalConcurrency - this.store.count(queue, records.ACTIVE, records.CANCELING);
+    return paused === 1 ? 0 : globalConcurrency - this.store.count(queue, records.ACTIVE, records.CANCELING);
+  }
+
+  /** Returns how many claims the queue's own limits allow now. */
+  allowance(queue: StoredQueue): number {
+    const slots = this.countFreeSlots(queue);
     return slots <= 0 ? 0 : Math.max(0, Math.min(slots, claimAllowance(this.store, queue)));
   }
 
@@ -313,11 +337,41 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { store, jobs, result } = this;
     const { maxJobs, maxBytes, wantsPoisonJobs } = command;
     const list = wantsPoisonJobs ? records.POISON : records.READY;
-    const count = Math.min(maxJobs, this.#allowance(queue));
+    const count = Math.min(maxJobs, this.allowance(queue));
+    const end = result.length + maxBytes;
+    this.claimEach(queue, list, count, (ref, group) => {
+      const id = store.nameOf(queue, ref);
+      const job = store.job(ref);
+      const spareBytes = end - result.length - CLAIM_FIXED_BYTES - id.length - job.group.length - job.options.length;
+      const payload = store.payload(queue, id, job);
+      const bytes = payload.length + job.progress.length;
+      // A large payload that does not fit is looked up later, unless the next ackAndClaim could return it.
+      if (bytes > spareBytes && (spareBytes < 0 || (activity.started > 0 && bytes < maxBytes / 2))) return false;
+      jobs.claim(queue, ref, job, worker.id, group);
+      // That lookup is also how the worker learns that a child has failed.
+      const mustFail = job.extension !== undefined && job.extension.failedChild.length > 0;
+      writeClaim(result, id, job, bytes <= spareBytes && !mustFail ? payload : undefined);
+      activity.started++;
+      activity.waitedMs += Math.max(0, job.startedAt - job.readyAt);
+      return true;
+    });
+    if (activity.started === 0) return;
+    assert(activity.started <= maxJobs && result.length <= end, "a worker gets no more jobs and bytes than it has asked for");
+    logClaims(store, queue, activity.started);
+  }
+
+  /** Offers up to `count` jobs in their order, until `tryClaim` returns false. `list` is READY or POISON. */
+  claimEach(
+    queue: StoredQueue,
+    list: number,
+    count: number,
+    tryClaim: (ref: RecordRef, group: Group | undefined) => boolean,
+  ): void {
+    const { store, jobs } = this;
     const { turn } = queue;
     let ungroupedRuns = count === 0 ? 0 : jobs.groups.countUngroupedRuns(queue, list);
-    const end = result.length + maxBytes;
-    for (let steps = 0; activity.started < count && steps < count + QUEUE_MAINTENANCE_STEP_JOBS; steps++) {
+    let claimed = 0;
+    for (let steps = 0; claimed < count && steps < count + QUEUE_MAINTENANCE_STEP_JOBS; steps++) {
       const first = store.records.seek(queue.id + list);
       const firstGroup = store.records.seek(queue.id + records.READY_GROUPS + list);
       const group = firstGroup === 0 ? undefined : this.#groupIfNext(queue, firstGroup, first, ungroupedRuns);
@@ -327,29 +381,17 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         jobs.groups.save(queue, group, "fields");
         continue;
       }
-      if (ref === 0) break;
-      const id = store.nameOf(queue, ref);
-      const job = store.job(ref);
-      const spareBytes = end - result.length - CLAIM_FIXED_BYTES - id.length - job.group.length - job.options.length;
-      const payload = store.payload(queue, id, job);
-      const bytes = payload.length + job.progress.length;
-      // A large payload that does not fit is looked up later, unless the next ackAndClaim could return it.
-      if (bytes > spareBytes && (spareBytes < 0 || (activity.started > 0 && bytes < maxBytes / 2))) break;
-      jobs.claim(queue, ref, job, worker.id, group);
-      writeClaim(result, id, job, bytes <= spareBytes ? payload : undefined);
+      if (ref === 0 || !tryClaim(ref, group)) break;
       if (group === undefined && firstGroup !== 0) queue.turn = store.records.sequence;
       if (group === undefined) ungroupedRuns++;
-      activity.started++;
-      activity.waitedMs += Math.max(0, job.startedAt - job.readyAt);
+      claimed++;
     }
-    if (activity.started === 0) return;
+    if (claimed === 0) return;
     const { paused, globalConcurrency } = queue.settings;
     const running = store.count(queue, records.ACTIVE, records.CANCELING);
     assert(paused === 0, "no job of a paused queue is claimed");
     assert(running <= globalConcurrency, "a claim never exceeds the queue's concurrency");
-    assert(activity.started <= maxJobs && result.length <= end, "a worker gets no more jobs and bytes than it has asked for");
     if (queue.turn !== turn) store.saveQueue(queue);
-    logClaims(store, queue, activity.started);
   }
 
   /** Returns the group if it precedes the first job without a group. Such jobs take turns like one more group. */
@@ -375,9 +417,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     if (outcome === "complete") {
       job.attemptsMade = records.incremented(job.attemptsMade);
       job.result = value;
-      const bytes = value.length - job.extraBytes;
-      const fits = bytes <= 0 || (admitsResult(store.data.budget, bytes) && this.#isWithinUsageLimits(ref, bytes));
-      jobs.finish(queue, ref, job, records.COMPLETED, fits);
+      jobs.finish(queue, ref, job, records.COMPLETED, this.admitsResult(ref, value.length - job.extraBytes));
       return "completed";
     }
     if (outcome === "release" || outcome === "defer") {
@@ -389,23 +429,45 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   }
 
   #recordFailure(queue: StoredQueue, ref: RecordRef, job: records.JobRecord, ack: Ack): "retried" | "failed" {
-    const { store, jobs } = this;
-    const { outcome, value, stack, delayMs } = ack;
+    const { jobs } = this;
+    const { outcome, value, delayMs } = ack;
     // A job that is given up without an error was not attempted.
     if (outcome === "fail" || value.length > 0) job.attemptsMade = records.incremented(job.attemptsMade);
     const isFinal = outcome === "giveUp" || job.attemptsMade >= job.maxAttempts;
-    // An error can be many times larger than its job, so it is stored only if there is space.
+    this.recordError(queue, ref, job, ack, isFinal);
+    if (isFinal) jobs.finish(queue, ref, job, records.FAILED);
+    else jobs.requeue(queue, ref, job, delayMs);
+    return isFinal ? "failed" : "retried";
+  }
+
+  /** An error can be many times larger than its job, so it is added to `job` only if there is space. */
+  recordError(
+    queue: StoredQueue,
+    ref: RecordRef,
+    job: records.JobRecord,
+    error: Pick<Ack, "value" | "stack">,
+    isFinal: boolean,
+  ): void {
+    const { store, jobs } = this;
+    const { value, stack } = error;
     const bytes = value.length + stack.length;
     const hasSpace = isFinal
       ? store.data.budget.headroomBytes >= bytes
       : !this.admission.checkSpace(queue, bytes) && !jobs.shares.isShortOfSpace(queue, job.group);
     if (value.length > 0 && hasSpace && this.#isWithinUsageLimits(ref, bytes)) {
-      job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.wallMs, cause: value });
+      job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.jobClockMs, cause: value });
       job.stack = stack;
     }
-    if (isFinal) jobs.finish(queue, ref, job, records.FAILED);
-    else jobs.requeue(queue, ref, job, delayMs);
-    return isFinal ? "failed" : "retried";
+  }
+
+  /** Returns whether a job that completes, and thereby grows by this much, can be retained. */
+  admitsResult(ref: RecordRef, bytes: number): boolean {
+    return bytes <= 0 || (admitsResult(this.store.data.budget, bytes) && this.#isWithinUsageLimits(ref, bytes));
+  }
+
+  /** Returns whether a job may grow by this much. */
+  admitsGrowth(queue: StoredQueue, ref: RecordRef, bytes: number): boolean {
+    return bytes <= 0 || (!this.admission.checkSpace(queue, bytes) && this.#isWithinUsageLimits(ref, bytes));
   }
 
   /** Returns false if the progress does not fit. A full queue must not fail the jobs that drain it. */
@@ -413,8 +475,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const ref = this.store.findJob(queue.prefix, id);
     assert(ref !== 0, "progress is admitted only for a job that exists");
     const job = this.store.job(ref);
-    const bytes = value.length - job.progress.length;
-    if (bytes > 0 && (this.admission.checkSpace(queue, bytes) || !this.#isWithinUsageLimits(ref, bytes))) return false;
+    if (!this.admitsGrowth(queue, ref, value.length - job.progress.length)) return false;
+    this.store.emit(queue, "progress", id, { value });
     job.progress = value;
     this.store.saveJob(queue, ref, job);
     return true;
@@ -446,23 +508,32 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   }
 
   /** Returns true once no record is left. With its settings reset, the queue is then removed like any unused one. */
-  #deleteSome(queue: StoredQueue): boolean {
+  deleteSome(queue: StoredQueue, releasesParents: boolean): boolean {
     const { records: all } = this.store;
-    assert(this.store.countWorkers(queue) === 0, "a queue is deleted only once it has no workers");
     for (let i = 0; i < QUEUE_BATCH_JOBS_MAX; i++) {
       // Schedules go first, because they add jobs. Deleting a job can move another to an earlier list.
       const schedule = all.seek(queue.id + records.SCHEDULES);
       let list = records.READY;
-      while (list < records.SCHEDULES && all.countOf(queue.id + list) === 0) list++;
-      const ref = list === records.SCHEDULES ? 0 : all.seek(queue.id + list);
+      while (list <= records.FAMILIES && all.countOf(queue.id + list) === 0) list++;
+      const ref = list > records.FAMILIES ? 0 : all.seek(queue.id + list);
       if (schedule !== 0) this.#schedules.remove(queue, schedule);
-      else if (ref !== 0 && list <= records.CANCELED) this.jobs.delete(queue, ref);
+      else if (ref !== 0 && list <= records.CANCELED) this.jobs.delete(queue, ref, releasesParents);
       else if (ref !== 0) all.delete(ref);
       else {
+        const isBullmq = queue.bullmq !== undefined;
         queue.settings = DEFAULT_SETTINGS;
+        queue.bullmq = undefined;
+        if (isBullmq) this.store.listener?.onEventsTrimmed(queue.prefixText, 0);
+        // It outlasts this command if it has workers.
+        if (releasesParents) this.store.saveQueue(queue);
         return true;
       }
     }
     return false;
   }
+}
+
+/** Returns whether adding this job changes no timer and no other job. */
+function isPlain({ bullmq }: StoredQueue, { id, key, group, parent }: ExtendedJob): boolean {
+  return bullmq !== undefined && id.length + key.length + group.length + parent.length === 0;
 }

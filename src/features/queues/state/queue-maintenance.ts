@@ -24,6 +24,7 @@ export class QueueMaintenance {
     this.#jobs = jobs;
     this.stalledJobs = new StalledJobs(store, jobs, (queue, lease) => this.afterChange(queue, lease));
     this.retention = new JobRetention(store, jobs);
+    jobs.flows.afterChange = (queue) => this.afterChange(queue, undefined);
   }
 
   /** Whether step() has work that does not depend on time. */
@@ -47,10 +48,8 @@ export class QueueMaintenance {
     const queue = store.queueOf(ref);
     assert(queue !== undefined, "a queue's timer is its own record");
     const { wallMs } = store;
-    for (let i = 0; i < QUEUE_MAINTENANCE_STEP_JOBS && store.records.firstRank(queue.id + records.DELAYED) <= wallMs; i++) {
-      const due = store.records.seek(queue.id + records.DELAYED);
-      this.#jobs.requeue(queue, due, store.job(due), 0);
-    }
+    if (queue.bullmq === undefined) this.#jobs.promoteDue(queue);
+    this.#jobs.flows.families.sweepOrphans(queue, QUEUE_MAINTENANCE_STEP_JOBS);
     this.#jobs.keys.removeExpired(queue);
     this.retention.trim(queue, QUEUE_MAINTENANCE_STEP_JOBS);
     // A queue with more work goes behind the others that are due.
@@ -70,7 +69,7 @@ export class QueueMaintenance {
   afterChange(queue: StoredQueue, lease: string | undefined): void {
     const store = this.#store;
     this.retention.updateSizes(queue);
-    const isEmpty = store.count(queue, records.READY, records.SCHEDULES) === 0;
+    const isEmpty = store.count(queue, records.READY, records.FAMILIES) === 0 && queue.bullmq === undefined;
     if (isEmpty && includesSettings(queue.settings, DEFAULT_SETTINGS) && store.countWorkers(queue) === 0)
       store.deleteQueue(queue);
     else {
@@ -90,6 +89,8 @@ export class QueueMaintenance {
   #nextDueAt(queue: StoredQueue): number {
     const { records: all } = this.#store;
     const keysDueAt = all.firstRank(queue.id + records.DEDUPLICATION_KEYS) + RETENTION_SLACK_MS;
-    return Math.min(all.firstRank(queue.id + records.DELAYED), keysDueAt, this.retention.dueAt(queue));
+    if (this.#jobs.flows.families.hasOrphans(queue)) return 0;
+    const jobsDueAt = queue.bullmq === undefined ? all.firstRank(queue.id + records.DELAYED) : Number.POSITIVE_INFINITY;
+    return Math.min(jobsDueAt, keysDueAt, this.retention.dueAt(queue));
   }
 }

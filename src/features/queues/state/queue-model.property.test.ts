@@ -45,6 +45,13 @@ for (const target of FUZZ_TARGETS) {
   });
 }
 
+for (const target of [...FUZZ_TARGETS, "nothing"] as const) {
+  test(`flows and BullMQ's queues keep their invariants while the fuzzer corrupts ${target}`, () => {
+    for (let seed = 1; seed <= FUZZ_SEEDS; seed++)
+      assert.doesNotThrow(() => fuzz({ seed, steps: 300, target, isExtended: true }), `seed ${seed}`);
+  });
+}
+
 /** `file` is relative to the queues' directory. */
 type Mutant = readonly [name: string, file: string, find: string, replace: string];
 
@@ -65,7 +72,7 @@ const MODEL_MUTANTS: readonly Mutant[] = [
     "if (ref !== 0) this.maintenance.stalledJobs.endWorker(ref);",
     "",
   ],
-  ["a closing worker's jobs count a stall", "stalled-jobs.ts", "if (!worker.isClosing)", "if (true)"],
+  ["a closing worker's jobs count a stall", "stalled-jobs.ts", "isDeferred || worker.isClosing)", "isDeferred)"],
   ["an unconfirmed claim uses a stall", "stalled-jobs.ts", "worker.isUnconfirmed && ", "false && "],
   ["an unconfirmed claim runs a job again that allows no stall", "stalled-jobs.ts", "job.maxStalls > 0 && ", ""],
   ["a report leaves no receipt", "queue-machine.ts", "jobs.receipts.add(queue, report, result.written(), fits);", ""],
@@ -188,9 +195,20 @@ const FUZZ_MUTANTS: readonly Mutant[] = [
   ],
 ];
 
-for (const [checker, entry, mutants] of [
-  ["reference model", "queue-simulation.ts", MODEL_MUTANTS],
-  ["fuzzer", "queue-fuzzer.ts", FUZZ_MUTANTS],
+const FLOW_MUTANTS: readonly Mutant[] = [
+  ["a parent is not released", "job-flows.ts", "else this.releaseIfReady(tie);", ""],
+  [
+    "a parent waits for a child that was deleted",
+    "job-flows.ts",
+    "if (releasesParent) return void this.detach",
+    "return; this.detach",
+  ],
+];
+
+for (const [checker, entry, mutants, options] of [
+  ["reference model", "queue-simulation.ts", MODEL_MUTANTS, { target: "commands" }],
+  ["fuzzer", "queue-fuzzer.ts", FUZZ_MUTANTS, { target: "commands" }],
+  ["check of flows", "queue-fuzzer.ts", FLOW_MUTANTS, { target: "nothing", isExtended: true }],
 ] as const) {
   for (const [name, file, find, replace] of unlessShort(mutants)) {
     test(`the ${checker} detects that ${name}`, async (context) => {
@@ -199,10 +217,10 @@ for (const [checker, entry, mutants] of [
       const edits = checker === "fuzzer" ? [edit] : [edit, WITHOUT_ASSERTIONS];
       const built = await buildSimulator<typeof simulate & typeof fuzz>(edits, `src/features/queues/test/${entry}`);
       context.after(() => built.close());
-      const options = { steps: STEPS, target: "commands" };
       assert.throws(
         () => {
-          for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++) built.simulate({ ...options, seed, isTight: seed % 2 === 0 });
+          for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++)
+            built.simulate({ ...options, steps: STEPS, seed, isTight: seed % 2 === 0 });
         },
         checker === "fuzzer" ? Error : assert.AssertionError,
       );

@@ -2,11 +2,12 @@
  * The records of a queue (unversioned/record-format.ts), by the tag in their key. `bytes` is a u32 length followed by
  * that many bytes.
  *
- *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips, unless that is 0.
+ *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips | f64 lastId | f64 limiterCount
+ *            | f64 limiterEndsAt. Only a queue of BullMQ's has the last three, and any other omits `skips` while that is 0.
  *            It is in WALL_TIMERS, at (when it has work, its ID).
  *   j ID     a job: f64 order | f64 addedAt | f64 readyAt | f64 startedAt | f64 finishedAt | f64 priority | u32 attemptsMade
  *            | u32 maxAttempts | u32 stalls | u32 maxStalls | u32 deferrals | bytes group | bytes key | bytes options
- *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result.
+ *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result | extension? (job-extension.ts)
  *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes cause.
  *   p ID     a payload that is too large to be rewritten with its job
  *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
@@ -15,6 +16,7 @@
  *   t        no body. Its rank is that of the queue's first schedule.
  *   h        no body. It is in WINDOW_TIMERS, at (when a group has work, the ID minus 1). The ID itself is taken by `r`.
  *   b NAME   a group's part of a crowded backlog (group-shares.ts)
+ *   d        the children of jobs (job-families.ts)
  *   g, k, s  groups, deduplication keys and schedules (job-groups.ts, deduplication-keys.ts, stored-schedules.ts)
  *
  * A job's list is its state. The rank and the tiebreak in its header order it within that list, and store these fields:
@@ -26,7 +28,7 @@
  *   completed, failed, canceled     0, sequence
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
-import { ByteWriter, mapKeyToBytes } from "../../../core/bytes.ts";
+import { ByteWriter, EMPTY_BYTES, mapKeyToBytes } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "../commands/queue-settings.ts";
@@ -35,9 +37,10 @@ import {
   JOB_INLINE_PAYLOAD_BYTES_MAX,
   JOB_KEY_BYTES_MAX,
   JOB_OPTIONS_BYTES_MAX,
-  JOB_PROGRESS_BYTES_MAX,
+  JOB_TEXT_BYTES_MAX,
   WORKER_INFO_BYTES_MAX,
 } from "../limits.ts";
+import { readExtension, writeExtension, type JobExtension } from "./job-extension.ts";
 import type { ClaimedJob } from "../commands/ack-and-claim-result.ts";
 
 /** The number of errors that are stored with a job. Its record is rewritten for each claim. Replicated. */
@@ -57,6 +60,7 @@ export const TAG_GROUP_SHARE = 0x62;
 export const TAG_GROUP_TIMER = 0x68;
 export const TAG_KEY = 0x6b;
 export const TAG_SCHEDULE = 0x73;
+export const TAG_CHILD = 0x64;
 
 export const TYPE_QUEUE = 1;
 export const TYPE_WORKER = 2;
@@ -68,7 +72,8 @@ export const TYPE_RANKING = 7;
 export const TYPE_CLAIM_LOG = 8;
 /** A group, a deduplication key or a schedule. */
 export const TYPE_QUEUE_METADATA = 11;
-export const QUEUE_RECORD_TYPES: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 11];
+export const TYPE_CHILD = 14;
+export const QUEUE_RECORD_TYPES: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 11, 14];
 
 /** The lists that all queues share. Live workers are in LEASED_RECORDS. */
 export const DEAD_WORKERS = 4;
@@ -84,7 +89,7 @@ export const READY = 0;
 export const POISON = 1;
 /** Waiting jobs that belong to a group. */
 export const GROUPED = 2;
-/** Debounced jobs that wait for their predecessors to finish. */
+/** Debounced jobs that wait for their predecessors to finish, and parents that wait for their children. */
 export const BLOCKED = 3;
 export const DELAYED = 4;
 export const ACTIVE = 5;
@@ -100,10 +105,16 @@ export const POISON_GROUPS = 11;
 export const IDLE_GROUPS = 12;
 export const DEDUPLICATION_KEYS = 13;
 export const SCHEDULES = 14;
+export const FAMILIES = 15;
+
+/** The `dueAt` of a parent in BLOCKED. */
+export const AFTER_CHILDREN = -1;
 
 const FLAG_WAS_STALLED = 1;
 export const FLAG_HOLDS_SLOT = 2;
 const FLAG_CHARGED = 4;
+/** The job is a parent or a child. It follows from the extension, and spares retention from decoding the others. */
+const FLAG_IN_FLOW = 8;
 const FLAG_CLOSING = 1;
 const FLAG_UNCONFIRMED = 0x80;
 
@@ -118,6 +129,16 @@ export interface QueueRecord {
   refreshFrom: Uint8Array | undefined;
   /** How many times its schedules have skipped occurrences. */
   skips: number;
+  /** Set once BullMQ has added or pulled a job. The queue then reports events, and only claims promote its delayed jobs. */
+  bullmq: BullmqState | undefined;
+}
+
+export interface BullmqState {
+  /** The number of adds so far. */
+  lastId: number;
+  /** The claims in the fixed window of the rate limit, and when that ends on the window clock. */
+  limiterCount: number;
+  limiterEndsAt: number;
 }
 
 /** The byte arrays are views, which must not outlive the command. */
@@ -137,7 +158,10 @@ export interface JobRecord extends ClaimedJob {
   holdsSlot: boolean;
   /** Whether it counts toward its group's share of the backlog. */
   isCharged: boolean;
-  /** The sequence number at which the job first became due, or 0. It keeps this position when it is retried. */
+  /**
+   * The sequence number at which the job first became due, or 0. It keeps this position when it is retried. The
+   * number is negative if the job was put at the front.
+   */
   order: number;
   /** When it last began to wait for a worker, and when it was last claimed. Each is 0 until then. */
   readyAt: number;
@@ -149,6 +173,7 @@ export interface JobRecord extends ClaimedJob {
   errors: Uint8Array;
   stack: Uint8Array;
   result: Uint8Array;
+  extension: JobExtension | undefined;
 }
 
 /** A live worker's position is its lease in LEASED_RECORDS. A dead one waits in DEAD_WORKERS until its jobs are requeued. */
@@ -186,6 +211,10 @@ export function isRunningList(list: number): boolean {
   return list === ACTIVE || list === CANCELING;
 }
 
+export function isWaitingForChildren(job: JobRecord): boolean {
+  return listOf(job) === BLOCKED && job.dueAt === AFTER_CHILDREN;
+}
+
 /** Returns the rank of the job's position in its list. */
 export function rankOfJob(job: JobRecord): number {
   const list = listOf(job);
@@ -217,13 +246,18 @@ export function incremented(counter: number): number {
 }
 
 /** The encoders return a view that is valid until the next record is encoded. */
-export function encodeQueue({ id, dueAt, settings, turn, refreshFrom, skips }: QueueRecord): Uint8Array {
+export function encodeQueue({ id, dueAt, settings, turn, refreshFrom, skips, bullmq }: QueueRecord): Uint8Array {
   const writer = beginPlain(TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
   writeSettings(writer, settings);
   writer.f64(turn);
   writer.u8(Number(refreshFrom !== undefined));
   writer.bytes(refreshFrom ?? new Uint8Array(0));
-  if (skips > 0) writer.f64(skips);
+  if (skips > 0 || bullmq !== undefined) writer.f64(skips);
+  if (bullmq !== undefined) {
+    writer.f64(bullmq.lastId);
+    writer.f64(bullmq.limiterCount);
+    writer.f64(bullmq.limiterEndsAt);
+  }
   return writer.written();
 }
 
@@ -236,15 +270,21 @@ export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
   const nextGroup = reader.bytes(JOB_ID_BYTES_MAX + 1);
   const refreshFrom = isRefreshing ? new Uint8Array(nextGroup) : undefined;
   const skips = reader.hasMore ? reader.f64() : 0;
-  return reader.close() && isCount(skips) ? { id, dueAt, settings, turn, refreshFrom, skips } : undefined;
+  const bullmq = reader.hasMore ? { lastId: reader.f64(), limiterCount: reader.f64(), limiterEndsAt: reader.f64() } : undefined;
+  reader.check(bullmq === undefined || Object.values(bullmq).every(isCount));
+  return reader.close() && isCount(skips) ? { id, dueAt, settings, turn, refreshFrom, skips, bullmq } : undefined;
 }
 
 export function encodeJob(job: JobRecord): Uint8Array {
-  const { list, extraBytes } = job;
+  const { list, extension } = job;
+  const extraBytes = job.extraBytes + (extension?.childBytes ?? 0);
   const rank = rankOfJob(job);
   const tiebreak = tiebreakOfJob(job);
   const flags =
-    (job.wasStalled ? FLAG_WAS_STALLED : 0) | (job.holdsSlot ? FLAG_HOLDS_SLOT : 0) | (job.isCharged ? FLAG_CHARGED : 0);
+    (job.wasStalled ? FLAG_WAS_STALLED : 0) |
+    (job.holdsSlot ? FLAG_HOLDS_SLOT : 0) |
+    (job.isCharged ? FLAG_CHARGED : 0) |
+    (isInFlow(job) ? FLAG_IN_FLOW : 0);
   const writer = format.beginRecord({ type: typeOfJob(job), flags, extraBytes, list, rank, tiebreak });
   writer.f64(job.order);
   writer.f64(job.addedAt);
@@ -265,7 +305,12 @@ export function encodeJob(job: JobRecord): Uint8Array {
   writer.bytes(job.errors);
   writer.bytes(job.stack);
   writer.bytes(job.result);
+  if (extension !== undefined) writeExtension(writer, extension);
   return writer.written();
+}
+
+export function isInFlow({ extension }: JobRecord): boolean {
+  return extension !== undefined && extension.parent.length + extension.family > 0;
 }
 
 /** The size of a job's value without its byte arrays. */
@@ -300,21 +345,26 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
     key: reader.bytes(JOB_KEY_BYTES_MAX),
     options: reader.bytes(JOB_OPTIONS_BYTES_MAX),
     payload: reader.bytes(JOB_INLINE_PAYLOAD_BYTES_MAX),
-    progress: reader.bytes(JOB_PROGRESS_BYTES_MAX),
+    progress: reader.bytes(JOB_TEXT_BYTES_MAX),
     errors: reader.bytes(),
     stack: reader.bytes(),
     result: reader.bytes(),
+    extension: reader.hasMore ? readExtension(reader) : undefined,
   };
+  job.extraBytes -= job.extension?.childBytes ?? 0;
+  reader.check(job.extraBytes >= 0);
   return reader.close() ? job : undefined;
 }
 
-/** Reads what retention needs of a well-formed job, which is much cheaper than decoding it. */
-export function readJobEnd(reader: ByteReader): { readonly finishedAt: number; readonly hasKey: boolean } {
-  reader.skip(format.HEADER_BYTES + 4 * 8);
+/** Reads what retention needs of a well-formed job, which is much cheaper than decoding it. Ties are a key or a flow. */
+export function readJobEnd(reader: ByteReader): { readonly finishedAt: number; readonly hasTies: boolean } {
+  reader.skip(1);
+  const flags = reader.u8();
+  reader.skip(format.HEADER_BYTES - 2 + 4 * 8);
   const finishedAt = reader.f64();
   reader.skip(8 + 5 * 4);
   reader.skip(reader.u32());
-  return { finishedAt, hasKey: reader.u32() > 0 };
+  return { finishedAt, hasTies: reader.u32() > 0 || (flags & FLAG_IN_FLOW) !== 0 };
 }
 
 export function typeOfJob(job: Pick<JobRecord, "list">): number {
@@ -327,6 +377,11 @@ export function decodeErrors(errors: Uint8Array): JobErrorEntry[] {
   const reader = new ByteReader().open(errors);
   while (reader.hasMore) entries.push({ startedAt: reader.f64(), failedAt: reader.f64(), cause: reader.bytes() });
   return entries;
+}
+
+/** Returns the cause of the error with which the job has failed, or no bytes. */
+export function lastCauseOf(job: JobRecord): Uint8Array {
+  return (listOf(job) === FAILED ? decodeErrors(job.errors).at(-1)?.cause : undefined) ?? EMPTY_BYTES;
 }
 
 /** Returns the errors with one more, and without the oldest if there would be too many. */

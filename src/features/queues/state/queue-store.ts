@@ -1,12 +1,14 @@
 /** Finds and writes the records of queues (queue-records.ts). It knows nothing about commands or time limits. */
-import { equalBytes, mapKey, prefixEnd } from "../../../core/bytes.ts";
+import { equalBytes, EMPTY_BYTES, mapKey, prefixEnd } from "../../../core/bytes.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
 import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { HEADER_BYTES, LEASED_RECORDS, recordKey, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import * as records from "./queue-records.ts";
-import type { JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
+import type { BullmqState, JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
+import type { ExtendedCommand } from "../commands/extended-commands.ts";
+import type { EventKind, QueueEvent } from "./queue-events.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
@@ -46,18 +48,29 @@ export interface QueueListener {
   onRunCanceled(prefixText: string): void;
   onScheduleSkipped(prefixText: string, name: Uint8Array, reason: "missed" | "overlap" | "full"): void;
   onActivity(prefixText: string, wallMs: number, activity: RunCounts): void;
+  /** `index` is that of the current entry. The event's bytes are views. */
+  onEvent(prefixText: string, index: number, event: QueueEvent): void;
+  onEventsTrimmed(prefixText: string, maxCount: number): void;
+  /** A finished job has been removed for lack of space. */
+  onEvicted(prefixText: string): void;
 }
+
+const RETENTION_SETTINGS = ["completedMaxCount", "completedMaxAgeMs", "failedMaxCount", "failedMaxAgeMs"] as const;
 
 /** The 16 digits of a lease ID. */
 const LEASE_NAME = new Uint8Array(16);
 
 export class QueueStore {
   listener: QueueListener | undefined = undefined;
+  /** Set while a command that carries its caller's clock is applied. */
+  callerMs: number | undefined = undefined;
   readonly data: MvccStore;
   readonly records: UnversionedStore;
   readonly context: RecordContext;
   /** Consecutive commands usually address the same queue. */
   #lastQueue: StoredQueue | undefined = undefined;
+  /** A queue whose record lacks its last job numbers. It is written once per entry, and not once per add. */
+  #unsavedQueue: StoredQueue | undefined = undefined;
 
   constructor(context: RecordContext) {
     this.context = context;
@@ -69,11 +82,17 @@ export class QueueStore {
     return this.context.wallMs;
   }
 
+  /** The clock of a job's timestamps and delays. */
+  get jobClockMs(): number {
+    return this.callerMs ?? this.context.wallMs;
+  }
+
   get windowMs(): number {
     return this.context.windowMs;
   }
 
   findQueue(prefix: Uint8Array): StoredQueue | undefined {
+    if (this.#unsavedQueue !== undefined && equalBytes(this.#unsavedQueue.prefix, prefix)) return this.#unsavedQueue;
     if (this.#lastQueue !== undefined && equalBytes(this.#lastQueue.prefix, prefix)) return this.#lastQueue;
     const ref = this.records.find(recordKey(prefix, records.TAG_QUEUE));
     if (ref === 0) return undefined;
@@ -90,20 +109,56 @@ export class QueueStore {
     const found = this.findQueue(prefix);
     if (found !== undefined) return found;
     const id = this.records.createPrefixId();
-    const record = { id, dueAt: Infinity, settings: DEFAULT_SETTINGS, turn: 0, refreshFrom: undefined, skips: 0 };
+    const record = {
+      id,
+      dueAt: Infinity,
+      settings: DEFAULT_SETTINGS,
+      turn: 0,
+      refreshFrom: undefined,
+      skips: 0,
+      bullmq: undefined,
+    };
     const queue = this.#remember(prefix, record);
     this.saveQueue(queue);
     return queue;
   }
 
+  /** Makes it a queue of BullMQ's, which by default keeps finished jobs for as long as there is space. */
+  adoptQueue(queue: StoredQueue): BullmqState {
+    if (queue.bullmq !== undefined) return queue.bullmq;
+    const settings = { ...queue.settings };
+    for (const name of RETENTION_SETTINGS) if (settings[name] === DEFAULT_SETTINGS[name]) settings[name] = Infinity;
+    queue.settings = settings;
+    queue.bullmq = { lastId: 0, limiterCount: 0, limiterEndsAt: 0 };
+    this.saveQueue(queue);
+    return queue.bullmq;
+  }
+
+  /** Advances the counter from which BullMQ's jobs get their IDs. */
+  takeJobNumber(queue: StoredQueue): number {
+    const bullmq = this.adoptQueue(queue);
+    bullmq.lastId = Math.min(bullmq.lastId + 1, Number.MAX_SAFE_INTEGER);
+    if (this.#unsavedQueue !== queue) this.saveJobNumbers();
+    this.#unsavedQueue = queue;
+    return bullmq.lastId;
+  }
+
+  saveJobNumbers(): void {
+    if (this.#unsavedQueue !== undefined) this.saveQueue(this.#unsavedQueue);
+  }
+
   saveQueue(queue: StoredQueue): void {
+    // A child's command also loads its parent's queue, so the cache may hold an older copy of this one.
+    this.#lastQueue = queue;
+    if (this.#unsavedQueue === queue) this.#unsavedQueue = undefined;
     this.records.put(recordKey(queue.prefix, records.TAG_QUEUE), records.encodeQueue(queue));
   }
 
   deleteQueue(queue: StoredQueue): void {
     const { prefix } = queue;
-    assert(this.count(queue, records.READY, records.SCHEDULES) === 0, "a queue outlives the records in its lists");
+    assert(this.count(queue, records.READY, records.FAMILIES) === 0, "a queue outlives the records in its lists");
     this.#lastQueue = undefined;
+    if (this.#unsavedQueue === queue) this.#unsavedQueue = undefined;
     this.deleteIfPresent(recordKey(prefix, records.TAG_CLAIM_LOG));
     this.deleteIfPresent(recordKey(prefix, records.TAG_GROUP_TIMER));
     this.deleteIfPresent(recordKey(prefix, records.TAG_QUEUE));
@@ -130,11 +185,11 @@ export class QueueStore {
     return count;
   }
 
-  /** Returns the logical size of the queue's unfinished jobs, groups, deduplication keys and schedules. */
+  /** Returns the logical size of the queue's unfinished jobs, groups, deduplication keys, schedules and children. */
   usedBytes({ id }: StoredQueue): number {
     const { records: all } = this;
     return (
-      all.bytesOf(id + records.READY, id + records.CANCELING) + all.bytesOf(id + records.READY_GROUPS, id + records.SCHEDULES)
+      all.bytesOf(id + records.READY, id + records.CANCELING) + all.bytesOf(id + records.READY_GROUPS, id + records.FAMILIES)
     );
   }
 
@@ -198,6 +253,20 @@ export class QueueStore {
   reportEnd(queue: StoredQueue, ref: RecordRef, job: JobRecord | undefined): void {
     if (this.listener?.awaitsJobs(queue.prefixText) === true)
       this.listener.onJobEnded(queue.prefixText, this.nameOf(queue, ref), job);
+  }
+
+  /** Reports an event, if the queue is BullMQ's. */
+  emit(queue: StoredQueue, kind: EventKind, id: Uint8Array, details?: Partial<QueueEvent>): void {
+    if (queue.bullmq === undefined || this.listener === undefined) return;
+    const event = { kind, id, from: details?.from, number: details?.number ?? 0, value: details?.value ?? EMPTY_BYTES };
+    this.listener.onEvent(queue.prefixText, this.context.index, event);
+  }
+
+  /** Applies a command that concerns only events. Its queue need not exist. */
+  emitCommand(prefix: Uint8Array, command: ExtendedCommand & { readonly kind: "publish" | "trimEvents" }): void {
+    if (command.kind === "trimEvents") return this.listener?.onEventsTrimmed(mapKey(prefix), command.maxCount);
+    const event = { kind: "published", id: EMPTY_BYTES, from: undefined, number: 0, value: command.value } as const;
+    this.listener?.onEvent(mapKey(prefix), this.context.index, event);
   }
 
   deleteJob(queue: StoredQueue, ref: RecordRef): void {
@@ -276,9 +345,9 @@ export class QueueStore {
     return ref !== 0 && this.records.header(ref).rank === worker.id ? ref : 0;
   }
 
-  #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom, skips }: QueueRecord): StoredQueue {
+  #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom, skips, bullmq }: QueueRecord): StoredQueue {
     const copy = new Uint8Array(prefix);
-    this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, skips, prefix: copy, prefixText: mapKey(prefix) };
+    this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, skips, bullmq, prefix: copy, prefixText: mapKey(prefix) };
     return this.#lastQueue;
   }
 }
@@ -293,7 +362,7 @@ function assertConsistent(job: JobRecord): void {
   if (list <= records.GROUPED) {
     assert(hasGroup === (list === records.GROUPED), "a job waits in the list of grouped jobs exactly if it has a group");
     assert(hasGroup || records.isPoison(job) === (list === records.POISON), "poison jobs wait apart from the others");
-    assert(job.order > 0 && !job.holdsSlot, "a waiting job has a position, and holds no slot");
+    assert(job.order !== 0 && !job.holdsSlot, "a waiting job has a position, and holds no slot");
   } else if (list >= records.COMPLETED) {
     assert(job.workerId === 0 && !job.holdsSlot, "a finished job has no worker, and holds no slot");
   }

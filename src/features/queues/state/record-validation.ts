@@ -6,12 +6,21 @@ import { canonicalLease, leaseHigh, leaseLow } from "../../../core/kv/table/leas
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { decodeKey } from "./deduplication-keys.ts";
+import { decodeJobReference } from "../commands/job-reference.ts";
+import { FAMILY_ID_BYTES } from "./job-families.ts";
 import { decodeJobGroup } from "./job-groups.ts";
 import * as records from "./queue-records.ts";
 import { decodeSchedule } from "./stored-schedules.ts";
 import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX } from "../limits.ts";
 import type { RecordValidator } from "../../../core/kv/state/feature-machine.ts";
 import { decodeGroupShare } from "./group-shares.ts";
+
+/** Returns whether a waiting job is where its fields put it. Some commands rewrite it in place. */
+function isInPosition(job: records.JobRecord, { rank, tiebreak }: format.RecordHeader): boolean {
+  const list = records.listOf(job);
+  if (list !== records.GROUPED && records.isPoison(job) !== (list === records.POISON)) return false;
+  return job.order !== 0 && job.order === tiebreak && records.rankOfJob(job) === rank && !job.holdsSlot;
+}
 
 /** Returns whether the record is a queue's, and has the type, the list and the body that its tag calls for. */
 function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
@@ -34,7 +43,11 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
       if (job === undefined || own < 0 || own > records.CANCELED || type !== records.typeOfJob(job)) return false;
       if ((job.holdsSlot || job.isCharged) && job.group.length === 0) return false;
       if (own === records.GROUPED ? job.group.length === 0 : own < records.GROUPED && job.group.length > 0) return false;
-      return [job.order, job.addedAt, job.readyAt, job.startedAt, job.finishedAt, Math.abs(job.priority)].every(isCount);
+      if (own <= records.GROUPED && !isInPosition(job, header)) return false;
+      if (own >= records.COMPLETED && (job.holdsSlot || job.workerId !== 0)) return false;
+      return [Math.abs(job.order), job.addedAt, job.readyAt, job.startedAt, job.finishedAt, Math.abs(job.priority)].every(
+        isCount,
+      );
     }
     case records.TAG_PAYLOAD:
       return hasName && type === records.TYPE_PAYLOAD && list === format.NO_LIST;
@@ -63,6 +76,12 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
       return hasName && type === records.TYPE_QUEUE_METADATA && list === format.NO_LIST && !!decodeGroupShare(reader);
     case records.TAG_KEY:
       return isMetadata(records.DEDUPLICATION_KEYS) && decodeKey(reader) !== undefined;
+    case records.TAG_CHILD: {
+      const isListed = list >= format.LISTS_PER_PREFIX && records.listOf(header) === records.FAMILIES && isCount(header.rank);
+      const child = name.subarray(FAMILY_ID_BYTES);
+      const isNamed = name.length === FAMILY_ID_BYTES || decodeJobReference(child) !== undefined;
+      return type === records.TYPE_CHILD && isListed && isNamed;
+    }
     case records.TAG_SCHEDULE:
       return isMetadata(records.SCHEDULES) && decodeSchedule(reader) !== undefined;
     default:
@@ -79,12 +98,18 @@ export class QueueRecordValidator implements RecordValidator {
   /** The prefix of each queue, by its ID. */
   readonly #prefixes = new Map<number, string>();
 
+  /** That of a waiting job is its order. */
+  hasSignedTiebreak(value: Uint8Array): boolean {
+    const header = format.headerOf(value);
+    return header.type === records.TYPE_UNFINISHED_JOB && records.listOf(header) <= records.GROUPED;
+  }
+
   accepts({ key, value, modRevision }: UnpackedKv): boolean {
     const { type, list, rank, tiebreak } = format.headerOf(value);
     switch (type) {
       case records.TYPE_UNFINISHED_JOB:
         // The job's order.
-        return new DataView(value.buffer, value.byteOffset).getFloat64(format.HEADER_BYTES, true) <= modRevision;
+        return Math.abs(new DataView(value.buffer, value.byteOffset).getFloat64(format.HEADER_BYTES, true)) <= modRevision;
       case records.TYPE_WORKER: {
         const lease = mapKey(format.splitRecordKey(key).name);
         if (canonicalLease(lease) !== lease) return false;

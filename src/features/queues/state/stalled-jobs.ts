@@ -83,20 +83,24 @@ export class StalledJobs {
       const job = store.job(ref);
       assert(job.workerId === worker.id, "a worker's death affects only its own jobs");
       // An unconfirmed claim may have been run nevertheless, and a job that allows no stall must not run twice.
-      if (worker.isUnconfirmed && job.maxStalls > 0 && job.deferrals < UNCONFIRMED_CLAIMS_MAX) job.deferrals++;
-      else if (!worker.isClosing) this.#recordStall(job, worker);
-      // A job that has now exceeded its stalls is requeued too. The worker that claims it fails it, and reports that.
-      this.#jobs.requeue(queue, ref, job, 0);
+      const isDeferred = worker.isUnconfirmed && job.maxStalls > 0 && job.deferrals < UNCONFIRMED_CLAIMS_MAX;
+      if (isDeferred) job.deferrals++;
+      if (isDeferred || worker.isClosing) this.#jobs.requeue(queue, ref, job, 0);
+      else this.requeueStalled(queue, ref, job, worker.info);
     }
     this.#afterChange(queue, undefined);
   }
 
-  #recordStall(job: records.JobRecord, { info }: records.WorkerRecord): void {
+  /** A job that has now exceeded its stalls is requeued too. The worker that claims it fails it, and reports that. */
+  requeueStalled(queue: StoredQueue, ref: RecordRef, job: records.JobRecord, info: Uint8Array): void {
     const { data, wallMs } = this.#store;
     const cause = data.budget.headroomBytes >= info.length ? info : EMPTY_BYTES;
     job.stalls = records.incremented(job.stalls);
     job.wasStalled = true;
     job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: wallMs, cause });
-    job.stack = EMPTY_BYTES;
+    // BullMQ's are those of all attempts.
+    if (queue.bullmq === undefined) job.stack = EMPTY_BYTES;
+    this.#jobs.requeue(queue, ref, job, 0);
+    this.#store.emit(queue, "stalled", this.#store.nameOf(queue, ref));
   }
 }

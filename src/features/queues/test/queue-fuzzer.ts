@@ -22,6 +22,7 @@ import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, decodeFoundJobs, listJobs, readWorkerState } from "../state/queue-lookups.ts";
 import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB, CANCELED, decodeErrors } from "../state/queue-records.ts";
 import { describeMachine, QueueCommandGenerator, registerCommand, restoreCopy, scheduleVersions } from "./queue-commands.ts";
+import { checkWaitingParents, ExtendedCommandGenerator } from "./extended-commands.ts";
 import { COMMAND_HEADER_BYTES } from "../../../core/kv/commands/command-header.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
@@ -48,11 +49,15 @@ export const EDGE_NUMBERS: readonly number[] = [
 /** Small enough for the commands to reach every budget. */
 const QUOTA_BYTES = 24_000;
 const QUEUES = ["q/", "q/r/"].map((text, at) => ({ prefix: mapKeyToBytes(text), lease: `000000000000000${at + 1}` }));
+const PREFIXES = QUEUES.map(({ prefix }) => prefix);
 
 export interface QueueFuzzOptions {
   readonly seed: number;
   readonly steps: number;
-  readonly target: (typeof FUZZ_TARGETS)[number];
+  /** "nothing" keeps all input valid, so that more must hold. */
+  readonly target: (typeof FUZZ_TARGETS)[number] | "nothing";
+  /** Whether it mixes in flows and BullMQ's commands. */
+  readonly isExtended?: boolean;
 }
 
 /** Returns the machine in its final state. It has the name that buildSimulator() looks for. */
@@ -122,6 +127,7 @@ class QueueFuzzer {
   readonly #options: QueueFuzzOptions;
   readonly #random: SimRandom;
   readonly #generator: QueueCommandGenerator;
+  readonly #extended: ExtendedCommandGenerator;
   readonly #claims: Claim[] = [];
   #leader = newMachine();
   #follower = newMachine();
@@ -131,22 +137,26 @@ class QueueFuzzer {
     this.#options = options;
     this.#random = new SimRandom(options.seed);
     this.#generator = new QueueCommandGenerator(this.#random, 12);
+    this.#extended = new ExtendedCommandGenerator(this.#random, PREFIXES, 12);
   }
 
   run(): KvMachine {
-    const [random, { steps, target }] = [this.#random, this.#options];
+    const [random, { steps, target, isExtended }] = [this.#random, this.#options];
     if (target === "commands") this.#log(packBatch((batch) => batch.setStorageQuota(QUOTA_BYTES)));
     for (let step = 0; step < steps; step++) {
       const choice = random.below(20);
       if (choice < 2) this.#clockMs += random.pick([10, 100, 2_000]);
       else if (choice < 4) this.#startWorker();
+      else if (choice === 5 && isExtended) this.#addFlow();
       else if (choice > 4) this.#runCommand();
       else if (target === "records") this.#restoreCorrupted();
       else this.#follower = restoreCopy(this.#leader);
       this.#finishMaintenance();
       this.#read();
       if (target === "commands") this.#checkBudgets();
+      if (target === "nothing") for (const prefix of PREFIXES) checkWaitingParents(this.#leader, prefix);
     }
+    if (target === "nothing") this.#checkNothingLeaks();
     assert.deepEqual(describeMachine(this.#follower), describeMachine(this.#leader));
     return this.#leader;
   }
@@ -185,7 +195,10 @@ class QueueFuzzer {
     const [leader, random] = [this.#leader, this.#random];
     const { prefix, lease } = QUEUES[Number(random.chance(0.2))]!;
     const hints = { lease, serial: leader.appliedIndex, claims: this.#claims.slice(-4), wallMs: this.#clockMs };
-    const command = this.#generator.command({ ...hints, schedules: scheduleVersions(leader, mapKey(prefix)) });
+    const command =
+      this.#options.isExtended && random.chance(0.7)
+        ? this.#extended.command(leader, prefix, lease)
+        : this.#generator.command({ ...hints, schedules: scheduleVersions(leader, mapKey(prefix)) });
     const mayCorrupt = this.#options.target === "commands";
     const [isCorrupt, isInTxn] = [
       mayCorrupt && random.chance(0.3),
@@ -206,6 +219,27 @@ class QueueFuzzer {
     if (command.kind !== "ackAndClaim" || isCorrupt || isInTxn) return;
     this.#claims.push(...readAckAndClaimResult(results.body().slice())!.claims);
     this.#readCorrupted(results.body(), readAckAndClaimResult);
+  }
+
+  #addFlow(): void {
+    const success = this.#extended
+      .flow(this.#clockMs)
+      .map(({ prefix, command }) => ({ kind: "record" as const, key: prefix, command }));
+    this.#log(packBatch((batch) => batch.txn(packTxn({ compare: [], success, failure: [] }))));
+  }
+
+  #checkNothingLeaks(): void {
+    for (const prefix of PREFIXES) {
+      const obliterate = packBatch((batch) => batch.record(QUEUE_COMMAND_SET, prefix, { kind: "obliterate" }));
+      for (let entries = 0; entries < 20; entries++) this.#log(obliterate);
+    }
+    // Workers last as long as their leases.
+    this.#clockMs += 86_400_000;
+    this.#finishMaintenance();
+    assert.deepEqual(
+      recordsIn(this.#leader).map(({ key }) => mapKey(key)),
+      [],
+    );
   }
 
   #finishMaintenance(): void {

@@ -14,6 +14,7 @@ import {
   type Ack,
   type AddCommand,
 } from "../commands/queue-command.ts";
+import { isExtendedCommand } from "../commands/extended-commands.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
 import type { SkipReason } from "../state/stored-schedules.ts";
 import { GroupModel, type Line } from "./group-model.ts";
@@ -268,6 +269,7 @@ export class QueueModel {
   }
 
   #run(command: QueueCommand, hasSpace: boolean): boolean {
+    if (isExtendedCommand(command)) throw new Error("the reference for these commands is BullMQ on Redis (test/bullmq)");
     switch (command.kind) {
       case "add":
         return this.#add(command);

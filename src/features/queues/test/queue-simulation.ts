@@ -109,6 +109,9 @@ class QueueSimulation {
       onRunCanceled: (prefix) => void (comparisons.get(prefix)!.hasCanceledRun = true),
       onScheduleSkipped: () => {},
       onActivity: () => {},
+      onEvent: () => {},
+      onEventsTrimmed: () => {},
+      onEvicted: () => {},
       awaitsJobs: () => true,
     };
     const { session } = this.#apply((batch) => batch.openSession({ window: 64, lifeMs: 86_400_000 }));

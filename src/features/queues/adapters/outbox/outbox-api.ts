@@ -50,6 +50,13 @@ export type OutboxTransaction =
   | { readonly afterCommit: unknown }
   | { readonly $queryRawUnsafe: unknown };
 
+/** A `Queue` of BullMQ's that uses `d-engine/bullmq`. */
+export interface BullmqQueue {
+  getBackend(): unknown;
+  add(name: never, data: never, options?: never): unknown;
+  addBulk(jobs: never): unknown;
+}
+
 export interface OutboxBacklog {
   /** The number of committed rows that are not jobs yet. */
   readonly rows: number;
@@ -76,11 +83,22 @@ export interface Outbox extends BackgroundWork {
     data: Parameters<Queue<In>["add"]>[0],
     options?: AddOptions,
   ): Promise<{ readonly id: string }>;
+  /** Takes the arguments of BullMQ's add(), except for `parent`. Without a `jobId`, the job gets a UUID. Its delay starts now. */
+  add<Target extends BullmqQueue>(
+    transaction: OutboxTransaction,
+    queue: Target,
+    ...job: Parameters<Target["add"]>
+  ): Promise<{ readonly id: string }>;
   /** Like add(), but validates all jobs first, and then inserts them in order, with one statement per 1,000 jobs or 1 MiB. */
   addBulk<In, Out, Result>(
     transaction: OutboxTransaction,
     queue: Queue<In, Out, Result>,
     jobs: Parameters<Queue<In>["addBulk"]>[0],
+  ): Promise<readonly { readonly id: string }[]>;
+  addBulk<Target extends BullmqQueue>(
+    transaction: OutboxTransaction,
+    queue: Target,
+    jobs: Parameters<Target["addBulk"]>[0],
   ): Promise<readonly { readonly id: string }[]>;
   /**
    * For a test that runs in a transaction and rolls it back: turns that transaction's rows into jobs now, and deletes them. The

@@ -206,7 +206,8 @@ export class OutboxRelay {
 export function toJobOp({ id, queue, job }: Pick<OutboxRow, "id" | "queue" | "job">, namespace: string): JobOp {
   const command = QUEUE_COMMAND_SET.read(job);
   const isInScope = queue.startsWith(namespace) && QUEUE_PREFIX.test(queue);
-  if (command?.kind !== "add" || command.settings !== undefined || !isInScope)
+  const isAdd = command?.kind === "add" || (command?.kind === "addJob" && command.parent.length === 0 && command.id.length > 0);
+  if (!isAdd || command.settings !== undefined || !isInScope)
     throw invalidArgument("job", "was not written by add() of this outbox");
   return { id, job: { key: toRecordPrefix(queue), command: job } };
 }

@@ -16,7 +16,6 @@ import { isPostgresConnection } from "../../../../postgres/connection.ts";
 import { Database } from "../../../../postgres/database.ts";
 import { createOutboxTable, prepareOutboxTable } from "../../../../postgres/outbox-schema.ts";
 import { checkTableSchema, readUrlParameter, type Queryable, type SqlTable } from "../../../../postgres/sql-table.ts";
-import type { AddOptions } from "../../api.ts";
 import type { JobQueue } from "../../client/job-queue.ts";
 import type { PackedJobs } from "../../client/producer.ts";
 import type { QueueContext } from "../../client/queue-context.ts";
@@ -92,6 +91,25 @@ export async function openOutbox(client: Client, options: OutboxOptions): Promis
   }
 }
 
+/** BullMQ's Queue, whose backend is ours if it has packRows(). That may come from another copy of the package. */
+interface QueueOnBackend {
+  getBackend(): { packRows?(queue: unknown, jobs: readonly unknown[]): ReturnType<JobQueue["packRows"]> };
+}
+
+function isBullmqQueue(queue: unknown): queue is QueueOnBackend {
+  return typeof (queue as Partial<QueueOnBackend> | undefined)?.getBackend === "function";
+}
+
+function packRows(queue: unknown, jobs: readonly JobInput[]): ReturnType<JobQueue["packRows"]> {
+  const packed = isBullmqQueue(queue)
+    ? queue.getBackend().packRows?.(queue, jobs)
+    : (queue as Partial<JobQueue> | undefined)?.packRows?.(jobs);
+  if (packed !== undefined) return packed;
+  if (isBullmqQueue(queue))
+    throw invalidArgument("queue", "is not on d-engine: call setDefaultBackendFactory() before you create it");
+  throw invalidArgument("queue", `must be a Queue, got ${describeValue(queue)}`);
+}
+
 interface OutboxParts {
   readonly name: string;
   /** Of its keys. */
@@ -140,16 +158,14 @@ class PostgresOutbox extends Supervisor implements Outbox {
     void this.#monitor();
   }
 
-  async add(transaction: OutboxTransaction, queue: unknown, data: unknown, options: AddOptions = {}): Promise<{ id: string }> {
-    return (await this.#add(transaction, queue as JobQueue, [{ data, options }]))[0]!;
+  async add(transaction: OutboxTransaction, queue: unknown, ...job: readonly unknown[]): Promise<{ id: string }> {
+    const [first, second, third] = job;
+    const input = isBullmqQueue(queue) ? { name: first, data: second, opts: third } : { data: first, options: second ?? {} };
+    return (await this.#add(transaction, queue, [input as JobInput]))[0]!;
   }
 
-  async addBulk(
-    transaction: OutboxTransaction,
-    queue: unknown,
-    jobs: Parameters<JobQueue["addBulk"]>[0],
-  ): Promise<{ id: string }[]> {
-    return await this.#add(transaction, queue as JobQueue, splitBulk(jobs));
+  async addBulk(transaction: OutboxTransaction, queue: unknown, jobs: readonly unknown[]): Promise<{ id: string }[]> {
+    return await this.#add(transaction, queue, isBullmqQueue(queue) ? (jobs as JobInput[]) : splitBulk(jobs as never));
   }
 
   async relayUncommitted(transaction: OutboxTransaction): Promise<void> {
@@ -275,15 +291,14 @@ class PostgresOutbox extends Supervisor implements Outbox {
   }
 
   /** Sends its first statement synchronously, so that it belongs to the transaction that the caller has open. */
-  async #add(transaction: OutboxTransaction, queue: JobQueue, jobs: readonly JobInput[]): Promise<{ id: string }[]> {
+  async #add(transaction: OutboxTransaction, queue: unknown, jobs: readonly JobInput[]): Promise<{ id: string }[]> {
     if (this.scope.isClosed) throw closedError("client");
     const runner = createTransactionRunner(transaction);
-    if (typeof queue?.packRows !== "function") throw invalidArgument("queue", `must be a Queue, got ${describeValue(queue)}`);
-    const { context, ...packed } = queue.packRows(jobs);
+    const { context, ...packed } = packRows(queue, jobs);
     const newRows = this.#toRows(jobs, packed, context);
     if (jobs.length === 0) return [];
     // The queue's settings are saved separately. In the row, they could undo a later change, such as a higher maxBacklog.
-    if (context.unsavedSettings !== undefined) this.#inBackground(queue.configure({}));
+    if (context.unsavedSettings !== undefined) this.#inBackground((queue as JobQueue).configure({}));
     await insertRows(runner, this.#table, newRows);
     // The relay continues for as long as it finds rows, so the first stands for all.
     this.#hints.set(newRows.rows[0]!.id, this.#clock.now());
@@ -302,7 +317,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
     const queue = namespace + context.prefix;
     const rows = jobs.map(({ command }, at) => {
       if (command.length > maxBytes) throw invalidArgument("data", `a job may take ${maxBytes} bytes, got ${command.length}`);
-      return { id: randomUuid(), lane: shortened(JSON.stringify([queue, inputs[at]!.options.group])), job: command };
+      return { id: randomUuid(), lane: shortened(JSON.stringify([queue, inputs[at]!.options?.group])), job: command };
     });
     return { queue, rows, validation };
   }

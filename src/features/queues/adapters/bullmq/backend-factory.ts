@@ -1,0 +1,32 @@
+/** d-engine/bullmq: a backend for BullMQ 6. docs/guides/bullmq.md is the guide, and decision 182 explains the design. */
+import { Queue, type BackendFactory } from "bullmq";
+import type { Client } from "../../../../client/client.ts";
+import { EngineError } from "../../../../errors.ts";
+import { BullmqBackend } from "./bullmq-backend.ts";
+import { SharedClient } from "./shared-client.ts";
+
+/** BullMQ adds only optional members to its backend interface within a major version. */
+const KNOWN_VERSIONS = /^6\./;
+
+/**
+ * Returns a factory that makes BullMQ store its queues in d-engine. `client` is an engine, the result of connect(), a namespace,
+ * or a promise of one, for which all calls wait. BullMQ's `connection` options are then ignored. Closing the client waits for
+ * the running jobs. Throws INVALID_ARGUMENT, or UNSUPPORTED for etcd and for an unknown major version of BullMQ.
+ *
+ * @example
+ * setDefaultBackendFactory(createBackendFactory(engine));
+ */
+export function createBackendFactory(client: Client | PromiseLike<Client>): BackendFactory {
+  checkVersion();
+  const shared = new SharedClient(client);
+  return (name, options, role) => new BullmqBackend(shared, name, options, role?.withBlockingConnection === true);
+}
+
+/** BullMQ exports its version only in the metadata that each Queue stores. */
+function checkVersion(): void {
+  const metadata = Reflect.get(Queue.prototype, "metaValues", { libName: "" }) as { readonly version?: unknown } | undefined;
+  const version = typeof metadata?.version === "string" ? metadata.version.slice(1) : "an unknown version";
+  if (KNOWN_VERSIONS.test(version)) return;
+  const message = `d-engine/bullmq implements the backend interface of BullMQ 6, but found ${version}: install bullmq@6`;
+  throw new EngineError("UNSUPPORTED", message, { feature: "bullmq", server: "member" });
+}

@@ -1,0 +1,659 @@
+/** Implements BullMQ's IQueueBackend. BullMQ creates one for each Queue, Worker, QueueEvents and FlowProducer. */
+import { EventEmitter } from "node:events";
+import { Job, type IQueueBackend, type JobJson, type JobsOptions, type MinimalQueue, type WorkerOptions } from "bullmq";
+import type { Client } from "../../../../client/client.ts";
+import { closedError } from "../../../../client/scope/feature-errors.ts";
+import { describeValue } from "../../../../client/validation.ts";
+import { mapKey, mapKeyToBytes } from "../../../../core/bytes.ts";
+import { invalidArgument } from "../../../../errors.ts";
+import { Cancellation } from "../../../../host/cancellation.ts";
+import { randomUuid } from "../../../../host/node-builtins.ts";
+import { decodeJson } from "../../../../host/text.ts";
+import { workerOwner } from "../../client/dispatcher.ts";
+import { decodeId, NO_BYTES } from "../../client/job-codec.ts";
+import type { PackedJobs } from "../../client/producer.ts";
+import type { QueueContext } from "../../client/queue-context.ts";
+import type { ExtendedCommand } from "../../commands/extended-commands.ts";
+import { QUEUE_COMMAND_SET } from "../../commands/queue-codecs.generated.ts";
+import * as limits from "../../limits.ts";
+import { decodeLogs } from "../../state/job-extension.ts";
+import { DELAYED } from "../../state/queue-records.ts";
+import { checkStatus } from "./bullmq-errors.ts";
+import type { SharedClient } from "./shared-client.ts";
+import { EventReader } from "./event-reader.ts";
+import * as dependencies from "./job-dependencies.ts";
+import * as json from "./job-json.ts";
+import type { NextJob } from "./job-json.ts";
+import { DEFAULT_PREFIX, toIdBytes, toReference } from "./job-keys.ts";
+import { addFlowEntries, addJob, addJobs, toCommand } from "./job-producer.ts";
+import { JobPuller, toReturnValue, toRetention, type Ending } from "./job-puller.ts";
+import * as ranges from "./job-ranges.ts";
+import * as removal from "./job-removal.ts";
+import * as schedulers from "./job-schedulers.ts";
+import { processClock, QueueClient } from "./queue-client.ts";
+import { changeMetadata, MetricsRecorder, readMetadata, readMetrics } from "./queue-metadata.ts";
+
+/** The arguments and the result of one of the interface's methods. */
+type Method<Name extends keyof IQueueBackend> = Extract<IQueueBackend[Name], (...args: never[]) => unknown>;
+type Args<Name extends keyof IQueueBackend> = Parameters<Method<Name>>;
+type Result<Name extends keyof IQueueBackend> = ReturnType<Method<Name>>;
+
+/** As on Redis, a worker's calls wait out any outage. Giving up on one would leave its outcome unknown. */
+const WORKER_CALLS = { timeoutMs: Number.POSITIVE_INFINITY };
+/** BullMQ's default number of jobs per step of retryJobs() and promoteJobs(). */
+const REQUEUE_JOBS_DEFAULT = 1_000;
+
+export class BullmqBackend extends EventEmitter implements IQueueBackend {
+  readonly qualifiedName: string;
+  readonly keys: IQueueBackend["keys"] = {};
+  /** In seconds. */
+  readonly minimumBlockTimeout = 0.001;
+  closing: Promise<void> | undefined;
+  readonly #shared: SharedClient;
+  readonly #name: string;
+  readonly #prefix: string;
+  readonly #options: Partial<WorkerOptions>;
+  readonly #isWorker: boolean;
+  readonly #closed = new Cancellation();
+  readonly #events = new EventReader((error) => this.#report(error));
+  readonly #metrics = new MetricsRecorder();
+  /** Canceled while BullMQ wants no call to block. */
+  #interrupted = new Cancellation();
+  /** A change takes several calls. Later ones wait for it, because a Queue does not await the one in its constructor. */
+  #metadataChanged: Promise<unknown> = Promise.resolve();
+  #ready: Promise<void> | undefined;
+  #isStarted = false;
+  #opened: { readonly queue: QueueClient; readonly puller: JobPuller } | undefined;
+
+  constructor(shared: SharedClient, name: string, options: Partial<WorkerOptions>, isWorker: boolean) {
+    super();
+    this.#shared = shared;
+    this.#name = name;
+    this.#prefix = options.prefix ?? DEFAULT_PREFIX;
+    this.#options = options;
+    this.#isWorker = isWorker;
+    this.qualifiedName = `${this.#prefix}:${name}`;
+  }
+
+  /** Calls that wait for the client resume in the order in which they were made. */
+  #queue(): QueueClient | Promise<QueueClient> {
+    return this.#opened?.queue ?? this.#shared.opened.then((client) => this.#open(client).queue);
+  }
+
+  #puller(): JobPuller | Promise<JobPuller> {
+    return this.#isStarted ? this.#opened!.puller : this.waitUntilReady().then(() => this.#opened!.puller);
+  }
+
+  #open(client: Client): { readonly queue: QueueClient; readonly puller: JobPuller } {
+    if (this.#opened !== undefined) return this.#opened;
+    const queue = new QueueClient(client, this.qualifiedName, this.#isWorker ? WORKER_CALLS : {});
+    return (this.#opened = { queue, puller: new JobPuller(queue, this.#options) });
+  }
+
+  #report(error: unknown): void {
+    if (this.listenerCount("error") > 0) this.emit("error", error);
+  }
+
+  // Lifecycle
+
+  waitUntilReady(): Promise<void> {
+    return (this.#ready ??= this.#start());
+  }
+
+  async #start(): Promise<void> {
+    try {
+      const client = await this.#shared.opened;
+      // A FlowProducer has no queue of its own.
+      const opened = this.#name === "" ? undefined : this.#open(client);
+      if (this.#isWorker && !this.#closed.isCancelled()) await opened!.puller.start((error) => this.#report(error));
+      this.#isStarted = true;
+      this.emit("ready");
+    } catch (error) {
+      this.#report(error);
+      throw error;
+    }
+  }
+
+  close(): Promise<void> {
+    this.#closed.cancel(() => closedError("queue"));
+    this.#shared.listeners.delete(this);
+    return (this.closing ??= this.#opened?.puller.close() ?? Promise.resolve());
+  }
+
+  /** There is no connection to drop. */
+  async disconnect(): Promise<void> {}
+
+  async disconnectBlocking(): Promise<void> {
+    this.#interrupted.cancel(() => closedError("wait"));
+    this.#opened?.puller.interrupted.cancel(() => closedError("wait"));
+  }
+
+  async reconnectBlocking(): Promise<void> {
+    if (this.#closed.isCancelled() || !this.#interrupted.isCancelled()) return;
+    this.#interrupted = new Cancellation();
+    if (this.#opened !== undefined) this.#opened.puller.interrupted = new Cancellation();
+  }
+
+  /** Resolves with undefined if BullMQ interrupts first. If the client cannot be opened, which has been reported, it waits. */
+  async #pullerUnlessInterrupted(): Promise<JobPuller | undefined> {
+    const interrupted = this.#interrupted;
+    const puller = this.#puller();
+    if (puller instanceof JobPuller) return interrupted.isCancelled() ? undefined : puller;
+    return await interrupted.race(puller).catch(() => interrupted.wait().then(() => undefined));
+  }
+
+  /** Only QueueEvents calls it, as it starts. */
+  setName(name: string): Promise<void> {
+    this.#shared.listeners.set(this, name);
+    // If this fails, so does the first read, which BullMQ reports and repeats.
+    const started = this.waitUntilReady().then(() => this.#events.start(this.#opened!.queue).catch(() => {}));
+    this.#ready = started;
+    return started.catch(() => {});
+  }
+
+  // Names
+
+  forQueue(name: string, prefix?: string): BullmqBackend {
+    return new BullmqBackend(this.#shared, name, { prefix: prefix || this.#prefix }, false);
+  }
+
+  toKey(type: string): string {
+    return `${this.qualifiedName}:${type}`;
+  }
+
+  parseNodeKey(key: string): Result<"parseNodeKey"> {
+    const parts = key.split(":");
+    const [queueName = "", id = ""] = parts.splice(-2);
+    return { prefix: parts.join(":"), queueName, id };
+  }
+
+  clientName(suffix = ""): string {
+    return `${this.#prefix}:${Buffer.from(this.#name).toString("base64")}${suffix}`;
+  }
+
+  // Adding jobs
+
+  async addJob(...[job, jobId, options]: Args<"addJob">): Promise<string> {
+    const queue = await this.#queue();
+    return await addJob(queue, toCommand(queue, job, jobId, options), job.parentKey);
+  }
+
+  async addJobs(...args: Args<"addJobs">): Promise<string[]> {
+    return await addJobs(await this.#queue(), ...args);
+  }
+
+  async addFlow(...[entries]: Args<"addFlow">): Result<"addFlow"> {
+    const client = await this.#shared.opened;
+    const queues = new Map<string, QueueClient>();
+    const ids = await addFlowEntries(({ prefix, queueName }) => {
+      const name = `${prefix || this.#prefix}:${queueName}`;
+      if (!queues.has(name)) queues.set(name, new QueueClient(client, name));
+      return queues.get(name)!;
+    }, entries);
+    return ids.map((id) => [null, id]);
+  }
+
+  /** For the outbox. Its jobs need their IDs before they are added. */
+  packRows(
+    queue: MinimalQueue & { readonly defaultJobOptions: JobsOptions },
+    jobs: readonly { readonly name: string; readonly data: unknown; readonly opts?: JobsOptions | undefined }[],
+  ): PackedJobs & { readonly context: QueueContext } {
+    const { client } = this.#shared;
+    if (client === undefined) throw invalidArgument("queue", "must belong to the outbox's client, but its own is not open yet");
+    const { context, namespace } = this.#open(client).queue;
+    const packed = jobs.map(({ name, data, opts }) => {
+      if (typeof name !== "string")
+        throw invalidArgument("name", `must precede the data, as in BullMQ's add(), got ${describeValue(name)}`);
+      if (opts?.parent !== undefined)
+        throw invalidArgument("parent", "cannot be used in an outbox, because it may be gone by then");
+      const id = opts?.jobId ?? randomUuid();
+      const { jobData } = new Job(queue, name, data, { ...queue.defaultJobOptions, ...opts }, id).toFlowEntry();
+      return { id, command: QUEUE_COMMAND_SET.pack(json.toAddCommand(namespace, jobData, id)).slice() };
+    });
+    return { jobs: packed, validation: undefined, context };
+  }
+
+  // Running jobs
+
+  async moveToActive(token: string): Promise<NextJob> {
+    return (await (await this.#pullerUnlessInterrupted())?.pull(token)) ?? [];
+  }
+
+  async waitForJob(): Result<"waitForJob"> {
+    await (await this.#pullerUnlessInterrupted())?.waitForJob();
+    return null;
+  }
+
+  async moveToCompleted(
+    ...[job, returned, removeOnComplete, token, fetchNext]: Args<"moveToCompleted">
+  ): Result<"moveToCompleted"> {
+    const { keepCount, keepMs, maxRemovals } = toRetention(removeOnComplete ?? this.#options.removeOnComplete);
+    const value = toReturnValue(returned);
+    const ending = { command: "moveToFinished", ending: "complete", value, keepCount, keepMs, maxRemovals } as const;
+    return await this.#finish(job, "completed", token, ending, fetchNext);
+  }
+
+  async moveToFailed(
+    ...[job, failedReason, removeOnFail, token, fetchNext, fields]: Args<"moveToFailed">
+  ): Result<"moveToFailed"> {
+    const retention = toRetention(removeOnFail ?? this.#options.removeOnFail);
+    const error = json.toErrorFields({ ...fields, failedReason }, workerOwner());
+    return await this.#finish(
+      job,
+      "failed",
+      token,
+      { command: "moveToFinished", ending: "fail", ...error, ...retention },
+      fetchNext,
+    );
+  }
+
+  async #finish(
+    { id }: Args<"moveToFailed">[0],
+    outcome: "completed" | "failed",
+    token: string,
+    ending: Ending,
+    wantsNext: boolean,
+  ): Result<"moveToFailed"> {
+    const finishedOn = processClock.wallNow();
+    const { job } = await (await this.#puller()).end(id!, token, ending, wantsNext);
+    const { queue } = this.#opened!;
+    const maxDataPoints = this.#options.metrics?.maxDataPoints;
+    // The next job has been claimed, and must be returned.
+    if (maxDataPoints)
+      await this.#metrics.record(queue, outcome, finishedOn, maxDataPoints).catch((error) => this.#report(error));
+    return { result: job, finishedOn };
+  }
+
+  async moveToDelayed(...[jobId, , delay, token, options]: Args<"moveToDelayed">): Promise<NextJob> {
+    const error = json.toErrorFields(options?.fieldsToUpdate, workerOwner());
+    const kind = options?.skipAttempt === true ? "delay" : "backOff";
+    const ending = { command: "moveToDelayed", ending: kind, delayMs: json.toDelay(delay, "delay"), ...error } as const;
+    const { job } = await (await this.#puller()).end(jobId, token, ending, options?.fetchNext === true);
+    return job;
+  }
+
+  async retryJob(...[jobId, isLifo, token, options]: Args<"retryJob">): Promise<void> {
+    const error = json.toErrorFields(options?.fieldsToUpdate, workerOwner());
+    await (
+      await this.#puller()
+    ).end(jobId, token, { command: "retryJob", ending: "retry", isLifo: Boolean(isLifo), ...error }, false);
+  }
+
+  async moveToWaitingChildren(...[jobId, token, options]: Args<"moveToWaitingChildren">): Promise<boolean> {
+    const puller = await this.#puller();
+    const value = options?.child ? toReference(this.#opened!.queue.namespace, options.child) : NO_BYTES;
+    return (await puller.end(jobId, token, { command: "moveToWaitingChildren", ending: "waitForChildren", value }, false)).isDone;
+  }
+
+  async moveJobFromActiveToWait(jobId: string, token?: string): Promise<number> {
+    const ending = { command: "moveJobFromActiveToWait", ending: "release" } as const;
+    return (await (await this.#puller()).end(jobId, token, ending, false)).limitedMs;
+  }
+
+  async extendLock(jobId: string, token: string, duration: number): Promise<number> {
+    return Number(await (await this.#puller()).extendLock(jobId, token, duration));
+  }
+
+  async extendLocks(jobIds: string[], tokens: string[], duration: number): Promise<string[]> {
+    const extended = await Promise.all(jobIds.map((id, at) => this.extendLock(id, tokens[at]!, duration)));
+    return jobIds.filter((_, at) => extended[at] === 0);
+  }
+
+  async moveStalledJobsToWait(): Promise<string[]> {
+    return (await (await this.#pullerUnlessInterrupted())?.requeueStalled()) ?? [];
+  }
+
+  // Changing one job
+
+  /** `name` is that of the operation on Redis. Resolves with whether the command had an effect. */
+  async #change(name: string, jobId: string, command: ExtendedCommand, state?: string): Promise<boolean> {
+    return checkStatus((await (await this.#queue()).send(command)).status, { command: name, jobId, state });
+  }
+
+  async retryFinishedJob(...[{ id, opts }, state, options]: Args<"retryFinishedJob">): Promise<void> {
+    const resets = { resetsAttempts: options?.resetAttemptsMade === true, resetsStarts: options?.resetAttemptsStarted === true };
+    await this.#change("reprocessJob", id!, { ...toRequeue(id!, state), isLifo: Boolean(opts.lifo), ...resets }, state);
+  }
+
+  async promote(jobId: string): Promise<void> {
+    const { status } = await (await this.#queue()).send(toRequeue(jobId, "delayed"));
+    checkStatus(status === "missing" ? "wrongState" : status, { command: "promote", jobId, state: "delayed" });
+  }
+
+  async updateData(...[{ id }, data]: Args<"updateData">): Promise<void> {
+    const payload = json.toText(JSON.stringify(data), "data", limits.JOB_PAYLOAD_BYTES_MAX);
+    await this.#change("updateData", id!, { kind: "setData", id: toIdBytes(id!), payload });
+  }
+
+  async changeDelay(jobId: string, delay: number): Promise<void> {
+    const timing = { nowMs: processClock.wallNow(), delayMs: json.toDelay(delay, "delay") };
+    await this.#change("changeDelay", jobId, { kind: "setDelay", id: toIdBytes(jobId), ...timing }, "delayed");
+  }
+
+  async changePriority(jobId: string, priority?: number, lifo?: boolean): Promise<void> {
+    const position = { priority: json.toPriority(priority), isLifo: Boolean(lifo) };
+    await this.#change("changePriority", jobId, { kind: "setPriority", id: toIdBytes(jobId), ...position });
+  }
+
+  async updateProgress(...[jobId, progress]: Args<"updateProgress">): Promise<void> {
+    const value = json.toText(JSON.stringify(progress), "progress", limits.JOB_TEXT_BYTES_MAX);
+    await this.#annotate("updateProgress", jobId, { kind: "setProgress", id: toIdBytes(jobId), value });
+  }
+
+  async addLog(jobId: string, row: string, keepLogs?: number): Promise<number> {
+    const text = json.toText(String(row), "logRow", limits.JOB_ERROR_BYTES_MAX);
+    const maxRows = toMaxRows(keepLogs, Number.POSITIVE_INFINITY);
+    return await this.#annotate("addLog", jobId, { kind: "log", id: toIdBytes(jobId), rows: [{ text }], maxRows });
+  }
+
+  /** A full queue must not fail the jobs that drain it. */
+  async #annotate(name: string, jobId: string, command: ExtendedCommand): Promise<number> {
+    const queue = await this.#queue();
+    const { status, number } = await queue.send(command);
+    if (status === "noSpace") queue.warn("has dropped a job's progress or log row, because it is out of space");
+    else checkStatus(status, { command: name, jobId });
+    return number;
+  }
+
+  async clearLogs(jobId: string, keepLogs?: number): Promise<void> {
+    await (await this.#queue()).send({ kind: "log", id: toIdBytes(jobId), rows: [], maxRows: toMaxRows(keepLogs, 0) });
+  }
+
+  async remove(jobId: string, removeChildren: boolean): Promise<number> {
+    return Number(await removal.removeJob(await this.#queue(), jobId, removeChildren));
+  }
+
+  async removeUnprocessedChildren(jobId: string): Promise<void> {
+    await removal.removeUnprocessedChildren(await this.#queue(), jobId);
+  }
+
+  async removeChildDependency(jobId: string, parentKey: string): Promise<boolean> {
+    const { status } = await (await this.#queue()).send({ kind: "detachChild", id: toIdBytes(jobId) });
+    return checkStatus(status, { command: "removeChildDependency", jobId, parentKey });
+  }
+
+  async removeDeduplicationKey(deduplicationId: string, jobId?: string): Promise<number> {
+    const id = jobId === undefined ? NO_BYTES : toIdBytes(jobId);
+    const { status } = await (await this.#queue()).send({ kind: "removeKey", id, key: json.toKeyName(deduplicationId) });
+    return Number(status === "done");
+  }
+
+  deleteDeduplicationKey(deduplicationId: string): Promise<number> {
+    return this.removeDeduplicationKey(deduplicationId);
+  }
+
+  // Changing the queue
+
+  async retryFinishedJobs(
+    state = "failed",
+    count: number = REQUEUE_JOBS_DEFAULT,
+    timestamp: number = processClock.wallNow(),
+  ): Promise<number> {
+    return Number(await removal.requeueJobs(await this.#queue(), state, count, timestamp));
+  }
+
+  promoteJobs(count?: number): Promise<number> {
+    return this.retryFinishedJobs("delayed", count, Number.POSITIVE_INFINITY);
+  }
+
+  async pause(isPaused: boolean): Promise<void> {
+    const queue = await this.#queue();
+    const configured = queue.calls.run({ kind: "configure", settings: { paused: Number(isPaused) } });
+    await Promise.all([configured, queue.publish({ event: isPaused ? "paused" : "resumed" })]);
+  }
+
+  async drain(includesDelayed: boolean): Promise<void> {
+    await removal.drain(await this.#queue(), includesDelayed);
+  }
+
+  async cleanJobsByState(state: string, timestamp: number, limit = 0): Promise<string[]> {
+    return await removal.clean(await this.#queue(), state, timestamp, limit);
+  }
+
+  async obliterate(...[{ force }]: Args<"obliterate">): Promise<number> {
+    await removal.obliterate(await this.#queue(), force);
+    return 0;
+  }
+
+  /** A job's record is its position in a list, so none can be orphaned. */
+  async removeOrphanedJobs(): Promise<number> {
+    return 0;
+  }
+
+  /** Only old versions on Redis had that key. */
+  async removeDeprecatedPriorityKey(): Promise<number> {
+    return 0;
+  }
+
+  async setRateLimit(expireTimeMs: number): Promise<void> {
+    await (await this.#queue()).send({ kind: "setLimiter", forMs: json.toDelay(expireTimeMs, "expireTimeMs") });
+  }
+
+  async removeRateLimitKey(): Promise<number> {
+    return Number((await (await this.#queue()).send({ kind: "setLimiter", forMs: 0 })).number > 0);
+  }
+
+  // Schedulers
+
+  async addJobScheduler(...args: Args<"addJobScheduler">): Result<"addJobScheduler"> {
+    return await schedulers.upsertScheduler(await this.#queue(), ...args);
+  }
+
+  async updateJobSchedulerNextMillis(...args: Args<"updateJobSchedulerNextMillis">): Promise<string | null> {
+    return await schedulers.advanceScheduler(await this.#queue(), ...args);
+  }
+
+  /** Resolves with 0 if it existed. */
+  async removeJobScheduler(id: string): Promise<number> {
+    return Number(!(await schedulers.removeScheduler(await this.#queue(), id)));
+  }
+
+  async getJobScheduler(id: string): Result<"getJobScheduler"> {
+    const scheduler = await schedulers.readScheduler(await this.#queue(), id);
+    return scheduler === undefined
+      ? [null, null]
+      : [Object.entries(schedulers.toFields(scheduler)).flat(), String(scheduler.next)];
+  }
+
+  async isJobScheduler(id: string): Promise<boolean> {
+    return (await schedulers.readScheduler(await this.#queue(), id)) !== undefined;
+  }
+
+  async getJobSchedulerData(id: string): Promise<Record<string, string>> {
+    const scheduler = await schedulers.readScheduler(await this.#queue(), id);
+    return scheduler === undefined ? {} : schedulers.toFields(scheduler);
+  }
+
+  async getJobSchedulersRange(start: number, end: number, isAscending: boolean): Promise<string[]> {
+    return await schedulers.listSchedulers(await this.#queue(), start, end, isAscending);
+  }
+
+  async getJobSchedulersCount(): Promise<number> {
+    return await schedulers.countSchedulers(await this.#queue());
+  }
+
+  // Reading jobs
+
+  async getJobData(jobId: string): Promise<JobJson | undefined> {
+    const found = await (await this.#queue()).getJob(jobId);
+    return found && json.toJobJson(found);
+  }
+
+  async getState(jobId: string): Result<"getState"> {
+    const found = await (await this.#queue()).getJob(jobId);
+    return found === undefined ? "unknown" : ranges.stateOf(found.record);
+  }
+
+  async isJobInState(state: string, jobId: string): Promise<boolean> {
+    if (state !== "paused" && ranges.rangesOf(state).length === 0) throw new Error(`Unknown job state: ${state}`);
+    return (await this.getState(jobId)) === (state === "wait" ? "waiting" : state);
+  }
+
+  async isFinished(jobId: string, wantsValue?: boolean): Result<"isFinished"> {
+    const found = await (await this.#queue()).getJob(jobId);
+    const state = found && ranges.stateOf(found.record);
+    let result: [number, string] = [0, ""];
+    if (found === undefined) result = [-1, `Missing key for job ${this.toKey(jobId)}. isFinished`];
+    else if (state === "completed") result = [1, json.textOf(found.record.result) ?? "null"];
+    else if (state === "failed") result = [2, json.failedReasonOf(found.record) ?? ""];
+    return wantsValue === true ? result : result[0];
+  }
+
+  async getJobLogs(jobId: string, start: number, end: number, isAscending: boolean): Result<"getJobLogs"> {
+    const found = await (await this.#queue()).getJob(jobId);
+    const rows = decodeLogs(found?.record.extension?.logs ?? NO_BYTES).map((row) => json.textOf(row) ?? "");
+    return { logs: ranges.sliceOf(isAscending ? rows : rows.toReversed(), start, end), count: rows.length };
+  }
+
+  async getDeduplicationJobId(deduplicationId: string): Promise<string | null> {
+    const key = mapKey(json.toKeyName(deduplicationId));
+    const { id } = await (await this.#queue()).calls.lookUp({ kind: "deduplicationKey", key });
+    return id === undefined ? null : decodeId(mapKeyToBytes(id));
+  }
+
+  async getCounts(types: string[], dueBefore?: number): Promise<number[]> {
+    const rangesOf = (type: string): ReturnType<typeof ranges.rangesOf> =>
+      type !== "delayed" || dueBefore === undefined ? ranges.rangesOf(type) : dueBefore > 0 ? [[DELAYED, 0, dueBefore - 1]] : [];
+    const counts = await ranges.countRanges(await this.#queue(), types.map(rangesOf));
+    return types.includes("repeat") ? counts.with(types.indexOf("repeat"), await this.getJobSchedulersCount()) : counts;
+  }
+
+  async getCountsPerPriority(priorities: number[]): Promise<number[]> {
+    return await ranges.countRanges(await this.#queue(), priorities.map(Number).map(ranges.rangesOfPriority));
+  }
+
+  async getRanges(types: string[], start = 0, end = 1, isAscending = false): Result<"getRanges"> {
+    const queue = await this.#queue();
+    // BullMQ pairs the results with its types after it has dropped those that it does not know.
+    const known = types.filter((type) => type === "repeat" || ranges.rangesOf(type).length > 0);
+    return (await Promise.all(known.map((type) => ranges.listIds(queue, type, start, end, isAscending)))) as [string][];
+  }
+
+  async getDependencyCounts(jobId: string, types: string[]): Promise<number[]> {
+    return await dependencies.countDependencies(await this.#queue(), jobId, types);
+  }
+
+  async getDependencies(...[jobId, options]: Args<"getDependencies">): Result<"getDependencies"> {
+    return await dependencies.getDependencies(await this.#queue(), jobId, options ?? {});
+  }
+
+  async getProcessedChildrenValues(jobId: string): Promise<Record<string, string>> {
+    const found = await dependencies.listDependencies(await this.#queue(), jobId, "completed");
+    return dependencies.byKey(found.dependencies, dependencies.resultOf);
+  }
+
+  async getIgnoredChildrenFailures(jobId: string): Promise<Record<string, string>> {
+    const found = await dependencies.listDependencies(await this.#queue(), jobId, "ignored");
+    return dependencies.byKey(found.dependencies, dependencies.failureOf);
+  }
+
+  async paginate(...args: Args<"paginate">): Result<"paginate"> {
+    return await dependencies.paginate(await this.#queue(), ...args);
+  }
+
+  // Reading the queue
+
+  async isMaxed(): Promise<boolean> {
+    const { calls } = await this.#queue();
+    const [{ globalConcurrency }, { active }] = await Promise.all([calls.settings(), calls.counts()]);
+    return active >= globalConcurrency;
+  }
+
+  /** Without any limit, it resolves with -2 like Redis's PTTL if no window is open. */
+  async getRateLimitTtl(maxJobs?: number): Promise<number> {
+    const { calls } = await this.#queue();
+    const [{ rateMax }, { count, ttlMs }] = await Promise.all([calls.settings(), calls.lookUp({ kind: "claimLimiter" })]);
+    const max = maxJobs || rateMax;
+    if (max === Number.POSITIVE_INFINITY) return ttlMs > 0 ? ttlMs : -2;
+    return count >= max ? ttlMs : 0;
+  }
+
+  async getMetrics(type: string, start = 0, end = -1): Result<"getMetrics"> {
+    return await readMetrics(await this.#queue(), type, start, end);
+  }
+
+  /** Imitates Redis's CLIENT LIST, with all workers of the queue, and the QueueEvents of this process. */
+  async getClientList(): Promise<string[]> {
+    const { calls } = await this.#queue();
+    const lines = [...this.#shared.listeners.values()].map((name) => `addr=${workerOwner()} name=${name}`);
+    for (let from: string | undefined = ""; from !== undefined;) {
+      const page: Awaited<ReturnType<typeof calls.list<"workers">>> = await calls.list(
+        { kind: "workers", from, limit: limits.JOB_PAGE_JOBS_MAX },
+        {},
+      );
+      for (const { name: id, info } of page.items.filter(({ state }) => state === "running")) {
+        const { owner, name } = Object(decodeJson(mapKeyToBytes(info))) as { readonly owner?: string; readonly name?: string };
+        lines.push(`id=${id} addr=${owner} name=${this.clientName(name === undefined ? "" : `:w:${name}`)}`);
+      }
+      from = page.next;
+    }
+    return [lines.join("\n")];
+  }
+
+  setQueueMeta(values: Readonly<Record<string, string | number | undefined>>): Promise<number> {
+    const changed = this.#metadataChanged.then(async () => await changeMetadata(await this.#queue(), values));
+    this.#metadataChanged = changed.catch(() => {});
+    return changed;
+  }
+
+  removeQueueMetaFields(fields: string[]): Promise<number> {
+    return this.setQueueMeta(Object.fromEntries(fields.map((field) => [field, undefined])));
+  }
+
+  async getQueueMeta(): Promise<Record<string, string>> {
+    await this.#metadataChanged;
+    return await readMetadata(await this.#queue());
+  }
+
+  async getQueueMetaFields(fields: string[]): Promise<(string | null)[]> {
+    const metadata = await this.getQueueMeta();
+    return fields.map((field) => metadata[field] ?? null);
+  }
+
+  async getQueueMetaField(field: string): Promise<string | null> {
+    return (await this.getQueueMeta())[field] ?? null;
+  }
+
+  async hasQueueMetaField(field: string): Promise<boolean> {
+    return (await this.getQueueMetaField(field)) !== null;
+  }
+
+  // Events
+
+  async readEvents(id: string, blockTimeout: number): Result<"readEvents"> {
+    const closed = this.#closed;
+    try {
+      const queue = await closed.race(Promise.resolve(this.#queue()));
+      const entries = await this.#events.read(queue, id, blockTimeout > 0 ? blockTimeout : Number.POSITIVE_INFINITY, closed);
+      if (entries.length > 0) return [[this.toKey("events"), entries]];
+    } catch (error) {
+      // Nothing follows the end of the client, and BullMQ would report it every five seconds.
+      if (this.#opened?.queue.context.scope.isClosed === true) await closed.wait();
+      if (!closed.isCancelled()) throw error;
+    }
+    return null as never;
+  }
+
+  /** Resolves with the queue's last position, which is not before the event's. */
+  async publishEvent(fields: Record<string, string | number>): Promise<string> {
+    const queue = await this.#queue();
+    await queue.publish(fields);
+    return (await queue.calls.readEvents(undefined, {})).position.join("-");
+  }
+
+  async trimEvents(maxLength: number): Promise<number> {
+    const queue = await this.#queue();
+    const before = await queue.calls.readEvents(undefined, {});
+    await queue.send({ kind: "trimEvents", maxCount: toMaxRows(maxLength, 0) });
+    return Math.max(0, before.count - (await queue.calls.readEvents(undefined, {})).count);
+  }
+}
+
+function toRequeue(jobId: string, state: string): ExtendedCommand & { readonly kind: "requeue" } {
+  const defaults = { isLifo: false, resetsAttempts: false, resetsStarts: false };
+  return { kind: "requeue", id: toIdBytes(jobId), lists: ranges.toListMask(state), nowMs: processClock.wallNow(), ...defaults };
+}
+
+function toMaxRows(count: number | undefined, otherwise: number): number {
+  return count! >= 1 ? Math.min(Math.floor(count!), Number.MAX_SAFE_INTEGER) : otherwise;
+}

@@ -1,0 +1,202 @@
+/** Converts between BullMQ's description of a job and our commands and records. */
+import type { JobJson, JobsOptions, ParentKeys } from "bullmq";
+import { checkNumber } from "../../../../client/validation.ts";
+import { WALL_MS_MAX } from "../../../../core/limits.ts";
+import { invalidArgument } from "../../../../errors.ts";
+import { decodeJson } from "../../../../host/text.ts";
+import { decodeId, decodeName, decodeValue, encodeValue, NO_BYTES } from "../../client/job-codec.ts";
+import { QUEUE_STALLS_MAX_DEFAULT } from "../../client/producer.ts";
+import { BULLMQ_KEY_MODE, KEY_RULES, type AddJobCommand, type FailurePolicy } from "../../commands/extended-commands.ts";
+import * as limits from "../../limits.ts";
+import type { FoundJob } from "../../state/queue-lookups.ts";
+import { CANCELED, COMPLETED, decodeErrors, listOf, type JobRecord } from "../../state/queue-records.ts";
+import { formatJobKey, fromReference, toIdBytes, toReference } from "./job-keys.ts";
+
+/** BullMQ's flag for each policy but "wait". */
+const POLICY_FLAGS = { failParent: "fpof", ignore: "idof", detach: "rdof", continue: "cpof" } as const;
+const POLICIES = Object.keys(POLICY_FLAGS) as readonly (keyof typeof POLICY_FLAGS)[];
+/** Any name of this many characters fits into a job's options. */
+const SHORT_NAME_LENGTH = Math.floor((limits.JOB_NAME_BYTES_MAX - 2) / 6);
+export const CANCELED_REASON = "the job has been canceled";
+
+/** BullMQ's options, and the job's name if that is too long for ours. */
+type Metadata = JobsOptions & { fullName?: string };
+
+/** Most jobs have the name and the options of the one before. */
+let lastMetadata = { json: "", bytes: NO_BYTES };
+let lastName = { name: "", options: NO_BYTES, isCut: false };
+
+/** What BullMQ expects: the job, its ID, for how long the rate limit holds, and when a delayed job is due. */
+export type NextJob = [] | [job: JobJson | null, id: string | 0, limitedMs: number, dueAt: 0];
+
+export type NewJobJson = Pick<JobJson, "name" | "data" | "opts" | "timestamp" | "parent" | "repeatJobKey" | "deduplicationId">;
+
+/** Throws INVALID_ARGUMENT. */
+export function toAddCommand(namespace: string, job: NewJobJson, jobId: string | undefined): AddJobCommand {
+  const { opts, parent, repeatJobKey, deduplicationId } = job;
+  const { options, isCut } = encodeName(job.name);
+  const extras = repeatJobKey === undefined && !isCut ? undefined : { repeatJobKey, fullName: isCut ? job.name : undefined };
+  const rules = deduplicationId === undefined ? undefined : opts.deduplication;
+  return {
+    kind: "addJob",
+    settings: undefined,
+    id: jobId === undefined || jobId === "" ? NO_BYTES : toIdBytes(jobId),
+    key: deduplicationId === undefined ? NO_BYTES : toKeyName(deduplicationId),
+    keyWindowMs: toDelay(rules?.ttl, "deduplication.ttl"),
+    keyRules: rules === undefined ? 0 : toKeyRules(rules),
+    nowMs: toTime(job.timestamp),
+    delayMs: toDelay(opts.delay, "delay"),
+    isLifo: Boolean(opts.lifo),
+    waitsForChildren: false,
+    parent: parent === undefined ? NO_BYTES : toReference(namespace, { queue: parent.queueKey, id: parent.id! }),
+    ifFailed: toPolicy(parent),
+    isParentNew: false,
+    metadata: encodeMetadata(JSON.stringify(extras === undefined ? opts : { ...opts, ...extras })),
+    group: NO_BYTES,
+    options,
+    payload: toText(job.data, "data", limits.JOB_PAYLOAD_BYTES_MAX),
+    priority: toPriority(opts.priority),
+    maxAttempts: Math.min(Math.max(1, Math.ceil(opts.attempts ?? 1) || 1), 0xffff_ffff),
+    // BullMQ's workers apply their own maxStalledCount.
+    maxStalls: QUEUE_STALLS_MAX_DEFAULT,
+  };
+}
+
+function encodeName(name: string): typeof lastName {
+  if (name === lastName.name) return lastName;
+  const isCut = typeof name === "string" && encodeValue(name).length > limits.JOB_NAME_BYTES_MAX;
+  return (lastName = { name, options: encodeValue({ name: isCut ? name.slice(0, SHORT_NAME_LENGTH) : name }), isCut });
+}
+
+function encodeMetadata(json: string): Uint8Array {
+  if (json !== lastMetadata.json) lastMetadata = { json, bytes: toText(json, "opts", limits.JOB_METADATA_BYTES_MAX) };
+  return lastMetadata.bytes;
+}
+
+function toKeyRules(options: NonNullable<JobsOptions["deduplication"]>): number {
+  const names = Object.keys(KEY_RULES) as (keyof typeof KEY_RULES)[];
+  return names.reduce((rules, name) => (options[name] ? rules | KEY_RULES[name] : rules), 0);
+}
+
+function toPolicy(parent: ParentKeys | undefined): FailurePolicy {
+  return (parent && POLICIES.find((policy) => parent[POLICY_FLAGS[policy]])) ?? "wait";
+}
+
+export function toKeyName(deduplicationId: string): Uint8Array {
+  const id = toText(String(deduplicationId), "deduplication.id", limits.JOB_KEY_BYTES_MAX - 1);
+  return Buffer.concat([Uint8Array.of(BULLMQ_KEY_MODE), id]);
+}
+
+export function toText(text: string | undefined, argument: string, maxBytes: number): Uint8Array {
+  const bytes = text === undefined ? NO_BYTES : Buffer.from(text);
+  if (bytes.length <= maxBytes) return bytes;
+  throw invalidArgument(argument, `may take ${maxBytes} bytes, got ${bytes.length}: store large values elsewhere`);
+}
+
+/** As in BullMQ, what is not a positive number is no delay. */
+export function toDelay(delayMs: number | undefined, argument: string): number {
+  if (!(delayMs! > 0)) return 0;
+  checkNumber(Number(delayMs), argument, limits.JOB_DELAY_RANGE);
+  return Math.ceil(delayMs!);
+}
+
+export function toPriority(priority: number | undefined): number {
+  if (!priority) return 0;
+  checkNumber(priority, "priority", { min: 0, max: limits.JOB_PRIORITY_MAX });
+  return priority;
+}
+
+export function toTime(timestamp: number): number {
+  const timeMs = Math.floor(Number(timestamp));
+  checkNumber(timeMs, "timestamp", { min: 0, max: WALL_MS_MAX });
+  return timeMs;
+}
+
+/** An error must always be recorded, so a long message is cut, and the oldest stack traces are dropped. */
+export function toErrorFields(
+  fields: Readonly<Record<string, unknown>> | undefined,
+  owner: string,
+): { readonly value: Uint8Array; readonly stack: Uint8Array } {
+  if (fields === undefined) return { value: NO_BYTES, stack: NO_BYTES };
+  const { failedReason, stacktrace } = fields;
+  const encode = (message: string): Uint8Array => encodeValue({ name: "Error", message, owner });
+  const reason = typeof failedReason === "string" ? failedReason : (JSON.stringify(failedReason) ?? "");
+  let value = encode(reason);
+  for (let length = reason.length; value.length > limits.JOB_ERROR_BYTES_MAX;)
+    value = encode(`${reason.slice(0, (length = Math.min(length >> 1, limits.JOB_ERROR_BYTES_MAX)))}...`);
+  let stack: Uint8Array = Buffer.from(typeof stacktrace === "string" ? stacktrace : "");
+  if (stack.length <= limits.JOB_TEXT_BYTES_MAX) return { value, stack };
+  let stacks = (JSON.parse(stacktrace as string) as unknown[]).map((each) =>
+    String(each).slice(0, limits.JOB_TEXT_BYTES_MAX / 8),
+  );
+  while ((stack = encodeValue(stacks)).length > limits.JOB_TEXT_BYTES_MAX) stacks = stacks.slice(1);
+  return { value, stack };
+}
+
+/** Returns the message of a stored error. A stall has none. */
+export function reasonOf(cause: Uint8Array): string | undefined {
+  const { message } = (cause.length === 0 ? {} : Object(decodeJson(cause))) as { readonly message?: unknown };
+  return typeof message === "string" ? message : undefined;
+}
+
+export function nameOf(options: Uint8Array): string {
+  const { name } = (options.length === 0 ? {} : Object(decodeJson(options))) as { readonly name?: unknown };
+  return typeof name === "string" ? name : "";
+}
+
+export function textOf(bytes: Uint8Array): string | undefined {
+  return bytes.length === 0 ? undefined : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();
+}
+
+/** A job of our own API has no metadata, and gets the options that BullMQ's workers need. */
+export function toJobJson({ id, record, payload }: Omit<FoundJob, "version">): JobJson {
+  const { extension } = record;
+  const metadata = extension?.metadata.length ? (decodeJson(extension.metadata) as Metadata | undefined) : undefined;
+  const opts = metadata ?? { attempts: record.maxAttempts };
+  const name = metadata?.fullName ?? nameOf(record.options);
+  if (metadata?.fullName !== undefined) delete metadata.fullName;
+  const job = {
+    id: decodeId(id),
+    name,
+    data: textOf(payload) ?? "{}",
+    opts,
+    progress: (record.progress.length === 0 ? undefined : decodeValue(record.progress)?.value) ?? 0,
+    delay: extension?.delayMs ?? 0,
+    priority: record.priority,
+    timestamp: record.addedAt,
+    attemptsStarted: extension?.attemptsStarted ?? record.attemptsMade,
+    attemptsMade: record.attemptsMade,
+    stalledCounter: record.stalls,
+    finishedOn: record.finishedAt || undefined,
+    processedOn: record.startedAt || undefined,
+    repeatJobKey: metadata?.repeatJobKey,
+    deduplicationId: metadata?.deduplication?.id,
+    failedReason: failedReasonOf(record),
+    stacktrace: stackTracesOf(record),
+    returnvalue: textOf(record.result) ?? (listOf(record) === COMPLETED ? "null" : undefined),
+    processedBy: extension && decodeName(extension.workerName),
+  } as JobJson;
+  if (extension === undefined) return job;
+  const parent = fromReference(extension.parent);
+  const failedChild = fromReference(extension.failedChild);
+  if (failedChild !== undefined) job.deferredFailure = `child ${formatJobKey(failedChild)} failed`;
+  if (parent === undefined) return job;
+  job.parentKey = formatJobKey(parent);
+  job.parent = { id: parent.id, queueKey: parent.queue };
+  if (extension.ifFailed !== "wait") job.parent[POLICY_FLAGS[extension.ifFailed]] = true;
+  return job;
+}
+
+export function failedReasonOf(record: JobRecord): string | undefined {
+  if (listOf(record) === CANCELED) return CANCELED_REASON;
+  if (record.errors.length === 0) return undefined;
+  return decodeErrors(record.errors)
+    .map(({ cause }) => reasonOf(cause))
+    .findLast((reason) => reason !== undefined);
+}
+
+/** Our own workers store one stack trace, and BullMQ's an array. */
+function stackTracesOf({ stack }: JobRecord): string | undefined {
+  const text = textOf(stack);
+  return text?.startsWith('"') === true ? `[${text}]` : text;
+}

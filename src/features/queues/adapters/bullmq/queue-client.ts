@@ -1,0 +1,108 @@
+/** Sends the commands and lookups of one of BullMQ's queues. */
+import type { Client } from "../../../../client/client.ts";
+import type { CallOptions } from "../../../../client/common-types.ts";
+import type { LookupOptions } from "../../../../client/internal-calls.ts";
+import { scopeOf, type Scope } from "../../../../client/scope/scope.ts";
+import { EngineError } from "../../../../errors.ts";
+import type { Cancellation } from "../../../../host/cancellation.ts";
+import type { Clock } from "../../../../host/clock.ts";
+import { LogRateLimiter } from "../../../../host/log-rate-limiter.ts";
+import { createNodeClock } from "../../../../host/node-clock.ts";
+import { emitProcessWarning } from "../../../../host/node-process.ts";
+import { QueueCalls } from "../../client/queue-calls.ts";
+import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "../../client/queue-context.ts";
+import type { ExtendedCommand, Outcome } from "../../commands/extended-commands.ts";
+import { JOB_ID_BYTES_MAX, JOB_TEXT_BYTES_MAX, QUEUE_WAIT_MS } from "../../limits.ts";
+import { modeOf } from "../../state/deduplication-keys.ts";
+import type { FoundJob } from "../../state/queue-lookups.ts";
+import { BLOCKED, isWaitingForChildren, listOf } from "../../state/queue-records.ts";
+import { toText } from "./job-json.ts";
+import { toQueueName } from "./job-keys.ts";
+
+/** Interval at which a wait in a test cluster polls. A long poll would make its virtual time race ahead of BullMQ's timers. */
+const TEST_CLUSTER_POLL_MS = 5;
+/** The number of commands that a call on many jobs has in flight. */
+export const BULK_COMMANDS_MAX = 1_000;
+
+/** The process's own clock, by which BullMQ measures delays even beside a test cluster. */
+export const processClock: Clock = createNodeClock();
+const warnings = new LogRateLimiter();
+
+export class QueueClient {
+  /** As the caller sees it. A test cluster wraps that one, and advances its time while one of its calls is pending. */
+  readonly client: Client;
+  readonly qualifiedName: string;
+  readonly context: QueueContext;
+  readonly calls: QueueCalls;
+  /** The prefix of the keys that hold the queue's schedulers, metrics and metadata. */
+  readonly keys: string;
+  readonly options: CallOptions;
+  readonly #callerScope: Scope;
+
+  /** Throws INVALID_ARGUMENT. */
+  constructor(client: Client, qualifiedName: string, options: CallOptions = {}) {
+    this.client = client;
+    this.qualifiedName = qualifiedName;
+    this.options = options;
+    this.#callerScope = scopeOf(client);
+    this.context = createQueueContext(scopeOf(this.#callerScope.client), toQueueName(qualifiedName), {});
+    this.calls = new QueueCalls(this.#callerScope.internalCalls, this.context.key);
+    this.keys = this.context.prefix + BULLMQ_KEYS;
+  }
+
+  get namespace(): string {
+    return this.context.scope.namespace;
+  }
+
+  sibling(qualifiedName: string): QueueClient {
+    return qualifiedName === this.qualifiedName ? this : new QueueClient(this.client, qualifiedName, this.options);
+  }
+
+  async send(command: ExtendedCommand): Promise<Outcome> {
+    for (;;) {
+      try {
+        return await this.calls.runExtended(command, this.options);
+      } catch (error) {
+        // Each entry admits its first commands, so this makes progress.
+        if (!EngineError.is(error, "OVERLOADED") || error.details.limit !== "entryBytes") throw error;
+      }
+    }
+  }
+
+  async publish(fields: Readonly<Record<string, unknown>>): Promise<void> {
+    const flat = Object.entries(fields).flatMap(([name, value]) => [name, String(value ?? "")]);
+    await this.send({ kind: "publish", value: toText(JSON.stringify(flat), "event", JOB_TEXT_BYTES_MAX) });
+  }
+
+  /** An ID that no job can have is not found. Nor is a job that waits for the one that holds its deduplication key. */
+  async getJob(id: string): Promise<FoundJob | undefined> {
+    const bytes = Buffer.from(String(id));
+    if (bytes.length === 0 || bytes.length > JOB_ID_BYTES_MAX) return undefined;
+    const found = await this.calls.getJob(bytes, this.options);
+    const isBlocked = found !== undefined && listOf(found.record) === BLOCKED && !isWaitingForChildren(found.record);
+    return isBlocked && modeOf(found.record.key) === "bullmq" ? undefined : found;
+  }
+
+  /** Makes a lookup that may wait for up to `waitMs`. Rejects with the reason of `stop`. */
+  async poll<T>(lookUp: (options: LookupOptions) => Promise<T>, waitMs: number, stop: Cancellation): Promise<T> {
+    if (this.#callerScope === this.context.scope)
+      return await stop.race(lookUp({ waitMs: Math.ceil(Math.min(waitMs, QUEUE_WAIT_MS)), signal: stop.signal }));
+    await stop.sleep(processClock, TEST_CLUSTER_POLL_MS);
+    return await stop.race(lookUp({}));
+  }
+
+  /** Waits for background work, for which a test cluster must advance its time. */
+  awaitWork(work: Promise<void>): Promise<void> {
+    return this.#callerScope.awaitClose(work);
+  }
+
+  /** Reports what must not fail a job, but must not go unnoticed either. */
+  warn(event: string): void {
+    const message = `queue ${this.context.name} ${event}`;
+    const { log } = this.context.scope.host;
+    const count = warnings.record(message, processClock.now());
+    if (count === 0) return;
+    if (log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+    else log({ level: "warn", message, fields: { count } });
+  }
+}

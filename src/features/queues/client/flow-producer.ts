@@ -1,0 +1,98 @@
+/** Adds a tree of jobs in one transaction. */
+import type { CallOptions } from "../../../client/common-types.ts";
+import type { Primitives } from "../../../client/primitives.ts";
+import type { JobOp } from "../../../client/transaction.ts";
+import { mapKey } from "../../../core/bytes.ts";
+import { TXN_OPS_CEILING } from "../../../core/limits.ts";
+import { EngineError, invalidArgument } from "../../../errors.ts";
+import type { AddJobCommand } from "../commands/extended-commands.ts";
+import { encodeJobReference } from "../commands/job-reference.ts";
+import { checkChoice, checkOptions, describeValue } from "../../../client/validation.ts";
+import type { AddOptions, FlowChild, FlowJob } from "../api.ts";
+import { decodeId, NO_BYTES } from "./job-codec.ts";
+import type { PreparedJob } from "./producer.ts";
+import type { QueueContext } from "./queue-context.ts";
+import { POLICY_OPTIONS } from "./queue-options.ts";
+import type { QueueCalls } from "./queue-calls.ts";
+
+const KNOWN_ROOT: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "data", "id", "name", "delayMs", "group", "children"]);
+const KNOWN_CHILD: ReadonlySet<string> = new Set([...KNOWN_ROOT, "queue", "ifFailed"]);
+/** The fields of "addJob" that only BullMQ uses. */
+const PLAIN_JOB = { kind: "addJob", metadata: NO_BYTES, nowMs: 0, keyRules: 0, isLifo: false } as const;
+
+/** The part of JobQueue that a flow needs. */
+interface FlowQueue {
+  prepareFlowJob(data: unknown, options: AddOptions): PreparedJob & { readonly context: QueueContext };
+}
+
+interface PendingJob {
+  readonly job: FlowChild;
+  /** The defaults that it takes from its parent. */
+  readonly queue: FlowQueue;
+  readonly id: string | undefined;
+  readonly parent: Uint8Array;
+  readonly mayExist: boolean;
+}
+
+export interface FlowEntry {
+  readonly calls: QueueCalls;
+  readonly command: AddJobCommand;
+  /** Whether the caller has chosen its ID. A job with that ID may have completed already. */
+  readonly mayExist: boolean;
+}
+
+/** A parent must precede its children. Resolves with the ID of each job, or of the one that has made it unnecessary. */
+export async function addAtomically(client: Primitives, entries: readonly FlowEntry[], options: CallOptions): Promise<string[]> {
+  const unsureParents = new Set(entries.filter(({ mayExist }) => mayExist).map(({ command }) => mapKey(command.parent)));
+  const adds = entries.map(({ calls, command }) => calls.toOp(decodeId(command.id), command));
+  const releases = entries.flatMap(({ calls, command: { id, waitsForChildren } }): JobOp[] =>
+    waitsForChildren && unsureParents.has(mapKey(encodeJobReference(calls.key, id)))
+      ? [calls.toOp(decodeId(id), { kind: "releaseParent", id })]
+      : [],
+  );
+  const advice = "add a parent with fewer or smaller children at a time";
+  if (adds.length + releases.length > TXN_OPS_CEILING)
+    throw invalidArgument("flow", `may have about ${TXN_OPS_CEILING} jobs, got ${adds.length}: ${advice}`);
+  await entries[0]!.calls.requireExtendedCommands(options);
+  try {
+    const { results } = await client.txn({ success: [...adds, ...releases] }, options);
+    return results.slice(0, adds.length).map(({ id }) => id);
+  } catch (error) {
+    if (!EngineError.is(error, "INVALID_ARGUMENT") || error.details.argument !== "value") throw error;
+    throw invalidArgument("flow", `is added with one request, and exceeds limits.maxRequestBytes: raise that, or ${advice}`);
+  }
+}
+
+/** Implements Queue.addFlow(). */
+export async function addFlow(root: FlowQueue, { scope }: QueueContext, flow: FlowJob, options: CallOptions): Promise<string> {
+  const pending: PendingJob[] = [{ job: flow, queue: root, id: undefined, parent: NO_BYTES, mayExist: false }];
+  const entries: FlowEntry[] = [];
+  const contexts = new Set<QueueContext>();
+  const validations: Promise<void>[] = [];
+  // The list grows while it is read. A flow that contains itself ends at the limit.
+  for (const { job, parent, ...defaults } of pending) {
+    if (entries.length > TXN_OPS_CEILING) break;
+    checkOptions(job ?? null, parent.length === 0 ? KNOWN_ROOT : KNOWN_CHILD, "flow");
+    const { data, children = [], queue: ownQueue, ifFailed = "failParent", ...addOptions } = job;
+    const queue = (ownQueue ?? defaults.queue) as FlowQueue;
+    checkChoice(ifFailed, "ifFailed", ["failParent", "ignore"]);
+    if (!Array.isArray(children as unknown))
+      throw invalidArgument("children", `must be an array, got ${describeValue(children)}`);
+    const prepared = queue?.prepareFlowJob?.(data, { ...addOptions, id: job.id ?? defaults.id });
+    if (prepared?.context.scope.internalCalls !== scope.internalCalls)
+      throw invalidArgument("queue", "must be a Queue of the same client, or of one of its namespaces");
+    const { id, command, validation, context } = prepared;
+    const mayExist = defaults.mayExist || job.id !== undefined;
+    const ties = { waitsForChildren: children.length > 0, parent, ifFailed, isParentNew: true };
+    entries.push({ calls: context.calls, command: { ...command, ...PLAIN_JOB, ...ties }, mayExist });
+    contexts.add(context);
+    if (validation !== undefined) validations.push(validation);
+    const reference = encodeJobReference(context.key, command.id);
+    for (const [at, child] of children.entries())
+      pending.push({ job: child, queue, id: `${id}.${at}`, parent: reference, mayExist });
+  }
+  await Promise.all(validations);
+  const [id] = await addAtomically(scope.client, entries, options);
+  for (const context of contexts) context.unsavedSettings = undefined;
+  return id!;
+}

@@ -1,0 +1,262 @@
+/** What BullMQ on d-engine promises beyond behaving as on Redis, which differential.interop.test.ts compares. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { FlowProducer, Queue, QueueEvents, Worker, type Processor, type WorkerOptions } from "bullmq";
+import { connect, Engine, type Client, type EngineOptions } from "d-engine";
+import { createBackendFactory } from "d-engine/bullmq";
+import { serve } from "d-engine/server";
+import { createTestCluster } from "d-engine/testing";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { waitUntil } from "./applications.ts";
+
+const OPTIONS = { connection: {} };
+const MIB = 1 << 20;
+
+/** Creates BullMQ's objects on one client, and closes everything in reverse order. */
+class Fixture {
+  readonly errors: Error[] = [];
+  readonly #closers: (() => unknown)[] = [];
+
+  constructor(context: TestContext) {
+    context.after(async () => {
+      for (const close of this.#closers.toReversed()) await close();
+    });
+  }
+
+  own<T extends { close(): unknown }>(resource: T): T {
+    this.#closers.push(() => resource.close());
+    return resource;
+  }
+
+  async open(options: Partial<EngineOptions> = {}): Promise<Engine> {
+    return this.own(await Engine.open({ dataDir: "memory:", thread: "inline", log: () => {}, ...options }));
+  }
+
+  on(client: Client | Promise<Client>) {
+    const factory = createBackendFactory(client);
+    const watched = <T extends { close(): unknown; on(event: "error", listener: (error: Error) => void): unknown }>(
+      made: T,
+    ): T => {
+      made.on("error", (error) => this.errors.push(error));
+      return this.own(made);
+    };
+    return {
+      queue: (name = "q") => watched(new Queue(name, OPTIONS, factory)),
+      events: (name = "q") => watched(new QueueEvents(name, OPTIONS, factory)),
+      flows: () => watched(new FlowProducer(OPTIONS, factory)),
+      worker: (processor: Processor | string | null, options: Partial<WorkerOptions> = {}) =>
+        watched(new Worker("q", processor, { ...OPTIONS, ...options }, factory)),
+    };
+  }
+}
+
+const CLIENTS: Readonly<Record<string, (fixture: Fixture) => Promise<Client>>> = {
+  "an engine": (fixture) => fixture.open(),
+  "a namespace": async (fixture) => (await fixture.open()).namespace("tenant/"),
+  "an attached process": async (fixture) => {
+    const options = { dataDir: temporaryDirectory(), thread: undefined };
+    await fixture.open(options);
+    return await fixture.open(options);
+  },
+  "connect()": async (fixture) => {
+    const server = fixture.own(await serve(await fixture.open(), { listen: "127.0.0.1:0" }));
+    return fixture.own(await connect({ endpoints: [...server.addresses] }));
+  },
+  "the test cluster": async (fixture) => fixture.own(await createTestCluster({ seed: 1 })).engine("n1"),
+};
+
+for (const [name, open] of Object.entries(CLIENTS)) {
+  test(`a flow with a delayed child runs on a promise of ${name}`, async (context) => {
+    const fixture = new Fixture(context);
+    const client = await open(fixture);
+    const bullmq = fixture.on(new Promise((resolve) => setImmediate(() => resolve(client))));
+    const events = bullmq.events();
+    bullmq.worker(async (job) => job.name + Object.values(await job.getChildrenValues()).join());
+    const children = [{ name: "child", queueName: "q", opts: { delay: 20 } }];
+    const { job } = await bullmq.flows().add({ name: "parent of ", queueName: "q", children });
+    assert.equal(await job.waitUntilFinished(events), "parent of child");
+    assert.deepEqual(fixture.errors, []);
+  });
+}
+
+test("a client that fails to open fails the calls, and what is no client is rejected at once", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(Promise.reject(new Error("the disk is full")));
+  bullmq.worker(async () => {});
+  await assert.rejects(bullmq.queue().add("job", {}), /the disk is full/);
+  assert.throws(() => createBackendFactory({ host: "localhost" } as never), { code: "INVALID_ARGUMENT" });
+});
+
+test("another major version of BullMQ is rejected", async (context) => {
+  const engine = await new Fixture(context).open();
+  const original = Object.getOwnPropertyDescriptor(Queue.prototype, "metaValues")!;
+  context.after(() => Object.defineProperty(Queue.prototype, "metaValues", original));
+  Object.defineProperty(Queue.prototype, "metaValues", { get: () => ({ version: ":7.0.0" }) });
+  assert.throws(() => createBackendFactory(engine), { code: "UNSUPPORTED", message: /found 7\.0\.0: install bullmq@6/ });
+});
+
+test("both APIs see one queue, whose jobs have their names in the metrics and survive a restart", async (context) => {
+  const fixture = new Fixture(context);
+  const options = { dataDir: temporaryDirectory() };
+  const before = await fixture.open(options);
+  const { id } = await fixture.on(before).queue().add("theirs", { n: 1 }, { attempts: 4 });
+  await before.queue("q").add({ n: 2 }, { name: "ours", id: "native" });
+  await before.close();
+
+  const engine = await fixture.open(options);
+  const native = engine.queue("q");
+  const { name, data, maxAttempts } = (await native.get(id!))!;
+  assert.deepEqual([name, data, maxAttempts], ["theirs", { n: 1 }, 4]);
+  const worker = fixture.on(engine).worker(async (job) => `${job.name} ${job.data.n}`);
+  assert.deepEqual([await native.waitForResult(id!), await native.waitForResult("native")], ["theirs 1", "ours 2"]);
+  await worker.close();
+  assert.match(await engine.metrics(), /^d_engine_queue_runs_total\{queue="q",job_name="theirs",outcome="completed"\} 1$/m);
+
+  native.work((job) => job.name);
+  assert.equal(await native.waitForResult((await fixture.on(engine).queue().add("again", {})).id!), "again");
+});
+
+test("a user can neither touch another queue, nor tie a child to a parent there", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  await engine.auth.addRole({ name: "q", permissions: [{ access: "readwrite", target: { prefix: engine.queue("q").prefix } }] });
+  await engine.auth.addUser({ name: "ann", roles: ["q"] });
+  const parent = await fixture.on(engine).queue("other").add("parent", {});
+  const bullmq = fixture.on(fixture.own(engine.as("ann")));
+  const queue = bullmq.queue();
+  await queue.upsertJobScheduler("often", { every: 60_000 });
+  await once(
+    bullmq.worker(async () => {}),
+    "completed",
+  );
+  for (const denied of [
+    () => bullmq.queue("other").add("job", {}),
+    () => bullmq.queue("other").getJob(parent.id!),
+    () => queue.add("child", {}, { parent: { id: parent.id!, queue: "bull:other" } }),
+  ])
+    await assert.rejects(denied, { code: "PERMISSION_DENIED" });
+});
+
+test("what is too large is rejected with advice, and a job keeps its newest log rows", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open());
+  const queue = bullmq.queue();
+  const tooLarge = { code: "INVALID_ARGUMENT", message: /store large values elsewhere/ };
+  await assert.rejects(queue.add("job", "x".repeat(MIB)), tooLarge);
+  const job = await queue.add("job", "x".repeat(MIB - 2), { attempts: 3 });
+  await assert.rejects(job.updateProgress({ text: "x".repeat(70_000) }), tooLarge);
+  await assert.rejects(job.log("x".repeat(20_000)), tooLarge);
+  for (let row = 0; row < 10; row++) await job.log(String(row).repeat(10_000));
+  assert.deepEqual(
+    (await queue.getJobLogs(job.id!)).logs.map((row) => row[0]),
+    [..."456789"],
+  );
+
+  await new Promise((resolve) => bullmq.worker(async ({ data }) => `${data} and more`).on("failed", resolve));
+  const failed = (await queue.getJob(job.id!))!;
+  assert.deepEqual([await failed.getState(), failed.attemptsMade, failed.data.length], ["failed", 1, MIB - 2]);
+  assert.match(failed.failedReason, /store it elsewhere/);
+});
+
+test("a full queue rejects adds and drains, and finished jobs give way with a warning", async (context) => {
+  const fixture = new Fixture(context);
+  const warnings: string[] = [];
+  const engine = await fixture.open({ limits: { maxDataBytes: 4 * MIB }, log: ({ message }) => void warnings.push(message) });
+  const bullmq = fixture.on(engine);
+  const queue = bullmq.queue();
+  const jobs = Array.from({ length: 500 }, () => ({ name: "job", data: "x".repeat(10_000) }));
+  await assert.rejects(queue.addBulk(jobs), { code: "OVERLOADED", message: /maxDataBytes/ });
+  const added = await queue.count();
+  bullmq.worker(async (job) => void (await job.log("done")), { concurrency: 10 });
+  await waitUntil("the queue has drained", async () => (await queue.getJobCountByTypes("waiting", "active")) === 0);
+  const { completed = 0, failed } = await queue.getJobCounts();
+  assert.ok(completed > 0 && completed < added && failed === 0, `${completed} of ${added}`);
+  await waitUntil("the log says so", () => warnings.some((message) => message.includes("drops its oldest finished jobs")));
+  await queue.add("job", {});
+});
+
+test("a worker that has lost its job cannot complete it, even with the new holder's token", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open());
+  const queue = bullmq.queue();
+  await queue.add("job", {});
+  const slow = bullmq.worker(null, { lockDuration: 20 });
+  const stale = await slow.getNextJob("token");
+  const other = bullmq.worker(null, { stalledInterval: 20 });
+  await other.startStalledCheckTimer();
+  await waitUntil("the job has been requeued", () => stale.isWaiting());
+  const current = await other.getNextJob("token");
+  await assert.rejects(stale.moveToCompleted("stale", "token", false), /Lock mismatch/);
+  await assert.rejects(stale.moveToFailed(new Error("stale"), "token"), /Lock mismatch/);
+  await current.moveToCompleted("current", "token", false);
+  assert.equal((await queue.getJob(stale.id!))?.returnvalue, "current");
+});
+
+test("a worker fills its slots with a few commits, and returns in order what it has prefetched in vain", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  const bullmq = fixture.on(engine);
+  const queue = bullmq.queue();
+  const ids = (await queue.addBulk(Array.from({ length: 200 }, () => ({ name: "job", data: {} })))).map(({ id }) => id!);
+  let finish = (): void => {};
+  const finished = new Promise<void>((resolve) => (finish = resolve));
+  const started: string[] = [];
+  const worker = bullmq.worker(async ({ id }) => void (started.push(id!), await finished), { concurrency: 100, autorun: false });
+  fixture.own({ close: finish });
+  await worker.waitUntilReady();
+  const appliedIndex = async (): Promise<number> => (await engine.maintenance.status()).appliedIndex;
+  const before = await appliedIndex();
+  worker.concurrency = 50;
+  void worker.run();
+  await waitUntil("the surplus is back", async () => started.length === 50 && (await queue.getActiveCount()) === 50);
+  assert.ok((await appliedIndex()) - before < 25);
+  const waiting = await queue.getRanges(["waiting"], 0, -1, true);
+  assert.deepEqual([...started, ...waiting], ids);
+});
+
+test("closing the engine waits for a running job, and starts no other", async (context) => {
+  const fixture = new Fixture(context);
+  const options = { dataDir: temporaryDirectory() };
+  const engine = await fixture.open(options);
+  const bullmq = fixture.on(engine);
+  await bullmq.queue().addBulk([1, 2].map((data) => ({ name: "job", data })));
+  await new Promise<void>((resolve) =>
+    bullmq.worker(async (job) => {
+      resolve(engine.close());
+      for (let step = 0; step < 20; step++) await job.updateProgress(step);
+    }),
+  );
+  const { completed, waiting } = await fixture
+    .on(await fixture.open(options))
+    .queue()
+    .getJobCounts();
+  assert.deepEqual([completed, waiting, fixture.errors], [1, 1, []]);
+});
+
+test("a job that outlasts the grace period is requeued at once, without a stall and with a warning", async (context) => {
+  const fixture = new Fixture(context);
+  const warnings: string[] = [];
+  const engine = await fixture.open({ log: ({ message }) => void warnings.push(message) });
+  await engine.auth.addUser({ name: "root", roles: ["root"] });
+  const client = engine.as("root");
+  const queue = fixture.on(engine).queue();
+  const { id } = await queue.add("job", {});
+  await fixture.on(client).worker(null).getNextJob("token");
+  await client.close({ graceMs: 10 });
+  const job = (await queue.getJob(id!))!;
+  assert.deepEqual([await job.getState(), job.stalledCounter], ["waiting", 0]);
+  assert.match(warnings.join(), /will run again: .*closeTimeoutMs/);
+});
+
+test("a sandboxed processor needs no engine of its own", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open());
+  const file = path.join(temporaryDirectory(), "processor.cjs");
+  writeFileSync(file, "module.exports = async (job) => { await job.updateProgress(50); return process.pid; };");
+  await bullmq.queue().add("job", {});
+  const [job, pid] = await once(bullmq.worker(file), "completed");
+  assert.ok(job.progress === 50 && pid !== process.pid);
+});
