@@ -51,6 +51,7 @@ libraries   micromamba
 postgres    micromamba
 outbox      npm
 old-drivers npm
+bullmq      npm
 shutdown    npm
 nextjs      npm
 tinyproxy   apt-get
@@ -155,6 +156,13 @@ install_outbox() {
 install_old-drivers() {
   npm install --prefix . --ignore-scripts --no-audit --no-fund postgres@3.4.12 kysely@0.27.6
   provide "OLD_DRIVERS=$PWD"
+}
+
+# What applications use together with BullMQ. Their peer dependencies resolve to the repository's own.
+install_bullmq() {
+  npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
+    @nestjs/bullmq@12.0.0 @bull-board/api@9.10.1 @bull-board/express@9.10.1 @bull-board/ui@9.10.1
+  provide "BULLMQ_LIBRARIES=$PWD"
 }
 
 # Libraries that install signal handlers.
