@@ -54,6 +54,7 @@ import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, 
 import { compareDistantJoin, compareDistantMember, compareFailover, compareThinLinks } from "./server/network.ts";
 import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./protocol.ts";
 import { measureOutbox } from "./outbox.ts";
+import { measureBullMq } from "./bullmq.ts";
 
 const { values: flags } = parseArgs({
   options: {
@@ -527,6 +528,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   waits: () => measureLockWaits(context),
   queues: () => measureQueues(context),
   outbox: () => measureOutbox(context),
+  bullmq: () => measureBullMq(context),
   channels: () => measureChannels(context),
   backlog: () => measureBacklog(context),
   groups: () => measureJobGroups(context),

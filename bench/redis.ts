@@ -4,8 +4,9 @@ import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { freePorts } from "../src/host/node-free-ports.ts";
+import { findPeer } from "../test/support/postgres.ts";
 
-const PROGRAM = process.env["REDIS_SERVER"] ?? "redis-server";
+const PROGRAM = findPeer("REDIS_SERVER", "redis") ?? "redis-server";
 
 export interface RedisServer {
   /** On 127.0.0.1. */
