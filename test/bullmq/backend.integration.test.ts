@@ -18,6 +18,7 @@ const MIB = 1 << 20;
 /** Creates BullMQ's objects on one client, and closes everything in reverse order. */
 class Fixture {
   readonly errors: Error[] = [];
+  readonly logs: string[] = [];
   readonly #closers: (() => unknown)[] = [];
 
   constructor(context: TestContext) {
@@ -32,7 +33,8 @@ class Fixture {
   }
 
   async open(options: Partial<EngineOptions> = {}): Promise<Engine> {
-    return this.own(await Engine.open({ dataDir: "memory:", thread: "inline", log: () => {}, ...options }));
+    const log: EngineOptions["log"] = ({ message }) => void this.logs.push(message);
+    return this.own(await Engine.open({ dataDir: "memory:", thread: "inline", log, ...options }));
   }
 
   on(client: Client | Promise<Client>) {
@@ -163,8 +165,7 @@ test("what is too large is rejected with advice, and a job keeps its newest log 
 
 test("a full queue rejects adds and drains, and finished jobs give way with a warning", async (context) => {
   const fixture = new Fixture(context);
-  const warnings: string[] = [];
-  const engine = await fixture.open({ limits: { maxDataBytes: 4 * MIB }, log: ({ message }) => void warnings.push(message) });
+  const engine = await fixture.open({ limits: { maxDataBytes: 4 * MIB } });
   const bullmq = fixture.on(engine);
   const queue = bullmq.queue();
   const jobs = Array.from({ length: 500 }, () => ({ name: "job", data: "x".repeat(10_000) }));
@@ -174,7 +175,7 @@ test("a full queue rejects adds and drains, and finished jobs give way with a wa
   await waitUntil("the queue has drained", async () => (await queue.getJobCountByTypes("waiting", "active")) === 0);
   const { completed = 0, failed } = await queue.getJobCounts();
   assert.ok(completed > 0 && completed < added && failed === 0, `${completed} of ${added}`);
-  await waitUntil("the log says so", () => warnings.some((message) => message.includes("drops its oldest finished jobs")));
+  await waitUntil("the log says so", () => fixture.logs.some((message) => message.includes("drops its oldest finished jobs")));
   await queue.add("job", {});
 });
 
@@ -217,6 +218,94 @@ test("a worker fills its slots with a few commits, and returns in order what it 
   assert.deepEqual([...started, ...waiting], ids);
 });
 
+test("a job that was prefetched in vain has not started, and still fails for its stalls", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open());
+  const queue = bullmq.queue();
+  await queue.addBulk(Array.from({ length: 10 }, () => ({ name: "job", data: {} })));
+  const dead = bullmq.worker(null, { lockDuration: 1, stalledInterval: 10 });
+  for (let i = 0; i < 10; i++) await dead.getNextJob("token");
+  await dead.startStalledCheckTimer();
+  await waitUntil("all have stalled", async () => (await queue.getWaitingCount()) === 10);
+  let claims = 0;
+  const worker = bullmq.worker(async () => {}, { concurrency: 10, maxStalledCount: 0 });
+  await new Promise((resolve) => worker.on("active", () => ++claims === 3 && resolve(worker.pause(true))));
+  await waitUntil("the others are back", async () => (await queue.getWaitingCount()) === 7);
+  await worker.resume();
+  await waitUntil("all have ended", async () => (await queue.getJobCountByTypes("completed", "failed")) === 10);
+  assert.deepEqual(
+    (await queue.getFailed()).map(({ attemptsStarted }) => attemptsStarted),
+    Array(10).fill(2),
+  );
+});
+
+test("a worker goes on if it is resumed before its pause has completed", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open());
+  const worker = bullmq.worker(async () => {});
+  await once(worker, "drained");
+  // A loop of microtasks would never let the test end.
+  const backend = worker.getBackend();
+  const waitForJob = backend.waitForJob.bind(backend);
+  backend.waitForJob = (seconds) => new Promise(setImmediate).then(() => waitForJob(seconds));
+  void worker.pause();
+  await worker.resume();
+  const job = await bullmq.queue().add("job", {});
+  await waitUntil("it has run", () => job.isCompleted());
+});
+
+test("an idle worker's wait ends after drainDelay, and writes nothing", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  const worker = fixture.on(engine).worker(null, { drainDelay: 0.01 });
+  await worker.getNextJob("token");
+  const before = await engine.maintenance.status();
+  for (let i = 0; i < 10; i++) assert.equal(await worker.getNextJob("token"), undefined);
+  assert.ok((await engine.maintenance.status()).appliedIndex - before.appliedIndex < 5);
+});
+
+test("a scheduler continues in a full queue, and our API does not stop it in silence", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open({ limits: { maxDataBytes: 4 * MIB } });
+  const bullmq = fixture.on(engine);
+  const [queue, native] = [bullmq.queue(), engine.queue("q")];
+  for (const bytes of [10_000, 1]) {
+    const jobs = Array.from({ length: 500 }, () => ({ name: "job", data: "x".repeat(bytes), opts: { priority: 1 } }));
+    await assert.rejects(queue.addBulk(jobs), { code: "OVERLOADED" });
+  }
+  const first = await queue.upsertJobScheduler("hourly", { every: 3_600_000 });
+  assert.equal((await bullmq.worker(null).getNextJob("token")).id, first.id);
+  const [next] = await queue.getDelayed();
+  for (const method of ["cancel", "remove"] as const)
+    await assert.rejects(native[method](next!.id!), { code: "REJECTED", message: /removeJobScheduler/ });
+  assert.equal(await native.removeAll({ state: "delayed" }), 0);
+
+  await native.promote(next!.id!);
+  native.work(() => {});
+  await waitUntil("our worker warns", () => fixture.logs.some((message) => message.includes("upsert it again")));
+});
+
+test("the results of one flow's children leave space for other queues", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open({ limits: { maxDataBytes: 4 * MIB } }));
+  const children = Array.from({ length: 200 }, () => ({ name: "child", queueName: "q", opts: { removeOnComplete: true } }));
+  const { job } = await bullmq.flows().add({ name: "parent", queueName: "parents", children });
+  bullmq.worker(async () => "x".repeat(25_000), { concurrency: 10 });
+  await waitUntil("the parent is released", () => job.isWaiting());
+  await bullmq.queue("other").add("job", "x".repeat(100_000));
+  await assert.rejects(job.getChildrenValues(), { code: "NO_SPACE" });
+});
+
+test("a flow is added beside calls that fill their entry, and a getter may return more jobs than can be in flight", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open({ limits: { maxPendingCalls: 1_500 } }));
+  const queue = bullmq.queue();
+  const [job] = await queue.addBulk(Array.from({ length: 2_000 }, () => ({ name: "job", data: {} })));
+  assert.equal((await queue.getWaiting()).length, 2_000);
+  const logs = Array.from({ length: 600 }, () => job!.log("x".repeat(1_000)));
+  await Promise.all([...logs, bullmq.flows().add({ name: "parent", queueName: "other" })]);
+});
+
 test("closing the engine waits for a running job, and starts no other", async (context) => {
   const fixture = new Fixture(context);
   const options = { dataDir: temporaryDirectory() };
@@ -238,8 +327,7 @@ test("closing the engine waits for a running job, and starts no other", async (c
 
 test("a job that outlasts the grace period is requeued at once, without a stall and with a warning", async (context) => {
   const fixture = new Fixture(context);
-  const warnings: string[] = [];
-  const engine = await fixture.open({ log: ({ message }) => void warnings.push(message) });
+  const engine = await fixture.open();
   await engine.auth.addUser({ name: "root", roles: ["root"] });
   const client = engine.as("root");
   const queue = fixture.on(engine).queue();
@@ -248,7 +336,7 @@ test("a job that outlasts the grace period is requeued at once, without a stall 
   await client.close({ graceMs: 10 });
   const job = (await queue.getJob(id!))!;
   assert.deepEqual([await job.getState(), job.stalledCounter], ["waiting", 0]);
-  assert.match(warnings.join(), /will run again: .*closeTimeoutMs/);
+  assert.match(fixture.logs.join(), /will run again: .*closeTimeoutMs/);
 });
 
 test("a sandboxed processor needs no engine of its own", async (context) => {

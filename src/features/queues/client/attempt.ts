@@ -9,6 +9,7 @@ import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
 import { maxAckBytes, workerOwner, type WorkerContext } from "./dispatcher.ts";
+import { ITERATION_ID_PREFIX } from "../commands/job-reference.ts";
 import * as codec from "./job-codec.ts";
 import { retryDelayMs } from "./retry-backoff.ts";
 import { startProcessSpan } from "./queue-spans.ts";
@@ -85,6 +86,8 @@ export class Attempt {
     this.#host = tenure.worker.scope.host;
     this.#options = codec.decodeOptions(claim.options);
     this.#name = codec.jobNameOf(this.id, this.#options);
+    if (this.id.startsWith(ITERATION_ID_PREFIX) && /:\d{13}$/.test(this.id))
+      this.#worker.warn("is a BullMQ scheduler's, which only BullMQ's Worker continues; upsert it again", { jobId: this.id });
   }
 
   /** Resolves once the outcome is recorded, and `onFailed` has settled. Rejects if the payload cannot be read. */

@@ -6,6 +6,7 @@ import { JOB_PAGE_JOBS_MAX } from "../limits.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import { EngineError } from "../../../errors.ts";
 import type { QueueCommand } from "../commands/queue-command.ts";
+import { retryIfEntryIsFull } from "./queue-calls.ts";
 import { listJobPage } from "./queue-pages.ts";
 
 /**
@@ -22,10 +23,8 @@ export async function changeAll(
   if (where !== undefined) checkCallback(where, "where");
   const call = { signal, timeoutMs };
   const change = (job: JobInfo): Promise<boolean> =>
-    queue.calls.run(toCommand(toBytes(job.id, "id")), call).catch((error: unknown) => {
-      // Each entry admits its first commands, so this makes progress.
-      if (EngineError.is(error, "OVERLOADED") && error.details.limit === "entryBytes") return change(job);
-      if (EngineError.is(error, "REJECTED") && error.details.reason === "superseded") return false;
+    retryIfEntryIsFull(() => queue.calls.run(toCommand(toBytes(job.id, "id")), call)).catch((error: unknown) => {
+      if (EngineError.is(error, "REJECTED") && ["superseded", "scheduled"].includes(error.details.reason)) return false;
       throw error;
     });
   let changed = 0;

@@ -13,7 +13,7 @@ import { decodeId, NO_BYTES } from "./job-codec.ts";
 import type { PreparedJob } from "./producer.ts";
 import type { QueueContext } from "./queue-context.ts";
 import { POLICY_OPTIONS } from "./queue-options.ts";
-import type { QueueCalls } from "./queue-calls.ts";
+import { retryIfEntryIsFull, type QueueCalls } from "./queue-calls.ts";
 
 const KNOWN_ROOT: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "data", "id", "name", "delayMs", "group", "children"]);
 const KNOWN_CHILD: ReadonlySet<string> = new Set([...KNOWN_ROOT, "queue", "ifFailed"]);
@@ -55,7 +55,7 @@ export async function addAtomically(client: Primitives, entries: readonly FlowEn
     throw invalidArgument("flow", `may have about ${TXN_OPS_CEILING} jobs, got ${adds.length}: ${advice}`);
   await entries[0]!.calls.requireExtendedCommands(options);
   try {
-    const { results } = await client.txn({ success: [...adds, ...releases] }, options);
+    const { results } = await retryIfEntryIsFull(() => client.txn({ success: [...adds, ...releases] }, options));
     return results.slice(0, adds.length).map(({ id }) => id);
   } catch (error) {
     if (!EngineError.is(error, "INVALID_ARGUMENT") || error.details.argument !== "value") throw error;

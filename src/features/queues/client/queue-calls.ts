@@ -48,6 +48,17 @@ const EXTENDED_LEVEL = EXTENDED_COMMANDS.addJob.featureLevel;
 /** By caller and queue prefix. Each function claims for its worker, and returns false if the worker cannot do so right now. */
 const idleWorkers = new WeakMap<InternalCalls, Map<string, Set<() => boolean>>>();
 
+/** Repeats a call that was rejected because its entry had rewritten too much. Each entry admits its first commands. */
+export async function retryIfEntryIsFull<T>(call: () => Promise<T>): Promise<T> {
+  for (;;) {
+    try {
+      return await call();
+    } catch (error) {
+      if (!EngineError.is(error, "OVERLOADED") || error.details.limit !== "entryBytes") throw error;
+    }
+  }
+}
+
 export class QueueCalls {
   /** The queue's prefix in the whole store. */
   readonly key: Uint8Array;

@@ -57,10 +57,10 @@ export interface ExtendedJob extends NewJob {
 }
 
 /**
- * How a pulled job's run ends. "retry" and "backOff" use an attempt, and "delay" and "release" do not. A position is its
- * encoding.
+ * How a pulled job's run ends. "retry" and "backOff" use an attempt, and "delay" and "release" do not. "unclaim" releases a job that has not
+ * started. A position is its encoding.
  */
-const RUN_ENDINGS = ["complete", "fail", "retry", "backOff", "delay", "release", "waitForChildren"] as const;
+const RUN_ENDINGS = ["complete", "fail", "retry", "backOff", "delay", "release", "waitForChildren", "unclaim"] as const;
 
 export interface RunEnd {
   readonly id: Uint8Array;

@@ -209,7 +209,8 @@ export type QueueRejectionCode =
   | "jobSuperseded"
   | "entryFull"
   | "parentMissing"
-  | "parentTaken";
+  | "parentTaken"
+  | "jobScheduled";
 
 const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration>> = {
   maxBacklog: {
@@ -257,6 +258,11 @@ const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration
     number: 63,
     reason: "parentTaken",
     describe: (queue) => `a job of ${queue} with this ID exists, and has another parent: choose another ID`,
+  },
+  jobScheduled: {
+    number: 64,
+    reason: "scheduled",
+    describe: (queue) => `the job of ${queue} is the next of a BullMQ scheduler: call its removeJobScheduler() instead`,
   },
 };
 

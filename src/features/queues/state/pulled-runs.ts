@@ -114,9 +114,10 @@ export class PulledRuns {
     const isCanceled = records.listOf(job) === records.CANCELING;
     // The worker reports this as a failure, which then ends the run.
     if (isCanceled && ending === "complete") return "canceled";
-    job.wasStalled = false;
+    if (ending === "unclaim") extensionOf(job).attemptsStarted = Math.max(0, extensionOf(job).attemptsStarted - 1);
+    else job.wasStalled = false;
     if (isCanceled) jobs.finish(queue, ref, job, records.CANCELED);
-    else if (ending === "release") jobs.makeWaiting(queue, ref, job, "front");
+    else if (ending === "release" || ending === "unclaim") jobs.makeWaiting(queue, ref, job, "front");
     else if (ending === "delay") jobs.delay(queue, ref, job, end.delayMs);
     else if (ending === "waitForChildren") jobs.waitForChildren(queue, ref, job);
     else {

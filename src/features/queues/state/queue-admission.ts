@@ -22,13 +22,14 @@ import {
   type WorkerRegistration,
   type AddCommand,
 } from "../commands/queue-command.ts";
+import { isIterationId } from "../commands/job-reference.ts";
 import * as records from "./queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { QueueStore, StoredQueue, RunId } from "./queue-store.ts";
 import { SCHEDULE_BYTES, type StoredSchedules } from "./stored-schedules.ts";
 import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
-import { maxQueueBytes, isCrowded, admitsWorker } from "./queue-budget.ts";
+import { maxQueueBytes, isCrowded, admitsWorker, RESERVE_FACTOR } from "./queue-budget.ts";
 
 /** An existing queue admits this many workers even if the store is full, so that it can be drained. Replicated. */
 const QUEUE_WORKERS_GUARANTEED = 64;
@@ -76,11 +77,14 @@ export class QueueAdmission {
       }
       case "progress":
         return this.#checkProgress(prefix, command);
+      case "cancel":
+        return this.#checkIteration(prefix, command.id);
       case "remove": {
         const ref = queue === undefined ? 0 : store.findJob(prefix, command.id);
         if (ref === 0) return undefined;
         const list = records.listOf(store.records.header(ref));
-        return records.isRunningList(list) && includesList(command.lists, list) ? { code: "jobActive" } : undefined;
+        if (!includesList(command.lists, list)) return undefined;
+        return records.isRunningList(list) ? { code: "jobActive" } : this.#checkIteration(prefix, command.id);
       }
       case "retry": {
         const ref = queue === undefined ? 0 : store.findJob(prefix, command.id);
@@ -153,6 +157,14 @@ export class QueueAdmission {
     return { code: isCrowded(budget) ? "storeCrowded" : "queueShare", max };
   }
 
+  /** A scheduler of BullMQ's continues only when its job starts, so dropping that job would stop it. */
+  #checkIteration(prefix: Uint8Array, id: Uint8Array): CommandRejection | undefined {
+    const ref = isIterationId(id) ? this.#store.findJob(prefix, id) : 0;
+    const job = ref === 0 ? undefined : this.#store.job(ref);
+    if (job?.extension === undefined || job.extension.metadata.length === 0) return undefined;
+    return job.extension.attemptsStarted === 0 && records.listOf(job) < records.ACTIVE ? { code: "jobScheduled" } : undefined;
+  }
+
   #checkParent(queue: StoredQueue | undefined, { id, parent, isParentNew }: AddJobCommand): CommandRejection | undefined {
     if (parent.length === 0) return undefined;
     const { flows } = this.#jobs;
@@ -172,10 +184,13 @@ export class QueueAdmission {
     // A replacement does not lengthen the backlog.
     const maxJobs = queue === undefined || this.#jobs.findReplaced(queue, command) === 0 ? maxBacklog : Number.POSITIVE_INFINITY;
     const bytes = logicalBytes(growthOfJob(prefix, command));
+    // BullMQ runs a scheduler's job only once it has added the next, so a full queue must still admit that.
+    const scale = isInTxn && command.kind === "addJob" && isIterationId(command.id) ? RESERVE_FACTOR : 1;
     const found: CommandRejection | undefined =
-      backlog >= maxJobs
+      backlog >= maxJobs * scale
         ? { code: "maxBacklog", max: maxBacklog }
-        : (this.checkSpace(queue, bytes) ?? (queue && this.#jobs.shares.check(queue, command.group, maxJobs, bytes)));
+        : (this.checkSpace(queue, bytes, queue ? this.#store.usedBytes(queue) / scale : 0) ??
+          (queue && this.#jobs.shares.check(queue, command.group, maxJobs, bytes)));
     // A duplicate adds nothing, so retrying an add succeeds even if the queue has filled up since.
     return found === undefined || this.#isDuplicate(queue, command, isInTxn) ? undefined : found;
   }

@@ -56,3 +56,6 @@ export function hasExcessCompletedJobs({ budget, unversioned }: MvccStore): bool
 export function hasExcessFailedJobs({ budget }: MvccStore): boolean {
   return budget.unusedBytes(JOB_SHARES.failedJobs, FAILED) < 0;
 }
+
+/** For a write without which a full queue could not drain, the queue counts as smaller by this factor. Replicated. */
+export const RESERVE_FACTOR = 2;

@@ -119,7 +119,7 @@ export class ExtendedCommandGenerator {
 
   #runEnd(id: Uint8Array): RunEnd {
     const random = this.#random;
-    const others = ["retry", "backOff", "delay", "release", "waitForChildren"] as const;
+    const others = ["retry", "backOff", "delay", "release", "waitForChildren", "unclaim"] as const;
     const ending = random.chance(0.6) ? random.pick(["complete", "complete", "fail"] as const) : random.pick(others);
     return {
       id,

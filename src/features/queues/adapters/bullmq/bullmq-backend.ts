@@ -63,6 +63,8 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   #metadataChanged: Promise<unknown> = Promise.resolve();
   #ready: Promise<void> | undefined;
   #isStarted = false;
+  /** The last wait has timed out. BullMQ claims next, which would cost an idle worker an entry each time. */
+  #isIdle = false;
   #opened: { readonly queue: QueueClient; readonly puller: JobPuller } | undefined;
 
   constructor(shared: SharedClient, name: string, options: Partial<WorkerOptions>, isWorker: boolean) {
@@ -216,11 +218,15 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   // Running jobs
 
   async moveToActive(token: string): Promise<NextJob> {
-    return (await (await this.#pullerUnlessInterrupted())?.pull(token)) ?? [];
+    const isIdle = this.#isIdle;
+    this.#isIdle = false;
+    return isIdle ? [] : ((await (await this.#pullerUnlessInterrupted())?.pull(token)) ?? []);
   }
 
-  async waitForJob(): Result<"waitForJob"> {
-    await (await this.#pullerUnlessInterrupted())?.waitForJob();
+  async waitForJob(timeoutSeconds: number): Result<"waitForJob"> {
+    // Only a running worker calls. If it was resumed before its pause had completed, BullMQ has not reconnected it.
+    void this.reconnectBlocking();
+    this.#isIdle = (await (await this.#pullerUnlessInterrupted())?.waitForJob(timeoutSeconds * 1_000)) === false;
     return null;
   }
 

@@ -90,7 +90,7 @@ export class JobPuller {
   #worker: WorkerLease | undefined;
 
   constructor(queue: QueueClient, options: Partial<WorkerOptions>) {
-    const { lockDuration = LOCK_MS_DEFAULT, limiter, name, concurrency = 1, maxStartedAttempts } = options;
+    const { lockDuration = LOCK_MS_DEFAULT, limiter, name, concurrency = 1 } = options;
     this.#queue = queue;
     this.#options = options;
     this.#lockMs = toDuration(lockDuration);
@@ -100,11 +100,11 @@ export class JobPuller {
       rateMax: limiter !== undefined && limiter.max >= 0 ? Math.ceil(limiter.max) : Number.POSITIVE_INFINITY,
       rateWindowMs: toDuration(Math.abs(limiter?.duration ?? 0)),
     };
-    // With these options, a claim that is released has still used something up.
-    if (concurrency === 1 || limiter !== undefined || maxStartedAttempts !== undefined) return;
+    // A claim that is undone has still counted toward the rate limit.
+    if (concurrency === 1 || limiter !== undefined) return;
     const claims = {
       claim: (lock: string) => this.#claim(lock),
-      release: (id: string, lock: string) => this.end(id, lock, { command: "moveJobFromActiveToWait", ending: "release" }, false),
+      release: (id: string, lock: string) => this.end(id, lock, { command: "moveJobFromActiveToWait", ending: "unclaim" }, false),
       count: () => this.#runs.size,
     };
     this.#prefetcher = new JobPrefetcher(claims, concurrency);
@@ -206,9 +206,10 @@ export class JobPuller {
     return this.#stalled.splice(0);
   }
 
-  /** Resolves once a job may be claimed, or BullMQ interrupts. It only reads, so an idle worker costs no entries. */
-  async waitForJob(): Promise<void> {
+  /** Resolves with whether a job may be claimed. It only reads, so an idle worker costs no entries. */
+  async waitForJob(timeoutMs: number): Promise<boolean> {
     const { interrupted } = this;
+    const deadline = processClock.now() + timeoutMs;
     for (let dueAt = Number.MAX_SAFE_INTEGER, lease; (lease = await this.#acquireLease()) !== undefined;) {
       const stop = new Cancellation();
       const delayMs = dueAt - processClock.wallNow();
@@ -219,20 +220,22 @@ export class JobPuller {
       try {
         const [isClaimable, firstDueAt] = await this.#queue.poll(
           (options) => this.#queue.calls.pollClaimable(query, options),
-          delayMs,
+          Math.min(delayMs, Math.max(1, deadline - processClock.now())),
           stop,
         );
         dueAt = firstDueAt ?? Number.MAX_SAFE_INTEGER;
-        if (isClaimable) return;
+        if (isClaimable) return true;
       } catch (error) {
         if (!stop.isCancelled() && !this.#queue.context.scope.isClosed) await this.#backOff(error);
       } finally {
         stop.cancel(() => closedError("wait"));
       }
-      if (dueAt <= processClock.wallNow()) return;
+      if (dueAt <= processClock.wallNow()) return true;
+      if (processClock.now() >= deadline) return false;
     }
     // The client has closed, and BullMQ would call again at once.
     await interrupted.wait();
+    return false;
   }
 
   /** It uses the global timer, so that an application's tests can fake it together with Date. */

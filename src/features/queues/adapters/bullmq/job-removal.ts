@@ -39,8 +39,8 @@ async function listDescendants(
 ): Promise<Descendant[]> {
   // Existing jobs can be adopted, so a job can be its own ancestor.
   const seen = new Set([`${root.queue.qualifiedName}:${root.id}`]);
-  const descendants: Descendant[] = [];
-  for (let level = [root]; level.length > 0; descendants.push(...level)) {
+  const levels: Descendant[][] = [];
+  for (let level = [root]; level.length > 0; levels.push(level)) {
     const children: Descendant[] = [];
     await changeEach(level, async ({ queue, id }) => {
       const { counts } = await listDependencies(queue, id, "pending", 0, 0);
@@ -52,7 +52,7 @@ async function listDescendants(
     });
     level = await changeEach(children, isIncluded);
   }
-  return descendants;
+  return levels.flat();
 }
 
 async function isIn({ queue, id }: Descendant, ...states: readonly string[]): Promise<boolean> {

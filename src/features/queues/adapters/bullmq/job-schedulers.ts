@@ -7,6 +7,8 @@ import type { Op } from "../../../../client/transaction.ts";
 import { checkName } from "../../../../client/validation.ts";
 import { NAME_LENGTH_MAX } from "../../../../client/limits.ts";
 import { overLimitError } from "../../../../errors.ts";
+import { retryIfEntryIsFull } from "../../client/queue-calls.ts";
+import { ITERATION_ID_PREFIX as ID_PREFIX } from "../../commands/job-reference.ts";
 import { bullmqError } from "./bullmq-errors.ts";
 import { toAddCommand } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
@@ -17,7 +19,6 @@ import { processClock, type QueueClient } from "./queue-client.ts";
 const INTERVALS_TRIED_MAX = 32;
 /** A change is tried this often while other processes change the same scheduler. Each round has a winner. */
 const CHANGE_TRIES_MAX = 100;
-const ID_PREFIX = "repeat:";
 const ID_LENGTH_MAX = NAME_LENGTH_MAX - ID_PREFIX.length - ":8640000000000000".length;
 const UNSTARTED = ["delayed", "prioritized", "waiting"];
 
@@ -170,7 +171,7 @@ function discardOp(queue: QueueClient, jobId: string, states: readonly string[],
 
 async function change<T>(queue: QueueClient, id: string, plan: Plan<T>): Promise<T> {
   const changes = lastChanges.get(queue) ?? new Map<string, Promise<unknown>>();
-  const run = (): Promise<T> => applyPlan(queue, keyOf(queue, id), plan);
+  const run = (): Promise<T> => retryIfEntryIsFull(() => applyPlan(queue, keyOf(queue, id), plan));
   const result = changes.get(id)?.then(run, run) ?? run();
   lastChanges.set(queue, changes.set(id, result));
   try {

@@ -3,13 +3,12 @@ import type { Client } from "../../../../client/client.ts";
 import type { CallOptions } from "../../../../client/common-types.ts";
 import type { LookupOptions } from "../../../../client/internal-calls.ts";
 import { scopeOf, type Scope } from "../../../../client/scope/scope.ts";
-import { EngineError } from "../../../../errors.ts";
 import type { Cancellation } from "../../../../host/cancellation.ts";
 import type { Clock } from "../../../../host/clock.ts";
 import { LogRateLimiter } from "../../../../host/log-rate-limiter.ts";
 import { createNodeClock } from "../../../../host/node-clock.ts";
 import { emitProcessWarning } from "../../../../host/node-process.ts";
-import { QueueCalls } from "../../client/queue-calls.ts";
+import { QueueCalls, retryIfEntryIsFull } from "../../client/queue-calls.ts";
 import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "../../client/queue-context.ts";
 import type { ExtendedCommand, Outcome } from "../../commands/extended-commands.ts";
 import { JOB_ID_BYTES_MAX, JOB_TEXT_BYTES_MAX, QUEUE_WAIT_MS } from "../../limits.ts";
@@ -38,6 +37,8 @@ export class QueueClient {
   readonly keys: string;
   readonly options: CallOptions;
   readonly #callerScope: Scope;
+  readonly #waitingReads: (() => void)[] = [];
+  #readsInFlight = 0;
 
   /** Throws INVALID_ARGUMENT. */
   constructor(client: Client, qualifiedName: string, options: CallOptions = {}) {
@@ -58,15 +59,8 @@ export class QueueClient {
     return qualifiedName === this.qualifiedName ? this : new QueueClient(this.client, qualifiedName, this.options);
   }
 
-  async send(command: ExtendedCommand): Promise<Outcome> {
-    for (;;) {
-      try {
-        return await this.calls.runExtended(command, this.options);
-      } catch (error) {
-        // Each entry admits its first commands, so this makes progress.
-        if (!EngineError.is(error, "OVERLOADED") || error.details.limit !== "entryBytes") throw error;
-      }
-    }
+  send(command: ExtendedCommand): Promise<Outcome> {
+    return retryIfEntryIsFull(() => this.calls.runExtended(command, this.options));
   }
 
   async publish(fields: Readonly<Record<string, unknown>>): Promise<void> {
@@ -78,7 +72,14 @@ export class QueueClient {
   async getJob(id: string): Promise<FoundJob | undefined> {
     const bytes = Buffer.from(String(id));
     if (bytes.length === 0 || bytes.length > JOB_ID_BYTES_MAX) return undefined;
-    const found = await this.calls.getJob(bytes, this.options);
+    // BullMQ's getters ask for all of their jobs at once.
+    if (this.#readsInFlight < BULK_COMMANDS_MAX) this.#readsInFlight++;
+    else await new Promise<void>((resolve) => this.#waitingReads.push(resolve));
+    const found = await this.calls.getJob(bytes, this.options).finally(() => {
+      const next = this.#waitingReads.pop();
+      if (next === undefined) this.#readsInFlight--;
+      else next();
+    });
     const isBlocked = found !== undefined && listOf(found.record) === BLOCKED && !isWaitingForChildren(found.record);
     return isBlocked && modeOf(found.record.key) === "bullmq" ? undefined : found;
   }
