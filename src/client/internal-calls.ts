@@ -45,8 +45,11 @@ export interface Placement {
 /** A long poll times out `waitMs` later than other calls. */
 export interface LookupOptions extends CallOptions {
   readonly waitMs?: number;
-  /** "lease" is only for the records of a command set that declares `isLeased`. Defaults to a linearizable read. */
-  readonly consistency?: "linearizable" | "lease" | undefined;
+  /**
+   * "lease" is only for the records of a command set that declares `isLeased`, and "eventual" accepts any local state. Defaults
+   * to a linearizable read.
+   */
+  readonly consistency?: "linearizable" | "lease" | "eventual" | undefined;
 }
 
 const readWasDeleted = ({ deleted }: ResultReader): boolean => deleted > 0;
@@ -109,7 +112,8 @@ export class InternalCalls {
     const { context } = this;
     const { signal, waitMs = 0 } = options;
     const timeoutMs = Math.min(Number.MAX_SAFE_INTEGER, context.timeout(options.timeoutMs, signal) + waitMs);
-    const freshness = { consistency: options.consistency ?? "linearizable", minRevision: 0 } as const;
+    const { consistency = "linearizable" } = options;
+    const freshness = { consistency, minRevision: 0, maxStalenessMs: consistency === "eventual" ? ANY_STALENESS : undefined };
     const lookup = { kind: "lookup", key, query: encodeJson(query), waitMs, ...freshness } as const;
     const response = context.request<"listing">({ signal, timeoutMs }, lookup);
     try {

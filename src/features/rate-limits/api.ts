@@ -18,8 +18,8 @@ export interface RateLimiterOptions {
   /**
    * The fraction of `max`, up to 0.5, by which a key may exceed it in a window. After a key's first hit in a window, each client
    * then allows hits without a round trip, and reports them in batches. No key is denied early, and neither a partition nor a
-   * crash raises the excess. `used` and `remaining` lag by about a second. Defaults to 0, which is exact, as is any limit for
-   * which `max * tolerance` is below 4.
+   * crash raises the excess. `used` and `remaining` lag by about two seconds at most, unless a replica is cut off. Defaults
+   * to 0, which is exact, as is any limit for which `max * tolerance` is below 4.
    */
   readonly tolerance?: number | undefined;
 }

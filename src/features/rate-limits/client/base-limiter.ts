@@ -141,9 +141,9 @@ export abstract class BaseLimiter {
   }
 
   /** Resolves with the result that the command would have, and writes nothing. */
-  async #preview(command: CounterCommand, { signal, timeoutMs }: CallOptions): Promise<LimiterResult> {
+  async #preview(command: CounterCommand, { signal, timeoutMs }: CallOptions, consistency?: "eventual"): Promise<LimiterResult> {
     const query = { kind: "preview", command: mapKey(LIMITER_COMMAND_SET.pack(command)) };
-    const bytes = await this.scope.internalCalls.lookUp(this.#prefixBytes, query, { signal, timeoutMs });
+    const bytes = await this.scope.internalCalls.lookUp(this.#prefixBytes, query, { signal, timeoutMs, consistency });
     return readLimiterResultAt(new DataView(bytes.buffer), bytes.byteOffset, bytes.length) ?? malformedLookupError();
   }
 
@@ -173,8 +173,8 @@ export abstract class BaseLimiter {
     return await this.run(hit, this.remaining(options, startedAt), finish);
   }
 
-  protected read(key: string, options: CallOptions): Promise<LimiterResult> {
-    return this.#preview({ kind: "get", key: encodeKey(key), maxKeys: this.maxKeys }, options);
+  protected read(key: string, options: CallOptions, consistency?: "eventual"): Promise<LimiterResult> {
+    return this.#preview({ kind: "get", key: encodeKey(key), maxKeys: this.maxKeys }, options, consistency);
   }
 
   /** Returns the options of a call's next request. */

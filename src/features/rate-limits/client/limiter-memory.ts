@@ -37,8 +37,9 @@ export interface WindowShare {
   /** Both are 0 until the cluster has responded. The number determines the size, and stays 0 if no share was left. */
   windowId: number;
   number: number;
-  /** The highest count that the cluster has reported. */
+  /** The highest count that the cluster has reported, and when it last reported one. */
   stored: number;
+  seenAt: number;
   /** The cost of the hits that were allowed locally and are not in that count, and of those that have not been sent. */
   unconfirmed: number;
   unsent: number;

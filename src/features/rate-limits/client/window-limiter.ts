@@ -53,6 +53,7 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     const shares = this.#shares;
     if (shares === undefined) return super.decide(key, hit, options, read);
     const allowed = shares.allow(key, hit, options);
+    if (allowed === "stale") return this.#refreshCount(key, options).then((rest) => this.decide(key, hit, rest, read));
     if (allowed !== undefined) {
       this.countRequest("allowed");
       return Promise.resolve(read(allowed));
@@ -60,6 +61,13 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     const decided = super.decide(key, hit, options, (result) => read(shares.observe(key, result)));
     if (!this.isPresumedFull()) shares.take(key, hit);
     return decided;
+  }
+
+  /** Reads the key's count from this client's member, which needs no quorum. Resolves with the options of the next request. */
+  async #refreshCount(key: string, options: CallOptions): Promise<CallOptions> {
+    const startedAt = this.clock.now();
+    this.#shares!.observe(key, await super.read(key, options, "eventual"));
+    return this.remaining(options, startedAt);
   }
 
   protected override async read(key: string, options: CallOptions): Promise<LimiterResult> {
@@ -96,7 +104,9 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
 
   /** Counts a hit, whatever the limit. The result includes this client's unwritten hits. */
   async countHit(key: string, hit: CountedHit, options: CallOptions): Promise<LimiterResult> {
-    const result = this.#shares?.allow(key, hit, options) ?? (await this.#countExactly(key, hit, options));
+    const allowed = this.#shares?.allow(key, hit, options);
+    if (allowed === "stale") return await this.countHit(key, hit, await this.#refreshCount(key, options));
+    const result = allowed ?? (await this.#countExactly(key, hit, options));
     if (result.outcome === "full") this.onFull();
     else this.countRequest(result.used > hit.max || result.waitMs > 0 ? "denied" : "allowed");
     return result;

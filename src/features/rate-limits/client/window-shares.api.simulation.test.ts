@@ -32,6 +32,30 @@ test("after a key's first hit, its hits take no time and are reported together",
   assert.equal((await cluster.engine("n2").rateLimiter("api", TOLERANT).get("user7"))?.used, 4);
 });
 
+test("a client that has not hit a key for seconds sees what the others have consumed", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const busy = cluster.engine("n1").rateLimiter("api", TOLERANT);
+  for (const [at, client] of [...cluster.engines.slice(1), await cluster.connect()].entries()) {
+    const limiter = client.rateLimiter("api", TOLERANT);
+    const store = createExpressStore(client, { name: "api", tolerance: TOLERANT.tolerance });
+    void store.init!({ limit: TOLERANT.max, windowMs: TOLERANT.windowMs } as Options);
+    await Promise.all([limiter.consume(`ann${at}`), store.increment(`bob${at}`)]);
+    await Promise.all([busy.consume(`ann${at}`, { cost: TOLERANT.max - 1 }), busy.consume(`bob${at}`, { cost: 100 })]);
+    await cluster.clock.advance(2_000);
+    const { allowed, remaining } = await limiter.consume(`ann${at}`);
+    assert.deepEqual([allowed, remaining, (await store.increment(`bob${at}`)).totalHits], [false, 0, 102]);
+  }
+});
+
+test("a hit after a pause needs no quorum", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const limiter = cluster.engine("n1").rateLimiter("api", TOLERANT);
+  await limiter.consume("ann");
+  cluster.partition(["n1"], ["n2", "n3"]);
+  await cluster.clock.advance(TOLERANT.windowMs * 0.9);
+  assert.equal((await limiter.consume("ann", { timeoutMs: 300 })).used, 2);
+});
+
 test("a limit that is too small to share stays exact", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const limiters = cluster.engines.map((engine) => engine.rateLimiter("logins", { max: 5, windowMs: 60_000, tolerance: 0.5 }));

@@ -20,6 +20,8 @@ const REPORT_DELAY_MS = 1_000;
 const REPORT_KEYS_MAX = 1_000;
 /** How long a client that got no share decides exactly before it asks again. */
 const SHARE_RETRY_MS = 1_000;
+/** A count is read again at this age, because it lacks what other clients have consumed since. */
+const COUNT_AGE_MS_MAX = 1_000;
 
 /** The limiter's commands for shares. They may throw instead of rejecting. */
 export interface ShareCalls {
@@ -46,19 +48,24 @@ export class WindowShares {
     this.#calls = calls;
   }
 
-  /** Returns the result of a hit that may be allowed locally. Otherwise it reports the key's hits, and returns undefined. */
-  allow(key: string, { cost, max }: Hit, { signal }: CallOptions): LimiterResult | undefined {
+  /**
+   * Returns the result of a hit that may be allowed locally, or "stale" if the caller must first observe() a newer count.
+   * Otherwise it reports the key's hits, and returns undefined.
+   */
+  allow(key: string, { cost, max }: Hit, { signal }: CallOptions): LimiterResult | "stale" | undefined {
     const share = this.#find(key);
     if (share === undefined) return undefined;
     const size = this.#sizeOf(share.number, max);
     const unconfirmed = share.unconfirmed + cost;
     const isRejected = signal?.aborted === true || this.#client.isClosed;
     if (cost <= 0 || unconfirmed > size || share.stored + unconfirmed > max || isRejected) return void this.report(key);
+    const now = this.#clock.now();
+    if (now - share.seenAt > COUNT_AGE_MS_MAX) return "stale";
     share.unconfirmed = unconfirmed;
     share.unsent += cost;
     if (share.unsent > size / 2) void this.report(key);
     else this.#reportLater(key, share);
-    const resetAfterMs = Math.ceil(share.endsAt - this.#clock.now());
+    const resetAfterMs = Math.ceil(share.endsAt - now);
     return { outcome: "done", windowId: share.windowId, used: share.stored + unconfirmed, resetAfterMs, waitMs: 0 };
   }
 
@@ -73,6 +80,7 @@ export class WindowShares {
       windowId: 0,
       number: 0,
       stored: 0,
+      seenAt: 0,
       unconfirmed: 0,
       unsent: 0,
       endsAt: 0,
@@ -88,6 +96,7 @@ export class WindowShares {
       share.windowId = windowId;
       share.number = shareNumber;
       share.stored = used;
+      share.seenAt = clock.now();
       share.until = sentAt + usableMs;
       share.wallUntil = sentWallAt + usableMs;
       share.endsAt = clock.now() + resetAfterMs;
@@ -97,7 +106,7 @@ export class WindowShares {
   /** Learns the key's state from a command's result, and returns that result. */
   observe(key: string, result: LimiterResult): LimiterResult {
     const share = this.#memory.shares.get(this.#prefix, key);
-    if (share !== undefined) observe(share, result);
+    if (share !== undefined) observe(share, result, this.#clock.now());
     return result;
   }
 
@@ -110,7 +119,7 @@ export class WindowShares {
     // The hits of a failed report keep using up the share. It may have been applied, so repeating it could deny the key early.
     await trySend(send, (result) => {
       share.unconfirmed -= cost;
-      observe(share, result);
+      observe(share, result, this.#clock.now());
     });
   }
 
@@ -151,9 +160,10 @@ async function trySend<Result>(send: () => Promise<Result>, onResult: (result: R
   }
 }
 
-function observe(share: WindowShare, { windowId, used, waitMs }: LimiterResult): void {
+function observe(share: WindowShare, { windowId, used, waitMs }: LimiterResult, now: number): void {
   if (share.windowId === 0) return;
   share.stored = Math.max(share.stored, used);
+  share.seenAt = now;
   // The key has been reset, or is being denied.
   if (windowId !== share.windowId) share.until = 0;
   else if (waitMs > 0) share.number = 0;
