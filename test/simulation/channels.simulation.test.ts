@@ -46,7 +46,7 @@ testMutants("test/simulation/channel-scenarios.ts", [
     SILENT,
     ["features/channels/node/backlogs.ts", "    this.addGap(backlog);\n", ""],
   ],
-  ["a peer's backlog has no limit", "a slow subscriber", /unbounded/, [STREAM, "> CHANNEL_BACKLOG_BYTES_MAX", "< 0"]],
+  ["a peer's backlog has no limit", "a slow subscriber", /unbounded/, [STREAM, "> maxUnsentBytes", "< 0"]],
   [
     "peers have no window",
     "a flood",

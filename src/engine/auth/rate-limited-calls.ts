@@ -14,7 +14,7 @@ import { decodeJson } from "../../host/text.ts";
 import type { ToNode } from "../../protocol/messages.ts";
 import { rateLimitError } from "../../client/calls/limit-errors.ts";
 import type { UserRateLimiter } from "./user-rate-limiter.ts";
-import { countMessages } from "../../protocol/channel-batch.ts";
+import { countMessages, readMessagePart } from "../../protocol/channel-batch.ts";
 
 function countsTowardRate(command: CommandReader): boolean {
   const counts = command.declaration.countsTowardRate;
@@ -57,7 +57,11 @@ export function applyRateLimits(
   // Fetching the values of a write's result costs one operation, like a range.
   else if (call.kind === "read")
     excess = call.modRevisions === undefined ? rateLimiter.chargeEach(caller, required) : rateLimiter.charge(caller, required);
-  else if (call.kind === "publish") excess = rateLimiter.charge(caller, required, countMessages(call.batch));
+  else if (call.kind === "publish") {
+    // A message in parts is charged with the first, without which the member rejects the others.
+    const index = readMessagePart(call.batch)?.index;
+    if (index === undefined || index === 0) excess = rateLimiter.charge(caller, required, countMessages(call.batch) || 1);
+  }
   // Later pages of a scan are part of the operation that started it.
   else if (
     call.kind === "readTxn" ||

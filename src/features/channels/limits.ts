@@ -2,8 +2,6 @@
 
 /** Maximum size of a Socket.IO message. It holds the result of fetchSockets() for 12,000 sockets with 4 KiB of cookies each. */
 export const SOCKET_IO_MESSAGE_BYTES_MAX: number = 64 << 20;
-/** A Socket.IO message is published in parts of this size. */
-export const SOCKET_IO_PART_BYTES: number = 64 << 10;
 /** A subscriber's long poll returns empty after this long. It must be below the limit on a remote call's timeout. */
 export const CHANNEL_POLL_MS = 30_000;
 /** The smallest flow control window on a network. It takes a quarter of a second at 128 kbit/s. */

@@ -39,7 +39,12 @@ import {
 } from "../../core/kv/commands/command-header.ts";
 import { commandSetOf } from "../../core/kv/commands/command-table.ts";
 import { ByteStringReader } from "../../core/byte-reader.ts";
-import { CHANNEL_KEY_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX, countMessages } from "../../protocol/channel-batch.ts";
+import {
+  CHANNEL_KEY_BYTES_MAX,
+  CHANNEL_RECEIVE_BYTES_MAX,
+  countMessages,
+  readMessagePart,
+} from "../../protocol/channel-batch.ts";
 
 /** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
 const LISTING_QUERY_BYTES_MAX = 768 * 1024;
@@ -90,7 +95,7 @@ export function parseRemoteCall(request: RemoteRequest, limits: MemberLimits): U
   }
   if (request.publish !== undefined) {
     const { batch, publisher } = request.publish;
-    ensure(countMessages(batch) > 0, "malformed batch of messages");
+    ensure(countMessages(batch) > 0 || readMessagePart(batch) !== undefined, "malformed batch of messages");
     ensure(batch.length <= limits.maxRequestBytes + CHANNEL_KEY_BYTES_MAX + 8, `message exceeds ${limits.maxRequestBytes} bytes`);
     return { kind: "publish", ...common, batch: new Uint8Array(batch), publisher, sequence: request.id };
   }

@@ -12,7 +12,8 @@ import { SOCKET_IO_HEADER_BYTES, SOCKET_IO_ID_BYTES, SocketIoSendQueue } from ".
 import { invokeCallback } from "../../../client/scope/feature-errors.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { decodeClusterMessage } from "./socket-io-codec.ts";
-import { SOCKET_IO_MESSAGE_BYTES_MAX, SOCKET_IO_PART_BYTES } from "../limits.ts";
+import { SOCKET_IO_MESSAGE_BYTES_MAX } from "../limits.ts";
+import { MessageAssembler } from "../../../core/message-parts.ts";
 import { withUnrefTimers, type Timer } from "../../../host/clock.ts";
 import { createNodeClock } from "../../../host/node-clock.ts";
 import { emitProcessWarning } from "../../../host/node-process.ts";
@@ -79,9 +80,7 @@ export class SocketIoLink implements ScopedResource {
   /** The other servers, each with the number of the last round that had started when it was heard. */
   readonly #heardIn = new Map<string, number>();
   #rounds = 0;
-  /** The parts received so far, by sender. */
-  readonly #partial = new Map<string, { readonly parts: Buffer[]; bytes: number }>();
-  #partialBytes = 0;
+  readonly #assembler = new MessageAssembler(SOCKET_IO_PARTIAL_BYTES_MAX);
 
   constructor(client: Client, options: SocketIoAdapterOptions, role: "server" | "emitter") {
     this.#scope = scopeOf(client);
@@ -220,23 +219,13 @@ export class SocketIoLink implements ScopedResource {
     const index = part.readUInt16LE(2 * SOCKET_IO_ID_BYTES);
     const count = part.readUInt16LE(2 * SOCKET_IO_ID_BYTES + 2);
     if (count === 0) return this.#onGap();
-    let bytes = part.subarray(SOCKET_IO_HEADER_BYTES);
-    if (count > 1) {
-      const previous = this.#partial.get(from);
-      this.#partial.delete(from);
-      this.#partialBytes -= previous?.bytes ?? 0;
-      const partial = index === 0 ? { parts: [], bytes: 0 } : previous;
-      if (partial?.parts.length !== index) return;
-      if (partial.parts.push(bytes) < count) {
-        // A short part is charged in full, which also limits their number.
-        partial.bytes += Math.max(bytes.length, SOCKET_IO_PART_BYTES);
-        this.#partial.set(from, partial);
-        this.#partialBytes += partial.bytes;
-        if (this.#partialBytes > SOCKET_IO_PARTIAL_BYTES_MAX) this.#onGap();
-        return;
-      }
-      bytes = Buffer.concat(partial.parts);
-    }
+    const own = part.subarray(SOCKET_IO_HEADER_BYTES);
+    // Responses to roll calls overtake the queue, so they must not disturb their sender's incomplete message.
+    const parts = count === 1 ? [own] : this.#assembler.add({ id: from, index, count, bytes: own });
+    if (parts === "full") return this.#onGap();
+    // A missing part preceded this subscription, or has been reported as a gap.
+    if (parts === "incomplete" || parts === "missing") return;
+    const bytes = count === 1 ? own : Buffer.concat(parts);
     this.#onMessage(decodeClusterMessage(bytes) as ClusterMessage | ClusterResponse, this.#byId.get(to));
   }
 
@@ -258,8 +247,7 @@ export class SocketIoLink implements ScopedResource {
   }
 
   #onGap(): void {
-    this.#partial.clear();
-    this.#partialBytes = 0;
+    this.#assembler.clear();
     this.#cancelRollCalls();
     // A gap may be a server's death, which the next request should not have to wait for.
     if (this.#subscription !== undefined) this.callRoll().catch(() => {});

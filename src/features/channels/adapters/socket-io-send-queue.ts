@@ -1,6 +1,7 @@
 /**
  * Cuts the messages of a Socket.IO server or emitter into parts, and publishes them in order. emit() cannot be awaited, and a
- * channel drops what a subscriber is slow to read, so a burst waits here until the servers have read its beginning.
+ * channel drops what a subscriber is slow to read, so a burst waits here until the servers have read its beginning. Each part is
+ * a message of the channel, so that a large event is paced too, may exceed a channel's limit, and reaches 1.0.0-rc.2.
  *
  * Each part has a header: the IDs of the sender and, for a response, of the receiving adapter, then the number of this part
  * and of all parts, each a u16. A header with no parts reports that the sender has failed to publish something.
@@ -10,7 +11,8 @@ import type { Scope, ScopedResource } from "../../../client/scope/scope.ts";
 import { overLimitError, EngineError } from "../../../errors.ts";
 import { channelInterval } from "../client/named-channel.ts";
 import { publisherOf } from "../client/publisher.ts";
-import { SOCKET_IO_MESSAGE_BYTES_MAX, SOCKET_IO_PART_BYTES } from "../limits.ts";
+import { SOCKET_IO_MESSAGE_BYTES_MAX } from "../limits.ts";
+import { splitMessage } from "../../../core/message-parts.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 import { randomId } from "../../../host/random.ts";
 
@@ -97,19 +99,15 @@ export class SocketIoSendQueue implements ScopedResource {
   }
 
   #split(message: object, from: string, to: string): Buffer[] {
-    const bytes = encodeClusterMessage(message);
-    const partBytes = Math.min(SOCKET_IO_PART_BYTES, this.#scope.host.maxRequestBytes - SOCKET_IO_HEADER_BYTES);
-    const count = Math.ceil(bytes.length / partBytes);
-    const parts: Buffer[] = [];
-    for (let index = 0; index < count; index++) {
-      const part = Buffer.allocUnsafe(SOCKET_IO_HEADER_BYTES + Math.min(partBytes, bytes.length - index * partBytes));
+    const maxPartBytes = this.#scope.host.maxRequestBytes - SOCKET_IO_HEADER_BYTES;
+    return splitMessage(from, encodeClusterMessage(message), maxPartBytes).map(({ index, count, bytes }) => {
+      const part = Buffer.allocUnsafe(SOCKET_IO_HEADER_BYTES + bytes.length);
       part.write(from + to.padEnd(SOCKET_IO_ID_BYTES), "latin1");
       part.writeUInt16LE(index, 2 * SOCKET_IO_ID_BYTES);
       part.writeUInt16LE(count, 2 * SOCKET_IO_ID_BYTES + 2);
-      bytes.copy(part, SOCKET_IO_HEADER_BYTES, index * partBytes);
-      parts.push(part);
-    }
-    return parts;
+      part.set(bytes, SOCKET_IO_HEADER_BYTES);
+      return part;
+    });
   }
 
   async #flush(): Promise<void> {

@@ -18,7 +18,7 @@ import type { ChannelCodec } from "./channel-codec.ts";
 import { FLOW_WINDOW_BYTES_MIN, CHANNEL_POLL_MS } from "../limits.ts";
 import type { CallSender } from "../../../client/calls/call-sender.ts";
 import type { CallId } from "../../../protocol/messages.ts";
-import { CHANNEL_RECEIVE_BYTES_MAX, fieldEnd } from "../../../protocol/channel-batch.ts";
+import { CHANNEL_LARGE_BATCH_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX, fieldEnd } from "../../../protocol/channel-batch.ts";
 
 /** A subscriber retries after a timeout, so its calls need not follow the client's, which could be shorter than their waits. */
 const TIMEOUT_MS = 1.5 * CHANNEL_POLL_MS;
@@ -54,8 +54,9 @@ export class ChannelSubscription<T> implements Subscription<T> {
   constructor(scope: Scope, spec: SubscriptionSpec<T>) {
     this.#scope = scope;
     this.#spec = spec;
-    const minBytes = scope.host.isRemote === true ? FLOW_WINDOW_BYTES_MIN : CHANNEL_RECEIVE_BYTES_MAX;
-    this.#window = new FlowWindow(minBytes, CHANNEL_RECEIVE_BYTES_MAX);
+    // Any batch fits into a local window, so that thousands of local subscribers never each hold a part of one.
+    const minBytes = scope.host.isRemote === true ? FLOW_WINDOW_BYTES_MIN : CHANNEL_LARGE_BATCH_BYTES_MAX;
+    this.#window = new FlowWindow(minBytes, Math.max(minBytes, CHANNEL_RECEIVE_BYTES_MAX));
     scope.registerWait(this.#end, spec.signal);
     this.#end.onCancel(() => this.#current?.close());
     this.#ready = this.#subscribe(true);

@@ -89,7 +89,7 @@ export class NamedChannel<In, Out> implements Channel<In, Out> {
       throw invalidValue(this.#key, [{ message: messageOf(error) }]);
     }
     const bytes = Buffer.byteLength(encoded);
-    const maxBytes = Math.min(CHANNEL_MESSAGE_BYTES_MAX, this.#scope.host.maxRequestBytes);
+    const maxBytes = CHANNEL_MESSAGE_BYTES_MAX;
     if (bytes > maxBytes) throw invalidArgument("message", `must be at most ${maxBytes} bytes, got ${bytes}`);
     const preview = this.#codec.preview(this.name, encoded);
     const send = (event: ChannelEvent<Out> | undefined): Promise<void> => {

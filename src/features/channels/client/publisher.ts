@@ -4,13 +4,21 @@
  */
 import type { InternalCalls } from "../../../client/internal-calls.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
-import { overLimitError, withOverallTimeout } from "../../../errors.ts";
+import { EngineError, overLimitError, withOverallTimeout } from "../../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 import type { Scope, ScopedResource } from "../../../client/scope/scope.ts";
 import { FLOW_WINDOW_BYTES_MIN } from "../limits.ts";
+import { splitMessage, type MessagePart } from "../../../core/message-parts.ts";
+import { randomId } from "../../../host/random.ts";
+import { unsupportedByMember } from "../../../client/calls/rejection-errors.ts";
 import { timeoutError } from "../../../client/validation.ts";
 import { assert } from "../../../core/assert.ts";
-import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../protocol/channel-batch.ts";
+import {
+  CHANNEL_BATCH_MESSAGES_MAX,
+  CHANNEL_WHOLE_MESSAGE_BYTES_MAX,
+  packMessagePart,
+  withLargeMessage,
+} from "../../../protocol/channel-batch.ts";
 
 /** Limit on a client's messages that its member has not accepted yet. It holds a burst of 40,000 typical messages. */
 const PUBLISHER_PENDING_BYTES_MAX = 8 << 20;
@@ -22,11 +30,12 @@ const PUBLISHER_BATCH_BYTES_MAX = 64 << 10;
 const PUBLISHER_WINDOW_BYTES_MAX = 256 << 10;
 const PUBLISHER_CALLS_MAX = 256;
 
-/** Messages to one channel. They share a promise. */
+/** Messages to one channel, which share a promise, or one part of a message. */
 class PendingBatch {
   readonly key: string;
   readonly timeoutMs: number;
   readonly createdAt: number;
+  readonly part: MessagePart | undefined;
   readonly accepted: Promise<void>;
   resolve!: () => void;
   reject!: (error: unknown) => void;
@@ -35,12 +44,13 @@ class PendingBatch {
   bytes: number;
   subscribers = 0;
 
-  constructor(key: string, timeoutMs: number, now: number) {
+  constructor(key: string, timeoutMs: number, now: number, part?: MessagePart) {
     this.key = key;
     this.timeoutMs = timeoutMs;
     this.createdAt = now;
+    this.part = part;
     this.fields = [key];
-    this.bytes = 4 + Buffer.byteLength(key);
+    this.bytes = 4 + Buffer.byteLength(key) + (part?.bytes.length ?? 0);
     this.accepted = new Promise((resolve, reject) => {
       this.resolve = resolve;
       this.reject = reject;
@@ -48,11 +58,14 @@ class PendingBatch {
   }
 
   hasSpace(messageBytes: number, maxBytes: number): boolean {
-    return this.bytes + 4 + messageBytes <= maxBytes && this.fields.length <= CHANNEL_BATCH_MESSAGES_MAX;
+    return (
+      this.part === undefined && this.bytes + 4 + messageBytes <= maxBytes && this.fields.length <= CHANNEL_BATCH_MESSAGES_MAX
+    );
   }
 
   /** See channel-batch.ts. The result does not come from Node's pool, because it is transferred. */
   pack(): Uint8Array {
+    if (this.part !== undefined) return packMessagePart(Buffer.from(this.key), this.part);
     const batch = Buffer.allocUnsafeSlow(this.bytes);
     let at = 0;
     for (const field of this.fields) {
@@ -78,6 +91,7 @@ export class Publisher implements ScopedResource {
   readonly #window: FlowWindow;
   readonly #queue: PendingBatch[] = [];
   #pendingBytes = 0;
+  #hasLargeMessage = false;
   #sending: Promise<void> | undefined;
 
   constructor(scope: Scope) {
@@ -88,7 +102,9 @@ export class Publisher implements ScopedResource {
 
   /** `bytes` is the size of the message, which must not change afterward. Throws OVERLOADED. */
   add(key: string, message: string | Uint8Array, bytes: number, timeoutMs: number, startsBatch = false): Promise<void> {
-    const max = PUBLISHER_PENDING_BYTES_MAX;
+    const { clock, maxRequestBytes } = this.#scope.host;
+    const isLarge = bytes > CHANNEL_WHOLE_MESSAGE_BYTES_MAX;
+    const max = withLargeMessage(PUBLISHER_PENDING_BYTES_MAX, this.#hasLargeMessage || isLarge);
     if (this.#pendingBytes + bytes > max) {
       const text = `pending messages exceed ${max} bytes; await publish() to slow down`;
       throw overLimitError(text, "pendingMessageBytes", max, RETRY_AFTER_QUEUE_MS);
@@ -98,18 +114,35 @@ export class Publisher implements ScopedResource {
       if (!this.#scope.isClosed) this.#scope.register(this);
       this.#sending = Promise.resolve().then(() => this.#sendAll());
     }
+    this.#hasLargeMessage ||= isLarge;
+    if (isLarge || bytes > maxRequestBytes) return this.#addParts(key, message, timeoutMs);
     let batch = this.#queue.at(-1);
-    const maxBytes = Math.min(this.#window.bytes, PUBLISHER_BATCH_BYTES_MAX, this.#scope.host.maxRequestBytes);
+    const maxBytes = Math.min(this.#window.bytes, PUBLISHER_BATCH_BYTES_MAX, maxRequestBytes);
     if (startsBatch || batch?.key !== key || batch.timeoutMs !== timeoutMs || !batch.hasSpace(bytes, maxBytes)) {
-      const { clock } = this.#scope.host;
-      batch = new PendingBatch(key, timeoutMs, clock.now());
-      this.#queue.push(batch);
-      this.#pendingBytes += batch.bytes + PUBLISHER_BATCH_OVERHEAD_BYTES;
+      batch = this.#enqueue(new PendingBatch(key, timeoutMs, clock.now()));
     }
     batch.fields.push(message);
     batch.bytes += 4 + bytes;
     this.#pendingBytes += 4 + bytes;
     return batch.accepted;
+  }
+
+  /** The member accepts the message with its last part, and only if it has all others. */
+  async #addParts(key: string, message: string | Uint8Array, timeoutMs: number): Promise<void> {
+    const { clock, random, maxRequestBytes } = this.#scope.host;
+    const parts = splitMessage(randomId(random), typeof message === "string" ? Buffer.from(message) : message, maxRequestBytes);
+    try {
+      await Promise.all(parts.map((part) => this.#enqueue(new PendingBatch(key, timeoutMs, clock.now(), part)).accepted));
+    } catch (error) {
+      if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
+      throw unsupportedByMember("publish", "a message of this size needs version 1.0.0-rc.3 on the member");
+    }
+  }
+
+  #enqueue(batch: PendingBatch): PendingBatch {
+    this.#queue.push(batch);
+    this.#pendingBytes += batch.bytes + PUBLISHER_BATCH_OVERHEAD_BYTES;
+    return batch;
   }
 
   /** Publishes a few small messages, which arrive together or not at all. Resolves with the number of subscribers. */
@@ -137,6 +170,7 @@ export class Publisher implements ScopedResource {
       if (!outcomes.includes(false)) this.#window.onAcknowledged(bytes, clock.now() - sentAt);
     }
     assert(this.#pendingBytes === 0, "an idle publisher holds no messages");
+    this.#hasLargeMessage = false;
     this.#sending = undefined;
     this.#scope.unregister(this);
   }

@@ -1,7 +1,12 @@
 /** The batches that wait for this member's subscribers. A backlog that exceeds a limit is replaced by a gap. */
 import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_BATCH_OVERHEAD_BYTES } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
-import { CHANNEL_BATCH_MESSAGES_MAX } from "../../../protocol/channel-batch.ts";
+import {
+  CHANNEL_BATCH_BYTES_MAX,
+  CHANNEL_BATCH_MESSAGES_MAX,
+  CHANNEL_RECEIVE_BYTES_MAX,
+  withLargeMessage,
+} from "../../../protocol/channel-batch.ts";
 
 /** Limit on the backlogs of all subscribers, in which a shared batch counts once. The longest are dropped first. */
 export const CHANNEL_BACKLOGS_BYTES_MAX: number = 64 << 20;
@@ -20,6 +25,7 @@ export interface Backlog {
   bytes: number;
   /** How much of the first batch has been delivered. */
   offset: number;
+  hasLargeMessage: boolean;
 }
 
 export class Backlogs {
@@ -32,7 +38,8 @@ export class Backlogs {
 
   add(backlog: Backlog, batch: SharedBatch): void {
     this.#push(backlog, batch);
-    if (backlog.bytes > CHANNEL_BACKLOG_BYTES_MAX) this.#drop(backlog);
+    backlog.hasLargeMessage ||= batch.bytes.length > CHANNEL_BATCH_BYTES_MAX;
+    if (backlog.bytes > withLargeMessage(CHANNEL_BACKLOG_BYTES_MAX, backlog.hasLargeMessage)) this.#drop(backlog);
     if (this.bytes <= CHANNEL_BACKLOGS_BYTES_MAX) return;
     // Free a quarter at once, so that sorting is rare.
     for (const longest of [...this.#nonEmpty].sort((a, b) => b.bytes - a.bytes))
@@ -50,11 +57,12 @@ export class Backlogs {
     if (first !== undefined && first.length - offset > maxBytes)
       return { batches: [new Uint8Array(first.subarray(offset, (backlog.offset += maxBytes)))], isPartial: true };
     const batches: Uint8Array[] = [];
+    const maxTakenBytes = Math.min(maxBytes, CHANNEL_RECEIVE_BYTES_MAX);
     let [takenBytes, takenMessages] = [-offset, 0];
     for (const { bytes, messages } of backlog.batches) {
       takenBytes += bytes.length;
       takenMessages += messages;
-      if (takenBytes > maxBytes || takenMessages > CHANNEL_BATCH_MESSAGES_MAX) break;
+      if (batches.length > 0 && (takenBytes > maxTakenBytes || takenMessages > CHANNEL_BATCH_MESSAGES_MAX)) break;
       batches.push(offset > 0 && batches.length === 0 ? new Uint8Array(bytes.subarray(offset)) : bytes);
       this.deliveredMessages += messages;
       if (messages === 0) this.gaps++;
@@ -70,7 +78,10 @@ export class Backlogs {
       this.bytes -= --batch.references === 0 ? costOf(batch) : CHANNEL_REFERENCE_BYTES;
     }
     backlog.offset = 0;
-    if (backlog.batches.length === 0) this.#nonEmpty.delete(backlog);
+    if (backlog.batches.length === 0) {
+      this.#nonEmpty.delete(backlog);
+      backlog.hasLargeMessage = false;
+    }
     assert(this.#nonEmpty.size > 0 || this.bytes === 0, "a batch releases as much memory as it was charged");
   }
 

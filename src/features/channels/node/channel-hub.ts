@@ -12,7 +12,7 @@
  */
 import { singleKeyInterval, EMPTY_BYTES, type KeyInterval } from "../../../core/bytes.ts";
 import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";
-import { invalidArgument, overLimitError, toWire, type EngineError } from "../../../errors.ts";
+import { EngineError, invalidArgument, overLimitError, toWire } from "../../../errors.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import { getUnreadBytes, type Call } from "../../../protocol/call-table.ts";
 import type { CallId, ChannelStats } from "../../../protocol/messages.ts";
@@ -35,7 +35,15 @@ import { CHANNEL_POLL_MS, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_WAIT_TICKS } fro
 import type { FeatureService } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
 import { IntervalIndex } from "../../../core/kv/table/interval-index.ts";
-import { channelKeyOf, countMessages } from "../../../protocol/channel-batch.ts";
+import {
+  CHANNEL_LARGE_BATCH_BYTES_MAX,
+  CHANNEL_MESSAGE_BYTES_MAX,
+  channelKeyOf,
+  countMessages,
+  fieldEnd,
+  readMessagePart,
+} from "../../../protocol/channel-batch.ts";
+import { MessageAssembler, type MessagePart } from "../../../core/message-parts.ts";
 
 /** Maximum number of subscriptions on one member. Their announcements together fit into CHANNEL_BACKLOG_BYTES_MAX. */
 export const CHANNEL_SUBSCRIPTIONS_MAX = 16_384;
@@ -45,6 +53,10 @@ const CHANNEL_FLUSH_BYTES_MAX = 16 << 20;
 const CHANNEL_TICK_MS = 500;
 /** Number of remote publishers whose last batch is remembered, to keep their messages in order across a failover. */
 const CHANNEL_PUBLISHERS_MAX = 16_384;
+/** Limit on the messages whose parts are arriving. It holds three of the largest. */
+const CHANNEL_INCOMPLETE_BYTES_MAX = 50 << 20;
+/** A message is dropped if no part of it arrives for this many ticks, or at most twice as many. */
+const CHANNEL_INCOMPLETE_TICKS = 60;
 
 interface LocalSubscription extends Backlog {
   /** Increases with each subscription, so peers confirm them in this order. */
@@ -78,6 +90,7 @@ export class ChannelHub implements FeatureService {
   /** The subscriptions that may have both a poll and a backlog. */
   readonly #due = new Set<LocalSubscription>();
   readonly #backlogs = new Backlogs();
+  readonly #assembler = new MessageAssembler(CHANNEL_INCOMPLETE_BYTES_MAX);
   /** Gaps pass through it too, so that they keep their position among the messages. */
   readonly #fanOut = new FanOutQueue(() => this.#addGaps(this.#lastSubscriptionId));
   readonly #peers = new Map<MemberId, Peer>();
@@ -106,8 +119,42 @@ export class ChannelHub implements FeatureService {
     return [...this.#peers.values()].some(({ stream }) => stream.isSending && !stream.isSilent);
   }
 
-  publish({ call, batch, publisher = 0, sequence = 0 }: Call<"publish">): void {
-    const messages = countMessages(batch);
+  publish(call: Call<"publish">): void {
+    const part = readMessagePart(call.batch);
+    if (part === undefined) this.#publishBatch(call, countMessages(call.batch));
+    else this.#addPart(call, part);
+  }
+
+  /** Peers and subscribers get a message only when it is complete, so a lost part fails its publisher and nobody else. */
+  #addPart(request: Call<"publish">, part: MessagePart): void {
+    const { call, batch } = request;
+    const parts = this.#assembler.add(part);
+    if (parts === "incomplete") return this.#context.post({ kind: "publish", call, subscribers: 0 });
+    if (parts === "missing") {
+      const message = "a part of the message did not reach this member, so nothing was published; publish it again";
+      return this.#fail(call, new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" }));
+    }
+    if (parts === "full") {
+      const max = CHANNEL_INCOMPLETE_BYTES_MAX;
+      const message = `the large messages that this member is receiving exceed ${max} bytes; retry later`;
+      return this.#fail(call, overLimitError(message, "pendingMessageBytes", max, RETRY_AFTER_RESOURCE_MS));
+    }
+    const messageBytes = parts.reduce((sum, { length }) => sum + length, 0);
+    if (messageBytes > CHANNEL_MESSAGE_BYTES_MAX)
+      return this.#fail(call, invalidArgument("message", `must be at most ${CHANNEL_MESSAGE_BYTES_MAX} bytes`));
+    const keyEnd = fieldEnd(batch, 0);
+    // Not from Node's pool, all of which a response would copy.
+    const joined = Buffer.allocUnsafeSlow(keyEnd + 4 + messageBytes);
+    joined.set(batch.subarray(0, keyEnd));
+    let at = joined.writeUInt32LE(messageBytes, keyEnd);
+    for (const bytes of parts) {
+      joined.set(bytes, at);
+      at += bytes.length;
+    }
+    this.#publishBatch({ ...request, batch: joined }, 1);
+  }
+
+  #publishBatch({ call, batch, publisher = 0, sequence = 0 }: Call<"publish">, messages: number): void {
     if (messages === 0) return this.#fail(call, invalidArgument("request", "malformed batch of messages"));
     const record = { type: RECORD_MESSAGES, id: publisher, sequence, body: batch };
     const key = channelKeyOf(batch);
@@ -132,7 +179,8 @@ export class ChannelHub implements FeatureService {
       const message = `too many subscriptions on this member (limit ${max}); subscribe to a prefix instead`;
       return this.#fail(call, overLimitError(message, "subscriptions", max, RETRY_AFTER_RESOURCE_MS));
     }
-    const subscription = { id: ++this.#lastSubscriptionId, call, interval, poll: undefined, batches: [], bytes: 0, offset: 0 };
+    const backlog: Backlog = { batches: [], bytes: 0, offset: 0, hasLargeMessage: false };
+    const subscription = { id: ++this.#lastSubscriptionId, call, interval, poll: undefined, ...backlog };
     this.#subscriptions.add(subscription.id, subscription);
     this.#byCall.set(call, subscription);
     this.#starting.set(subscription, this.#ticks + CHANNEL_WAIT_TICKS);
@@ -160,6 +208,7 @@ export class ChannelHub implements FeatureService {
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
     for (const subscription of this.#byCall.values()) this.#remove(subscription, createError(false));
+    this.#assembler.clear();
     this.flushAt = Number.POSITIVE_INFINITY;
   }
 
@@ -188,7 +237,7 @@ export class ChannelHub implements FeatureService {
   }
 
   flush(now: number): void {
-    if (this.#byCall.size === 0 && this.#peers.size === 0) {
+    if (this.#byCall.size === 0 && this.#peers.size === 0 && this.#assembler.isEmpty) {
       this.flushAt = Number.POSITIVE_INFINITY;
       return;
     }
@@ -197,7 +246,7 @@ export class ChannelHub implements FeatureService {
       for (const member of this.#disconnected.splice(0)) this.#peers.get(member)?.stream.onDisconnected();
     if (now >= this.flushAt) this.#tick(now);
     if (this.#fanOut.flush()) this.#context.wake();
-    let isInUse = this.#byCall.size > 0;
+    let isInUse = this.#byCall.size > 0 || !this.#assembler.isEmpty;
     let confirmedId = this.#configuration === undefined ? 0 : this.#lastSubscriptionId;
     for (const peer of this.#peers.values()) {
       peer.stream.flush(now, this.#context.phase === "closing");
@@ -228,7 +277,7 @@ export class ChannelHub implements FeatureService {
   }
 
   #tick(now: number): void {
-    this.#ticks++;
+    if (++this.#ticks % CHANNEL_INCOMPLETE_TICKS === 0) this.#assembler.dropIdle();
     this.flushAt = now + CHANNEL_TICK_MS;
     for (const peer of this.#peers.values()) if (this.#isInUse(peer)) peer.stream.tick();
     for (const subscription of this.#byCall.values())
@@ -286,7 +335,7 @@ export class ChannelHub implements FeatureService {
   #onRecord(peer: Peer, record: StreamRecord): void {
     const { type, id, body } = record;
     if (type === RECORD_MESSAGES) {
-      const messages = countMessages(body);
+      const messages = countMessages(body, CHANNEL_LARGE_BATCH_BYTES_MAX);
       if (messages === 0) peer.stream.reset();
       else this.#deliver(record, messages, peer.confirmedId);
     } else if (type === RECORD_SUBSCRIBE) {

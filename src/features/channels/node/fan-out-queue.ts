@@ -3,6 +3,7 @@
  * and Raft shares the thread.
  */
 import { CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_BATCH_OVERHEAD_BYTES } from "../limits.ts";
+import { CHANNEL_BATCH_BYTES_MAX, withLargeMessage } from "../../../protocol/channel-batch.ts";
 import { assert } from "../../../core/assert.ts";
 
 /** Limit on the batches added to backlogs in one iteration, which then takes milliseconds. */
@@ -12,6 +13,7 @@ export class FanOutQueue {
   readonly #onOverflow: () => void;
   readonly #queued: { readonly bytes: number; readonly deliver: () => number }[] = [];
   #bytes = 0;
+  #hasLargeMessage = false;
   /** The deliveries since the last flush. */
   #deliveries = 0;
 
@@ -23,9 +25,11 @@ export class FanOutQueue {
   /** `deliver` retains `bytes`, and returns how many subscriptions it has visited. */
   add(bytes: number, deliver: () => number): void {
     if (this.#queued.length === 0 && this.#deliveries < CHANNEL_FLUSH_DELIVERIES_MAX) return void (this.#deliveries += deliver());
+    this.#hasLargeMessage = bytes > CHANNEL_BATCH_BYTES_MAX || (this.#hasLargeMessage && this.#queued.length > 0);
     this.#queued.push({ bytes, deliver });
     this.#bytes += bytes;
-    if (this.#bytes + this.#queued.length * CHANNEL_BATCH_OVERHEAD_BYTES <= CHANNEL_BACKLOG_BYTES_MAX) return;
+    const maxBytes = withLargeMessage(CHANNEL_BACKLOG_BYTES_MAX, this.#hasLargeMessage);
+    if (this.#bytes + this.#queued.length * CHANNEL_BATCH_OVERHEAD_BYTES <= maxBytes) return;
     this.#queued.length = this.#bytes = 0;
     this.#onOverflow();
   }

@@ -7,7 +7,8 @@ import type { NodeContext } from "../../../node/context/node-context.ts";
 import { UnreadResponses } from "../../../node/data/unread-responses.ts";
 import { ChannelHub } from "./channel-hub.ts";
 import { CHANNEL_POLL_MS } from "../limits.ts";
-import { CHANNEL_MESSAGE_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX } from "../../../protocol/channel-batch.ts";
+import { splitMessage } from "../../../core/message-parts.ts";
+import { CHANNEL_LARGE_BATCH_BYTES_MAX, CHANNEL_MESSAGE_BYTES_MAX, packMessagePart } from "../../../protocol/channel-batch.ts";
 
 const MIB = 1 << 20;
 
@@ -83,9 +84,10 @@ test("a large message for many subscribers is sent only as fast as their thread 
 });
 
 test("the largest message reaches a local subscriber in one response, so that none holds a part of it", () => {
-  const { publish, run, hub } = open(1, 32 * MIB);
-  publish(new Uint8Array(CHANNEL_MESSAGE_BYTES_MAX));
-  hub.receive({ kind: "receive", call: 2, subscription: 1, maxBytes: CHANNEL_RECEIVE_BYTES_MAX, timeoutMs: 1 }, 0);
+  const { run, hub } = open(1, 32 * MIB);
+  for (const part of splitMessage("id", new Uint8Array(CHANNEL_MESSAGE_BYTES_MAX), MIB))
+    hub.publish({ kind: "publish", call: 0, batch: packMessagePart(Uint8Array.of(7), part), timeoutMs: 1 });
+  hub.receive({ kind: "receive", call: 2, subscription: 1, maxBytes: CHANNEL_LARGE_BATCH_BYTES_MAX, timeoutMs: 1 }, 0);
   run();
   assert.equal(hub.inspect().channels.deliveredMessages, 1);
 });

@@ -18,7 +18,7 @@ import {
 } from "./channel-frames.ts";
 import { FLOW_WINDOW_BYTES_MIN, CHANNEL_BACKLOG_BYTES_MAX, CHANNEL_WAIT_TICKS } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
-import { CHANNEL_BATCH_BYTES_MAX } from "../../../protocol/channel-batch.ts";
+import { CHANNEL_BATCH_BYTES_MAX, CHANNEL_LARGE_BATCH_BYTES_MAX, withLargeMessage } from "../../../protocol/channel-batch.ts";
 
 /** The most that is in flight to a peer, and so the most that a heartbeat waits for if the link suddenly slows down. */
 const CHANNEL_WINDOW_BYTES_MAX = 256 << 10;
@@ -49,6 +49,7 @@ class StreamEnd {
   /** The bytes that wait for the window. */
   readonly unsent: Uint8Array[] = [];
   unsentBytes = 0;
+  hasLargeMessage = false;
   sent = 0;
   acknowledged = 0;
   /** The position up to which an acknowledgment has been requested, and the frames that requested one. */
@@ -103,9 +104,11 @@ export class PeerStream {
   write(record: StreamRecord): void {
     const end = this.#end;
     if (!end.isOpen) return;
+    end.hasLargeMessage = record.body.length > CHANNEL_BATCH_BYTES_MAX || (end.hasLargeMessage && end.unsentBytes > 0);
     end.unsent.push(encodeRecordHeader(record), record.body);
     end.unsentBytes += STREAM_RECORD_HEADER_BYTES + record.body.length;
-    if (end.unsentBytes + end.unsent.length * PART_OVERHEAD_BYTES > CHANNEL_BACKLOG_BYTES_MAX) this.reset();
+    const maxUnsentBytes = withLargeMessage(CHANNEL_BACKLOG_BYTES_MAX, end.hasLargeMessage);
+    if (end.unsentBytes + end.unsent.length * PART_OVERHEAD_BYTES > maxUnsentBytes) this.reset();
   }
 
   reset(): void {
@@ -165,7 +168,7 @@ export class PeerStream {
     // A record's handler may reset the stream.
     for (let at = 0; this.#end === end;) {
       const bodyBytes = bytes.length - at < STREAM_RECORD_HEADER_BYTES ? 0 : bytes.readUInt32LE(at);
-      if (bodyBytes > CHANNEL_BATCH_BYTES_MAX) return this.reset();
+      if (bodyBytes > CHANNEL_LARGE_BATCH_BYTES_MAX) return this.reset();
       const next = at + STREAM_RECORD_HEADER_BYTES + bodyBytes;
       if (next > bytes.length) {
         end.unparsed = at === bytes.length ? [] : [bytes.subarray(at)];

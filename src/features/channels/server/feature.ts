@@ -18,11 +18,12 @@ import type { AdmittedRequest } from "../../../server/http/route.ts";
 import { operation, SCHEMAS, type Operation } from "../../../server/operations/operation.ts";
 import type { ServerFeature } from "../../../server/server-feature.ts";
 import { JSON_TEXT_CODEC } from "../client/channel-codec.ts";
-import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../protocol/channel-batch.ts";
+import { CHANNEL_WHOLE_MESSAGE_BYTES_MAX } from "../../../protocol/channel-batch.ts";
 
 const PATH = "/v1/channels/{channel}/messages";
 const { object, json, choice, described, STRING } = SCHEMAS;
-const DATA = json(CHANNEL_MESSAGE_BYTES_MAX);
+/** A request's body cannot be sent in parts. */
+const DATA = json(CHANNEL_WHOLE_MESSAGE_BYTES_MAX);
 const PREFIX = described(choice("true", "false"), "Whether the name is a prefix.");
 
 const PUBLISH = operation("Publish a message to the current subscribers.", `POST ${PATH}`, object({ data: DATA }), object({}));

@@ -29,7 +29,7 @@ export const channelSuite: readonly ClientCase[] = [
       const sent = Array.from({ length: 300 }, (_, at) => ({
         kind: "message",
         channel: ["rooms/a", "rooms/a", "rooms/ä", "rooms/a/b", "rooms"][at % 5]!,
-        data: { at, text: "é".repeat(at === 100 ? 100_000 : at) },
+        data: { at, text: "é".repeat(at === 100 ? 600_000 : at) },
       }));
       await client.namespace("tenant/").channel("rooms/a").publish("another tenant's");
       await Promise.all(sent.map(({ channel, data }) => client.channel(channel).publish(data)));
@@ -60,7 +60,7 @@ export const channelSuite: readonly ClientCase[] = [
       await assert.rejects(typed.publish({ count: -1, at: "" }), { code: "INVALID_VALUE", mayHaveApplied: false });
       for (const value of [undefined, 1n, Promise.resolve(1)])
         await assert.rejects(untyped.publish(value), { code: "INVALID_VALUE" });
-      await assert.rejects(untyped.publish("x".repeat(1 << 20)), { code: "INVALID_ARGUMENT" });
+      await assert.rejects(untyped.publish("x".repeat(16 << 20)), { code: "INVALID_ARGUMENT" });
       await assert.rejects(untyped.publish(1, { signal: AbortSignal.abort() }), { code: "ABORTED", mayHaveApplied: false });
       for (const name of ["", "x".repeat(257), "\ud800"]) assert.throws(() => client.channel(name), { code: "INVALID_ARGUMENT" });
       await untyped.publish({ count: "one" });
