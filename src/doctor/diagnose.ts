@@ -202,12 +202,15 @@ function* checkNames({ unresolvedNames }: MemberReport): Findings {
     };
 }
 
-function* checkQuota({ alarms, dataBytes, maxDataBytes, keys, maxKeys }: MemberReport): Findings {
+function* checkQuota({ alarms, dataBytes, maxDataBytes, reservedBytes = 0, keys, maxKeys }: MemberReport): Findings {
   const isFull = alarms.includes("NOSPACE");
-  const fraction = Math.max(dataBytes / maxDataBytes, keys / maxKeys);
+  const bytesFraction = dataBytes / (maxDataBytes - reservedBytes);
+  const fraction = Math.max(bytesFraction, keys / maxKeys);
   if (!isFull && fraction < DOCTOR_QUOTA_WARNING_FRACTION) return;
-  const isKeys = keys / maxKeys > dataBytes / maxDataBytes;
-  const usage = `${Math.floor(100 * fraction)}% of the quota of ${isKeys ? `${maxKeys} keys` : `${maxDataBytes} bytes`} is used`;
+  const isKeys = keys / maxKeys > bytesFraction;
+  const state = isKeys || reservedBytes === 0 ? "used" : "used or reserved";
+  const quota = isKeys ? `${maxKeys} keys` : `${maxDataBytes} bytes`;
+  const usage = `${Math.floor(100 * fraction)}% of the quota of ${quota} is ${state}`;
   const option = isKeys ? "limits.maxKeys" : "--quota-backend-bytes (limits.maxDataBytes)";
   yield {
     check: "quota",

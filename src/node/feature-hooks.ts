@@ -6,11 +6,12 @@ import type { NodeComponent } from "./context/node-component.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { StateBatch } from "./context/replicated-state.ts";
 import type { Listing } from "./listings/listing-page.ts";
+import type { UsageSource } from "./listings/space-findings.ts";
 import type { Call, CallHandlers, CallKind } from "../protocol/call-table.ts";
 import type { FeatureFinding } from "../protocol/diagnostics-messages.ts";
 import type { CallId, FromNode, NodeInspection } from "../protocol/messages.ts";
 
-export interface NodeFeature {
+export interface NodeFeature extends UsageSource {
   /** By kind. */
   readonly listings?: Readonly<Record<string, Listing>>;
   /** Called once per node. */

@@ -83,6 +83,8 @@ export interface MemberReport {
   /** Logical size of keys, values and history, which is what the quota `maxDataBytes` counts. */
   readonly dataBytes: number;
   readonly maxDataBytes: number;
+  /** The part of the quota that keys cannot use, because it is reserved for jobs, sessions and counters. Absent if it is 0. */
+  readonly reservedBytes?: number;
   readonly diskBytes: number;
   /** As in `Status`. */
   readonly alarms: readonly string[];
@@ -96,7 +98,7 @@ export interface MemberReport {
   readonly backupLagMs?: number;
   /** Problems with the application's work, such as a queue without a worker. Only the leader reports them. */
   readonly findings?: readonly {
-    readonly check: "queue";
+    readonly check: "queue" | "quota";
     readonly severity: "warning" | "critical";
     readonly message: string;
     readonly advice: string;

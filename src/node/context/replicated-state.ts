@@ -104,17 +104,19 @@ export interface ReplicatedState extends PendingCalls {
   readonly usedBytes: number;
   readonly historyBytes: number;
   readonly keys: number;
+  /** Returns how much of a quota of this size only records may use. */
+  reservedBytes?(maxDataBytes: number): number;
   /** Number of active watches. */
   readonly watches?: number;
-  /** Returns how many of a batch's commands can grow the state. Safe on arbitrary bytes. */
-  growth(record: Uint8Array, commands: number): "none" | "some" | "all";
+  /** Returns how many of a batch's commands can grow the state, or with `keysOnly` its keys. Safe on arbitrary bytes. */
+  growth(record: Uint8Array, commands: number, keysOnly?: boolean): "none" | "some" | "all";
   /** Returns an upper bound on what a batch adds to the state. Safe on arbitrary bytes. */
   growthCost(record: Uint8Array, commands: number): GrowthCost;
   /**
    * Returns a copy of the batch with every growing command replaced by a rejection that all members
    * understand. Absent if the state has no such rejections.
    */
-  withoutGrowth?(record: Uint8Array, commands: number, rejection: SpaceRejection): Uint8Array;
+  withoutGrowth?(record: Uint8Array, commands: number, rejection: SpaceRejection, keysOnly: boolean): Uint8Array;
   /**
    * Builds a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is
    * nothing to free.

@@ -269,6 +269,12 @@ export class KvState implements ReplicatedState {
     return kv.usedBytes + Math.max(0, indexBytes - this.#indexBytesFree);
   }
 
+  reservedBytes(maxDataBytes: number): number {
+    const { budget, unversioned } = this.#machine.kv.data;
+    // The replicated quota is the leader's, which may be larger.
+    return Math.floor(budget.reservedBytes * Math.min(1, maxDataBytes / unversioned.quotaBytes));
+  }
+
   get historyBytes(): number {
     return this.#machine.kv.historyBytes;
   }

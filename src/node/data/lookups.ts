@@ -14,6 +14,7 @@ import { queueTimeoutError } from "../call-errors.ts";
 import { NODE_FEATURES } from "../../features/node.ts";
 import type { FeatureLookups, LookupContext, LookupWaits, LookupWait } from "../feature-hooks.ts";
 import type { ReadContext } from "./read-context.ts";
+import { diagnoseSpace } from "../listings/space-findings.ts";
 
 /** Time per iteration for reading unversioned records. One page of jobs may take a few milliseconds more. */
 const LOOKUP_ITERATION_MS_MAX = 2;
@@ -74,7 +75,9 @@ export class Lookups implements LookupContext {
 
   /** In the middle of an entry, it repeats the last findings. */
   diagnose(now: number): readonly FeatureFinding[] {
-    if (!this.machine.applying) this.#findings = this.#features.flatMap((feature) => feature.diagnose?.(now) ?? []);
+    if (this.machine.applying) return this.#findings;
+    const findings = this.#features.flatMap((feature) => feature.diagnose?.(now) ?? []);
+    this.#findings = [...findings, ...diagnoseSpace(this.machine, NODE_FEATURES)];
     return this.#findings;
   }
 

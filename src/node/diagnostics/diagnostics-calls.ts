@@ -153,6 +153,7 @@ export class DiagnosticsCalls implements PendingCalls {
     const { term, commitIndex, appliedIndex, revision, keys, dataBytes, maxDataBytes, diskBytes, certificates, backup } =
       inspection;
     const findings = status.role === "leader" && state.isReady ? (state.diagnose?.(environment.clock.now()) ?? []) : [];
+    const reservedBytes = state.reservedBytes?.(maxDataBytes) ?? 0;
     const isNew = ({ recordedAtMs }: { readonly recordedAtMs: number }): boolean => recordedAtMs > sinceMs;
     return {
       version: VERSION,
@@ -167,6 +168,7 @@ export class DiagnosticsCalls implements PendingCalls {
       maxKeys: Math.min(options.maxKeys, Number.MAX_SAFE_INTEGER),
       dataBytes,
       maxDataBytes,
+      ...(reservedBytes === 0 ? {} : { reservedBytes }),
       diskBytes,
       alarms: collectAlarms(status, inspection),
       warnings: collectWarnings(status, inspection),

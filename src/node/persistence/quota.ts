@@ -3,7 +3,8 @@
  * including history (docs/formats.md), and this node's disk. A leader checks everything that it
  * proposes against its own limits, counting in-flight entries. Other nodes check their own callers'
  * writes. A write that does not fit is rejected with a typed error and has no effect. Writes that
- * do not grow the data always pass.
+ * do not grow the data always pass. Keys stop short of the space that is reserved for unversioned
+ * records (space-budget.ts), whose writes continue up to the whole quota.
  *
  * Rejection starts with the first write that does not fit, and ends once that write would fit and
  * usage is below QUOTA_RESUME_FRACTION of the limit. This hysteresis prevents flapping. Before rejecting anything,
@@ -57,6 +58,8 @@ export class Quota implements PolledComponent {
   #lastChecked: { readonly record: Uint8Array; readonly cost: GrowthCost } | undefined;
   /** Log index of the last early compaction. */
   #compactionIndex = 0;
+  /** Whether the last batch that did not fit lacked space only for its keys. */
+  #rejectsKeysOnly = false;
 
   constructor(context: NodeContext, disks: SpaceAlarms) {
     this.#context = context;
@@ -87,29 +90,32 @@ export class Quota implements PolledComponent {
     this.#lastChecked = { record, cost: state.growthCost(record, commands) };
     const { bytes: cost, keys: added } = this.#lastChecked.cost;
     const keys = state.keys + this.#proposedKeys + added;
+    const maxBytes = this.#maxBytes;
     if (keys <= options.maxKeys && this.#exceeded === undefined && !isDiskFull) {
-      if (this.#projectedBytes + cost <= options.maxDataBytes) return "none";
+      if (this.#projectedBytes + cost <= maxBytes) return "none";
       // A leader frees history for the write. Other members leave that to the leader.
       if (raft?.role === "leader") this.#compact(raft, cost);
-      else if (!this.#keepsHistory && state.usedBytes - state.historyBytes + cost <= options.maxDataBytes) return "none";
+      else if (!this.#keepsHistory && state.usedBytes - state.historyBytes + cost <= maxBytes) return "none";
     }
-    const exceedsBytes = this.#projectedBytes + cost > options.maxDataBytes;
+    const exceedsBytes = this.#projectedBytes + cost > maxBytes;
     if (!exceedsBytes && keys <= options.maxKeys && this.#exceeded === undefined && !isDiskFull) return "none";
-    const growth = state.growth(record, commands);
+    const fitsReserve = maxBytes < options.maxDataBytes && this.#projectedBytes + cost <= options.maxDataBytes;
+    this.#rejectsKeysOnly = fitsReserve && keys <= options.maxKeys && this.#exceeded?.of !== "keys" && !isDiskFull;
+    const growth = state.growth(record, commands, this.#rejectsKeysOnly);
     if (growth !== "none" && (exceedsBytes || keys > options.maxKeys))
       this.#exceeded ??= exceedsBytes
-        ? { of: "quota", neededFree: resumeThreshold(cost, options.maxDataBytes) }
+        ? { of: "quota", neededFree: resumeThreshold(cost, maxBytes) }
         : { of: "keys", neededFree: resumeThreshold(added, options.maxKeys) };
     return growth;
   }
 
   /**
-   * Returns the batch with rejections in place of the commands that do not fit, or undefined if the
-   * state has no such rejections.
+   * Returns the batch that was just checked, with rejections in place of the commands that do not fit,
+   * or undefined if the state has no such rejections.
    */
   withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
     const rejection = this.rejection ?? this.#describeExcess("quota");
-    return this.#context.state.withoutGrowth?.(record, commands, rejection);
+    return this.#context.state.withoutGrowth?.(record, commands, rejection, this.#rejectsKeysOnly);
   }
 
   /** Records a batch that this leader has proposed. */
@@ -134,14 +140,19 @@ export class Quota implements PolledComponent {
     if (exceeded !== undefined) {
       // A follower does not count history, because the leader frees it as soon as a write needs the space.
       const bytes = raft.role === "leader" || this.#keepsHistory ? this.#projectedBytes : state.usedBytes - state.historyBytes;
-      const [used, max] =
-        exceeded.of === "quota" ? [bytes, options.maxDataBytes] : [state.keys + this.#proposedKeys, options.maxKeys];
+      const [used, max] = exceeded.of === "quota" ? [bytes, this.#maxBytes] : [state.keys + this.#proposedKeys, options.maxKeys];
       if (used + exceeded.neededFree < max) this.#exceeded = undefined;
     }
     this.#disks.isOverQuota = this.#exceeded !== undefined;
     const neededBytes = exceeded?.of === "quota" ? exceeded.neededFree : 0;
-    if (raft.role === "leader" && this.#projectedBytes + neededBytes > options.maxDataBytes * QUOTA_COMPACT_ABOVE_FRACTION)
+    if (raft.role === "leader" && this.#projectedBytes + neededBytes > this.#maxBytes * QUOTA_COMPACT_ABOVE_FRACTION)
       this.#compact(raft, neededBytes);
+  }
+
+  /** The quota, less what is reserved for records. */
+  get #maxBytes(): number {
+    const { state, options } = this.#context;
+    return options.maxDataBytes - (state.reservedBytes?.(options.maxDataBytes) ?? 0);
   }
 
   /** Logical bytes, including in-flight entries. */
@@ -152,8 +163,8 @@ export class Quota implements PolledComponent {
   /** Proposes a compaction. At most one is in flight. */
   #compact(raft: Raft, extraBytes: number): void {
     assert(raft.role === "leader", "only a leader compacts to free space");
-    const { state, options, identity, bootId } = this.#context;
-    const { maxDataBytes } = options;
+    const { state, identity, bootId } = this.#context;
+    const maxDataBytes = this.#maxBytes;
     if (!raft.ready) return;
     if (state.appliedIndex < this.#compactionIndex || state.historyBytes < maxDataBytes * QUOTA_COMPACT_FRACTION_MIN) return;
     const neededBytes = this.#projectedBytes + extraBytes - maxDataBytes * QUOTA_COMPACT_TARGET_FRACTION;
@@ -169,9 +180,7 @@ export class Quota implements PolledComponent {
 
   #describeExcess(of: "quota" | "keys"): SpaceRejection {
     const { state, options } = this.#context;
-    return of === "keys"
-      ? { of, used: state.keys, max: options.maxKeys }
-      : { of, used: state.usedBytes, max: options.maxDataBytes };
+    return of === "keys" ? { of, used: state.keys, max: options.maxKeys } : { of, used: state.usedBytes, max: this.#maxBytes };
   }
 
   /** Counts the entries left by earlier terms as in-flight growth, because they may still be applied. */

@@ -48,9 +48,9 @@ export function shortageOf(code: RejectionCode): Shortage | undefined {
 
 /**
  * Returns whether none, some or all of a batch's commands can grow the data. The commands start at
- * offset BATCH_PREFIX_BYTES of the record.
+ * offset BATCH_PREFIX_BYTES of the record. With `keysOnly`, unversioned records do not count as growth.
  */
-export function classifyGrowth(record: Uint8Array, count: number): "none" | "some" | "all" {
+export function classifyGrowth(record: Uint8Array, count: number, keysOnly = false): "none" | "some" | "all" {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   let growing = 0;
   let others = 0;
@@ -58,7 +58,7 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
   for (let remaining = count; remaining > 0; remaining--) {
     const length = commandLengthAt(view, at);
     if (length === 0) break;
-    if (canGrow(view, at)) growing++;
+    if (canGrow(view, at, keysOnly)) growing++;
     else others++;
     at += length;
   }
@@ -70,7 +70,12 @@ export function classifyGrowth(record: Uint8Array, count: number): "none" | "som
  * Returns a copy of the batch with each growing command replaced by its rejection. The batch header
  * and the callers are unchanged.
  */
-export function rejectGrowth(record: Uint8Array, count: number, { of, used, max }: SpaceRejection): Uint8Array<ArrayBuffer> {
+export function rejectGrowth(
+  record: Uint8Array,
+  count: number,
+  { of, used, max }: SpaceRejection,
+  keysOnly = false,
+): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   const stub = { code: CODES[SHORTAGES.indexOf(of)]!, used, max };
   const out = new ByteWriter(record.length);
@@ -79,7 +84,7 @@ export function rejectGrowth(record: Uint8Array, count: number, { of, used, max 
   for (let remaining = count; remaining > 0; remaining--) {
     const length = commandLengthAt(view, at);
     if (length === 0) break;
-    if (canGrow(view, at)) writeStub(out, stub);
+    if (canGrow(view, at, keysOnly)) writeStub(out, stub);
     else out.raw(record.subarray(at, at + length));
     at += length;
   }
@@ -134,18 +139,23 @@ function writeStub(out: ByteWriter, rejection: NoSpaceResult): void {
   out.raw(subject);
 }
 
-function canGrow(view: DataView, at: number): boolean {
+function canGrow(view: DataView, at: number, keysOnly: boolean): boolean {
   const length = view.getUint32(at, true);
   const valueAt = COMMAND_HEADER_BYTES + view.getUint32(at + 8, true);
   const op = view.getUint8(at + 4);
+  if (keysOnly && commandSetOf(op) !== undefined) return false;
   const code = commandSetOf(op) === undefined || valueAt >= length ? undefined : view.getUint8(at + valueAt);
   const growth = declarationOf(op, code)?.growth ?? "none";
   if (growth !== "operations") return growth !== "none";
   const txn = readTxn(new Uint8Array(view.buffer, view.byteOffset + at, length).subarray(COMMAND_HEADER_BYTES));
-  return typeof txn !== "string" && hasOp(txn, isGrowingOp);
+  return typeof txn !== "string" && hasOp(txn, keysOnly ? isKeyGrowingOp : isGrowingOp);
 }
 
 function isGrowingOp(op: TxnCommandOp): boolean {
   if (op.kind === "record") return TXN_COMMAND_SET.declarationOf(op.command.kind).growth !== "none";
+  return isKeyGrowingOp(op);
+}
+
+function isKeyGrowingOp(op: TxnCommandOp): boolean {
   return op.kind === "put" || op.kind === "increment";
 }

@@ -22,6 +22,7 @@ export class FeatureDispatcher {
     for (const [name, commandSet] of Object.entries(COMMAND_SETS)) {
       const machine: FeatureMachine = this.machines[name as keyof FeatureMachines];
       this.#byOpcode.set(commandSet.opcode, machine);
+      context.data.budget.kinds.push(...machine.spaceKinds);
       for (const type of machine.recordTypes) {
         assert(!this.#byRecordType.has(type), "no two features have the same record type");
         this.#byRecordType.set(type, machine);

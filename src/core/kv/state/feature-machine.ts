@@ -1,4 +1,5 @@
 /** What the state machine offers the features that store unversioned records, and what it asks of them. */
+import type { SpaceKind } from "../unversioned/space-budget.ts";
 import type { MvccStore } from "./mvcc-store.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import type { RecordCommand } from "../declarations/command-set.ts";
@@ -46,6 +47,7 @@ export interface RecordContext {
 export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
   /** The types in the headers of its records, which no other feature uses. */
   readonly recordTypes: readonly number[];
+  readonly spaceKinds: readonly SpaceKind[];
   /** Applies a valid and authorized command, and responds to it or rejects it. */
   apply(prefix: Uint8Array, command: Command): void;
   /** One of its records in WALL_TIMERS or WINDOW_TIMERS is due. It must do a bounded amount of work, and move or delete that. */

@@ -1,16 +1,38 @@
 /**
- * Divides the storage quota, so that no feature can take the space of keys, locks or other features (decision 139). Every
- * member computes the same budgets, from the leader's quota.
+ * Divides the storage quota among the kinds of records (decision 185). Every member computes the same, from the leader's quota.
+ *
+ * Records leave the last eighth of the quota free for keys. Each kind of record has a minimum, which neither keys nor other kinds
+ * can take. Any kind may use what is left, the *pool*. Evictable kinds only borrow it, up to a quarter each, so they shrink as
+ * the others grow.
+ *
+ * Below feature level 3, each kind has a fixed share instead, as in 1.0.0-rc.2.
  */
+import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import type { UnversionedStore } from "./unversioned-store.ts";
 import { principalOf, type Caller } from "../auth/caller.ts";
 
 /** Records grow the live data only up to this fraction of the quota, so the rest is always left to keys and locks. Replicated. */
 export const RECORDS_QUOTA_SHARE: number = 7 / 8;
+/** The part of the pool that one evictable kind may borrow. With at most three such kinds, some of it stays free. Replicated. */
+const EVICTABLE_POOL_SHARE = 1 / 4;
 /** The part of the space available to a user that all of that user's prefixes may take together. Replicated. */
 const USER_SHARE = 3 / 4;
 /** Free space is rationed once it is less than this fraction of the total. Replicated. */
 const SCARCE_FRACTION = 1 / 3;
+/** A kind's total counts only up to this fraction of the quota there, or rationing would waste much of the pool. Replicated. */
+const RATIONED_QUOTA_SHARE = 1 / 8;
+
+/** A feature declares these in `FeatureMachine.spaceKinds`. Shares are fractions of the quota. Replicated. */
+export interface SpaceKind {
+  /** A plural, for the doctor. */
+  readonly name: string;
+  readonly types: readonly number[];
+  readonly minShare: number;
+  /** Set if its feature evicts whatever exceeds maxBytes(). */
+  readonly isEvictable?: true;
+  /** Its limit at feature level 2. */
+  readonly fixedShare: number;
+}
 
 /** Returns the 16-bit hash under which a user's records are counted, or 0 for the application. Users may collide. */
 export function userHashOf(caller: Caller | undefined): number {
@@ -31,6 +53,12 @@ function ration(freeBytes: number, totalBytes: number): number {
 }
 
 export class SpaceBudget {
+  /**
+   * The level of the last entry, which is set before that decides anything. Until a restored state has applied one, its previews
+   * assume the newest rule.
+   */
+  featureLevel: number = FEATURE_LEVEL;
+  readonly kinds: SpaceKind[] = [];
   readonly #store: UnversionedStore;
   readonly #keys: { readonly liveBytes: number };
 
@@ -39,7 +67,22 @@ export class SpaceBudget {
     this.#keys = keys;
   }
 
-  /** How much the records may still grow before they reach the space that is reserved for keys. It can be negative. */
+  get hasFixedShares(): boolean {
+    return this.featureLevel < 3;
+  }
+
+  /** The unused part of all minimums, which the leader withholds from keys. A store that never had a record withholds nothing. */
+  get reservedBytes(): number {
+    if (this.hasFixedShares || this.#store.sequence === 0) return 0;
+    return this.#unusedMinimums();
+  }
+
+  /** What is left of the whole quota, not counting history. It can be negative. */
+  get unusedQuotaBytes(): number {
+    return this.#store.quotaBytes - this.#keys.liveBytes - this.#store.bytes;
+  }
+
+  /** How much the records may still grow before they reach the space that is left to keys. It can be negative. */
   get headroomBytes(): number {
     return this.share(RECORDS_QUOTA_SHARE) - this.#keys.liveBytes - this.#store.bytes;
   }
@@ -49,24 +92,67 @@ export class SpaceBudget {
     return Math.floor(this.#store.quotaBytes * fraction);
   }
 
-  /** Returns what the records of these types leave of their share. It is negative if they exceed it. */
-  unusedBytes(fraction: number, types: readonly number[]): number {
-    let bytes = this.share(fraction);
-    for (const type of types) bytes -= this.#store.bytesOfType(type);
+  usedBytes({ types }: SpaceKind): number {
+    let bytes = 0;
+    for (const type of types) bytes += this.#store.bytesOfType(type);
     return bytes;
   }
 
-  /** Like unusedBytes(), but at most the headroom. */
-  freeBytes(fraction: number, types: readonly number[]): number {
-    return Math.min(this.unusedBytes(fraction, types), this.headroomBytes);
+  /** Returns how much an evictable kind may hold now. */
+  maxBytes(kind: SpaceKind): number {
+    if (this.hasFixedShares) return this.share(kind.fixedShare);
+    const poolBytes = this.headroomBytes - this.#unusedMinimums() + this.#borrowedBytes();
+    return this.share(kind.minShare) + Math.floor(Math.max(0, poolBytes) * EVICTABLE_POOL_SHARE);
+  }
+
+  /** Returns how much a kind can grow without any eviction. It can be negative. */
+  spareBytes(kind: SpaceKind): number {
+    if (this.hasFixedShares) return this.headroomBytes;
+    // Keys that are older than the first record, or a quota that has been lowered, may have taken the minimum.
+    return Math.min(this.#unusedMinimum(kind) + Math.max(0, this.headroomBytes - this.#unusedMinimums()), this.unusedQuotaBytes);
+  }
+
+  /** Returns how much a kind that is not evictable may grow. It can be negative. */
+  freeBytes(kind: SpaceKind): number {
+    if (this.hasFixedShares) return Math.min(this.share(kind.fixedShare) - this.usedBytes(kind), this.headroomBytes);
+    // Eviction follows in later entries. A burst that outruns it has to wait, or it would take the others' minimums.
+    const hasSpace = this.headroomBytes > this.#unusedMinimums();
+    return this.spareBytes(kind) + (hasSpace ? this.#borrowedBytes() : 0);
   }
 
   /** Returns the part of freeBytes() that is available to one prefix of this user (decision 157). */
-  availableBytes(fraction: number, types: readonly number[], userHash: number): number {
-    const freeBytes = Math.min(ration(this.unusedBytes(fraction, types), this.share(fraction)), this.headroomBytes);
+  availableBytes(kind: SpaceKind, userHash: number): number {
+    const freeBytes = this.#rationedBytes(kind);
     if (userHash === 0) return freeBytes;
-    const usedBytes = types.reduce((sum, type) => sum + this.#store.bytesOfUser(userHash, type), 0);
+    const usedBytes = kind.types.reduce((sum, type) => sum + this.#store.bytesOfUser(userHash, type), 0);
     const maxBytes = Math.floor((usedBytes + freeBytes) * USER_SHARE);
-    return ration(maxBytes - usedBytes, maxBytes);
+    return ration(maxBytes - usedBytes, Math.min(maxBytes, this.share(RATIONED_QUOTA_SHARE)));
+  }
+
+  #rationedBytes(kind: SpaceKind): number {
+    const usedBytes = this.usedBytes(kind);
+    if (this.hasFixedShares) {
+      const totalBytes = this.share(kind.fixedShare);
+      return Math.min(ration(totalBytes - usedBytes, totalBytes), this.headroomBytes);
+    }
+    const freeBytes = this.freeBytes(kind);
+    return ration(freeBytes, Math.min(usedBytes + freeBytes, this.share(RATIONED_QUOTA_SHARE)));
+  }
+
+  #unusedMinimum(kind: SpaceKind): number {
+    return Math.max(0, this.share(kind.minShare) - this.usedBytes(kind));
+  }
+
+  #unusedMinimums(): number {
+    let bytes = 0;
+    for (const kind of this.kinds) bytes += this.#unusedMinimum(kind);
+    return bytes;
+  }
+
+  /** Returns what the evictable kinds hold beyond their minimums. */
+  #borrowedBytes(): number {
+    let bytes = 0;
+    for (const kind of this.kinds) if (kind.isEvictable) bytes += Math.max(0, this.usedBytes(kind) - this.share(kind.minShare));
+    return bytes;
   }
 }

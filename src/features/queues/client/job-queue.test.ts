@@ -350,7 +350,7 @@ test("by default, a backlog is rejected before it takes the space that locks nee
 test("a store that keys have filled says so when it rejects a job", async (context) => {
   const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } })).engine("n1");
   for (let key = 0; key < 9; key++) await engine.put(`filler/${key}`, "x".repeat(100_000));
-  await assert.rejects(engine.queue("q").add("x".repeat(20_000)), { message: /other data takes most of the storage quota/ });
+  await assert.rejects(engine.queue("q").add("x".repeat(30_000)), { message: /other data takes most of the storage quota/ });
 });
 
 test("retained results give way to other queues' results, to new jobs and to keys", async (context) => {
@@ -367,9 +367,10 @@ test("retained results give way to other queues' results, to new jobs and to key
   const small = await run("small", 200, 10);
   await run("hog", 150, 40_000);
   const [hogKept, smallKept] = [(await hog.counts()).completed, (await small.counts()).completed];
-  assert.ok(hogKept >= 2 && hogKept <= 6 && smallKept === 200, `${hogKept} and ${smallKept}`);
-  for (let key = 0; key < 37; key++) await engine.put(`filler/${key}`, "x".repeat(100_000));
-  await untilCount(cluster, hog, "completed", 0);
+  assert.ok(hogKept >= 15 && hogKept <= 20 && smallKept === 200, `${hogKept} and ${smallKept}`);
+  for (let key = 0; key < 36; key++) await engine.put(`filler/${key}`, "x".repeat(100_000));
+  // The minimum of all completed jobs is 64 KiB.
+  await until(cluster, async () => (await hog.counts()).completed <= 1);
 });
 
 test("the errors of a full backlog do not take the space that locks need", async (context) => {
@@ -395,13 +396,16 @@ for (const limit of ["quota", "prefix limit"]) {
     const engine = cluster.engine("n1");
     const queue = engine.queue("q", { rateLimit: { max: 5, windowMs: 500 } });
     await queue.addBulk(numberedJobs(12).map(({ data }) => ({ data, delayMs: data % 2 })));
+    // Keys stop at the space that is reserved for records, so jobs fill the rest.
+    const fillers = [() => engine.put("filler", "x".repeat(10_000)), () => engine.queue("filler").add(null)];
     if (limit === "quota")
-      await assert.rejects(
-        async () => {
-          for (let key = 0; ; key++) await engine.put(`filler/${key}`, "x".repeat(10_000));
-        },
-        { code: "NO_SPACE" },
-      );
+      for (const write of fillers)
+        await assert.rejects(
+          async () => {
+            for (;;) await write();
+          },
+          { code: "NO_SPACE" },
+        );
     else await engine.auth.setLimits({ prefix: queue.prefix }, { maxKeys: 1, maxBytes: 1 });
     await assert.rejects(queue.add(null), { code: "NO_SPACE" });
     const starts: number[] = [];

@@ -11,6 +11,7 @@ import { encodeJson } from "../../../host/text.ts";
 import type { NodeFeature, FeatureLookups, LookupContext } from "../../../node/feature-hooks.ts";
 import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
 import type { Call } from "../../../protocol/call-table.ts";
+import { spareQueueBytes } from "../state/queue-budget.ts";
 
 export const QUEUE_NODE: NodeFeature = {
   listings: {
@@ -22,6 +23,13 @@ export const QUEUE_NODE: NodeFeature = {
         return queue && { counts: countJobs(store, queue), skips };
       });
     },
+  },
+  usageOf({ features, data }, prefix) {
+    const { store } = features.queues;
+    const queue = store.findQueue(prefix);
+    if (queue === undefined) return undefined;
+    const bytes = store.usedBytes(queue);
+    return { noun: "queue", rejects: "jobs", bytes, maxBytes: bytes + spareQueueBytes(data.budget, bytes) };
   },
   createLookups(context): FeatureLookups<QueueLookup> {
     const waits = new QueueWaits(context);

@@ -2,15 +2,14 @@
  * Finds the queues whose jobs nobody runs, for the doctor and for each member's log. The number of workers is not enough: it is
  * zero during a deployment, and between the claims of workers that poll over HTTP. So a recent run counts as a worker.
  */
-import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
+import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { prefixSpan } from "../../../core/key-spans.ts";
-import { splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
 import { decodeText } from "../../../host/text.ts";
+import { examinedPrefixes } from "../../../node/listings/space-findings.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
 import type { FeatureFinding } from "../../../protocol/diagnostics-messages.ts";
-import { maxQueueBytes } from "../state/queue-budget.ts";
+import { spareQueueBytes } from "../state/queue-budget.ts";
 import { countJobs } from "../state/queue-lookups.ts";
 import { DELAYED, POISON, READY } from "../state/queue-records.ts";
 import type { StoredQueue } from "../state/queue-store.ts";
@@ -24,8 +23,7 @@ const CRITICAL_FRACTION = 0.95;
 /** Maximum number of queues that are watched for the log, and the interval at which the next one of them is checked again. */
 const WATCHED_QUEUES_MAX = 200;
 const RECHECK_MS = 1_000;
-/** The doctor examines the watched queues and this many prefixes of records, and reports at most on the fullest few. */
-const DOCTOR_PREFIXES_MAX = 1_000;
+/** The doctor reports at most on this many of the fullest queues. */
 const DOCTOR_QUEUES_MAX = 20;
 const ADVICE =
   "Start a worker, or pause the queue if its jobs are meant to wait. " +
@@ -77,23 +75,11 @@ export class UnattendedQueues {
   }
 
   diagnose(now: number): FeatureFinding[] {
-    return [...new Set([...this.#watched, ...this.#listPrefixes()])]
+    return [...new Set([...this.#watched, ...examinedPrefixes(this.#context.machine)])]
       .flatMap((prefixText) => this.#findSuspect(prefixText) ?? [])
       .toSorted((a, b) => b.fraction - a.fraction)
       .slice(0, DOCTOR_QUEUES_MAX)
       .flatMap((suspect) => this.#toFinding(suspect, now) ?? []);
-  }
-
-  *#listPrefixes(): Iterable<string> {
-    const { unversioned } = this.#context.machine;
-    for (let i = 0, position = ""; i < DOCTOR_PREFIXES_MAX; i++) {
-      const ref = unversioned.table?.cursor({ start: mapKeyToBytes(position), end: undefined }, "ascending").next() ?? 0;
-      if (ref === 0) return;
-      const prefixText = mapKey(splitRecordKey(unversioned.key(ref)).prefix);
-      yield prefixText;
-      // The keys of all its records start with the prefix and this byte.
-      position = prefixSpan(`${prefixText}\xff`)[1];
-    }
   }
 
   #findSuspect(prefixText: string): Suspect | undefined {
@@ -106,8 +92,7 @@ export class UnattendedQueues {
     const { maxBacklog } = queue.settings;
     const backlog = store.count(queue, READY, DELAYED);
     const usedBytes = store.usedBytes(queue);
-    // Each further byte also lowers the limit by two.
-    const spareBytes = Math.max(0, maxQueueBytes(store.data.budget, 0) - usedBytes) / 3;
+    const spareBytes = Math.max(0, spareQueueBytes(store.data.budget, usedBytes));
     return {
       queue,
       fraction: Math.max(backlog / maxBacklog, usedBytes / (usedBytes + spareBytes)),

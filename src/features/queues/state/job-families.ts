@@ -12,7 +12,7 @@ import { ByteWriter, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { beginRecord, HEADER_BYTES, recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { maxQueueBytes, RESERVE_FACTOR } from "./queue-budget.ts";
+import { maxQueueBytes, RESERVE_FACTOR, UNFINISHED_JOBS } from "./queue-budget.ts";
 import { beginPlain, FAMILIES, TAG_CHILD, TYPE_CHILD } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 
@@ -94,7 +94,7 @@ export class JobFamilies {
     const key = this.#keyOf(queue, family, child);
     const fits =
       value.length === 0 ||
-      (value.length <= data.budget.headroomBytes &&
+      (value.length <= data.budget.spareBytes(UNFINISHED_JOBS) &&
         this.#store.usedBytes(queue) / RESERVE_FACTOR + value.length <= maxQueueBytes(data.budget, value.length) &&
         (!data.usageCounters.isActive || !data.checkUsageGrowth(key, { keys: 0, bytes: value.length }, context.user)));
     const position = { list: queue.id + FAMILIES, rank: rankOfChildren(family, state), tiebreak: records.sequence + 1 };

@@ -7,7 +7,7 @@ import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { RunEnd } from "../commands/extended-commands.ts";
 import { QUEUE_BATCH_JOBS_MAX, RETENTION_SLACK_MS } from "../limits.ts";
 import { maxAgeMs, maxRetained, type JobTransitions } from "./job-transitions.ts";
-import { JOB_SHARES, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
+import { COMPLETED_JOBS, FAILED_JOBS, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 
@@ -47,15 +47,15 @@ export class JobRetention {
   }
 
   /**
-   * Like trim(), for the user and prefix limits that cover the queue. Finished jobs get the same share of those as of the
-   * quota, or they would block new jobs, keys and locks until they expire. The newest job is always kept.
+   * Like trim(), for the user and prefix limits that cover the queue. Finished jobs get a fixed share of those,
+   * or they would block new jobs, keys and locks until they expire. The newest job is always kept.
    */
   trimToUsageLimits(queue: StoredQueue, maxJobs: number, user: string | undefined): void {
     const store = this.#store;
     if (!store.data.usageCounters.isActive) return;
     const limits = store.usageLimitsOf(queue, user);
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
-      const share = list === records.FAILED ? JOB_SHARES.failedJobs : JOB_SHARES.completedJobs;
+      const { fixedShare: share } = list === records.FAILED ? FAILED_JOBS : COMPLETED_JOBS;
       const isExceeded = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
         store.count(queue, list) > share * maxKeys || store.records.bytesOf(queue.id + list) > share * maxBytes;
       for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded); i++)

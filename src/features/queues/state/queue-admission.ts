@@ -221,7 +221,7 @@ export class QueueAdmission {
       return { code: "leaseNotFound", lease };
     if (store.findWorkerOfLease(lease) !== 0) return { code: "leaseExists", lease };
     const workers = queue === undefined ? 0 : store.countWorkers(queue);
-    const isGuaranteed = queue !== undefined && workers < QUEUE_WORKERS_GUARANTEED && admitsWorker(store.data.budget, bytes);
+    const isGuaranteed = queue !== undefined && workers < QUEUE_WORKERS_GUARANTEED && admitsWorker(store.data, bytes);
     return isGuaranteed ? undefined : this.checkSpace(queue, bytes, workers * bytes);
   }
 

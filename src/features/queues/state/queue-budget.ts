@@ -1,26 +1,30 @@
-/** The queues' share of the storage quota (unversioned/space-budget.ts). */
+/** The queues' use of the storage quota (unversioned/space-budget.ts). */
 import * as records from "./queue-records.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
-import type { SpaceBudget } from "../../../core/kv/unversioned/space-budget.ts";
+import type { SpaceBudget, SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
 
-/** At 1 GiB, completed jobs have space for the default of 1,000 with results of the largest size. Replicated. */
-export const JOB_SHARES: Readonly<Record<"unfinishedJobs" | "completedJobs" | "failedJobs", number>> = {
-  unfinishedJobs: 5 / 8,
-  completedJobs: 1 / 16,
-  failedJobs: 1 / 8,
+export const UNFINISHED_JOBS: SpaceKind = {
+  name: "unfinished jobs",
+  types: [records.TYPE_UNFINISHED_JOB, records.TYPE_QUEUE, records.TYPE_WORKER, records.TYPE_QUEUE_METADATA, records.TYPE_CHILD],
+  minShare: 1 / 32,
+  fixedShare: 5 / 8,
+};
+export const COMPLETED_JOBS: SpaceKind = {
+  name: "completed jobs",
+  types: [records.TYPE_COMPLETED_JOB],
+  minShare: 1 / 64,
+  isEvictable: true,
+  fixedShare: 1 / 16,
+};
+export const FAILED_JOBS: SpaceKind = {
+  name: "failed jobs",
+  types: [records.TYPE_FAILED_JOB],
+  minShare: 1 / 64,
+  isEvictable: true,
+  fixedShare: 1 / 8,
 };
 /** Workers are guaranteed space only until they take this share together, because anyone can create many queues. Replicated. */
 const GUARANTEED_WORKERS_SHARE = 1 / 64;
-const UNFINISHED = [
-  records.TYPE_UNFINISHED_JOB,
-  records.TYPE_QUEUE,
-  records.TYPE_WORKER,
-  records.TYPE_QUEUE_METADATA,
-  records.TYPE_CHILD,
-];
-const COMPLETED = [records.TYPE_COMPLETED_JOB];
-const FAILED = [records.TYPE_FAILED_JOB];
-const WORKERS = [records.TYPE_WORKER];
 
 /**
  * Returns the size that one queue's unfinished jobs may have after they grow by `growthBytes`: twice the space that
@@ -28,33 +32,40 @@ const WORKERS = [records.TYPE_WORKER];
  * is the dynamic threshold of shared-memory switches (Choudhury and Hahne, 1998).
  */
 export function maxQueueBytes(budget: SpaceBudget, growthBytes: number): number {
-  return Math.max(0, 2 * (budget.freeBytes(JOB_SHARES.unfinishedJobs, UNFINISHED) - growthBytes));
+  return Math.max(0, 2 * (budget.freeBytes(UNFINISHED_JOBS) - growthBytes));
+}
+
+/** Returns how much more a queue of this size may take. Each further byte also lowers its limit by two. */
+export function spareQueueBytes(budget: SpaceBudget, usedBytes: number): number {
+  return (maxQueueBytes(budget, 0) - usedBytes) / 3;
 }
 
 /** Returns whether other data, rather than other queues, limits the space of a queue. */
 export function isCrowded(budget: SpaceBudget): boolean {
-  return budget.headroomBytes < budget.unusedBytes(JOB_SHARES.unfinishedJobs, UNFINISHED);
+  const maxBytes = budget.usedBytes(UNFINISHED_JOBS) + budget.freeBytes(UNFINISHED_JOBS);
+  return maxBytes < budget.share(UNFINISHED_JOBS.fixedShare);
 }
 
 /** Returns whether there is space for a worker that its queue needs, which even a full store has. */
-export function admitsWorker(budget: SpaceBudget, bytes: number): boolean {
-  return budget.unusedBytes(GUARANTEED_WORKERS_SHARE, WORKERS) > 0 || bytes <= budget.headroomBytes;
+export function admitsWorker({ budget, unversioned }: MvccStore, bytes: number): boolean {
+  const workerBytes = unversioned.bytesOfType(records.TYPE_WORKER);
+  return workerBytes < budget.share(GUARANTEED_WORKERS_SHARE) || bytes <= budget.spareBytes(UNFINISHED_JOBS);
 }
 
 /** Returns whether a result can be retained. An entry can complete more jobs than it evicts, so eviction alone is no limit. */
 export function admitsResult(budget: SpaceBudget, bytes: number): boolean {
-  const share = JOB_SHARES.completedJobs;
-  return bytes <= Math.min(budget.share(share) + budget.unusedBytes(share, COMPLETED), budget.headroomBytes);
+  const spareBytes = budget.hasFixedShares ? budget.headroomBytes : budget.unusedQuotaBytes;
+  return bytes <= Math.min(2 * budget.maxBytes(COMPLETED_JOBS) - budget.usedBytes(COMPLETED_JOBS), spareBytes);
 }
 
-/** Completed jobs are expendable, so they also give way to other data: they keep no more space than remains free. */
-export function hasExcessCompletedJobs({ budget, unversioned }: MvccStore): boolean {
-  const maxBytes = Math.min(budget.share(JOB_SHARES.completedJobs), budget.headroomBytes);
-  return unversioned.bytesOfType(records.TYPE_COMPLETED_JOB) > maxBytes;
+/** With fixed shares, completed jobs also keep no more space than remains free. */
+export function hasExcessCompletedJobs({ budget }: MvccStore): boolean {
+  const usedBytes = budget.usedBytes(COMPLETED_JOBS);
+  return usedBytes > budget.maxBytes(COMPLETED_JOBS) || (budget.hasFixedShares && usedBytes > budget.headroomBytes);
 }
 
 export function hasExcessFailedJobs({ budget }: MvccStore): boolean {
-  return budget.unusedBytes(JOB_SHARES.failedJobs, FAILED) < 0;
+  return budget.usedBytes(FAILED_JOBS) > budget.maxBytes(FAILED_JOBS);
 }
 
 /** For a write without which a full queue could not drain, the queue counts as smaller by this factor. Replicated. */

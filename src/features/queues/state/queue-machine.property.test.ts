@@ -13,7 +13,7 @@ import { MAINTENANCE_WRITES_MAX } from "../../../core/kv/machine/entry-applier.t
 import { QUEUE_BATCH_JOBS_MAX } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
-import { JOB_SHARES } from "./queue-budget.ts";
+import { COMPLETED_JOBS } from "./queue-budget.ts";
 
 const MIB = 1 << 20;
 const leaseOf = (number: number): string => number.toString(16).padStart(16, "0");
@@ -103,14 +103,15 @@ test("a runaway queue leaves space for the other queues and for keys", () => {
   for (let queue = 0; queue < 10; queue++)
     assert.equal(run(machine, [addCommand("j", { payload })], `${queue}/`).succeeded, true);
   for (let queue = 10; queue < 400; queue++) run(machine, [addCommand("j", { payload })], `${queue}/`);
-  assert.ok(machine.usedBytes <= 4 * MIB * JOB_SHARES.unfinishedJobs);
+  assert.ok(machine.usedBytes <= 4 * MIB * (RECORDS_QUOTA_SHARE - 5 / 64), "the minimums of the other kinds stay free");
 });
 
 test("results that arrive faster than they are evicted take no space from keys or other queues", () => {
   const machine = openQueue(4 * MIB);
   addJobs(machine, 100);
+  const maxBytes = machine.data.budget.maxBytes(COMPLETED_JOBS);
   run(machine, completions(claim(machine), 60_000));
-  assert.ok(machine.usedBytes <= 4 * MIB * 2 * JOB_SHARES.completedJobs + 10_000, String(machine.usedBytes));
+  assert.ok(machine.usedBytes <= 2 * maxBytes + 10_000 && maxBytes < MIB, String(machine.usedBytes));
   assert.equal(counts(machine).active, 0);
 });
 

@@ -42,7 +42,8 @@ import {
   type TxnMachine,
   type RecordContext,
 } from "../../../core/kv/state/feature-machine.ts";
-import { admitsResult } from "./queue-budget.ts";
+import type { SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
+import { admitsResult, COMPLETED_JOBS, FAILED_JOBS, UNFINISHED_JOBS } from "./queue-budget.ts";
 import { assert } from "../../../core/assert.ts";
 import type { CommandRejection } from "../../../core/kv/rejections.ts";
 
@@ -52,6 +53,7 @@ type JobCommand = QueueCommand & { readonly kind: "remove" | "retry" | "retryEdi
 /** One per state machine. */
 export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<QueueCommand> {
   readonly recordTypes: readonly number[] = records.QUEUE_RECORD_TYPES;
+  readonly spaceKinds: readonly SpaceKind[] = [UNFINISHED_JOBS, COMPLETED_JOBS, FAILED_JOBS];
   readonly store: QueueStore;
   readonly jobs: JobTransitions;
   readonly admission: QueueAdmission;
@@ -452,7 +454,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     const { value, stack } = error;
     const bytes = value.length + stack.length;
     const hasSpace = isFinal
-      ? store.data.budget.headroomBytes >= bytes
+      ? store.data.budget.spareBytes(FAILED_JOBS) >= bytes
       : !this.admission.checkSpace(queue, bytes) && !jobs.shares.isShortOfSpace(queue, job.group);
     if (value.length > 0 && hasSpace && this.#isWithinUsageLimits(ref, bytes)) {
       job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: store.jobClockMs, cause: value });

@@ -10,6 +10,7 @@ import { QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 import type { JobTransitions } from "./job-transitions.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { UNFINISHED_JOBS } from "./queue-budget.ts";
 
 /**
  * Beyond this many deferrals of a job, an unconfirmed claim uses a stall too, because the job may be killing its workers before
@@ -94,7 +95,7 @@ export class StalledJobs {
   /** A job that has now exceeded its stalls is requeued too. The worker that claims it fails it, and reports that. */
   requeueStalled(queue: StoredQueue, ref: RecordRef, job: records.JobRecord, info: Uint8Array): void {
     const { data, wallMs } = this.#store;
-    const cause = data.budget.headroomBytes >= info.length ? info : EMPTY_BYTES;
+    const cause = data.budget.spareBytes(UNFINISHED_JOBS) >= info.length ? info : EMPTY_BYTES;
     job.stalls = records.incremented(job.stalls);
     job.wasStalled = true;
     job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: wallMs, cause });

@@ -26,7 +26,7 @@ import { checkWaitingParents, ExtendedCommandGenerator } from "./extended-comman
 import { COMMAND_HEADER_BYTES } from "../../../core/kv/commands/command-header.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
-import { JOB_SHARES } from "../state/queue-budget.ts";
+import { COMPLETED_JOBS, FAILED_JOBS } from "../state/queue-budget.ts";
 
 export const FUZZ_TARGETS = ["commands", "records"] as const;
 export const EDGE_NUMBERS: readonly number[] = [
@@ -271,8 +271,9 @@ class QueueFuzzer {
   #checkBudgets(): void {
     const { unversioned: records } = this.#leader;
     const shareOf = (type: number): number => records.bytesOfType(type) / records.quotaBytes;
-    assert.ok(shareOf(TYPE_COMPLETED_JOB) <= JOB_SHARES.completedJobs, "completed jobs stay within their share");
-    assert.ok(shareOf(TYPE_FAILED_JOB) <= JOB_SHARES.failedJobs, "failed jobs stay within their share");
+    const { budget } = this.#leader.data;
+    assert.ok(records.bytesOfType(TYPE_COMPLETED_JOB) <= budget.maxBytes(COMPLETED_JOBS), "excess completed jobs are evicted");
+    assert.ok(records.bytesOfType(TYPE_FAILED_JOB) <= budget.maxBytes(FAILED_JOBS), "excess failed jobs are evicted");
     // Retrying a failed job is always admitted, and the jobs of one transaction are not checked against each other.
     assert.ok(shareOf(TYPE_UNFINISHED_JOB) <= RECORDS_QUOTA_SHARE, "unfinished jobs leave space for keys");
   }

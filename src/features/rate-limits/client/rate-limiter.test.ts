@@ -105,7 +105,7 @@ test("the largest limit and windows of every magnitude are stored accurately", a
 test("a flood of long keys fills only its own limiter, stops writing, and leaves space for locks", async (context) => {
   const warnings: string[] = [];
   const log = ({ message }: { readonly message: string }): void => void warnings.push(message);
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 }, log } });
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 160 << 10 }, log } });
   const engine = cluster.engine("n1");
   await cluster.clock.advance(2_000);
   const limiters = ["a", "b", "c"].map((name) => engine.rateLimiter(name, LIMIT));
@@ -115,7 +115,7 @@ test("a flood of long keys fills only its own limiter, stops writing, and leaves
     for (const { allowed, isFull, retryAfterMs } of results) assert.ok(allowed ? !isFull : isFull && retryAfterMs > 4_000);
     return results.filter(({ allowed }) => allowed).length;
   };
-  // An eighth of the quota holds about 440 of these keys, and each limiter takes half of what is left.
+  // The space for counters holds about 440 of these keys, and each limiter takes half of what is left.
   const counts = [await flood(0), await flood(1), await flood(2)];
   assert.deepEqual(
     counts.map((count) => Math.round(count / 55)),
@@ -145,7 +145,9 @@ test("in a full store, counted keys are still served and new ones are denied wit
     },
     { code: "NO_SPACE" },
   );
-  assert.deepEqual([(await limiter.consume("ann")).used, (await limiter.consume("bob")).isFull], [2, true]);
+  // The minimum of all counters is 16 KiB, of which one limiter gets half.
+  const results = await Promise.all(Array.from({ length: 100 }, (_, at) => limiter.consume(`user${at}`)));
+  assert.deepEqual([(await limiter.consume("ann")).used, results[20]!.isFull, results[99]!.isFull], [2, false, true]);
 });
 
 test("a full limiter stops writing even if created per request, and admits a key once it can", async (context) => {

@@ -14,6 +14,10 @@ export const LIMITER_NODE: NodeFeature = {
         return keys === 0 ? undefined : { keys };
       }),
   },
+  usageOf({ features }, prefix) {
+    const usage = features.limiters.usageOf(prefix);
+    return usage && { noun: "rate limiter", rejects: "keys", ...usage };
+  },
   createLookups: (context): FeatureLookups<LimiterLookup> => ({
     accepts: isLimiterLookup,
     read({ key, caller }, query) {

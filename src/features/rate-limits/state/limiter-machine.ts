@@ -35,17 +35,22 @@ import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
 import type { FeatureMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
 import { localUserOf, type Caller } from "../../../core/kv/auth/caller.ts";
-import { userHashOf } from "../../../core/kv/unversioned/space-budget.ts";
+import { userHashOf, type SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
 
 /** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. Replicated. */
 const RATE_LIMIT_FULL_RETRY_MS = 1_000;
 
-/** The share of the storage quota of all counters. Replicated. */
-const COUNTERS_SHARE = 1 / 8;
+const COUNTER_SPACE: SpaceKind = {
+  name: "rate-limit counters",
+  types: [COUNTERS.headType, COUNTERS.entryType],
+  minShare: 1 / 64,
+  fixedShare: 1 / 8,
+};
 
 /** One per state machine. In its methods, `nowMs` is on the window clock. */
 export class LimiterMachine implements FeatureMachine<LimiterCommand> {
-  readonly recordTypes: readonly number[] = [COUNTERS.headType, COUNTERS.entryType];
+  readonly recordTypes: readonly number[] = COUNTER_SPACE.types;
+  readonly spaceKinds: readonly SpaceKind[] = [COUNTER_SPACE];
   readonly counters: ExpiringEntries;
   readonly data: MvccStore;
   readonly #context: RecordContext;
@@ -161,10 +166,22 @@ export class LimiterMachine implements FeatureMachine<LimiterCommand> {
     const bytes = keys * (prefix.length + 2) + command.key.length + COUNTER_VALUE_BYTES + (keys - 1) * HEADER_BYTES;
     const growthBytes = keys * recordBytes(0, 0) + bytes;
     // A limiter may be as large as the space that would remain available, so a flooded one stops at half of the space.
-    const maxBytes = data.budget.availableBytes(COUNTERS_SHARE, this.recordTypes, userHashOf(caller)) - growthBytes;
+    const maxBytes = data.budget.availableBytes(COUNTER_SPACE, userHashOf(caller)) - growthBytes;
     if (this.#records.bytesOf(list) + growthBytes > maxBytes) return false;
     if (!data.usageCounters.isActive) return true;
     return data.checkUsageGrowth(recordKey(prefix, COUNTERS.headTag), { keys, bytes }, localUserOf(caller)) === undefined;
+  }
+
+  /** Returns a limiter's size, and the size at which it is full for the creator of a recent counter. */
+  usageOf(prefix: Uint8Array): Readonly<Record<"bytes" | "maxBytes", number>> | undefined {
+    const list = this.counters.listOf(prefix);
+    const recent = list === NO_LIST ? 0 : this.#records.last(list);
+    if (recent === 0) return undefined;
+    const bytes = this.#records.bytesOf(list);
+    return {
+      bytes,
+      maxBytes: (bytes + this.data.budget.availableBytes(COUNTER_SPACE, this.#records.header(recent).userHash)) / 2,
+    };
   }
 
   #full(prefix: Uint8Array, nowMs: number): LimiterResult {

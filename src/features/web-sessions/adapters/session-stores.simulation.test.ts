@@ -55,7 +55,7 @@ test("that simulation detects saves that are unconditional", async (context) => 
 });
 
 test("a flood of sessions logs nobody out, and stops no lock, queue, limiter or other store", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 16 << 20 } } });
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 2 << 20 } } });
   const engine = cluster.engine("n1");
   const store = openStore(engine);
   const mine = session({ user: "ann" });
@@ -83,7 +83,7 @@ test("users stay logged in and can log out while keys have taken the quota", asy
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 16 << 20 } } });
   const engine = cluster.engine("n1");
   const store = openStore(engine);
-  await store.set("ann", session());
+  await store.set("ann", session({ user: "ann" }));
   for (const bytes of [1 << 20, 1 << 15, 1 << 10])
     await assert.rejects(
       async () => {
@@ -91,7 +91,11 @@ test("users stay logged in and can log out while keys have taken the quota", asy
       },
       { code: "NO_SPACE" },
     );
-  await assert.rejects(store.set("bob", session({ padding: "x".repeat(2_000) })), { code: "NO_SPACE" });
+  // The minimum of all sessions is 512 KiB.
+  const saves = await Promise.allSettled(
+    Array.from({ length: 30 }, (_, at) => store.set(String(at), session({ padding: "x".repeat(20_000) }))),
+  );
+  assert.deepEqual([saves[15]!.status, saves[29]!.status], ["fulfilled", "rejected"]);
   for (let view = 0; view < 2; view++) {
     await cluster.clock.advance(0.6 * TTL_MS);
     await store.touch("ann", (await store.get("ann"))!);

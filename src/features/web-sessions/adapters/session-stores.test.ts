@@ -304,7 +304,8 @@ test("a flood of empty sessions prevents no login, even of an evicted session, a
       await store.set(id, Object.assign(loaded, { cart: 1 }));
       assert.equal(await store.get(id), null, "evictions do not let a late save undo a logout");
     }
-    await Promise.allSettled(Array.from({ length: 200 }, (_, at) => store.set(`user${at}`, session({ user: at }))));
+    for (let round = 0; round < 7; round++)
+      await Promise.allSettled(Array.from({ length: 200 }, (_, at) => store.set(`user${round}.${at}`, session({ user: at }))));
     assert.ok(
       (await store.all()).every((each) => "user" in each),
       "logins get all the space",

@@ -11,6 +11,10 @@ export const WEB_SESSION_NODE: NodeFeature = {
         return usage.sessions === 0 ? undefined : usage;
       }),
   },
+  usageOf(machine, prefix) {
+    const { sessions, bytes, maxBytes } = machineOf({ machine }).usageOf(prefix);
+    return sessions === 0 ? undefined : { noun: "session store", rejects: "sessions", bytes, maxBytes };
+  },
   createLookups: (context): FeatureLookups<WebSessionLookup> => ({
     accepts: isWebSessionLookup,
     read: ({ key }, query) => machineOf(context).lookUp(key, query, context.clockMs()),

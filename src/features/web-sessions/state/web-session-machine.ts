@@ -26,7 +26,7 @@ import { WEB_SESSION_LOOKUP_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
 import type { LimitExcess } from "../../../core/kv/rejections.ts";
 import { ENTRY_SUPERSEDED_BYTES_MAX, type FeatureMachine, type RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
-import { userHashOf } from "../../../core/kv/unversioned/space-budget.ts";
+import { userHashOf, type SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import {
   WEB_SESSIONS,
@@ -42,14 +42,18 @@ import { assert } from "../../../core/assert.ts";
 
 /** Maximum number of sessions that one command removes, which takes about a millisecond. Replicated. */
 export const WEB_SESSION_CLEAR_MAX = 1_000;
-/** The share of the storage quota of all stores. Replicated. */
-const WEB_SESSIONS_SHARE = 1 / 8;
+const SESSION_SPACE: SpaceKind = {
+  name: "sessions",
+  types: [WEB_SESSIONS.headType, WEB_SESSIONS.entryType],
+  minShare: 1 / 32,
+  fixedShare: 1 / 8,
+};
 /**
  * The part of the space available to a store up to which it accepts new sessions, and up to which existing ones may grow. New
  * sessions stop first, so that a flood spares existing ones. Replicated.
  */
-const STORE_SHARES = { new: 2 / 3, existing: 7 / 8 };
-/** The part of a store's space up to which a new empty session evicts no other. Replicated. */
+const STORE_SHARES = { new: 4 / 5, newAtLevel2: 2 / 3, existing: 7 / 8 };
+/** The part of a store's space, up to the minimum of all sessions, in which a new empty session evicts no other. Replicated. */
 const EMPTY_SESSIONS_SHARE = 1 / 4;
 /** How long a store remembers that it has evicted a session, which is longer than a request takes. Replicated. */
 const EVICTION_MEMORY_MS = 600_000;
@@ -71,7 +75,8 @@ type Outcome = WebSessionResult["outcome"] | LimitExcess;
 type SessionWrite = Omit<PlainSessionCommand, "kind"> & WebSessionLabel;
 
 export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
-  readonly recordTypes: readonly number[] = [WEB_SESSIONS.headType, WEB_SESSIONS.entryType];
+  readonly recordTypes: readonly number[] = SESSION_SPACE.types;
+  readonly spaceKinds: readonly SpaceKind[] = [SESSION_SPACE];
   readonly entries: ExpiringEntries;
   readonly #context: RecordContext;
   readonly #data: MvccStore;
@@ -183,12 +188,14 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     userHash ??= recent === 0 ? 0 : records.header(recent).userHash;
     const bytes = exists ? records.bytesOf(list, list + SESSION_MARKERS) : 0;
     assert(bytes >= 0, "a store's size is never negative");
-    const availableBytes = this.#data.budget.availableBytes(WEB_SESSIONS_SHARE, this.recordTypes, userHash);
+    const { budget } = this.#data;
+    const availableBytes = budget.availableBytes(SESSION_SPACE, userHash);
+    const share = STORE_SHARES[isNew ? (budget.hasFixedShares ? "newAtLevel2" : "new") : "existing"];
     return {
       sessions: exists ? records.countOf(list, list + INDEXED_SESSIONS) : 0,
       emptySessions: exists ? records.countOf(list + EMPTY_SESSIONS) : 0,
       bytes,
-      maxBytes: Math.max(0, Math.floor((bytes + availableBytes) * STORE_SHARES[isNew ? "new" : "existing"])),
+      maxBytes: Math.max(0, Math.floor((bytes + availableBytes) * share)),
     };
   }
 
@@ -264,7 +271,8 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
         bytes + growthBytes > maxBytes ? "full" : this.#data.checkUsageGrowth(headKey, growth, this.#context.user);
       if (emptySessions === 0) return rejection;
       const list = this.entries.listOf(prefix) + EMPTY_SESSIONS;
-      if (rejection === undefined && !(isEmpty && records.bytesOf(list) > maxBytes * EMPTY_SESSIONS_SHARE)) break;
+      const maxEmptyBytes = Math.min(maxBytes * EMPTY_SESSIONS_SHARE, this.#data.budget.share(SESSION_SPACE.minShare));
+      if (rejection === undefined && !(isEmpty && records.bytesOf(list) > maxEmptyBytes)) break;
       let victim = records.seek(list);
       if (victim === ref) victim = records.seek(list, records.header(ref).rank, records.header(ref).tiebreak + 1);
       if (victim === 0) return rejection;

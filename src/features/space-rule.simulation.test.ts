@@ -1,0 +1,84 @@
+/** How keys and the kinds of records share the quota (decision 185), as applications and the doctor see it. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Client } from "../client/client.ts";
+import { diagnose } from "../doctor/diagnose.ts";
+import { EngineError } from "../errors.ts";
+import { IS_SHORT } from "../../test/support/depth.ts";
+import { openCluster } from "./queues/test/queue-fixture.ts";
+import { openStore, session } from "./web-sessions/test/store-fixture.ts";
+
+const MIB = 1 << 20;
+const TEXT = "x".repeat(2_000);
+
+/** Each writes one more, and throws if there is no space for it. */
+const WRITES: Readonly<Record<string, (client: Client, name: string) => Promise<unknown>>> = {
+  'queue "mail"': (client) => client.queue("mail").add(TEXT),
+  'session store "': (client, name) => openStore(client).set(name, session({ user: TEXT })),
+  'rate limiter "api"': (client, name) =>
+    client.rateLimiter("api", { max: 1, windowMs: 1e6 }).set(name.padEnd(120), { used: 1, resetAfterMs: 1e6 }),
+};
+
+async function findingsOf(client: Client): Promise<string[]> {
+  const findings = diagnose(await client.maintenance.diagnostics());
+  return findings.filter(({ check }) => check === "quota").map(({ severity, message }) => `${severity}: ${message}`);
+}
+
+/** Writes until one is rejected. Resolves with that error, and with the doctor's findings before each step. */
+async function flood(client: Client, write: (name: string) => Promise<unknown>, step: number) {
+  const findings: string[][] = [];
+  for (let at = 0; ; at++) {
+    if (at % step === 0) findings.push(await findingsOf(client));
+    try {
+      await write(String(at));
+    } catch (error) {
+      assert.ok(EngineError.is(error));
+      return { code: error.code, findings };
+    }
+  }
+}
+
+test("the default quota of a container of 512 MiB holds 100,000 sessions of 200 bytes", async (context) => {
+  // All limits are proportional to the quota.
+  const scale = IS_SHORT ? 16 : 1;
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: (104 * MIB) / scale } } });
+  const store = openStore(cluster.engine("n1"));
+  const cookie = { originalMaxAge: 86_400_000, secure: true, httpOnly: true, path: "/", sameSite: "lax" };
+  const expires = new Date(Date.now() + cookie.originalMaxAge);
+  const save = (at: number) => store.set(String(at).padStart(32, "0"), { cookie: { ...cookie, expires }, user: "x".repeat(200) });
+  for (let saved = 0; saved < 100_000 / scale; saved += 250)
+    await Promise.all(Array.from({ length: 250 }, (_, at) => save(saved + at)));
+  assert.notEqual(await store.get("0".repeat(32)), null, "none was evicted");
+});
+
+for (const [subject, write] of Object.entries(WRITES)) {
+  test(`the doctor warns before a ${subject.split(' "')[0]} rejects`, async (context) => {
+    const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB } } })).engine("n1");
+    const { code, findings } = await flood(engine, (name) => write(engine, name), 10);
+    assert.equal(code, "OVERLOADED");
+    assert.deepEqual(findings[Math.floor(0.7 * findings.length)], []);
+    assert.ok(findings[Math.floor(0.88 * findings.length)]![0]?.startsWith(`warning: ${subject}`), String(findings.at(-1)));
+    assert.ok((await findingsOf(engine))[0]!.startsWith(`critical: ${subject}`));
+  });
+}
+
+test("the doctor warns before many small queues reject", async (context) => {
+  const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB } } })).engine("n1");
+  const { findings } = await flood(engine, (name) => engine.queue(name).add(TEXT), 10);
+  assert.match(String(findings[Math.floor(0.88 * findings.length)]), /^warning: the space for all unfinished jobs is 8\d% full/);
+});
+
+test("a flood of keys leaves jobs, sessions and counters their minimums, and the doctor warns first", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3, engine: { limits: { maxDataBytes: 4 * MIB } } });
+  const leader = await cluster.leader();
+  await leader.queue("first").add(1);
+  const { code, findings } = await flood(leader, (name) => leader.put(name, TEXT.repeat(10)), 5);
+  assert.equal(code, "NO_SPACE");
+  assert.match(String(findings.at(-2)), /^warning: 9\d% of the quota of 4194304 bytes is used or reserved/);
+  for (const client of cluster.engines) {
+    for (const write of Object.values(WRITES)) for (let at = 0; at < 8; at++) await write(client, client.name + at);
+    await client.queue("bulk").addBulk([{ data: 1 }, { data: 2 }]);
+    await assert.rejects(client.put("more", TEXT.repeat(10)), { code: "NO_SPACE" });
+  }
+  assert.ok((await leader.maintenance.status()).dataBytes <= 4 * MIB);
+});
