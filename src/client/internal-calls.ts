@@ -59,7 +59,7 @@ const readPlacement = ({ revision, counter }: ResultReader): Placement => ({ rev
 export class InternalCalls {
   readonly context: SenderContext;
   /** Set if the caller may read the node's memory, which a user or a remote client may not. */
-  reads: Pick<LocalReads, "readLeased"> | undefined;
+  reads: Pick<LocalReads, "readLeased" | "isSettled"> | undefined;
   /** Puts a key, and counts the others that have the same prefix up to its last slash. */
   readonly putCandidate: (key: string, value: Value, lease: LeaseId, timeoutMs: number) => Promise<Placement>;
   /** Deletes a key if it has this create revision and lease, and resolves with whether it did. */

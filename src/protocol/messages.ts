@@ -591,6 +591,8 @@ export const SHARED_READ_LEASE_UNTIL = 8;
 export const SHARED_READ_LEASE_WALL_UNTIL = 9;
 /** The cluster's wall clock minus the monotonic clock, as of the last change of the read lease. */
 export const SHARED_CLUSTER_TIME_OFFSET = 10;
+/** The sequence number through which the unversioned records are settled (node/data/settled-sequence.ts). */
+export const SHARED_SETTLED_SEQUENCE = 11;
 
 /** The caller's end of the thread boundary. Messages arrive in order, in batches. */
 export interface NodePort {

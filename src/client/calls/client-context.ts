@@ -179,15 +179,25 @@ export class ClientContext<Sender extends CallSender = Calls> {
   /** Waits for a stream to open, by default indefinitely. Giving up leaves the stream open. */
   async waitForStream<T>(options: CallOptions, opened: () => Promise<T>, subject = "stream"): Promise<T> {
     checkOptions(options, CALL_OPTIONS, "options");
+    this.timeout(options.timeoutMs, options.signal);
+    const onTimeout = (ms: number): EngineError => timeoutError(`${subject} was not ready within ${ms} ms`, ms, "connection");
+    return await this.#wait(options, opened, onTimeout);
+  }
+
+  /** Settles like `promise`, unless the call is aborted or times out first. `subject` completes "waiting for". */
+  waitFor<T>(options: CallOptions, promise: Promise<T>, subject: string): Promise<T> {
+    const onTimeout = (ms: number): EngineError => timeoutError(`timed out after ${ms} ms waiting for ${subject}`, ms, "queue");
+    return this.#wait(options, () => promise, onTimeout);
+  }
+
+  async #wait<T>(options: CallOptions, start: () => Promise<T>, onTimeout: (timeoutMs: number) => EngineError): Promise<T> {
     const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-    this.timeout(timeoutMs, signal);
+    throwIfCallAborted(signal);
     let timer: Timer | undefined;
     try {
       return await this.abortable<T>(signal, false, (resolve, reject) => {
-        opened().then(resolve, reject);
-        if (timeoutMs === Number.POSITIVE_INFINITY) return;
-        const message = `${subject} was not ready within ${timeoutMs} ms`;
-        timer = this.clock.setTimer(timeoutMs, () => reject(timeoutError(message, timeoutMs, "connection")));
+        start().then(resolve, reject);
+        if (timeoutMs !== Number.POSITIVE_INFINITY) timer = this.clock.setTimer(timeoutMs, () => reject(onTimeout(timeoutMs)));
       });
     } finally {
       timer?.cancel();

@@ -19,6 +19,7 @@ import {
   SHARED_READ_LEASE_WALL_UNTIL,
   SHARED_READ_LEASE_INDEX,
   SHARED_CLUSTER_TIME_OFFSET,
+  SHARED_SETTLED_SEQUENCE,
   type Consistency,
 } from "../../protocol/messages.ts";
 import { rejectWithCallerStack } from "../../host/caller-stack.ts";
@@ -46,6 +47,8 @@ const READ_LEASE_REPORT_INTERVAL_MS = 10_000;
 export interface LeasedRecord {
   readonly value: Uint8Array | undefined;
   readonly clusterMs: number;
+  /** The sequence number of its last write. */
+  readonly sequence: number;
 }
 
 export class LocalReads {
@@ -179,7 +182,12 @@ export class LocalReads {
     const hit = sharedRecords.get(key);
     if (hit === "retry") return undefined;
     this.sharedReadCount++;
-    return { value: hit?.value, clusterMs: now + shared.shared(SHARED_CLUSTER_TIME_OFFSET) };
+    return { value: hit?.value, clusterMs: now + shared.shared(SHARED_CLUSTER_TIME_OFFSET), sequence: hit?.modRevision ?? 0 };
+  }
+
+  /** Returns whether the unversioned write with this sequence number is known to be visible on every member. */
+  isSettled(sequence: number): boolean {
+    return sequence <= (this.shared?.shared(SHARED_SETTLED_SEQUENCE) ?? 0);
   }
 
   /** Returns the version of the node's auth store, or NaN if this thread shares no memory with the node. */

@@ -47,6 +47,8 @@ interface Participant {
 
 interface HeldResponse {
   readonly index: number;
+  /** The sequence number of the unversioned records at that index. */
+  readonly sequence: number;
   readonly results: Uint8Array;
   /** The time by which all leases that could serve the state before this write have expired. */
   readonly safeAt: number;
@@ -96,7 +98,8 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     assert(state.appliedIndex >= this.#heldIndex, "responses are held in the order of the log");
     const index = state.appliedIndex;
     this.#heldIndex = index;
-    this.#held.set(call, { index, results, safeAt: environment.clock.now() + READ_LEASE_MS, deadline, timeoutMs });
+    const sequence = state.kv?.unversioned.sequence ?? 0;
+    this.#held.set(call, { index, sequence, results, safeAt: environment.clock.now() + READ_LEASE_MS, deadline, timeoutMs });
   }
 
   isIdle(): boolean {
@@ -176,9 +179,10 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   }
 
   #release(publishedIndex: number, now: number): void {
-    for (const [call, { index, safeAt, results }] of this.#held) {
+    for (const [call, { index, sequence, safeAt, results }] of this.#held) {
       if (index > publishedIndex && now < safeAt) return;
       this.#held.delete(call);
+      this.#context.state.onPublished?.(sequence);
       this.#context.post({ kind: "written", call, results });
     }
   }

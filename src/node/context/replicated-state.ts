@@ -162,6 +162,8 @@ export interface ReplicatedState extends PendingCalls {
   publish?(raft: Raft | undefined): void;
   /** Lets callers' threads read leased records under this lease. */
   publishReadLease?(lease: ReadLease): void;
+  /** No read lease can miss the unversioned writes up to this sequence number any longer. */
+  onPublished?(sequence: number): void;
   /**
    * Called once this node has applied everything that was committed when it first heard from a
    * leader since opening. Returns whether anything was waiting for that.

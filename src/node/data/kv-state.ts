@@ -25,6 +25,7 @@ import {
   SHARED_OPEN,
   SHARED_WALL_OFFSET,
   SHARED_CLUSTER_TIME_OFFSET,
+  SHARED_SETTLED_SEQUENCE,
   SHARED_READ_LEASE_INDEX,
   SHARED_READ_LEASE_UNTIL,
   SHARED_READ_LEASE_WALL_UNTIL,
@@ -64,6 +65,7 @@ import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 import type { ReadContext } from "./read-context.ts";
 import { UnreadResponses } from "./unread-responses.ts";
 import type { StoreProgress } from "../persistence/stored-state.ts";
+import { SettledSequence } from "./settled-sequence.ts";
 
 const LEADER_TASKS = NODE_FEATURES.flatMap(({ leaderTask }) => leaderTask ?? []);
 
@@ -125,6 +127,7 @@ export class KvState implements ReplicatedState {
   /** How many bytes of omitted values are added to the results of the current entry. */
   #maxValueBytes = 0;
   #wallOffset = Number.NaN;
+  #settled = new SettledSequence();
   /** Creates the error for reads of diverged data. Undefined while the data is trusted. */
   #createDivergedError: ((mayHaveApplied: boolean) => EngineError) | undefined;
   /** The tables whose growth is reported to callers' threads. */
@@ -154,7 +157,7 @@ export class KvState implements ReplicatedState {
     };
     this.#ranges = new RangeReads(this.#context, maxIterationRecords);
     this.#leases = new LeaseQueries(this.#context);
-    this.#lookups = new Lookups(this.#context);
+    this.#lookups = new Lookups(this.#context, () => this.#settled.at(clock.now()));
     this.#maintenance = new MaintenanceCalls(this.#context);
     this.#readers = [this.#ranges, this.#leases, this.#lookups, this.#maintenance];
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
@@ -339,6 +342,7 @@ export class KvState implements ReplicatedState {
     for (const reader of this.#readers) reader.onStateReplaced();
     this.#watches.hub.rebase(machine.kv);
     this.#compactor.reset(machine.kv);
+    this.#settled = new SettledSequence();
     this.#authSubscribers.replace(machine);
     this.#sharedTables.records = undefined;
     this.#host.post({ kind: "shared", shared: this.shared() });
@@ -375,9 +379,15 @@ export class KvState implements ReplicatedState {
       this.#host.post({ kind: "shared", shared: this.shared() });
     }
     this.#publishClusterTime();
+    table.setShared(SHARED_SETTLED_SEQUENCE, this.#settled.at(this.#clock.now()));
     table.setShared(SHARED_READ_LEASE_INDEX, index);
     table.setShared(SHARED_READ_LEASE_UNTIL, until);
     table.setShared(SHARED_READ_LEASE_WALL_UNTIL, wallUntil);
+  }
+
+  onPublished(sequence: number): void {
+    this.#settled.settle(sequence);
+    this.#machine.table.setShared(SHARED_SETTLED_SEQUENCE, this.#settled.at(this.#clock.now()));
   }
 
   #publishClusterTime(): void {
@@ -400,6 +410,7 @@ export class KvState implements ReplicatedState {
     if (this.#sharedTables.records !== undefined) this.#publishClusterTime();
     this.#machine.table.setShared(SHARED_APPLIED_INDEX, this.#machine.kv.appliedIndex);
     this.#compactor.observe(this.#machine.kv);
+    this.#settled.observe(this.#machine.kv.unversioned.sequence, this.#clock.now());
   }
 
   publish(raft: Raft | undefined): void {

@@ -32,6 +32,7 @@ interface PendingLookup extends LookupWait {
 }
 
 export class Lookups implements LookupContext {
+  readonly settledSequence: () => number;
   readonly #context: ReadContext;
   readonly #features: readonly FeatureLookups[];
   readonly #waits: readonly LookupWaits[];
@@ -39,7 +40,8 @@ export class Lookups implements LookupContext {
   readonly #pending = new Map<CallId, PendingLookup>();
   #findings: readonly FeatureFinding[] = [];
 
-  constructor(context: ReadContext) {
+  constructor(context: ReadContext, settledSequence: () => number) {
+    this.settledSequence = settledSequence;
     this.#context = context;
     this.#features = NODE_FEATURES.flatMap(({ createLookups }) => createLookups?.(this) ?? []);
     this.#waits = this.#features.flatMap(({ waits }) => waits ?? []);

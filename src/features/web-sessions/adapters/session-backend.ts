@@ -143,7 +143,7 @@ export class SessionBackend extends WebSessionStore {
    */
   async extend(origin: SessionOrigin, { cookie }: WebSession, generation = ""): Promise<boolean> {
     const { id, body } = origin;
-    const stored = await this.get(id);
+    const stored = await this.getSettled(id);
     if (stored === undefined || !equalBytes(stored.body.generation, encodeKey(generation))) return false;
     const differs = !haveSameSettings(stored.session.cookie, cookie);
     const isOvertaken = body !== undefined && !equalBytes(body.cookie, stored.body.cookie);

@@ -41,6 +41,46 @@ test("a logout takes effect on a lagging replica at once, and no late save or to
   assert.deepEqual(await near.get("b"), created, "a copy under another ID is a new session");
 });
 
+test("a read waits for its replica's pending save, as after a redirect that Express sent before it", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  for (const client of [...cluster.engines, await cluster.connect()]) {
+    const [saving, reading] = [openStore(client), openStore(client)];
+    await saving.set("a", session({ flash: 0 }));
+    for (let flash = 1; flash <= 3; flash++) {
+      const saved = saving.set("a", Object.assign((await saving.get("a"))!, { flash }));
+      assert.deepEqual(await reading.get("a"), session({ flash }));
+      await saved;
+    }
+    const destroyed = saving.destroy("a");
+    assert.equal(await reading.get("a"), null);
+    await destroyed;
+  }
+});
+
+test("a save that repeats another request's change is acknowledged only once every replica sees that", async (context) => {
+  for (const consistency of ["lease", "linearizable"] as const) {
+    const cluster = await openCluster(context, { nodes: 3 });
+    const leader = await cluster.leader();
+    const [near, far] = cluster.engines.filter(({ name }) => name !== leader.name);
+    const [first, second, lagging] = [openStore(leader), openStore(near!, { consistency }), openStore(far!)];
+    await first.set("a", session({ isAdmin: true }));
+    for (let round = 0; round < 12; round++) await Promise.all([second.get("a"), lagging.get("a"), cluster.clock.sleep(100)]);
+    const dropPermissions = async (store: typeof first): Promise<void> =>
+      store.set("a", Object.assign((await store.get("a"))!, { isAdmin: false }));
+    cluster.link(leader.name, far!.name, { delayMs: 400 });
+    const change = dropPermissions(first);
+    while ((await second.get("a"))!["isAdmin"] === true) await cluster.clock.sleep(1);
+    await dropPermissions(second);
+    assert.deepEqual(await lagging.get("a"), session({ isAdmin: false }), consistency);
+    await change;
+
+    await cluster.clock.advance(2_000);
+    const { lastIndex } = cluster.inspect(leader.name)!;
+    await dropPermissions(second);
+    assert.equal(cluster.inspect(leader.name)!.lastIndex, lastIndex, "later on, such a save writes nothing");
+  }
+});
+
 test("a logout is not undone by a save that overlaps the first one, or follows a copy under another ID", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");

@@ -25,11 +25,13 @@ import type { WebSessionLookup, WebSessionUsage } from "../state/web-session-mac
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import type { ExpressSessionStoreOptions } from "../api.ts";
 import type { LeasedRecord } from "../../../client/data/reads.ts";
-import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { LeasedRecords } from "../../../client/data/leased-records.ts";
 import { WEB_SESSIONS, readWebSessionRecord } from "../state/web-session-records.ts";
 
 const PREFIX = "__d-engine/web-sessions/";
 const EMPTY = new Uint8Array(0);
+/** No session has this generation, which is not UTF-8. */
+const NO_GENERATION = Uint8Array.of(0xff);
 const BLANK = { id: EMPTY, ttlMs: 0, expected: EMPTY, generation: EMPTY, cookie: EMPTY, data: EMPTY };
 
 export interface WebSessionCookie {
@@ -68,15 +70,15 @@ type StoreSettings = Pick<ExpressSessionStoreOptions<WebSession>, "userOf" | "se
 
 /** By ID, with one character per byte. An expired session has no time remaining. */
 type Records = ReadonlyMap<string, TimedBody>;
-type TimedBody = WebSessionBody & { readonly remainingMs: number };
+/** Only a read from shared memory has a `sequence`. */
+type TimedBody = WebSessionBody & { readonly remainingMs: number; readonly sequence?: number };
 
 export class WebSessionStore {
   readonly #scope: Scope;
   readonly #prefix: Uint8Array;
   readonly #call: CallOptions;
   readonly #settings: StoreSettings;
-  /** The reads that have not been sent. */
-  #batch: { readonly ids: Set<string>; readonly records: Promise<Records> } | undefined;
+  readonly #records: LeasedRecords<TimedBody | undefined>;
 
   constructor(scope: Scope, name: string, call: CallOptions, settings: StoreSettings = {}) {
     checkName(name, "name");
@@ -84,33 +86,44 @@ export class WebSessionStore {
     this.#call = call;
     this.#settings = settings;
     this.#prefix = toRecordPrefix(`${scope.namespace}${PREFIX}${name}/`);
+    this.#records = new LeasedRecords(scope.internalCalls, this.#prefix, {
+      tag: WEB_SESSIONS.entryTag,
+      usesLease: settings.consistency === "lease",
+      maxNames: WEB_SESSION_LOOKUP_MAX,
+      decode: toTimedBody,
+      lookUp: (ids) => this.#lookUp({ ids }, settings.consistency),
+    });
   }
 
   async get(id: string): Promise<StoredWebSession | undefined> {
-    const { internalCalls, host } = this.#scope;
-    const { consistency, serializer } = this.#settings;
-    const name = encodeKey(id);
-    const leased =
-      consistency === "lease" ? internalCalls.reads?.readLeased(recordKey(this.#prefix, WEB_SESSIONS.entryTag, name)) : undefined;
-    const body = leased === undefined ? await this.#read(mapKey(name)) : toTimedBody(leased);
-    if (body === undefined || body.remainingMs <= 0) return undefined;
-    const deadline = host.clock.now() + body.remainingMs;
-    if (serializer === undefined) return { session: toSession(body), body, deadline };
-    return { session: await this.#parse(body), original: await this.#parse(body), body, deadline };
+    const body = this.#records.read(mapKey(encodeKey(id)));
+    return await this.#toStored(body instanceof Promise ? await body : body);
   }
 
-  /** Reads of one tick share a lookup. None joins a lookup that has been sent, which could miss a logout. */
-  async #read(name: string): Promise<TimedBody | undefined> {
-    if (this.#batch === undefined || this.#batch.ids.size === WEB_SESSION_LOOKUP_MAX) {
-      const ids = new Set<string>();
-      const records = this.#scope.internalCalls.endOfTick().then(() => {
-        this.#batch = undefined;
-        return this.#lookUp({ ids: [...ids] }, this.#settings.consistency);
-      });
-      this.#batch = { ids, records };
-    }
-    this.#batch.ids.add(name);
-    return (await this.#batch.records).get(name);
+  /**
+   * Like get(), for a save that may turn out to need no write. It may be acknowledged only once every replica sees the result,
+   * which another request may have written a moment ago.
+   */
+  async getSettled(id: string): Promise<StoredWebSession | undefined> {
+    const { reads } = this.#scope.internalCalls;
+    const name = mapKey(encodeKey(id));
+    let body = reads === undefined ? undefined : await this.#records.read(name);
+    if (body?.sequence === undefined)
+      body = (await this.#lookUp({ ids: [name], onlySettled: true }, this.#settings.consistency)).get(name);
+    else if (!reads!.isSettled(body.sequence)) body = undefined;
+    if (body !== undefined) return await this.#toStored(body);
+    const stored = await this.get(id);
+    // This changes nothing, but like any write, it is acknowledged only once all replicas have the state before it.
+    await this.#run({ ...BLANK, kind: "touch", expected: NO_GENERATION });
+    return stored;
+  }
+
+  #toStored(body: TimedBody | undefined): StoredWebSession | undefined | Promise<StoredWebSession> {
+    if (body === undefined || body.remainingMs <= 0) return undefined;
+    const deadline = this.#scope.host.clock.now() + body.remainingMs;
+    if (this.#settings.serializer === undefined) return { session: toSession(body), body, deadline };
+    const copies = Promise.all([this.#parse(body), this.#parse(body)]);
+    return copies.then(([session, original]) => ({ session, original, body, deadline }));
   }
 
   /** Throws INVALID_ARGUMENT, or what the application's functions throw. */
@@ -220,13 +233,15 @@ export class WebSessionStore {
 
   #run(unbounded: PlainSessionCommand | LabeledSessionCommand): Promise<WebSessionResult["outcome"]> {
     const command = { ...unbounded, ttlMs: Math.min(unbounded.ttlMs, WEB_SESSION_TTL_MS_MAX) };
-    return this.#scope.internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
+    const { internalCalls } = this.#scope;
+    const write = internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
       if (outcome !== "full") return outcome;
       const message =
         `the session store has reached its ${maxBytes} bytes; store nothing for anonymous visitors, shorten the cookie's ` +
         "maxAge, or raise limits.maxDataBytes";
       throw overLimitError(message, "sessionStoreBytes", maxBytes, RETRY_AFTER_RESOURCE_MS);
     });
+    return this.#records.track(mapKey(command.id), write);
   }
 
   async #lookUp(query: Omit<WebSessionLookup, "kind">, consistency?: StoreSettings["consistency"]): Promise<Records> {
@@ -276,8 +291,8 @@ function toSession({ cookie, data }: WebSessionBody): WebSession {
   return cookie.length === 0 ? { ...decodeJson(data) } : { cookie: decodeJson(cookie), ...decodeJson(data) };
 }
 
-function toTimedBody({ value, clusterMs }: LeasedRecord): TimedBody | undefined {
+function toTimedBody({ value, clusterMs, sequence }: LeasedRecord): TimedBody | undefined {
   if (value === undefined) return undefined;
   const { generation, cookie, data, deadline } = readWebSessionRecord(new ByteReader().open(value));
-  return { generation, cookie, data, remainingMs: deadline - clusterMs };
+  return { generation, cookie, data, remainingMs: deadline - clusterMs, sequence };
 }

@@ -63,6 +63,8 @@ const UNLABELED: WebSessionLabel = { contents: "unindexed", user: EMPTY_BYTES };
 export interface WebSessionLookup {
   readonly kind: "webSessions";
   readonly ids?: readonly string[] | undefined;
+  /** Skips those of `ids` whose last write may not be visible on every member yet. */
+  readonly onlySettled?: boolean | undefined;
   readonly from?: string | undefined;
   /** Skips the sessions of other users, unless some sessions are not indexed. The caller must therefore check each. */
   readonly user?: string | undefined;
@@ -200,11 +202,13 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   }
 
   /** Returns `id | f64 remainingMs | generation | cookie | data` for each record. An expired one has no time remaining. */
-  lookUp(prefix: Uint8Array, query: WebSessionLookup, clockMs: number): Uint8Array {
+  lookUp(prefix: Uint8Array, query: WebSessionLookup, clockMs: number, settledSequence = 0): Uint8Array {
     const nowMs = this.#data.wallMsAt(clockMs);
     const writer = new ByteWriter();
     for (const id of query.ids?.map(mapKeyToBytes) ?? this.#page(prefix, query)) {
-      const stored = this.#read(this.entries.find(prefix, id));
+      const ref = this.entries.find(prefix, id);
+      const isHidden = query.onlySettled === true && ref !== 0 && this.#records.sequenceOf(ref) > settledSequence;
+      const stored = isHidden ? undefined : this.#read(ref);
       // A page reports an index entry that has outlived its session as expired, so that the next page starts behind it.
       if (stored === undefined && query.ids !== undefined) continue;
       writer.bytes(id);

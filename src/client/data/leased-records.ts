@@ -1,0 +1,92 @@
+/**
+ * Reads the leased records under one prefix, for session stores and caches: from shared memory while the node's read lease
+ * allows (node/consensus/read-leases.ts), and otherwise with one lookup for all reads of a tick.
+ */
+import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
+import { recordKey } from "../../core/kv/unversioned/record-format.ts";
+import type { InternalCalls } from "../internal-calls.ts";
+import type { CallOptions } from "../kv.ts";
+import type { LeasedRecord } from "./reads.ts";
+
+/** How a feature's records are found and decoded. Names have one character per byte. */
+export interface LeasedSource<Item> {
+  readonly tag: number;
+  /** False if every read must go to the node. */
+  readonly usesLease: boolean;
+  /** Maximum number of names per lookup. */
+  readonly maxNames: number;
+  decode(record: LeasedRecord): Item;
+  lookUp(names: readonly string[], call: CallOptions | undefined): Promise<ReadonlyMap<string, Item>>;
+}
+
+interface Batch<Item> {
+  readonly names: Set<string>;
+  readonly call: CallOptions | undefined;
+  readonly items: Promise<ReadonlyMap<string, Item>>;
+}
+
+/** The last pending write of each record, by prefix and name. Bounded by the limit on pending calls. */
+const pendingByClient = new WeakMap<InternalCalls["context"], Map<string, Promise<unknown>>>();
+
+export class LeasedRecords<Item> {
+  readonly #calls: InternalCalls;
+  readonly #prefix: Uint8Array;
+  readonly #source: LeasedSource<Item>;
+  readonly #stem: string;
+  readonly #pending: Map<string, Promise<unknown>>;
+  /** The reads that have not been sent. */
+  #batch: Batch<Item> | undefined;
+
+  constructor(calls: InternalCalls, prefix: Uint8Array, source: LeasedSource<Item>) {
+    this.#calls = calls;
+    this.#prefix = prefix;
+    this.#source = source;
+    this.#stem = `${mapKey(prefix)}\xff`;
+    this.#pending = pendingByClient.get(calls.context) ?? new Map();
+    pendingByClient.set(calls.context, this.#pending);
+  }
+
+  /**
+   * Makes this client's reads of the record wait for the write, as they would on a connection to Redis. Express, for one, sends
+   * a redirect before it has saved the session.
+   */
+  track<T>(name: string, write: Promise<T>): Promise<T> {
+    const key = this.#stem + name;
+    const forget = (): void => void (this.#pending.get(key) === settled && this.#pending.delete(key));
+    const settled = write.then(forget, forget);
+    this.#pending.set(key, settled);
+    return write;
+  }
+
+  /** Returns a promise only if the read has to wait. The result is undefined if a lookup has not found the record. */
+  read(name: string, call?: CallOptions): Item | Promise<Item | undefined> {
+    const write = this.#pending.size === 0 ? undefined : this.#pending.get(this.#stem + name);
+    if (write === undefined) return this.#read(name, call);
+    // A write that times out ends the wait, so only the caller's own options need a timer.
+    const wait = call === undefined ? write : this.#calls.context.waitFor(call, write, "a pending write to the same key");
+    return wait.then(() => this.#read(name, call));
+  }
+
+  #read(name: string, call: CallOptions | undefined): Item | Promise<Item | undefined> {
+    const source = this.#source;
+    const record = source.usesLease
+      ? this.#calls.reads?.readLeased(recordKey(this.#prefix, source.tag, mapKeyToBytes(name)))
+      : undefined;
+    return record === undefined ? this.#lookUp(name, call) : source.decode(record);
+  }
+
+  /** No read joins a lookup that has been sent, which could miss a write that was acknowledged since. */
+  async #lookUp(name: string, call: CallOptions | undefined): Promise<Item | undefined> {
+    let batch = this.#batch;
+    if (batch === undefined || batch.call !== call || batch.names.size === this.#source.maxNames) {
+      const names = new Set<string>();
+      const items = this.#calls.endOfTick().then(() => {
+        if (this.#batch?.names === names) this.#batch = undefined;
+        return this.#source.lookUp([...names], call);
+      });
+      batch = this.#batch = { names, call, items };
+    }
+    batch.names.add(name);
+    return (await batch.items).get(name);
+  }
+}
