@@ -84,6 +84,7 @@ export type { Recurrence, RecurrenceOptions } from "./client/recurrence.ts";
 export type * from "./features/queues/api.ts";
 export type * from "./features/undo/api.ts";
 export type * from "./features/rate-limits/api.ts";
+export type * from "./features/cache/api.ts";
 export type * from "./features/channels/api.ts";
 export type * from "./client/watch.ts";
 export type * from "./features/distributions/api.ts";

@@ -27,7 +27,7 @@ export const FEATURE_LEVEL_MIN = 2;
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // The baseline: everything that docs/formats.md does not mark with a level.
   { since: "1.0.0-rc.2" },
-  // Flows, the commands of BullMQ's backend, and one rule for space in place of fixed shares.
+  // Flows, the commands of BullMQ's backend, caches, and one rule for space in place of fixed shares.
   { since: "1.0.0-rc.3" },
 ];
 

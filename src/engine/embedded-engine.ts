@@ -213,7 +213,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       case "shared":
         return share(core.reads, message.shared);
       case "sharedGrowth":
-        return (message.table === "keys" ? core.reads.shared : core.reads.sharedRecords)?.add(message.growth);
+        return (message.table === "keys" ? core.reads.shared : core.reads.sharedRecords[message.table])?.add(message.growth);
       case "inspect": {
         const limits = this.#authCache.rateLimiter.withUsage(message.inspection.limits);
         return core.receive({ ...message, inspection: { ...message.inspection, limits } });
@@ -352,9 +352,12 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   }
 }
 
-function share(reads: LocalReads, { keys, records }: SharedMemory): void {
+function share(reads: LocalReads, { keys, records, evictable }: SharedMemory): void {
   reads.shared = new SharedTableReader(keys);
-  reads.sharedRecords = records && new SharedTableReader(records);
+  reads.sharedRecords = {
+    records: records && new SharedTableReader(records),
+    evictable: evictable && new SharedTableReader(evictable, true),
+  };
 }
 
 /** A thread reports to the node at most once per interval, and only if it has served reads or was delayed this long. */

@@ -13,6 +13,7 @@ import type { Key, KeyValue, Value, PutOptions, PutResult, Target, KeyRange } fr
 import type { Primitives } from "../client/primitives.ts";
 import type { Recurrence } from "../client/recurrence.ts";
 import type { View } from "../client/view.ts";
+import type { Cache, CacheOptions } from "./cache/api.ts";
 import type { ChannelOptions, Channel } from "./channels/api.ts";
 import type { CollectionOptions, Collection } from "./collections/api.ts";
 import type { ItemHandler, Distributor, DistributeOptions, Distribution } from "./distributions/api.ts";
@@ -221,6 +222,11 @@ export interface Features {
    */
   rateLimiter(name: string, options: TokenBucketOptions): TokenBucketLimiter;
   rateLimiter(name: string, options: RateLimiterOptions): RateLimiter;
+  /**
+   * Returns the cache `name`, whose prefix is `__d-engine/caches/name/`. Sends no request and does not
+   * need to be closed. The name must not contain a slash. Does not work against etcd.
+   */
+  cache<T = unknown>(name: string, options?: CacheOptions): Cache<T>;
   /**
    * Returns the channel `name`, whose permissions are those of the key `__d-engine/channels/name`. Sends no
    * request and does not need to be closed. Does not work against etcd.

@@ -5,6 +5,7 @@ import type { DistributeOptions, ItemHandler } from "./distributions/api.ts";
 import type { ScheduleContext, ScheduleOptions, SingletonOptions } from "./tasks/api.ts";
 import type { LockContext, Lock, LockOptions } from "./locks/api.ts";
 import type { RateLimiterOptions, TokenBucketOptions } from "./rate-limits/api.ts";
+import { NamedCache } from "./cache/client/named-cache.ts";
 import { NamedChannel } from "./channels/client/named-channel.ts";
 import { DocumentCollection } from "./collections/client/document-collection.ts";
 import { RangeCache } from "../client/views/range-cache.ts";
@@ -87,6 +88,7 @@ function createFeatures(scope: Scope): Features {
       (options?.algorithm === "tokenBucket"
         ? new BucketLimiter(scope, name, options)
         : new WindowLimiter(scope, name, options)) as never,
+    cache: (name, ...rest) => new NamedCache(scope, name, optionsOrCallback(...rest)),
     channel: (name, ...rest) => new NamedChannel(scope, name, optionsOrCallback(...rest)),
     register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };

@@ -1,4 +1,5 @@
 /** The features' work on a node, outside the log. */
+import { CACHE_NODE } from "./cache/node/feature.ts";
 import { CHANNEL_NODE } from "./channels/node/feature.ts";
 import { LOCK_NODE } from "./locks/node/feature.ts";
 import { QUEUE_NODE } from "./queues/node/feature.ts";
@@ -6,4 +7,11 @@ import { LIMITER_NODE } from "./rate-limits/node/feature.ts";
 import { WEB_SESSION_NODE } from "./web-sessions/node/feature.ts";
 import type { NodeFeature } from "../node/feature-hooks.ts";
 
-export const NODE_FEATURES: readonly NodeFeature[] = [WEB_SESSION_NODE, LIMITER_NODE, QUEUE_NODE, LOCK_NODE, CHANNEL_NODE];
+export const NODE_FEATURES: readonly NodeFeature[] = [
+  WEB_SESSION_NODE,
+  CACHE_NODE,
+  LIMITER_NODE,
+  QUEUE_NODE,
+  LOCK_NODE,
+  CHANNEL_NODE,
+];

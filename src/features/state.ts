@@ -1,5 +1,7 @@
 /** The features' parts of the state machine. Like src/core, they are pure. */
 import type { FeatureMachine, RecordContext, TxnMachine, RecordValidator } from "../core/kv/state/feature-machine.ts";
+import { CacheMachine } from "./cache/state/cache-machine.ts";
+import { isCacheRecord } from "./cache/state/cache-records.ts";
 import type { CommandSets } from "./commands.ts";
 import { QueueMachine } from "./queues/state/queue-machine.ts";
 import { QueueRecordValidator } from "./queues/state/record-validation.ts";
@@ -16,6 +18,7 @@ export interface FeatureMachines extends Appliers {
   readonly queues: QueueMachine;
   readonly limiters: LimiterMachine;
   readonly webSessions: WebSessionMachine;
+  readonly caches: CacheMachine;
 }
 
 /** Their order is that of their maintenance, and is therefore replicated. */
@@ -24,6 +27,7 @@ export function createFeatureMachines(context: RecordContext): FeatureMachines {
     queues: new QueueMachine(context),
     limiters: new LimiterMachine(context),
     webSessions: new WebSessionMachine(context),
+    caches: new CacheMachine(context),
   };
 }
 
@@ -36,6 +40,8 @@ export function txnMachineOf({ queues }: FeatureMachines): TxnMachine {
 export function createRecordValidators(): readonly RecordValidator[] {
   return [new QueueRecordValidator(), { isValid: isLimiterRecord }, { isValid: isWebSessionRecord }];
 }
+
+export const EVICTABLE_RECORD_VALIDATORS: readonly RecordValidator[] = [{ isValid: isCacheRecord }];
 
 /** The records that the description of a snapshot file counts as jobs. */
 export const JOB_RECORD_TYPES: readonly number[] = [TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB];

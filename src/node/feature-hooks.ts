@@ -31,7 +31,7 @@ export interface LookupContext {
   /** The lease clock, which is never behind the last applied entry. */
   clockMs(): number;
   /** Returns the sequence number through which the unversioned records are visible on every member. */
-  settledSequence(): number;
+  settledSequence?(): number;
   log(record: Omit<FromNode & { readonly kind: "log" }, "kind">): void;
   /** Ends a wait. Without a result, the lookup is served from the current state. */
   resume(wait: LookupWait, result?: Uint8Array): void;

@@ -564,10 +564,11 @@ export type FromNode =
   | { readonly kind: "restored" }
   | { readonly kind: "closed" };
 
-/** The tables that callers' threads read. That of the unversioned records is shared only once the node has a read lease. */
+/** The tables that callers' threads read. Those of records are shared only once the node has a read lease. */
 export interface SharedMemory {
   readonly keys: SharedTableHandle;
   readonly records: SharedTableHandle | undefined;
+  readonly evictable?: SharedTableHandle | undefined;
 }
 
 /** Shared-memory slots of the keys' table, written by the node and read by callers' threads (SharedTableReader.shared). */

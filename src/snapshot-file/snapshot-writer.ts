@@ -72,7 +72,8 @@ function* writeDatabase(database: BboltWriter, source: SnapshotView, description
   addChunks(extra, format.EXTRA_KEYS.causes, causes.written());
   extra.push([Buffer.from(format.EXTRA_KEYS.description), encodeJson({ version: format.SNAPSHOT_FILE_VERSION, ...description })]);
   // Everything but keys, in the internal format. A restore discards the sessions anyway.
-  const preamble = new SnapshotSerializer({ ...source, sessions: { sessions: [], results: [] } }).onlyPreamble();
+  const kept = { ...source, sessions: { sessions: [], results: [] }, evictable: undefined };
+  const preamble = new SnapshotSerializer(kept).onlyPreamble();
   for (let slice = preamble.read(EXTRA_CHUNK_BYTES); slice !== undefined; slice = preamble.read(EXTRA_CHUNK_BYTES)) {
     addChunks(extra, format.EXTRA_KEYS.records, slice);
     yield;

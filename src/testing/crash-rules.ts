@@ -81,6 +81,7 @@ const VIEW_RULES: Rules<Extract<AnyHandle, AnyView>> = {
 };
 
 const RULES: Rules<Exclude<AnyHandle, AnyView>> = {
+  cache: "handle",
   channel: "handle",
   collection: "handle",
   distribute: "handle",

@@ -118,6 +118,8 @@ export interface SwarmPlan {
   readonly hasOnlyQueues?: boolean;
   /** If set, there are also users with web sessions. */
   readonly hasWebSessions?: boolean;
+  /** Where they keep them. Defaults to a session store. */
+  readonly sessionsIn?: "cache";
   readonly workload: WorkloadOptions;
   /** With a small credit, the node serves slow readers from history. */
   readonly watchCreditBytes: number;

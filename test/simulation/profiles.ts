@@ -586,6 +586,11 @@ export const WEB_SESSIONS: SwarmProfile = {
 /** Every fault stops a pair, so they are rarer. */
 export const WEB_SESSION_PAIRS: SwarmProfile = { ...WEB_SESSIONS, nodes: 2, faultEveryMs: 1_500 };
 
+export const CACHES: SwarmProfile = { ...WEB_SESSIONS, sessionsIn: "cache" };
+
+/** The backup lacks the cache, and its replay must still reach every base. */
+export const BACKED_UP_CACHES: SwarmProfile = { ...BACKUPS, hasWebSessions: true, sessionsIn: "cache" };
+
 /** All profiles by name, for the command line. */
 export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   watches: WATCHES,
@@ -636,6 +641,8 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   followerCommits: FOLLOWER_COMMITS,
   webSessions: WEB_SESSIONS,
   webSessionPairs: WEB_SESSION_PAIRS,
+  caches: CACHES,
+  backedUpCaches: BACKED_UP_CACHES,
   queues: QUEUES,
   backedUpQueues: BACKED_UP_QUEUES,
   backups: BACKUPS,

@@ -33,7 +33,7 @@ for (const [name, profile, violation, file, find, replace] of unlessShort([
     { ...QUEUES, store: "segments", faults: { crash: 1, kill: 1 } },
     /does not contain a valid state|replicas equal|is back/,
     "node/persistence/unversioned-batch.ts",
-    "else writeKey(parts, parts.beginDelete(NUMBER_KEY_BYTES), sequence);",
+    "else writeKey(parts, tags, parts.beginDelete(NUMBER_KEY_BYTES), sequence);",
     "",
   ],
   [

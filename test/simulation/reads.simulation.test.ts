@@ -139,6 +139,10 @@ testMutants("test/simulation/read-scenarios.ts", [
     "shared memory keeps the cluster's time of the last grant",
     "a holder that applies",
     /stale session on n\d: shared/,
-    ["node/data/kv-state.ts", "if (this.#sharedTables.records !== undefined) this.#publishClusterTime();", ""],
+    [
+      "node/data/kv-state.ts",
+      "if ((this.#sharedTables.records ?? this.#sharedTables.evictable) !== undefined) this.#publishClusterTime();",
+      "",
+    ],
   ],
 ]);

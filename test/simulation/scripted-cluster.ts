@@ -118,9 +118,12 @@ export class ScriptedCluster extends ObservedCluster {
 
 /** Returns a session store with the default consistency. With "node", it cannot read shared memory, like that of a user. */
 export function openSessions(client: Client, path: "shared" | "node" = "shared", timeoutMs = 5_000): WebSessionStore {
+  return new WebSessionStore(scopeOnPath(client, path), "default", { timeoutMs }, { consistency: "lease" });
+}
+
+export function scopeOnPath(client: Client, path: "shared" | "node"): Scope {
   const { host, namespace, internalCalls } = scopeOf(client);
-  const scope = { host, namespace, internalCalls: path === "node" ? new InternalCalls(internalCalls.context) : internalCalls };
-  return new WebSessionStore(scope as Scope, "default", { timeoutMs }, { consistency: "lease" });
+  return { host, namespace, internalCalls: path === "node" ? new InternalCalls(internalCalls.context) : internalCalls } as Scope;
 }
 
 export function saveSession(store: WebSessionStore, id: string, version = 1, ttlMs = 3_600_000): Promise<boolean> {

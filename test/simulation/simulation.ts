@@ -174,7 +174,10 @@ class Simulation {
     };
     this.#backup = plan.backup && new BackupChecker(this.#cluster, plan.backup);
     this.#queues = plan.hasOnlyQueues === true ? new QueueWorkload(random.split("queues"), () => scheduler.now) : undefined;
-    this.#webSessions = plan.hasWebSessions === true ? new WebSessionWorkload(this.#cluster, this.#workload) : undefined;
+    this.#webSessions =
+      plan.hasWebSessions === true
+        ? new WebSessionWorkload(this.#cluster, this.#workload, plan.sessionsIn ?? "sessions")
+        : undefined;
     this.#nemesis = new Nemesis(this.#cluster, plan);
     this.#operator = new Operator(this.#cluster, observer.elections.leaders, (error) => this.onRejection(error));
     this.#removals = new Removals(this.#cluster, (error) => this.onRejection(error));

@@ -22,7 +22,9 @@ const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
 for (const [name, profile] of Object.entries(CLUSTERS)) {
   test(`no read misses an acknowledged save or logout, with ${name}`, async (context) => {
     const totals = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0 };
-    for (const seed of seeds(IS_SHORT ? 1 : 3)) {
+    for (const seed of seeds(3)) {
+      // Some seeds leave little time for writes.
+      if (IS_SHORT && totals.sessionWrites > 50) break;
       const { faults } = await simulate({ seed, profile }).catch((error: unknown) => {
         throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
       });

@@ -6,7 +6,7 @@ import { assert } from "../../core/assert.ts";
 import { FEATURE_LEVEL_MIN, isSupportedLevel } from "../../core/feature-levels.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
-import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
+import { readBackupSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { decodeEntry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
@@ -71,7 +71,7 @@ export async function replayTail(reader: BackupReader, state: ReplayedState, nam
 
 /** Returns the hash of a whole state, which is the same on every member that has applied the same entries. */
 export async function hashState(reader: BackupReader, kv: KvMachine): Promise<number> {
-  const serializer = readSnapshot(kv);
+  const serializer = readBackupSnapshot(kv);
   while (serializer.read(BACKUP_REPLAY_SLICE_BYTES) !== undefined) await reader.pause();
   return serializer.hash;
 }

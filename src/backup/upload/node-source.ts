@@ -9,6 +9,7 @@ import type { BackupReport, BackupTail, StoredTail } from "../../protocol/backup
 import type { FromNode } from "../../protocol/messages.ts";
 import { BACKUP_CALL_TIMEOUT_MS as timeoutMs } from "../limits.ts";
 import { OP_AUTH, OP_LEASE_GRANT, OP_LEASE_REVOKE } from "../../core/kv/commands/command-header.ts";
+import { toBackupEntries } from "./backup-entries.ts";
 
 /** Entries are read in chunks that cost the node a few tenths of a millisecond each. */
 const BACKUP_READ_BYTES = 128 << 10;
@@ -48,7 +49,8 @@ export class NodeSource {
   /** Resolves with undefined if no entries have come for a while. */
   async nextTail(stored: StoredTail | undefined): Promise<BackupTail | "ended" | undefined> {
     const request = { kind: "backupTail", stored, waitMs: timeoutMs / 2, timeoutMs } as const;
-    return (await this.#calls.request<"backupTail">(timeoutMs, (call) => ({ ...request, call })).reply).tail;
+    const { tail } = await this.#calls.request<"backupTail">(timeoutMs, (call) => ({ ...request, call })).reply;
+    return typeof tail === "object" ? { ...tail, bytes: toBackupEntries(tail.bytes) } : tail;
   }
 
   report(report: BackupReport): void {
@@ -76,6 +78,11 @@ export class NodeSource {
       assert(next <= through + 1, "the node returns only the requested entries");
       yield bytes;
     }
+  }
+
+  /** Like entries(), without what stays out of backups. */
+  async *entriesToUpload(first: number, through: number): AsyncGenerator<Uint8Array, void> {
+    for await (const records of this.entries(first, through)) yield toBackupEntries(records);
   }
 
   /** Returns the lease clock reading of a committed entry, or undefined if the log no longer has it. */

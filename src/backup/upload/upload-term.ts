@@ -265,7 +265,7 @@ export class UploadTerm {
       if (await this.#canDefer(cursor, position)) return policy.intervalMs;
       const header = { kind: "log", first: cursor.index + 1, last, fingerprint, revision, sequence, timeMs } as const;
       const metadata = (): ObjectMetadata => ({ featureLevel, writtenBy: VERSION, follows: cursor.fingerprint });
-      this.#onIncrement(await this.#upload(this.#increments, header, source.entries(header.first, last), metadata));
+      this.#onIncrement(await this.#upload(this.#increments, header, source.entriesToUpload(header.first, last), metadata));
     } catch (error) {
       if (!(error instanceof LogGap)) throw error;
       // A replica that joined with a snapshot just before its leader failed never had those entries.

@@ -51,6 +51,8 @@ export interface LeasedRecord {
   readonly sequence: number;
 }
 
+export type RecordTableName = "records" | "evictable";
+
 export class LocalReads {
   #revision = 1;
   readonly #context: SenderContext;
@@ -60,7 +62,7 @@ export class LocalReads {
    */
   shared: SharedTableReader | undefined;
   /** The node's unversioned records, once it has held a read lease. */
-  sharedRecords: SharedTableReader | undefined;
+  sharedRecords: Readonly<Record<RecordTableName, SharedTableReader | undefined>> = { records: undefined, evictable: undefined };
   #leaseUsedAt = Number.NEGATIVE_INFINITY;
   /**
    * Returns whether a watch request from this thread is still in flight. A later linearizable read
@@ -166,8 +168,9 @@ export class LocalReads {
    * Memory ordering: the node stores a lease's index before its limits, and publishes records before the applied index, so they
    * are loaded in the opposite order.
    */
-  readLeased(key: Uint8Array): LeasedRecord | undefined {
-    const { shared, sharedRecords } = this;
+  readLeased(table: RecordTableName, key: Uint8Array): LeasedRecord | undefined {
+    const { shared } = this;
+    const sharedRecords = this.sharedRecords[table];
     const { clock, isClosed } = this.#context;
     if (isClosed || shared === undefined || sharedRecords === undefined) return undefined;
     const now = clock.now();

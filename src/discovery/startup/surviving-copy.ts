@@ -7,7 +7,7 @@ import { BACKUP_PART_BYTES, BACKUP_REPLAY_SLICE_BYTES } from "../../backup/limit
 import { ObjectCodec } from "../../backup/object-codec.ts";
 import { BackupReader, type BackupReaderOptions } from "../../backup/restore/backup-reader.ts";
 import { fingerprintOf, readTimelines, Timeline, type Upload, type UploadHeader } from "../../backup/timeline.ts";
-import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
+import { readBackupSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { EngineError } from "../../errors.ts";
 import { randomId } from "../../host/random.ts";
 import { readSurvivingMember, type SurvivingMember } from "../../node/disaster-recovery.ts";
@@ -85,7 +85,7 @@ async function uploadBase(reader: BackupReader, timeline: Timeline, member: Surv
     keyId: codec.keyId,
     id: randomId(random).slice(4),
   };
-  const snapshot = readSnapshot(kv);
+  const snapshot = readBackupSnapshot(kv);
   for (let part = 0, isLast = false; !isLast; part++) {
     const chunks: Uint8Array[] = [];
     for (let bytes = 0; bytes < BACKUP_PART_BYTES && !isLast; await reader.pause()) {

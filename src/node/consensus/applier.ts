@@ -190,14 +190,14 @@ export class Applier implements PolledComponent {
     if (call !== undefined) this.#options.onLocalWrite();
     const { index, term } = entry;
     const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
-    this.#supersededBefore = this.#state.kv?.unversioned.supersededBytes ?? 0;
+    this.#supersededBefore = this.#state.kv?.supersededBytes ?? 0;
     this.#state.begin(stateEntry, call, call === undefined ? undefined : proposals.getDelivery(header!));
     this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };
   }
 
   #finish(raft: Raft, { entry, awaitedBatch }: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined }): void {
     this.#current = undefined;
-    const supersededBytes = (this.#state.kv?.unversioned.supersededBytes ?? 0) - this.#supersededBefore;
+    const supersededBytes = (this.#state.kv?.supersededBytes ?? 0) - this.#supersededBefore;
     this.#options.copyLag?.onApplied(entry.record.byteLength + supersededBytes);
     assert(this.#state.appliedIndex === entry.index, "the applied index must match the entry just applied");
     if (awaitedBatch !== undefined) this.#deliver(awaitedBatch, this.#state.results());

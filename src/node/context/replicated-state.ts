@@ -5,7 +5,7 @@
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
-import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
+import type { GrowthScope, SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
@@ -108,15 +108,15 @@ export interface ReplicatedState extends PendingCalls {
   reservedBytes?(maxDataBytes: number): number;
   /** Number of active watches. */
   readonly watches?: number;
-  /** Returns how many of a batch's commands can grow the state, or with `keysOnly` its keys. Safe on arbitrary bytes. */
-  growth(record: Uint8Array, commands: number, keysOnly?: boolean): "none" | "some" | "all";
+  /** Returns how many of a batch's commands can grow the state. Safe on arbitrary bytes. */
+  growth(record: Uint8Array, commands: number, scope: GrowthScope): "none" | "some" | "all";
   /** Returns an upper bound on what a batch adds to the state. Safe on arbitrary bytes. */
   growthCost(record: Uint8Array, commands: number): GrowthCost;
   /**
    * Returns a copy of the batch with every growing command replaced by a rejection that all members
    * understand. Absent if the state has no such rejections.
    */
-  withoutGrowth?(record: Uint8Array, commands: number, rejection: SpaceRejection, keysOnly: boolean): Uint8Array;
+  withoutGrowth?(record: Uint8Array, commands: number, rejection: SpaceRejection, scope: GrowthScope): Uint8Array;
   /**
    * Builds a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is
    * nothing to free.

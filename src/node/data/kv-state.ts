@@ -131,7 +131,11 @@ export class KvState implements ReplicatedState {
   /** Creates the error for reads of diverged data. Undefined while the data is trusted. */
   #createDivergedError: ((mayHaveApplied: boolean) => EngineError) | undefined;
   /** The tables whose growth is reported to callers' threads. */
-  readonly #sharedTables: Record<keyof SharedMemory, NodeMachine["table"] | undefined> = { keys: undefined, records: undefined };
+  readonly #sharedTables: Record<keyof SharedMemory, NodeMachine["table"] | undefined> = {
+    keys: undefined,
+    records: undefined,
+    evictable: undefined,
+  };
 
   constructor({ machine, host, clock, random, options }: KvStateOptions) {
     const { maxWatches, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
@@ -251,8 +255,10 @@ export class KvState implements ReplicatedState {
   step(maxRecords: number): boolean {
     const { kv } = this.#machine;
     const isFinished = kv.step(maxRecords);
-    if (isFinished) this.#sharedTables.records?.publish(kv.unversioned.sequence);
-    return isFinished;
+    if (!isFinished) return false;
+    this.#sharedTables.records?.publish(kv.unversioned.sequence);
+    this.#sharedTables.evictable?.publish(kv.data.evictable.sequence);
+    return true;
   }
 
   results(): Uint8Array<ArrayBuffer> {
@@ -345,6 +351,7 @@ export class KvState implements ReplicatedState {
     this.#settled = new SettledSequence();
     this.#authSubscribers.replace(machine);
     this.#sharedTables.records = undefined;
+    this.#sharedTables.evictable = undefined;
     this.#host.post({ kind: "shared", shared: this.shared() });
   }
 
@@ -357,7 +364,8 @@ export class KvState implements ReplicatedState {
 
   shared(): SharedMemory {
     const { table } = this.#machine;
-    const memory = { keys: table.share(), records: this.#sharedTables.records?.share() };
+    const { records, evictable } = this.#sharedTables;
+    const memory = { keys: table.share(), records: records?.share(), evictable: evictable?.share() };
     this.#shareGrowth("keys", table);
     return memory;
   }
@@ -372,17 +380,22 @@ export class KvState implements ReplicatedState {
 
   publishReadLease({ index, until, wallUntil }: ReadLease): void {
     const { table, kv } = this.#machine;
-    const { table: records, hasStaleClocks } = kv.unversioned;
-    if (until > 0 && records !== undefined && this.#sharedTables.records === undefined && !kv.applying && !hasStaleClocks) {
-      records.publish(kv.unversioned.sequence);
-      this.#shareGrowth("records", records);
-      this.#host.post({ kind: "shared", shared: this.shared() });
+    if (until > 0 && !kv.applying && !kv.unversioned.hasStaleClocks) {
+      this.#shareRecords("records", kv.unversioned);
+      this.#shareRecords("evictable", kv.data.evictable);
     }
     this.#publishClusterTime();
     table.setShared(SHARED_SETTLED_SEQUENCE, this.#settled.at(this.#clock.now()));
     table.setShared(SHARED_READ_LEASE_INDEX, index);
     table.setShared(SHARED_READ_LEASE_UNTIL, until);
     table.setShared(SHARED_READ_LEASE_WALL_UNTIL, wallUntil);
+  }
+
+  #shareRecords(name: "records" | "evictable", { table, sequence }: KvMachine["unversioned"]): void {
+    if (table === undefined || this.#sharedTables[name] !== undefined) return;
+    table.publish(sequence);
+    this.#shareGrowth(name, table);
+    this.#host.post({ kind: "shared", shared: this.shared() });
   }
 
   onPublished(sequence: number): void {
@@ -407,7 +420,7 @@ export class KvState implements ReplicatedState {
 
   onApplied(): void {
     // A read lease may cover a time mark that has only now been applied.
-    if (this.#sharedTables.records !== undefined) this.#publishClusterTime();
+    if ((this.#sharedTables.records ?? this.#sharedTables.evictable) !== undefined) this.#publishClusterTime();
     this.#machine.table.setShared(SHARED_APPLIED_INDEX, this.#machine.kv.appliedIndex);
     this.#compactor.observe(this.#machine.kv);
     this.#settled.observe(this.#machine.kv.unversioned.sequence, this.#clock.now());

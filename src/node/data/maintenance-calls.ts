@@ -11,7 +11,7 @@
  * writers barely notice it.
  */
 import { assert } from "../../core/assert.ts";
-import { readSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/snapshot-serializer.ts";
+import { readBackupSnapshot, type SnapshotSerializer } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import type { KvHasher } from "../../core/kv/reads/kv-hasher.ts";
 import { EngineError, overLimitError } from "../../errors.ts";
 import { SnapshotFileWriter } from "../../snapshot-file/snapshot-writer.ts";
@@ -198,7 +198,9 @@ export class MaintenanceCalls {
     const description = { revision, sequence, compactRevision, index, clockMs, featureLevel, writtenBy: VERSION };
     const { etcdClusterId: clusterId } = call;
     const reader =
-      clusterId === undefined ? readSnapshot(machine) : new SnapshotFileWriter(machine.copy(), { clusterId, ...description });
+      clusterId === undefined
+        ? readBackupSnapshot(machine)
+        : new SnapshotFileWriter(machine.copy(false), { clusterId, ...description });
     this.#snapshots.set(call.call, { reader, pinnedRevision: compactRevision, isFinished: false, usedAt: now });
     this.#context.post({ kind: "snapshot", call: call.call, description, bytes: new Uint8Array(0), last: false });
   }

@@ -12,9 +12,10 @@ import type { Sliced } from "./visible-keys.ts";
 
 /** Visits one record of each prefix. `describe` returns undefined for a prefix that belongs to another feature. */
 export function* listPrefixes<Item extends object>(
-  { machine: { unversioned }, keys }: ListingContext,
+  { machine, keys }: ListingContext,
   query: ListingQuery,
   describe: (prefix: Uint8Array) => Item | undefined,
+  unversioned: ListingContext["machine"]["unversioned"] = machine.unversioned,
 ): Sliced<ListingPage<unknown>> {
   const page = new ListingPage<unknown>(query.limit);
   for (let position = query.from ?? ""; unversioned.table !== undefined; yield 2 * SEEK_COST) {

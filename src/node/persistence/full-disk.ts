@@ -139,7 +139,7 @@ export class FullDisk implements PolledComponent {
     return (
       header !== undefined &&
       record.byteLength > BATCH_PREFIX_BYTES &&
-      this.#context.state.growth(record, header.commands) !== "none"
+      this.#context.state.growth(record, header.commands, "all") !== "none"
     );
   }
 

@@ -14,7 +14,7 @@
 import { assert } from "../../core/assert.ts";
 import { EngineError, noSpaceError } from "../../errors.ts";
 import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
-import type { SpaceRejection } from "../../core/kv/commands/no-space.ts";
+import type { GrowthScope, SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import { writeBatchHeader } from "../../core/batch.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -58,8 +58,8 @@ export class Quota implements PolledComponent {
   #lastChecked: { readonly record: Uint8Array; readonly cost: GrowthCost } | undefined;
   /** Log index of the last early compaction. */
   #compactionIndex = 0;
-  /** Whether the last batch that did not fit lacked space only for its keys. */
-  #rejectsKeysOnly = false;
+  /** What the last batch that did not fit lacked space for. */
+  #rejectedScope: GrowthScope = "durable";
 
   constructor(context: NodeContext, disks: SpaceAlarms) {
     this.#context = context;
@@ -100,8 +100,9 @@ export class Quota implements PolledComponent {
     const exceedsBytes = this.#projectedBytes + cost > maxBytes;
     if (!exceedsBytes && keys <= options.maxKeys && this.#exceeded === undefined && !isDiskFull) return "none";
     const fitsReserve = maxBytes < options.maxDataBytes && this.#projectedBytes + cost <= options.maxDataBytes;
-    this.#rejectsKeysOnly = fitsReserve && keys <= options.maxKeys && this.#exceeded?.of !== "keys" && !isDiskFull;
-    const growth = state.growth(record, commands, this.#rejectsKeysOnly);
+    const rejectsKeysOnly = fitsReserve && keys <= options.maxKeys && this.#exceeded?.of !== "keys";
+    this.#rejectedScope = isDiskFull ? "all" : rejectsKeysOnly ? "keys" : "durable";
+    const growth = state.growth(record, commands, this.#rejectedScope);
     if (growth !== "none" && (exceedsBytes || keys > options.maxKeys))
       this.#exceeded ??= exceedsBytes
         ? { of: "quota", neededFree: resumeThreshold(cost, maxBytes) }
@@ -115,7 +116,7 @@ export class Quota implements PolledComponent {
    */
   withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
     const rejection = this.rejection ?? this.#describeExcess("quota");
-    return this.#context.state.withoutGrowth?.(record, commands, rejection, this.#rejectsKeysOnly);
+    return this.#context.state.withoutGrowth?.(record, commands, rejection, this.#rejectedScope);
   }
 
   /** Records a batch that this leader has proposed. */

@@ -174,7 +174,10 @@ export class RaftSnapshots implements PolledComponent {
     if (raft === undefined) return 0;
     const thresholdBytes =
       this.#snapshotter?.maxLogBytes ??
-      Math.max(Math.min(options.minSnapshotLogBytes, CHECKPOINT_LOG_BYTES_MAX), state.usedBytes);
+      Math.max(
+        Math.min(options.minSnapshotLogBytes, CHECKPOINT_LOG_BYTES_MAX),
+        state.usedBytes + (state.kv?.data.evictable.bytes ?? 0),
+      );
     const followers =
       raft.role === "leader" ? raft.progress().filter((follower) => follower.active && follower.state !== "snapshot") : [];
     const inFlightIndexes = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);

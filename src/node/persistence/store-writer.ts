@@ -34,7 +34,7 @@ import { PartWriter } from "../../storage/records/store-format.ts";
 import type { StateStore } from "../../storage/storage.ts";
 import { STORE_PAGE_BYTES, RECORD_TAG, pinPosition, type StoreProgress, type StorePosition } from "./stored-state.ts";
 import { SubRevisions } from "./sub-revisions.ts";
-import { writeUnversioned } from "./unversioned-batch.ts";
+import { RECORD_TABLES, writeUnversioned } from "./unversioned-batch.ts";
 import type { CheckpointOptions } from "./snapshotter.ts";
 
 /**
@@ -138,9 +138,8 @@ export class StoreWriter {
     const isBusy = this.isReclaiming || this.#runningBatch !== undefined || this.#target !== undefined;
     if (this.#stopped || isBusy || stored === undefined) return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
-    const hasGarbage =
-      kv.compactRevision > stored.compactRevision || kv.unversioned.supersededBytes > stored.unversioned.supersededBytes;
-    if (!hasGarbage || 2 * kv.usedBytes > fileBytes) return false;
+    const hasGarbage = kv.compactRevision > stored.compactRevision || supersededSince(stored, kv) > 0;
+    if (!hasGarbage || 2 * kv.storedBytes > fileBytes) return false;
     this.#reclaimIndex = Number.POSITIVE_INFINITY;
     storage.releaseReserveAndRoll().then(
       () => {
@@ -187,7 +186,7 @@ export class StoreWriter {
       STORE_PREAMBLE_COST_FACTOR * this.stored.preamble.length,
     );
     // A short command can supersede many records, which stay in memory until the next batch.
-    const supersededBytes = kv.unversioned.supersededBytes - this.stored.unversioned.supersededBytes;
+    const supersededBytes = supersededSince(this.stored, kv);
     return logBytes - this.#logBytesAtLastBatch > thresholdBytes || supersededBytes > STORE_SUPERSEDED_FACTOR * thresholdBytes;
   }
 
@@ -233,7 +232,7 @@ export class StoreWriter {
 
   async #checkpoint(store: StateStore, meta: SnapshotMeta, isNew: boolean): Promise<void> {
     const { storage, minLogBytes, kv } = this.#options;
-    const dueBytes = Math.min(minLogBytes, Math.max(CHECKPOINT_LOG_BYTES_MIN, kv.usedBytes));
+    const dueBytes = Math.min(minLogBytes, Math.max(CHECKPOINT_LOG_BYTES_MIN, kv.storedBytes));
     if (this.#stopped || !(isNew || this.isReclaiming || storage.logBytes > dueBytes)) return;
     try {
       await store.activate({ resetLog: false });
@@ -329,8 +328,11 @@ class Batch {
     if (stored === undefined) yield* this.#putBase(target);
     else yield* this.#deleteCompacted(stored, target);
     yield* this.#putEvents(stored?.endEvent ?? this.#kv.table.seekEvent(target.compactRevision + 1), target);
-    for (const _ of writeUnversioned(this.#parts, this.#kv.unversioned.table, stored?.unversioned, target.unversioned))
-      if (this.#endsSlice()) yield;
+    for (const tags of RECORD_TABLES) {
+      const { name } = tags;
+      for (const _ of writeUnversioned(this.#parts, tags, this.#kv.data[name].table, stored?.[name], target[name]))
+        if (this.#endsSlice()) yield;
+    }
     yield* this.#writeChangedPages(preamble, stored?.preamble ?? EMPTY_BYTES);
   }
 
@@ -434,4 +436,8 @@ class Batch {
     if (this.#stored === undefined) this.subRevisions.set(ref, subRevision);
     else this.#added.push(ref, subRevision);
   }
+}
+
+function supersededSince({ unversioned, evictable }: StorePosition, kv: KvMachine): number {
+  return kv.supersededBytes - unversioned.supersededBytes - evictable.supersededBytes;
 }

@@ -5,6 +5,7 @@
  *   "r" revision, sub     a put or deletion in the portable stream format. `sub` is its
  *                         position within the revision.
  *   "u" sequence, 0       an unversioned record in the same format
+ *   "v" sequence, 0       an evictable record
  *   "p" number, 0         a page of the stream. A snapshot stores the whole stream in pages.
  *                         Other stores keep only the part before the first record.
  *   "header"              the entry after which the state was captured, and whether it is a
@@ -27,7 +28,7 @@ import type { StateStore } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { SubRevisions } from "./sub-revisions.ts";
-import { UNVERSIONED_TAG, unversionedPositionOf, type UnversionedPosition } from "./unversioned-batch.ts";
+import { RECORD_TABLES, unversionedPositionOf, type UnversionedPosition } from "./unversioned-batch.ts";
 import { corruptDataError } from "../../storage/storage-errors.ts";
 import type { Pin } from "../../core/kv/table/pins.ts";
 
@@ -46,6 +47,7 @@ export interface StorePosition {
   readonly revision: number;
   readonly compactRevision: number;
   readonly unversioned: UnversionedPosition;
+  readonly evictable: UnversionedPosition;
   /** Index of the last entry in the batch that completes the state. */
   readonly appliedIndex: number;
   /** Pins the history after the compact revision in memory. */
@@ -64,7 +66,8 @@ export interface StoreProgress extends StorePosition {
 export function pinPosition(kv: KvMachine): StorePosition {
   const { table, revision, compactRevision, appliedIndex } = kv;
   const unversioned = unversionedPositionOf(kv.unversioned);
-  return { endEvent: table.endEvent, revision, compactRevision, unversioned, appliedIndex, pin: kv.holdHistory() };
+  const evictable = unversionedPositionOf(kv.data.evictable);
+  return { endEvent: table.endEvent, revision, compactRevision, unversioned, evictable, appliedIndex, pin: kv.holdHistory() };
 }
 
 /**
@@ -86,7 +89,7 @@ export async function loadStoredState(
   await loader.loadPages();
   if (!header.isSnapshot) {
     await loader.loadRecords();
-    await loader.loadUnversioned();
+    for (const { keyTag } of RECORD_TABLES) await loader.loadUnversioned(keyTag);
   }
   const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
   const kv = loader.restorer.finish({ index, term });
@@ -162,8 +165,8 @@ class StoreLoader {
     }
   }
 
-  async loadUnversioned(): Promise<void> {
-    const readPage = this.#store.read({ start: numberKey(UNVERSIONED_TAG, 0, 0), end: numberKey(UNVERSIONED_TAG + 1, 0, 0) });
+  async loadUnversioned(tag: number): Promise<void> {
+    const readPage = this.#store.read({ start: numberKey(tag, 0, 0), end: numberKey(tag + 1, 0, 0) });
     for (let page = await readPage(); page !== undefined; page = await readPage(page)) {
       this.#forEachRecord(page, (_key, offset, end) => this.#feed(page.subarray(offset, end)));
       this.#onProgress(1);

@@ -24,7 +24,7 @@ const SORTS = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS = ["none", "ascending", "descending"];
 
 export function unversionedUnsupported(): EngineError {
-  return unsupportedByEtcd("session stores, queues and rate limiters", "they require a d-engine server");
+  return unsupportedByEtcd("caches, session stores, queues and rate limiters", "they require a d-engine server");
 }
 
 /** `feature` is what the caller requested, and `advice` the alternative. */

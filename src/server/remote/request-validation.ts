@@ -45,11 +45,10 @@ import {
   countMessages,
   readMessagePart,
 } from "../../protocol/channel-batch.ts";
+import { LOOKUP_QUERY_BYTES_MAX } from "../../protocol/call-table.ts";
 
 /** Maximum size of an encoded listing query: two bounds, a position and a text, with every byte escaped. */
 const LISTING_QUERY_BYTES_MAX = 768 * 1024;
-/** Maximum size of an encoded lookup query: WEB_SESSION_LOOKUP_MAX IDs with every byte escaped. */
-const LOOKUP_QUERY_BYTES_MAX = 25_600;
 /**
  * Minimum progress interval, per thousand open watches, so that progress notifications cannot
  * saturate a thread.

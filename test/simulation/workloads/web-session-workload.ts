@@ -1,15 +1,16 @@
 /**
  * Users who log in, save their sessions and log out through any member, while all members read those sessions. A read that begins
- * after a save or logout was acknowledged must reflect it (decision 163).
+ * after a save or logout was acknowledged must reflect it (decision 163). The sessions are in a session store or a cache.
  */
 import type { Engine } from "../../../src/engine/engine.ts";
 import { EngineError } from "../../../src/errors.ts";
-import type { WebSessionStore } from "../../../src/features/web-sessions/client/web-session-store.ts";
+import type { Client } from "../../../src/client/client.ts";
+import { NamedCache } from "../../../src/features/cache/client/named-cache.ts";
 import { SimClients } from "../../../src/testing/simulated/sim-clients.ts";
 import type { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
 import { CheckFailure } from "../checkers/history.ts";
 import type { ObservedCluster } from "../observed-cluster.ts";
-import { openSessions, saveSession } from "../scripted-cluster.ts";
+import { openSessions, saveSession, scopeOnPath } from "../scripted-cluster.ts";
 import type { Workload } from "./workload.ts";
 import type { FaultyNode } from "../../../src/testing/test/faulty-cluster.ts";
 import type { FaultyProcess } from "../../../src/testing/test/faulty-process.ts";
@@ -30,9 +31,35 @@ interface TrackedSession {
   acknowledged: number;
 }
 
+interface VersionStore {
+  read(id: string): Promise<number | undefined>;
+  write(id: string, version: number): Promise<unknown>;
+}
+
+const OPENERS = {
+  sessions(client: Client, path: "shared" | "node"): VersionStore {
+    const store = openSessions(client, path, TIMEOUT_MS);
+    return {
+      read: async (id) => ((await store.get(id))?.session as { readonly version: number } | undefined)?.version,
+      write: (id, version) => (version === ENDED ? store.destroy(id) : saveSession(store, id, version)),
+    };
+  },
+  cache(client: Client, path: "shared" | "node"): VersionStore {
+    const cache = new NamedCache<number>(scopeOnPath(client, path), "default");
+    const call = { timeoutMs: TIMEOUT_MS };
+    return {
+      read: (id) => cache.get(id, call),
+      write(id, version) {
+        if (version !== ENDED) return version % 2 === 0 ? cache.increment(id, 1, call) : cache.set(id, version, call);
+        return Number(id.slice(1)) % 2 === 0 ? cache.getAndDelete(id, call) : cache.delete(id, call);
+      },
+    };
+  },
+};
+
 interface Replica {
   readonly name: string;
-  readonly store: WebSessionStore;
+  readonly store: VersionStore;
   /** Undefined for a remote client. */
   readonly process: FaultyProcess | undefined;
 }
@@ -42,11 +69,13 @@ export class WebSessionWorkload {
   readonly #cluster: ObservedCluster;
   readonly #workload: Workload;
   readonly #random: SimRandom;
+  readonly #open: (typeof OPENERS)["cache"];
   #replicas: readonly Replica[] = [];
   #recent: readonly TrackedSession[] = [];
   #nextId = 0;
 
-  constructor(cluster: ObservedCluster, workload: Workload) {
+  constructor(cluster: ObservedCluster, workload: Workload, store: keyof typeof OPENERS) {
+    this.#open = OPENERS[store];
     this.#cluster = cluster;
     this.#workload = workload;
     this.#random = cluster.random.split("web sessions");
@@ -55,16 +84,15 @@ export class WebSessionWorkload {
   start(): void {
     const clients = new SimClients(this.#cluster, { advertises: false });
     for (let i = 1; i <= REMOTE_CLIENTS; i++)
-      this.#spawn(clients.connect({}).then((client) => this.#add(`c${i}`, openSessions(client, "node", TIMEOUT_MS), undefined)));
+      this.#spawn(clients.connect({}).then((client) => this.#add(`c${i}`, this.#open(client, "node"), undefined)));
     for (let i = 0; i < USERS; i++) this.#write(undefined);
   }
 
   attach({ name, process }: FaultyNode, engine: Engine): void {
-    for (const path of ["shared", "node"] as const)
-      this.#add(`${name} (${path})`, openSessions(engine, path, TIMEOUT_MS), process);
+    for (const path of ["shared", "node"] as const) this.#add(`${name} (${path})`, this.#open(engine, path), process);
   }
 
-  #add(name: string, store: WebSessionStore, process: FaultyProcess | undefined): void {
+  #add(name: string, store: VersionStore, process: FaultyProcess | undefined): void {
     const replica = { name, store, process };
     this.#replicas = [...this.#replicas.filter((other) => other.process?.alive !== false), replica];
     const readSoon = (): void => {
@@ -87,7 +115,7 @@ export class WebSessionWorkload {
     const abandonment = scheduler.after(TIMEOUT_MS, () => this.#write(undefined));
     const startedAt = scheduler.now;
     const run = async ({ store }: Replica): Promise<void> => {
-      await (version === ENDED ? store.destroy(session.id) : saveSession(store, session.id, version));
+      await store.write(session.id, version);
       this.#onAcknowledged(session, version);
       if (scheduler.now >= startedAt + TIMEOUT_MS) return;
       abandonment.cancel();
@@ -109,8 +137,7 @@ export class WebSessionWorkload {
     const { acknowledged } = session;
     const { scheduler } = this.#cluster;
     const startedAt = scheduler.now;
-    const stored = (await store.get(session.id))?.session as { readonly version: number } | undefined;
-    const version = stored?.version ?? (session.issued === ENDED ? ENDED : 0);
+    const version = (await store.read(session.id)) ?? (session.issued === ENDED ? ENDED : 0);
     this.counts.sessionReads++;
     if (scheduler.now === startedAt) this.counts.localSessionReads++;
     if (version >= acknowledged && version <= session.issued) return;

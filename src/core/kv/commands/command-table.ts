@@ -280,6 +280,11 @@ export function commandSetOf(op: number): CommandSet | undefined {
   return COMMAND_SETS_BY_OPCODE[op]?.commandSet;
 }
 
+/** Returns whether the opcode's commands change only evictable records, which count toward no quota. */
+export function isEvictableOp(op: number): boolean {
+  return commandSetOf(op)?.declaration.placeholder !== undefined;
+}
+
 /**
  * Validates a command at the given feature level, as far as is possible without the data. Returns why it is rejected, if it is.
  */

@@ -19,7 +19,7 @@ import {
   KIND_RECORD,
 } from "./txn-codec.ts";
 import { commandLengthAt, COMMAND_HEADER_BYTES, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_TTL } from "./command-header.ts";
-import { declarationOf, commandSetOf } from "./command-table.ts";
+import { declarationOf, commandSetOf, isEvictableOp } from "./command-table.ts";
 import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 
 /** The growth in logical bytes and in keys. */
@@ -53,6 +53,7 @@ export function growthCost(record: Uint8Array, count: number, data: ValueSizeSou
       cost.keys++;
       cost.bytes += keptValueBytes(context, at, COMMAND_HEADER_BYTES, at + length);
     } else if (growth === "operations") addTxn(context, at + COMMAND_HEADER_BYTES, at + length, 1, cost);
+    else if (isEvictableOp(op)) cost.bytes -= length + GROWTH_OVERHEAD_BYTES;
     else cost.bytes += commandSetOf(op)?.declaration.overheadBytes ?? 0;
     at += length;
   }

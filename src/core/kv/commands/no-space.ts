@@ -19,7 +19,7 @@ import { ByteWriter, mapKeyToBytes, EMPTY_BYTES } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
 import { COMMAND_HEADER_BYTES, commandLengthAt, NO_SPACE_BYTES, OP_NO_SPACE } from "./command-header.ts";
-import { commandSetOf, declarationOf } from "./command-table.ts";
+import { commandSetOf, declarationOf, isEvictableOp } from "./command-table.ts";
 import { TXN_COMMAND_SET } from "../../../features/commands.ts";
 
 /** The exhausted resource: the quota on logical bytes, the key count, or disk space. */
@@ -46,11 +46,14 @@ export function shortageOf(code: RejectionCode): Shortage | undefined {
   return SHORTAGES[CODES.indexOf(code)];
 }
 
+/** What counts as growth: keys; keys and records, except those that make their own space; or everything, as on a full disk. */
+export type GrowthScope = "keys" | "durable" | "all";
+
 /**
  * Returns whether none, some or all of a batch's commands can grow the data. The commands start at
- * offset BATCH_PREFIX_BYTES of the record. With `keysOnly`, unversioned records do not count as growth.
+ * offset BATCH_PREFIX_BYTES of the record.
  */
-export function classifyGrowth(record: Uint8Array, count: number, keysOnly = false): "none" | "some" | "all" {
+export function classifyGrowth(record: Uint8Array, count: number, scope: GrowthScope = "durable"): "none" | "some" | "all" {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   let growing = 0;
   let others = 0;
@@ -58,7 +61,7 @@ export function classifyGrowth(record: Uint8Array, count: number, keysOnly = fal
   for (let remaining = count; remaining > 0; remaining--) {
     const length = commandLengthAt(view, at);
     if (length === 0) break;
-    if (canGrow(view, at, keysOnly)) growing++;
+    if (canGrow(view, at, scope)) growing++;
     else others++;
     at += length;
   }
@@ -74,7 +77,7 @@ export function rejectGrowth(
   record: Uint8Array,
   count: number,
   { of, used, max }: SpaceRejection,
-  keysOnly = false,
+  scope: GrowthScope = of === "disk" ? "all" : "durable",
 ): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   const stub = { code: CODES[SHORTAGES.indexOf(of)]!, used, max };
@@ -84,7 +87,7 @@ export function rejectGrowth(
   for (let remaining = count; remaining > 0; remaining--) {
     const length = commandLengthAt(view, at);
     if (length === 0) break;
-    if (canGrow(view, at, keysOnly)) writeStub(out, stub);
+    if (canGrow(view, at, scope)) writeStub(out, stub);
     else out.raw(record.subarray(at, at + length));
     at += length;
   }
@@ -139,16 +142,16 @@ function writeStub(out: ByteWriter, rejection: NoSpaceResult): void {
   out.raw(subject);
 }
 
-function canGrow(view: DataView, at: number, keysOnly: boolean): boolean {
+function canGrow(view: DataView, at: number, scope: GrowthScope): boolean {
   const length = view.getUint32(at, true);
   const valueAt = COMMAND_HEADER_BYTES + view.getUint32(at + 8, true);
   const op = view.getUint8(at + 4);
-  if (keysOnly && commandSetOf(op) !== undefined) return false;
+  if (scope === "keys" ? commandSetOf(op) !== undefined : scope === "durable" && isEvictableOp(op)) return false;
   const code = commandSetOf(op) === undefined || valueAt >= length ? undefined : view.getUint8(at + valueAt);
   const growth = declarationOf(op, code)?.growth ?? "none";
   if (growth !== "operations") return growth !== "none";
   const txn = readTxn(new Uint8Array(view.buffer, view.byteOffset + at, length).subarray(COMMAND_HEADER_BYTES));
-  return typeof txn !== "string" && hasOp(txn, keysOnly ? isKeyGrowingOp : isGrowingOp);
+  return typeof txn !== "string" && hasOp(txn, scope === "keys" ? isKeyGrowingOp : isGrowingOp);
 }
 
 function isGrowingOp(op: TxnCommandOp): boolean {

@@ -82,6 +82,8 @@ export class EntryApplier {
   #expiredKeys = 0;
   /** The sequence number at which this entry's maintenance ends. */
   #maintenanceEnd = 0;
+  /** The same for the evictable records, or 0 once it has ended. They have their own budget, because a backup lacks them. */
+  #evictionEnd = 0;
   /** The cost of the unversioned writes that the slice budget has not been charged for yet, in records. */
   #unchargedCost = 0;
 
@@ -112,6 +114,7 @@ export class EntryApplier {
     this.#expiryDone = false;
     this.#expiredKeys = 0;
     this.#maintenanceEnd = context.data.unversioned.sequence + MAINTENANCE_WRITES_MAX;
+    this.#evictionEnd = context.data.evictable.sequence + MAINTENANCE_WRITES_MAX;
     this.#callers.open(entry.callers);
     context.index = entry.index;
     context.featureLevel = context.data.budget.featureLevel = entry.featureLevel;
@@ -147,6 +150,8 @@ export class EntryApplier {
         if (!this.#authorizer.isInProgress) this.#execute();
       } else if (context.data.usageCounters.isCounting) {
         budget = context.data.usageCounters.count(budget);
+      } else if (this.#expiryDone && this.#evictionEnd > 0) {
+        this.#maintainEvictable();
       } else if (this.#expiryDone) {
         const { keptBytes } = context;
         if (!this.#runCommand(entry)) {
@@ -164,6 +169,7 @@ export class EntryApplier {
   /** See KvMachine.skipRestOfEntry(). */
   skipRest(): void {
     this.#expiryDone = true;
+    this.#evictionEnd = 0;
     this.#commandsDone = COMMANDS_MAX;
   }
 
@@ -185,6 +191,13 @@ export class EntryApplier {
     if (id !== undefined) return this.#beginRemoval(id, "expiry");
     const { cost } = features;
     this.#expiryDone = data.unversioned.sequence >= this.#maintenanceEnd || !features.runMaintenanceStep();
+    this.#unchargedCost = features.cost - cost;
+  }
+
+  #maintainEvictable(): void {
+    const { data, features } = this.#context;
+    const { cost } = features;
+    if (data.evictable.sequence >= this.#evictionEnd || !features.runEvictableStep()) this.#evictionEnd = 0;
     this.#unchargedCost = features.cost - cost;
   }
 

@@ -12,6 +12,8 @@ export class FeatureDispatcher {
   readonly machines: FeatureMachines;
   readonly #context: RecordContext;
   readonly #all: readonly FeatureMachine[];
+  readonly #durable: readonly FeatureMachine[];
+  readonly #evictable: readonly FeatureMachine[];
   readonly #byOpcode = new Map<number, FeatureMachine>();
   readonly #byRecordType = new Map<number, FeatureMachine>();
 
@@ -19,6 +21,8 @@ export class FeatureDispatcher {
     this.#context = context;
     this.machines = createFeatureMachines(context);
     this.#all = Object.values(this.machines);
+    this.#durable = this.#all.filter(({ isEvictable }) => isEvictable !== true);
+    this.#evictable = this.#all.filter(({ isEvictable }) => isEvictable === true);
     for (const [name, commandSet] of Object.entries(COMMAND_SETS)) {
       const machine: FeatureMachine = this.machines[name as keyof FeatureMachines];
       this.#byOpcode.set(commandSet.opcode, machine);
@@ -32,8 +36,9 @@ export class FeatureDispatcher {
 
   /** The cumulative cost of all unversioned writes, in records. Only differences are meaningful. */
   get cost(): number {
-    const { sequence, writtenBytes } = this.#context.data.unversioned;
-    return sequence + Math.floor(writtenBytes / (1 << TXN_COPY_BYTES_PER_RECORD_LOG2));
+    const { unversioned, evictable } = this.#context.data;
+    const writtenBytes = unversioned.writtenBytes + evictable.writtenBytes;
+    return unversioned.sequence + evictable.sequence + Math.floor(writtenBytes / (1 << TXN_COPY_BYTES_PER_RECORD_LOG2));
   }
 
   apply(commandSet: CommandSet, commands: CommandReader): void {
@@ -56,13 +61,15 @@ export class FeatureDispatcher {
     return this.#all.flatMap((machine) => machine.prefixOfLease?.(lease) ?? []);
   }
 
-  /** Returns the lease clock reading at which runMaintenanceStep() has work, or Infinity. */
+  /** Returns the lease clock reading at which runMaintenanceStep() or runEvictableStep() has work, or Infinity. */
   nextMaintenanceAt(): number {
-    const { unversioned, times } = this.#context.data;
-    if (unversioned.bytes === 0 && !unversioned.hasStaleWorkers) return Number.POSITIVE_INFINITY;
+    const { unversioned, evictable, times } = this.#context.data;
+    if (unversioned.bytes === 0 && evictable.bytes === 0 && !unversioned.hasStaleWorkers) return Number.POSITIVE_INFINITY;
     for (const { maintenance } of this.#all) if (maintenance?.isPending === true) return 0;
+    const evictableAtMs = evictable.firstRank(WALL_TIMERS);
     return Math.min(
       unversioned.firstRank(WALL_TIMERS) - (times.offsetMs ?? 0),
+      evictableAtMs - (times.offsetMs ?? 0),
       unversioned.firstRank(WINDOW_TIMERS) - unversioned.windowOffsetMs,
     );
   }
@@ -74,11 +81,22 @@ export class FeatureDispatcher {
     const context = this.#context;
     const { unversioned } = context.data;
     if (unversioned.bytes === 0 && !unversioned.hasStaleWorkers) return false;
-    for (const { maintenance } of this.#all) if (maintenance?.step() === true) return true;
+    for (const { maintenance } of this.#durable) if (maintenance?.step() === true) return true;
     const isWindowDue = unversioned.firstRank(WINDOW_TIMERS) <= context.windowMs;
     if (!isWindowDue && unversioned.firstRank(WALL_TIMERS) > context.wallMs) return false;
     const due = unversioned.seek(isWindowDue ? WINDOW_TIMERS : WALL_TIMERS);
     this.#byRecordType.get(unversioned.header(due).type)!.onTimer(due);
+    return true;
+  }
+
+  /** Like runMaintenanceStep(), for the evictable records. */
+  runEvictableStep(): boolean {
+    const { evictable } = this.#context.data;
+    if (evictable.bytes === 0) return false;
+    if (evictable.firstRank(WALL_TIMERS) > this.#context.wallMs)
+      return this.#evictable.some(({ maintenance }) => maintenance?.step() === true);
+    const due = evictable.seek(WALL_TIMERS);
+    this.#byRecordType.get(evictable.header(due).type)!.onTimer(due);
     return true;
   }
 }

@@ -131,7 +131,17 @@ export class KvMachine {
 
   /** Logical size of live keys, history and unversioned records, which counts against quotas. Identical on all members. */
   get usedBytes(): number {
-    return this.data.liveBytes + this.data.history.historyBytes + this.data.unversioned.bytes;
+    return this.data.usedBytes;
+  }
+
+  /** Like usedBytes, with the evictable records, which take memory and disk space too. */
+  get storedBytes(): number {
+    return this.usedBytes + this.data.evictable.bytes;
+  }
+
+  /** The size of all records that this object has superseded, evictable or not. */
+  get supersededBytes(): number {
+    return this.data.unversioned.supersededBytes + this.data.evictable.supersededBytes;
   }
 
   /**
@@ -139,7 +149,8 @@ export class KvMachine {
    * they are pinned or have not been freed yet.
    */
   get retainedBytes(): number {
-    return this.retainedHistoryBytes + (this.data.unversioned.table?.historyBytes ?? 0);
+    const { unversioned, evictable } = this.data;
+    return this.retainedHistoryBytes + (unversioned.table?.historyBytes ?? 0) + (evictable.table?.historyBytes ?? 0);
   }
 
   /** Infinity if nothing is pinned. */
@@ -405,8 +416,9 @@ export class KvMachine {
    * Keeps current and future history and unversioned records in memory until the pin is released. Needed by a record
    * store whose writes lag behind the data.
    */
-  holdHistory(): Pin {
-    return combinePins(this.#pins.acquire(this.compactRevision), this.data.unversioned.pin());
+  holdHistory(withEvictable = true): Pin {
+    const pin = combinePins(this.#pins.acquire(this.compactRevision), this.data.unversioned.pin());
+    return withEvictable ? combinePins(pin, this.data.evictable.pin()) : pin;
   }
 
   /**
@@ -429,9 +441,9 @@ export class KvMachine {
 
   /**
    * Captures the current state for a snapshot. Must be called between entries, and the caller must
-   * release the returned pin.
+   * release the returned pin. A backup omits the evictable records, so that writes to them cannot make it retain memory.
    */
-  copy(): SnapshotView {
+  copy(withEvictable = true): SnapshotView {
     assert(!this.applying, "a snapshot must be taken between entries");
     return {
       table: this.table,
@@ -445,7 +457,8 @@ export class KvMachine {
       authors: this.data.authors.copy(),
       times: this.data.times.copy(),
       unversioned: this.data.unversioned.view(),
-      pin: this.holdHistory(),
+      evictable: withEvictable ? this.data.evictable.view() : undefined,
+      pin: this.holdHistory(withEvictable),
     };
   }
 
@@ -464,7 +477,8 @@ export class KvMachine {
     this.#freedRevision = Math.max(this.#freedRevision, freeThrough);
     this.data.history.forget(this.#freedRevision);
     const isDone = this.data.unversioned.maintain(Math.max(1, maxRecords));
-    return this.table.compact(this.#freedRevision, Math.max(1, maxRecords)) && isDone;
+    const isEvictableDone = this.data.evictable.maintain(Math.max(1, maxRecords));
+    return this.table.compact(this.#freedRevision, Math.max(1, maxRecords)) && isDone && isEvictableDone;
   }
 
   #publish(): void {

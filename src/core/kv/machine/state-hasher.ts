@@ -25,6 +25,9 @@ export class StateHasher {
     // A member that has loaded a snapshot without records has no table, whereas its peers may have an empty one.
     if (table !== undefined && unversioned.bytes > 0)
       this.#pending.push(new KvHasher({ table, revision: sequence, pin: unversioned.pin() }));
+    const { evictable } = machine.data;
+    if (evictable.table !== undefined && evictable.bytes > 0)
+      this.#pending.push(new KvHasher({ table: evictable.table, revision: evictable.sequence, pin: evictable.pin() }));
     const keys = machine.hash();
     assert(keys instanceof KvHasher, "the current revision is readable");
     this.#pending.push(keys);

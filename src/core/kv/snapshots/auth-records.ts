@@ -13,12 +13,13 @@ import { TAG_AUTH } from "./format.ts";
 
 /** Yields the JSON of every such record. */
 export function* authRecordTexts(view: SnapshotView): Generator<string, undefined> {
-  const { authStore, authors, times, sessions, unversioned } = view;
+  const { authStore, authors, times, sessions, unversioned, evictable } = view;
   yield* authStore;
   for (const page of authors) yield page();
   yield* times;
   const scalars = scalarsText(unversioned);
   if (scalars !== undefined) yield scalars;
+  if (evictable !== undefined && evictable.sequence > 0) yield asciiJson({ evictableSequence: evictable.sequence });
   for (const { high, low, principal } of sessions.sessions)
     if (principal !== "") yield asciiJson({ owner: principal, high, low });
 }
@@ -29,9 +30,11 @@ export function writeAuthRecord(writer: ByteWriter, text: string): void {
 }
 
 /** Restores one JSON record. Returns false if it is invalid. */
-export function restoreAuthRecord({ authStore, authors, times, sessions, unversioned }: MvccStore, json: Uint8Array): boolean {
+export function restoreAuthRecord(data: MvccStore, json: Uint8Array): boolean {
+  const { authStore, authors, times, sessions, unversioned, evictable } = data;
   const parsed = parseAsciiJson(json);
-  const { page, owner: principal, high, low, timeOffset, times: runs, sequence } = parsedFields(parsed);
+  const { page, owner: principal, high, low, timeOffset, times: runs, sequence, evictableSequence } = parsedFields(parsed);
+  if (evictableSequence !== undefined) return evictable.restoreSequence(evictableSequence);
   if (sequence !== undefined) return unversioned.restoreScalars(parsed);
   if (timeOffset !== undefined || runs !== undefined) return times.restore(parsed);
   if (principal === undefined) return page === undefined ? authStore.restore(parsed) : authors.restore(parsed);

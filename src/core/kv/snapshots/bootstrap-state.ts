@@ -3,7 +3,7 @@
  *
  * Every lease is reset to its full TTL, because the backup may lack its last renewals. The backup of a sealed cluster has all
  * renewals, so its leases keep their remaining time, less `sealedMs`. The new cluster's first entry expires those that are due.
- * The state has no sessions, because their clients numbered their writes for another log.
+ * The state has no sessions, because their clients numbered their writes for another log. It has no evictable records either.
  *
  * No token of the old cluster is valid, because the backup may lack a later logout or password change.
  *
@@ -86,6 +86,7 @@ export function createBootstrapState(
     ...source,
     leases: { ...leases, dueMs },
     sessions: { sessions: [], results: [] },
+    evictable: undefined,
     authStore: withoutTokens(source.authStore),
     unversioned: {
       ...unversioned,

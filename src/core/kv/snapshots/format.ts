@@ -23,6 +23,8 @@
  *   delete   u8 4 | u8 cause | u16 0 | f64 revision | u32 keyBytes | key
  *   record   u8 9 | kv
  *            the unversioned records, in key order. Their revisions are sequence numbers.
+ *   evictable u8 10 | kv
+ *            the evictable records, likewise. Since feature level 3, and never in a backup.
  *   end      u8 5 | u8 0 | u16 0 | f64 bases | f64 events
  *            | u32 CRC-32 of everything before this record
  *
@@ -45,6 +47,7 @@ export const TAG_SESSION = 6;
 export const TAG_RESULT = 7;
 export const TAG_AUTH = 8;
 export const TAG_UNVERSIONED = 9;
+export const TAG_EVICTABLE = 10;
 
 export const LEASE_RECORD_BYTES = 26;
 export const DELETE_HEADER_BYTES = 16;

@@ -20,8 +20,9 @@ import type { DeletionCause, Table } from "../table/table.ts";
 import { HEADER_BYTES, isRecordPrefix, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
 import { readLeasePrincipal, restoreAuthRecord } from "./auth-records.ts";
 import type { RecordValidator } from "../state/feature-machine.ts";
-import { createRecordValidators } from "../../../features/state.ts";
+import { createRecordValidators, EVICTABLE_RECORD_VALIDATORS } from "../../../features/state.ts";
 import { areValidHistoryLimits } from "../table/history-tracker.ts";
+import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 
 /**
  * Why a stream was rejected. "version" means that a newer release wrote it. Every other reason
@@ -170,7 +171,8 @@ export class SnapshotRestorer {
         return format.LEASE_RECORD_BYTES;
       case format.TAG_BASE:
       case format.TAG_PUT:
-      case format.TAG_UNVERSIONED: {
+      case format.TAG_UNVERSIONED:
+      case format.TAG_EVICTABLE: {
         const kvBytes = packedKvBytes(this.#bytes, at + 1);
         return kvBytes === 0 ? 0 : kvBytes + 1;
       }
@@ -257,6 +259,8 @@ export class SnapshotRestorer {
         return this.#readDelete(at);
       case format.TAG_UNVERSIONED:
         return this.addUnversioned(decodeKv(this.#bytes, at + 1));
+      case format.TAG_EVICTABLE:
+        return this.#addRecord(decodeKv(this.#bytes, at + 1), this.#data!.evictable, EVICTABLE_RECORD_VALIDATORS);
       default:
         return this.#readEnd(at);
     }
@@ -334,13 +338,15 @@ export class SnapshotRestorer {
   }
 
   addUnversioned(kv: UnpackedKv): SnapshotFaultReason | undefined {
+    return this.#addRecord(kv, this.#data!.unversioned, this.#validators);
+  }
+
+  #addRecord(kv: UnpackedKv, store: UnversionedStore, validators: readonly RecordValidator[]): SnapshotFaultReason | undefined {
     this.#syncUsageCounters();
     const { key, value, createRevision, modRevision, version } = kv;
     if (![createRevision, modRevision, version].every(isCount) || createRevision > modRevision || version < 1) return "malformed";
-    if (!isUnversionedRecord(key, value, this.#validators)) return "malformed";
-    return this.#validators.every((each) => each.accepts?.(kv) !== false) && this.#data!.unversioned.restore(kv)
-      ? undefined
-      : "order";
+    if (!isUnversionedRecord(key, value, validators)) return "malformed";
+    return validators.every((each) => each.accepts?.(kv) !== false) && store.restore(kv) ? undefined : "order";
   }
 
   #readDelete(at: number): SnapshotFaultReason | undefined {

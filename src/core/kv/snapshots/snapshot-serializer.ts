@@ -15,6 +15,7 @@ import * as format from "./format.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { recordsOf } from "../unversioned/unversioned-store.ts";
 import { authRecordTexts, leasePrincipalText, writeAuthRecord } from "./auth-records.ts";
+import { toBackupView } from "./backup-view.ts";
 
 /**
  * Maximum number of records visited per slice of a snapshot stream, which bounds the pause. A slice
@@ -171,9 +172,13 @@ export class SnapshotSerializer {
 
   *#writeUnversionedAndEnd(): Section {
     const writer = this.#writer;
-    const { unversioned, pin } = this.#source;
+    const { unversioned, evictable = { table: undefined, sequence: 0 }, pin } = this.#source;
     for (const ref of recordsOf(unversioned)) {
       this.#writeKv(format.TAG_UNVERSIONED, unversioned.table!, ref);
+      yield;
+    }
+    for (const ref of recordsOf(evictable)) {
+      this.#writeKv(format.TAG_EVICTABLE, evictable.table!, ref);
       yield;
     }
     // Like the end of any other section, this takes a step, so that the end record can start a new slice.
@@ -203,6 +208,11 @@ export class SnapshotSerializer {
 /** Starts reading the current state in slices. Must be called between entries. */
 export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSerializer {
   return new SnapshotSerializer(machine.copy());
+}
+
+/** Like readSnapshot(), without what stays out of backups. */
+export function readBackupSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSerializer {
+  return new SnapshotSerializer(toBackupView(machine.copy(false)));
 }
 
 /**

@@ -48,6 +48,8 @@ export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
   /** The types in the headers of its records, which no other feature uses. */
   readonly recordTypes: readonly number[];
   readonly spaceKinds: readonly SpaceKind[];
+  /** Set if its records are in `data.evictable`. It must change nothing else. */
+  readonly isEvictable?: true;
   /** Applies a valid and authorized command, and responds to it or rejects it. */
   apply(prefix: Uint8Array, command: Command): void;
   /** One of its records in WALL_TIMERS or WINDOW_TIMERS is due. It must do a bounded amount of work, and move or delete that. */

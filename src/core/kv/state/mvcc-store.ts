@@ -33,6 +33,11 @@ export class MvccStore {
   readonly usageCounters: UsageCounters;
   readonly reservedPrefixes: ReservedPrefixes;
   readonly unversioned: UnversionedStore;
+  /**
+   * The records that may be lost: those of caches (decision 183). They count toward no quota and are in no backup, so nothing
+   * else in the state may depend on them. Of this store's scalars, only the sequence is used.
+   */
+  readonly evictable: UnversionedStore;
   readonly budget: SpaceBudget;
   /** Logical size of the live keys (docs/formats.md). */
   liveBytes = 0;
@@ -43,9 +48,15 @@ export class MvccStore {
     this.table = table;
     this.usageCounters = new UsageCounters(this.authStore, () => [table, this.unversioned.table]);
     this.unversioned = new UnversionedStore({ hashSeed: table.hashSeed }, this.usageCounters);
+    this.evictable = new UnversionedStore({ hashSeed: table.hashSeed });
     this.budget = new SpaceBudget(this.unversioned, this);
     this.reservedPrefixes = new ReservedPrefixes(table);
     this.history = new HistoryTracker(limits, compactRevision);
+  }
+
+  /** See KvMachine.usedBytes. */
+  get usedBytes(): number {
+    return this.liveBytes + this.history.historyBytes + this.unversioned.bytes;
   }
 
   /** Returns the key's newest record if the key is live, otherwise 0. */

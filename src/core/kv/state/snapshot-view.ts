@@ -3,7 +3,7 @@ import type { LeaseColumns } from "./lease-table.ts";
 import type { Pin } from "../table/pins.ts";
 import type { SessionsCopy } from "./session-table.ts";
 import type { Table } from "../table/table.ts";
-import type { UnversionedView } from "../unversioned/unversioned-store.ts";
+import type { RecordsView, UnversionedView } from "../unversioned/unversioned-store.ts";
 
 /** The point-in-time view of a state machine from which a snapshot is written. */
 export interface SnapshotView {
@@ -20,6 +20,8 @@ export interface SnapshotView {
   /** The result of RevisionTimes.copy(). */
   readonly times: readonly string[];
   readonly unversioned: UnversionedView;
+  /** Absent from a backup (snapshots/backup-view.ts). */
+  readonly evictable?: RecordsView | undefined;
   /** Pins the compact revision and the unversioned records. */
   readonly pin: Pin;
 }

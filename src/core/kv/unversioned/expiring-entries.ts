@@ -5,6 +5,8 @@
  *
  * An entry past its deadline counts as absent, so the timer may fire late and remove many entries at once.
  */
+import { assert } from "../../assert.ts";
+import type { ByteWriter } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import type { RecordRef } from "../table/table.ts";
 import * as format from "./record-format.ts";
@@ -32,8 +34,11 @@ const ENTRIES = 8;
 export class ExpiringEntries {
   readonly #records: UnversionedStore;
   readonly #kind: ExpiringKind;
+  readonly #beforeDelete: ((ref: RecordRef) => void) | undefined;
 
-  constructor(records: UnversionedStore, kind: ExpiringKind) {
+  /** `beforeDelete` is called for each entry that this object deletes. */
+  constructor(records: UnversionedStore, kind: ExpiringKind, beforeDelete?: (ref: RecordRef) => void) {
+    this.#beforeDelete = beforeDelete;
     this.#records = records;
     this.#kind = kind;
   }
@@ -64,7 +69,19 @@ export class ExpiringEntries {
     return id + ENTRIES;
   }
 
+  /**
+   * Schedules the deadline, and starts the value of an entry in the prefix's list at `position`. Its tiebreak is the next
+   * sequence number, so it must be the next record that is written.
+   */
+  begin(prefix: Uint8Array, position: number, deadline: number, userHash = 0, flags = 0): ByteWriter {
+    assert(position >= 0 && position < this.#kind.lists, "every entry is in a list of its prefix, or it would never expire");
+    const list = this.schedule(prefix, deadline) + position;
+    const tiebreak = this.#records.sequence + 1;
+    return format.beginRecord({ type: this.#kind.entryType, flags, userHash, extraBytes: 0, list, rank: deadline, tiebreak });
+  }
+
   delete(prefix: Uint8Array, ref: RecordRef): void {
+    this.#beforeDelete?.(ref);
     this.#records.delete(ref);
     this.#deleteIfEmpty(this.#findHead(prefix));
   }
@@ -97,6 +114,7 @@ export class ExpiringEntries {
         const deadline = records.header(ref).rank;
         if (deadline > throughMs) break;
         if (deadline > nowMs) live++;
+        this.#beforeDelete?.(ref);
         records.delete(ref);
       }
     return live;

@@ -53,6 +53,8 @@ export interface UnversionedView extends UnversionedScalars {
   readonly table: Table | undefined;
 }
 
+export type RecordsView = Pick<UnversionedView, "table" | "sequence">;
+
 /** Is notified of each change in the number of records and in the size of their keys and values. */
 export interface UsageRecorder {
   readonly isActive: boolean;
@@ -62,6 +64,7 @@ export interface UsageRecorder {
 /** For one prefix: the record count of each list, then the byte size of each list, then the total record count. */
 type ListTotals = Float64Array;
 
+const UNCOUNTED: UsageRecorder = { isActive: false, record: () => {} };
 const ALL_LISTS = 2 * LISTS_PER_PREFIX;
 const NO_TOTALS: ListTotals = new Float64Array(ALL_LISTS + 1);
 
@@ -93,7 +96,7 @@ export class UnversionedStore implements UnversionedScalars {
   /** By `userHash << 8 | type`, and only while it is not 0. */
   readonly #bytesByUser = new Map<number, number>();
 
-  constructor(options: TableOptions, usage: UsageRecorder) {
+  constructor(options: TableOptions, usage: UsageRecorder = UNCOUNTED) {
     this.#options = options;
     this.#usage = usage;
   }
@@ -150,6 +153,14 @@ export class UnversionedStore implements UnversionedScalars {
   /** Returns the first record whose key starts with `prefix` and is not before `from`, or 0. */
   firstWithPrefix(prefix: Uint8Array, from: Uint8Array): RecordRef {
     return this.table?.cursor({ start: from, end: prefixEnd(prefix) }, "ascending").next() ?? 0;
+  }
+
+  /** Like firstWithPrefix(), for up to `limit` records in key order. */
+  withPrefix(prefix: Uint8Array, from: Uint8Array, limit: number): RecordRef[] {
+    const cursor = this.table?.cursor({ start: from, end: prefixEnd(prefix) }, "ascending");
+    const refs: RecordRef[] = [];
+    for (let ref; refs.length < limit && (ref = cursor?.next() ?? 0) !== 0;) refs.push(ref);
+    return refs;
   }
 
   /** Returns the rank of the list's first record, or Infinity if it is empty. */
@@ -232,6 +243,13 @@ export class UnversionedStore implements UnversionedScalars {
     return true;
   }
 
+  /** Like restoreScalars(), for a store that uses only its sequence. */
+  restoreSequence(sequence: unknown): boolean {
+    if (!isCount(sequence) || sequence > SEQUENCE_MAX || this.table !== undefined) return false;
+    this.sequence = sequence;
+    return true;
+  }
+
   /** Returns the current state, which stays readable for as long as a pin() of the same moment is held. */
   view(): UnversionedView {
     return { table: this.table, ...scalarsOf(this) };
@@ -305,7 +323,7 @@ export class UnversionedStore implements UnversionedScalars {
 }
 
 /** Yields a pinned view's records in key order. It yields 0 for each newer key, so that every step takes a short time. */
-export function* recordsOf({ table, sequence }: Pick<UnversionedView, "table" | "sequence">): Generator<RecordRef, undefined> {
+export function* recordsOf({ table, sequence }: RecordsView): Generator<RecordRef, undefined> {
   if (table === undefined) return;
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", sequence);
   for (let newest = cursor.next(); newest !== 0; newest = cursor.next()) yield liveAsOf(table, newest, sequence);

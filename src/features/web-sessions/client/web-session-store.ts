@@ -25,7 +25,7 @@ import type { WebSessionLookup, WebSessionUsage } from "../state/web-session-mac
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import type { ExpressSessionStoreOptions } from "../api.ts";
 import type { LeasedRecord } from "../../../client/data/reads.ts";
-import { LeasedRecords } from "../../../client/data/leased-records.ts";
+import { LeasedRecords } from "../../../client/leased-records.ts";
 import { WEB_SESSIONS, readWebSessionRecord } from "../state/web-session-records.ts";
 
 const PREFIX = "__d-engine/web-sessions/";
@@ -87,6 +87,7 @@ export class WebSessionStore {
     this.#settings = settings;
     this.#prefix = toRecordPrefix(`${scope.namespace}${PREFIX}${name}/`);
     this.#records = new LeasedRecords(scope.internalCalls, this.#prefix, {
+      table: "records",
       tag: WEB_SESSIONS.entryTag,
       usesLease: settings.consistency === "lease",
       maxNames: WEB_SESSION_LOOKUP_MAX,

@@ -17,7 +17,7 @@ export const WEB_SESSION_NODE: NodeFeature = {
   },
   createLookups: (context): FeatureLookups<WebSessionLookup> => ({
     accepts: isWebSessionLookup,
-    read: ({ key }, query) => machineOf(context).lookUp(key, query, context.clockMs(), context.settledSequence()),
+    read: ({ key }, query) => machineOf(context).lookUp(key, query, context.clockMs(), context.settledSequence?.()),
   }),
 };
 

@@ -226,13 +226,8 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
 
   /** Returns what follows `stem` in the keys that start with it, in order. */
   #namesUnder(stem: Uint8Array, from: Uint8Array, limit: number): Uint8Array[] {
-    const names: Uint8Array[] = [];
-    let start = Uint8Array.of(...stem, ...from);
-    for (let ref; names.length < limit && (ref = this.#records.firstWithPrefix(stem, start)) !== 0;) {
-      start = Uint8Array.of(...this.#records.key(ref), 0);
-      names.push(start.subarray(stem.length, -1));
-    }
-    return names;
+    const refs = this.#records.withPrefix(stem, Uint8Array.of(...stem, ...from), limit);
+    return refs.map((ref) => this.#records.key(ref).slice(stem.length));
   }
 
   #save(prefix: Uint8Array, ref: RecordRef, session: SessionWrite): Outcome {
@@ -304,20 +299,8 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
 
   /** Its position includes the next sequence number, so it must be the next record that is written. */
   #beginEntry(prefix: Uint8Array, position: number, ttlMs: number, userHash: number): ByteWriter {
-    assert(position >= 0 && position < WEB_SESSIONS.lists, "every entry is in a list of its store, or it would never expire");
     assert(ttlMs >= 0 && ttlMs <= WEB_SESSION_TTL_MS_MAX, "every entry expires, and never before it is written");
-    const deadline = this.#context.wallMs + ttlMs;
-    const list = this.entries.schedule(prefix, deadline) + position;
-    const tiebreak = this.#records.sequence + 1;
-    return format.beginRecord({
-      type: WEB_SESSIONS.entryType,
-      flags: 0,
-      userHash,
-      extraBytes: 0,
-      list,
-      rank: deadline,
-      tiebreak,
-    });
+    return this.entries.begin(prefix, position, this.#context.wallMs + ttlMs, userHash);
   }
 
   #delete(prefix: Uint8Array, id: Uint8Array, ref: RecordRef): void {

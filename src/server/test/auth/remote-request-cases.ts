@@ -33,6 +33,7 @@ import { QUEUE_COMMAND_SET } from "../../../features/queues/commands/queue-codec
 import { LIMITER_COMMAND_SET } from "../../../features/rate-limits/commands/limiter-codecs.generated.ts";
 import { WEB_SESSION_COMMAND_SET } from "../../../features/web-sessions/commands/web-session-codecs.generated.ts";
 import type { CommandSets } from "../../../features/commands.ts";
+import { CACHE_COMMAND_SET } from "../../../features/cache/commands/cache-codecs.generated.ts";
 
 type Request = RequestOf<"Remote.Calls">;
 type Fields = (typeof PROTO_MESSAGES)["d_engine.remote.Request"];
@@ -181,6 +182,7 @@ const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof CommandSets
       ),
     ],
   ],
+  caches: [["read and write", write((batch) => batch.record(CACHE_COMMAND_SET, key, { kind: "delete", key, claim: 0 }))]],
   OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
   OP_NO_SPACE: [["any user", noSpace(), onlyMembers]],
 };

@@ -1,0 +1,88 @@
+/** The reads and commands of one cache. Names have one character per byte. */
+import { LeasedRecords } from "../../../client/leased-records.ts";
+import type { LeasedRecord } from "../../../client/data/reads.ts";
+import { malformedLookupError, type InternalCalls } from "../../../client/internal-calls.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { ByteReader } from "../../../core/byte-reader.ts";
+import { openRecord } from "../../../core/kv/unversioned/record-format.ts";
+import { LOOKUP_QUERY_BYTES_MAX } from "../../../protocol/call-table.ts";
+import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
+import { CACHE_LEVEL, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
+import { readCacheLookup, type CacheLookup, type CacheLookupResult } from "../state/cache-lookups.ts";
+import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "../state/cache-records.ts";
+
+/** Maximum number of reads that share a lookup. */
+const LOOKUP_NAMES_MAX = 128;
+/** What a query needs besides its names. */
+const LOOKUP_OVERHEAD_BYTES = 64;
+
+const reader = new ByteReader();
+
+export class CacheCalls {
+  readonly records: LeasedRecords<CacheItem | undefined>;
+  readonly #calls: InternalCalls;
+  readonly #prefix: Uint8Array;
+
+  constructor(calls: InternalCalls, prefix: Uint8Array) {
+    this.#calls = calls;
+    this.#prefix = prefix;
+    this.records = new LeasedRecords(calls, prefix, {
+      table: "evictable",
+      tag: CACHE_ENTRIES.entryTag,
+      usesLease: true,
+      maxNames: LOOKUP_NAMES_MAX,
+      decode: decodeRecord,
+      lookUp: (names, call) => this.#lookUpAll(names, call),
+    });
+  }
+
+  /** Whether the cluster is known to have finished its upgrade from 1.0.0-rc.2. */
+  get isSupported(): boolean {
+    return this.#calls.context.calls.featureLevel >= CACHE_LEVEL;
+  }
+
+  /** Resolves with what `read` returns. Rejects with UNSUPPORTED during that upgrade. May throw instead of rejecting. */
+  run<T>(command: CacheCommand, call: CallOptions | undefined, read: (result: CacheResult) => T): Promise<T> {
+    const calls = this.#calls;
+    if (this.isSupported) return calls.run(CACHE_COMMAND_SET, this.#prefix, command, call, read);
+    const kept = command.kind === "set" ? { ...command, value: new Uint8Array(command.value) } : command;
+    const signal = call?.signal;
+    const { context } = calls;
+    return context.withFeatureLevel(CACHE_LEVEL, { signal, timeoutMs: context.timeout(call?.timeoutMs, signal) }, (timeoutMs) =>
+      calls.run(CACHE_COMMAND_SET, this.#prefix, kept, { signal, timeoutMs: Math.max(1, timeoutMs) }, read),
+    );
+  }
+
+  /** Like run(), but repeats the command until it has finished. The result's number is the sum of all. */
+  async runToEnd(command: CacheCommand, call: CallOptions | undefined): Promise<CacheResult> {
+    for (let total = 0; ;) {
+      const { outcome, number } = await this.run(command, call, (result) => result);
+      total += number;
+      if (outcome !== "again") return { outcome, number: total };
+    }
+  }
+
+  async lookUp(query: CacheLookup, call: CallOptions | undefined): Promise<CacheLookupResult> {
+    const options = { signal: call?.signal, timeoutMs: call?.timeoutMs, consistency: "lease" } as const;
+    return readCacheLookup(await this.#calls.lookUp(this.#prefix, query, options)) ?? malformedLookupError();
+  }
+
+  /** Long keys and large values take several lookups. */
+  async #lookUpAll(all: readonly string[], call: CallOptions | undefined): Promise<Map<string, CacheItem | undefined>> {
+    const found = new Map<string, CacheItem | undefined>();
+    for (let rest = all; rest.length > 0;) {
+      let bytes = LOOKUP_OVERHEAD_BYTES;
+      // In JSON, a byte takes at most six.
+      const names = rest.filter((name) => (bytes += 6 * name.length + 3) <= LOOKUP_QUERY_BYTES_MAX);
+      const { items } = await this.lookUp({ kind: "cache", names }, call);
+      if (items.size === 0) malformedLookupError();
+      for (const [name, item] of items) found.set(name, item);
+      rest = rest.slice(items.size);
+    }
+    return found;
+  }
+}
+
+function decodeRecord({ value, clusterMs }: LeasedRecord): CacheItem | undefined {
+  return value === undefined ? undefined : readCacheItem(openRecord(reader.open(value)), value, clusterMs);
+}

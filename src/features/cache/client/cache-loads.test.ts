@@ -1,0 +1,79 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { openCluster, until } from "../../queues/test/queue-fixture.ts";
+import { CACHE_CLAIM_MS } from "../limits.ts";
+
+const never = (): Promise<never> => new Promise(() => {});
+
+test("one loader runs for all replicas however long it takes, and another takes over if its replica dies", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const leader = await cluster.leader();
+  const caches = [...cluster.engines, await cluster.connect()].map((client) => client.cache("c", { ttlMs: 60_000 }));
+  let loads = 0;
+  const load = (): Promise<object> => cluster.clock.sleep(1.5 * CACHE_CLAIM_MS).then(() => ({ load: ++loads }));
+  const values = await Promise.all([...caches, ...caches].map((cache) => cache.getOrLoad("a", load)));
+  assert.deepEqual(
+    values,
+    Array.from(values, () => ({ load: 1 })),
+  );
+  assert.equal(new Set(values).size, values.length, "each caller has its own copy");
+  assert.ok((await caches[0]!.getTtl("a"))! <= 60_000);
+
+  const doomed = cluster.engines.find(({ name }) => name !== leader.name)!;
+  let signal: AbortSignal | undefined;
+  const lost = doomed.cache("c").getOrLoad("b", (loading) => (({ signal } = loading), never()));
+  const rejection = assert.rejects(lost, { code: "CLOSED" });
+  await until(cluster, () => signal !== undefined);
+  const waiting = leader.cache("c").getOrLoad("b", () => "second");
+  const crashedAt = cluster.clock.now();
+  await cluster.crash(doomed.name);
+  assert.equal(await waiting, "second");
+  assert.ok(Number(cluster.clock.now()) - Number(crashedAt) < CACHE_CLAIM_MS + 1_000 && signal!.aborted);
+  await rejection;
+});
+
+test("a value that was loaded before an invalidation is neither stored nor given to later callers", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1 });
+  const [cache, other] = [cluster.engine("n1").cache("c"), (await cluster.connect()).cache("c")];
+  const invalidations = [
+    () => other.delete("a"),
+    () => other.getAndDelete("a"),
+    () => other.clear(),
+    () => other.set("a", "new"),
+  ];
+  for (const invalidate of invalidations) {
+    await cache.delete("a");
+    let finish: ((value: string) => void) | undefined;
+    const early = cache.getOrLoad("a", () => new Promise((resolve) => (finish = resolve)));
+    await until(cluster, () => finish !== undefined);
+    assert.deepEqual([await other.get("a"), (await other.list()).entries], [undefined, []]);
+    await invalidate();
+    const late = cache.getOrLoad("a", () => "new");
+    await cluster.clock.advance(10);
+    finish!("old");
+    assert.deepEqual([await early, await late, await other.get("a")], ["old", "new", "new"]);
+  }
+});
+
+test("a loader that fails, hangs or finds nothing stores nothing, and holds up no one", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1 });
+  const cache = cluster.engine("n1").cache("c");
+  let loads = 0;
+  const findNothing = (): undefined => void loads++;
+  await Promise.all([1, 2, 3].map(async () => assert.equal(await cache.getOrLoad("a", findNothing), undefined)));
+  assert.equal(loads, 1);
+  const startedAt = cluster.clock.now();
+  await assert.rejects(
+    cache.getOrLoad("a", () => assert.fail("database is down")),
+    /database is down/,
+  );
+  await assert.rejects(cache.getOrLoad("a", { maxLoadMs: 100 }, never), { code: "TIMEOUT", message: /maxLoadMs/ });
+  await assert.rejects(
+    cache.getOrLoad("a", () => 1n),
+    { code: "INVALID_ARGUMENT" },
+  );
+  const impatient = cache.getOrLoad("a", { timeoutMs: 50 }, () => cluster.clock.sleep(100).then(() => "slow"));
+  await assert.rejects(impatient, { code: "TIMEOUT" });
+  assert.equal(await cache.getOrLoad("a", never), "slow");
+  assert.ok(Number(cluster.clock.now()) - Number(startedAt) < CACHE_CLAIM_MS);
+});

@@ -1,0 +1,151 @@
+/**
+ * Implements getOrLoad() (decision 184). A client runs one *flight* per key, and the flights of all clients compete for the key's
+ * claim. Any write to the key ends the claim, and only a claim's holder can store its value:
+ *
+ *   1. A claims the key, and reads the old row from the database.
+ *   2. B updates the row, and deletes the key, which ends A's claim.
+ *   3. A's value is not stored. It goes only to A's callers from before step 1. Later ones start over.
+ */
+import type { SenderContext } from "../../../client/calls/client-context.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { timeoutError } from "../../../client/validation.ts";
+import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { nextBackoff } from "../../../host/backoff.ts";
+import { Cancellation } from "../../../host/cancellation.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
+import type { CacheLoader } from "../api.ts";
+import { CACHE_CLAIM_MS } from "../limits.ts";
+import type { CacheItem } from "../state/cache-records.ts";
+import type { CacheCalls } from "./cache-calls.ts";
+import { encodeCacheValue } from "./cache-values.ts";
+
+const RENEWAL_INTERVAL_MS = CACHE_CLAIM_MS / 4;
+/** The delays between reads while another client loads. An engine's reads cost next to nothing. */
+const POLL_MS = { min: 2, max: 50 };
+
+export interface Load {
+  readonly name: string;
+  readonly ttlMs: number;
+  readonly maxLoadMs: number;
+  readonly loader: CacheLoader<unknown>;
+}
+
+/** Undefined if the loader has returned that. */
+type Loaded = Pick<CacheItem, "format" | "bytes"> | undefined;
+
+interface Flight {
+  /** The last call that had begun when the flight last read the cache or started its loader. Later ones may have seen a write. */
+  coversCall: number;
+  readonly loaded: Promise<Loaded>;
+}
+
+/** By prefix and name. Bounded by the limit on a client's resources. */
+const flightsByClient = new WeakMap<SenderContext, Map<string, Flight>>();
+let lastCall = 0;
+
+export class CacheLoads {
+  readonly #scope: Scope;
+  readonly #calls: CacheCalls;
+  readonly #prefix: string;
+  readonly #flights: Map<string, Flight>;
+
+  constructor(scope: Scope, calls: CacheCalls, prefix: string) {
+    const { context } = scope.internalCalls;
+    this.#scope = scope;
+    this.#calls = calls;
+    this.#prefix = prefix;
+    this.#flights = flightsByClient.get(context) ?? new Map();
+    flightsByClient.set(context, this.#flights);
+  }
+
+  /** Takes at most two flights, because the second begins after this call has. */
+  async load(load: Load): Promise<Loaded> {
+    const call = ++lastCall;
+    const id = `${this.#prefix}\0${load.name}`;
+    for (;;) {
+      const flight = this.#flights.get(id) ?? this.#start(id, load);
+      await flight.loaded.catch(() => {});
+      if (call <= flight.coversCall) return await flight.loaded;
+    }
+  }
+
+  #start(id: string, load: Load): Flight {
+    const ended = new Cancellation();
+    this.#scope.registerWait(ended, undefined);
+    const cover = (): void => void (flight.coversCall = lastCall);
+    // Deferred, so that `flight` exists.
+    const loaded = Promise.resolve().then(() => this.#fly(load, ended, cover));
+    const flight: Flight = {
+      coversCall: lastCall,
+      loaded: loaded.finally(() => {
+        this.#flights.delete(id);
+        ended.cancel(() => closedError("client"));
+      }),
+    };
+    this.#flights.set(id, flight);
+    return flight;
+  }
+
+  async #fly(load: Load, ended: Cancellation, cover: () => void): Promise<Loaded> {
+    const { clock } = this.#scope.host;
+    const key = mapKeyToBytes(load.name);
+    for (let delayMs = 0; ;) {
+      ended.throwIfCancelled();
+      cover();
+      const item = await this.#calls.records.read(load.name);
+      if (item !== undefined && item.format !== "claim") return item;
+      if (item === undefined) {
+        const { outcome, number } = await this.#calls.run({ kind: "claim", key, claim: 0 }, undefined, (result) => result);
+        // Without space for a claim, there is none for the value either.
+        if (outcome !== "exists") return await this.#loadWithClaim(load, number, ended, cover);
+      }
+      delayMs = nextBackoff(delayMs, POLL_MS.min, POLL_MS.max);
+      await ended.sleep(clock, delayMs);
+    }
+  }
+
+  /** `claim` is 0 if there is none. */
+  async #loadWithClaim(load: Load, claim: number, ended: Cancellation, cover: () => void): Promise<Loaded> {
+    const { host } = this.#scope;
+    const key = mapKeyToBytes(load.name);
+    // A restored cluster numbers its claims anew.
+    const clusterId = host.clusterId();
+    const isClaimed = (): boolean => claim !== 0 && host.clusterId() === clusterId;
+    // Neither has to succeed: the claim expires.
+    const tryTo = async (kind: "claim" | "delete"): Promise<void> => {
+      if (isClaimed()) await this.#calls.runToEnd({ kind, key, claim }, undefined).catch(() => {});
+    };
+    const renew = (): void => {
+      renewal = host.clock.setTimer(RENEWAL_INTERVAL_MS, renew);
+      void tryTo("claim");
+    };
+    let renewal = host.clock.setTimer(RENEWAL_INTERVAL_MS, renew);
+    let isStored = false;
+    try {
+      cover();
+      const value = await this.#runLoader(load, ended);
+      if (value === undefined) return undefined;
+      const { format, value: transient } = encodeCacheValue(value);
+      const bytes = new Uint8Array(transient);
+      const command = { kind: "set", key, claim, ifAbsent: false, ttlMs: load.ttlMs, format, value: bytes } as const;
+      if (isClaimed()) await this.#calls.run(command, undefined, () => (isStored = true));
+      return { format, bytes };
+    } finally {
+      renewal.cancel();
+      if (!isStored) await tryTo("delete");
+    }
+  }
+
+  async #runLoader({ loader, maxLoadMs }: Load, ended: Cancellation): Promise<unknown> {
+    const loading = new Cancellation();
+    const message = `the cache's loader did not finish within ${maxLoadMs} ms; raise maxLoadMs if it needs longer`;
+    const undoEnd = loading.cancelWith(ended);
+    const undoTimeout = loading.cancelAfter(this.#scope.host.clock, maxLoadMs, () => timeoutError(message, maxLoadMs, "queue"));
+    try {
+      return await loading.race(Promise.resolve(loader({ signal: loading.signal })));
+    } finally {
+      undoEnd();
+      undoTimeout();
+    }
+  }
+}

@@ -1,0 +1,97 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { LRUCache } from "lru-cache";
+import { unlessShort } from "../../../../test/support/depth.ts";
+import { Lister, parseListOptions } from "../../../client/listings/lister.ts";
+import { scopeOf } from "../../../client/scope/scope.ts";
+import { SimRandom } from "../../../testing/simulated/sim-random.ts";
+import { openCluster } from "../../queues/test/queue-fixture.ts";
+import { CACHE_DELETE_STEP_ENTRIES } from "../state/cache-machine.ts";
+import { readCaches } from "./named-cache.ts";
+import { REPORT_INTERVAL_MS } from "./read-reporter.ts";
+
+const VALUE = "x".repeat(1_000);
+
+/** The LRU cache has the same bytes, and spends all of them on values. The popular keys change halfway if `shifts`. */
+async function compareWithLru(context: TestContext, skew: number, quotaBytes: number, shifts: boolean): Promise<void> {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: quotaBytes } } });
+  const engine = cluster.engine("n1");
+  const cache = engine.cache("c");
+  const lru = new LRUCache<string, true>({ max: Math.floor(quotaBytes / 4 / VALUE.length) });
+  let total = 0;
+  const cumulative = Array.from({ length: 10 * lru.max }, (_, rank) => (total += (rank + 1) ** -skew));
+  const random = new SimRandom(1);
+  const rounds = lru.max;
+  const counts = { ours: 0, lru: 0, reads: 0, allHits: 0 };
+  for (let round = 0; round < rounds; round++) {
+    const isMeasured = Number(round >= rounds / 4);
+    const read = async (): Promise<void> => {
+      const draw = random.fraction() * total;
+      const key = `${shifts && round >= rounds / 2 ? "b" : "a"}${cumulative.findIndex((sum) => sum >= draw)}`;
+      counts.reads += isMeasured;
+      if (lru.get(key) === true) counts.lru += isMeasured;
+      else lru.set(key, true);
+      if ((await cache.get(key)) === undefined) return void (await cache.set(key, VALUE));
+      counts.ours += isMeasured;
+      counts.allHits++;
+    };
+    await Promise.all(Array.from({ length: 24 }, read));
+  }
+  context.diagnostic(`hit rate ${(counts.ours / counts.reads).toFixed(3)}, LRU ${(counts.lru / counts.reads).toFixed(3)}`);
+  assert.ok(counts.ours >= 0.9 * counts.lru, JSON.stringify(counts));
+  await cluster.clock.advance(REPORT_INTERVAL_MS + 100);
+  const [usage] = (await readCaches(new Lister(scopeOf(engine), ""), parseListOptions("caches"))).caches;
+  assert.deepEqual([usage!.hits, usage!.hits + usage!.misses], [counts.allHits, 24 * rounds]);
+  assert.ok(usage!.bytes <= usage!.maxBytes && usage!.bytes > usage!.maxBytes / 2);
+}
+
+for (const [skew, shifts] of [
+  [0.99, false] as const,
+  ...unlessShort([
+    [0.8, false],
+    [1.2, false],
+    [0.99, true],
+  ] as const),
+])
+  test(`the hit rate is at least 0.9 of an LRU cache's, with a Zipf exponent of ${skew}${shifts ? " and a shift" : ""}`, (context) =>
+    compareWithLru(context, skew, 2 << 20, shifts));
+
+test("a flooded cache takes no space from keys, and never fails once they have taken it all", async (context) => {
+  const countKeys = async (hasCache: boolean): Promise<number> => {
+    const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 2 << 20 } } });
+    const engine = cluster.engine("n1");
+    const cache = engine.cache("c");
+    const flood = (round: number): Promise<unknown> =>
+      Promise.all(Array.from({ length: hasCache ? 8 : 0 }, (_, at) => cache.set(`${round} ${at}`, VALUE.repeat(10))));
+    let keys = 0;
+    await assert.rejects(
+      async () => {
+        for (; ; keys++) await Promise.all([flood(keys), engine.put(`k${keys}`, VALUE.repeat(30))]);
+      },
+      { code: "NO_SPACE" },
+    );
+    await flood(-1);
+    assert.ok((await cache.list()).entries.length <= 3);
+    assert.equal(await cache.getOrLoad("a", () => VALUE.repeat(100)), VALUE.repeat(100));
+    return keys;
+  };
+  assert.equal(await countKeys(true), await countKeys(false));
+});
+
+test("the contents survive a restart of all replicas, and the loss of each one's disk in turn", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3, engine: { ifWiped: "replace" } });
+  const keys = Array.from({ length: 2 * CACHE_DELETE_STEP_ENTRIES + 1 }, (_, at) => `k${at}`);
+  const cache = cluster.engine("n1").cache("c");
+  await Promise.all(keys.map((key) => cache.set(key, key)));
+  const names = ["n1", "n2", "n3"];
+  for (const name of names) await cluster.crash(name);
+  await Promise.all(names.map((name) => cluster.restart(name)));
+  for (const name of names) {
+    await cluster.clock.advance(3_000);
+    await cluster.wipe(name);
+    const engine = await cluster.restart(name);
+    await engine.waitReady();
+    assert.deepEqual(await engine.cache("c").getMany(keys), keys);
+  }
+  assert.equal(await cluster.engine("n1").cache("c").clear(), keys.length);
+});

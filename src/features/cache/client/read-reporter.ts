@@ -1,0 +1,90 @@
+/**
+ * Reports a client's reads of one cache to the cluster, which decides by them what to evict, and counts its hit rate. A report
+ * is only a hint: it has a sample of the keys, and is not repeated if it fails.
+ */
+import type { SenderContext } from "../../../client/calls/client-context.ts";
+import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { EngineError } from "../../../errors.ts";
+import { CACHE_REPORT_KEYS_MAX } from "../limits.ts";
+import type { CacheCalls } from "./cache-calls.ts";
+
+/** How long reads are collected, which limits the writes that a client causes by reading. */
+export const REPORT_INTERVAL_MS = 2_000;
+/** A write takes a report along once that has this many keys, so that reports keep pace with evictions. */
+const EARLY_REPORT_KEYS = 32;
+/** A report takes no further key beyond this size. */
+const REPORT_BYTES_MAX = 16 << 10;
+/** How long a client that may not write sends no report, each of which the audit log would record. */
+const DENIED_PAUSE_MS = 600_000;
+
+interface Reads {
+  hits: number;
+  misses: number;
+  bytes: number;
+  readonly names: Set<string>;
+  isPaused: boolean;
+  /** False if the last write has found eviction to be far off. */
+  isUrgent: boolean;
+}
+
+/** By prefix, and only while a report is due, so that all objects of one cache share it. */
+const readsByClient = new WeakMap<SenderContext, Map<string, Reads>>();
+
+export class ReadReporter {
+  readonly #context: SenderContext;
+  readonly #calls: CacheCalls;
+  readonly #prefix: string;
+  readonly #all: Map<string, Reads>;
+
+  constructor(context: SenderContext, calls: CacheCalls, prefix: string) {
+    this.#context = context;
+    this.#calls = calls;
+    this.#prefix = prefix;
+    this.#all = readsByClient.get(context) ?? new Map();
+    readsByClient.set(context, this.#all);
+  }
+
+  onRead(name: string, isHit: boolean): void {
+    const reads = this.#all.get(this.#prefix) ?? this.#begin(REPORT_INTERVAL_MS);
+    if (!isHit) return void reads.misses++;
+    reads.hits++;
+    const { names } = reads;
+    if (names.size === CACHE_REPORT_KEYS_MAX || reads.bytes >= REPORT_BYTES_MAX || names.has(name)) return;
+    names.add(name);
+    reads.bytes += name.length;
+  }
+
+  onWrite(): void {
+    const reads = this.#all.get(this.#prefix);
+    if (reads?.isUrgent === true && reads.names.size >= EARLY_REPORT_KEYS) void this.#send(reads);
+  }
+
+  onWritten(isCrowded: boolean): void {
+    const reads = this.#all.get(this.#prefix);
+    if (reads !== undefined) reads.isUrgent = isCrowded;
+  }
+
+  #begin(delayMs: number): Reads {
+    const reads = { hits: 0, misses: 0, bytes: 0, names: new Set<string>(), isPaused: false, isUrgent: true };
+    this.#all.set(this.#prefix, reads);
+    const timer = this.#context.clock.setTimer(delayMs, () => {
+      if (this.#all.get(this.#prefix) === reads) this.#all.delete(this.#prefix);
+      void this.#send(reads);
+    });
+    timer.unref?.();
+    return reads;
+  }
+
+  async #send(reads: Reads): Promise<void> {
+    const { hits, misses, names } = reads;
+    if (reads.isPaused || hits + misses === 0 || !this.#calls.isSupported) return;
+    const keys = Array.from(names, (name) => ({ key: mapKeyToBytes(name) }));
+    names.clear();
+    Object.assign(reads, { hits: 0, misses: 0, bytes: 0 });
+    try {
+      await this.#calls.run({ kind: "report", hits, misses, keys }, undefined, () => {});
+    } catch (error) {
+      if (EngineError.is(error, "PERMISSION_DENIED")) this.#begin(DENIED_PAUSE_MS).isPaused = true;
+    }
+  }
+}

@@ -1,0 +1,17 @@
+/** Serves the lookups and the listing of caches. */
+import type { FeatureLookups, NodeFeature } from "../../../node/feature-hooks.ts";
+import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
+import { isCacheLookup, lookUpCache, type CacheLookup } from "../state/cache-lookups.ts";
+
+export const CACHE_NODE: NodeFeature = {
+  listings: {
+    caches(context, query) {
+      const { features, data } = context.machine;
+      return listPrefixes(context, query, (prefix) => features.caches.usageOf(prefix), data.evictable);
+    },
+  },
+  createLookups: (context): FeatureLookups<CacheLookup> => ({
+    accepts: isCacheLookup,
+    read: ({ key }, query) => lookUpCache(context.machine.data, key, query, context.clockMs()),
+  }),
+};

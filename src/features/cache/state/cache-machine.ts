@@ -1,0 +1,324 @@
+/**
+ * Stores the entries of all caches, and evicts them by segmented LRU (decision 183). Reads do not reach the log, so clients
+ * report which entries they have read.
+ */
+import { ByteReader } from "../../../core/byte-reader.ts";
+import { ByteWriter, mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
+import { ENTRY_SUPERSEDED_BYTES_MAX, type FeatureMachine, type RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import type { RecordRef } from "../../../core/kv/table/table.ts";
+import { entryListOf, ExpiringEntries } from "../../../core/kv/unversioned/expiring-entries.ts";
+import * as format from "../../../core/kv/unversioned/record-format.ts";
+import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
+import {
+  CACHE_FORMATS,
+  CACHE_RESULT,
+  isCacheKey,
+  takenName,
+  type CacheCommand,
+  type CacheResult,
+  type IncrementCommand,
+  type ReportCommand,
+  type SetCommand,
+} from "../commands/cache-command.ts";
+import { CACHE_CLAIM_MS } from "../limits.ts";
+import * as records from "./cache-records.ts";
+import type { SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
+import { cacheCapacityBytes, CACHES } from "./cache-space.ts";
+
+/** Maximum number of entries that one command removes, which takes about a millisecond. Replicated. */
+export const CACHE_DELETE_STEP_ENTRIES = 500;
+/** What one step of maintenance evicts, once other data has taken the caches' space. Replicated. */
+const EVICTION_STEP_BYTES = 64 << 10;
+/** Entries that have been read are evicted only while they outnumber the others by more than this factor. Replicated. */
+const PROTECTED_FACTOR = 2;
+/** How long a taken value waits for its caller, and how long the statistics outlast the last report. Replicated. */
+const TAKEN_MS = 60_000;
+const STATS_MS = 3_600_000;
+/** The longest text of a safe integer. */
+const INTEGER_BYTES_MAX = 17;
+
+const DONE: CacheResult = { outcome: "done", number: 0 };
+const DONE_CROWDED: CacheResult = { outcome: "done", number: 1 };
+const MISSED: CacheResult = { outcome: "missed", number: 0 };
+const EXISTS: CacheResult = { outcome: "exists", number: 0 };
+const AGAIN: CacheResult = { outcome: "again", number: 0 };
+const INVALID: CacheResult = { outcome: "invalid", number: 0 };
+
+/** The last three are for all caches together. */
+export type CacheUsage = Readonly<
+  Record<"entries" | "bytes" | "hits" | "misses" | "usedBytes" | "maxBytes" | "evictions", number>
+>;
+
+interface NewEntry {
+  readonly position: number;
+  readonly deadline: number;
+  readonly flags: number;
+  readonly body: Uint8Array;
+}
+
+export class CacheMachine implements FeatureMachine<CacheCommand> {
+  readonly recordTypes: readonly number[] = [
+    records.CACHE_ENTRIES.headType,
+    records.CACHE_ENTRIES.entryType,
+    records.TYPE_RECENCY,
+  ];
+  readonly spaceKinds: readonly SpaceKind[] = [CACHES];
+  readonly isEvictable = true;
+  readonly maintenance: NonNullable<FeatureMachine["maintenance"]>;
+  /** The number of entries that this object has evicted, or had no space for. Not replicated state. */
+  evictions = 0;
+  readonly #context: RecordContext;
+  readonly #store: UnversionedStore;
+  readonly #entries: ExpiringEntries;
+  readonly #result = new ByteWriter();
+  /** The bytes of stored values that the entry at `index` has copied. */
+  #copied = { index: 0, bytes: 0 };
+
+  constructor(context: RecordContext) {
+    const store = context.data.evictable;
+    this.#context = context;
+    this.#store = store;
+    this.#entries = new ExpiringEntries(store, records.CACHE_ENTRIES, (ref) => {
+      const { prefix, name } = format.splitRecordKey(store.key(ref));
+      const recency = this.#findRecency(prefix, name);
+      if (recency !== 0) store.delete(recency);
+    });
+    const excessBytes = (): number => store.bytes - cacheCapacityBytes(context.data);
+    this.maintenance = {
+      get isPending() {
+        return excessBytes() > 0 && store.countOf(records.PROBATION, records.PROTECTED) > 0;
+      },
+      step: () => this.evict(Math.min(excessBytes(), EVICTION_STEP_BYTES)) > 0,
+    };
+  }
+
+  apply(prefix: Uint8Array, command: CacheCommand): void {
+    const result = this.#run(prefix, command);
+    if (!this.#context.wantsResult) return;
+    this.#result.length = 0;
+    CACHE_RESULT.write(this.#result, result);
+    this.#context.respond(true, this.#result);
+  }
+
+  onTimer(ref: RecordRef): void {
+    this.#entries.onTimer(ref, this.#context.wallMs);
+  }
+
+  /** Evicts entries until it has freed `bytes` or none is left, and returns what it has freed. Only while applying an entry. */
+  evict(bytes: number): number {
+    const store = this.#store;
+    const bytesBefore = store.bytes;
+    while (bytesBefore - store.bytes < bytes) {
+      const isProtectedFull = store.countOf(records.PROTECTED) > PROTECTED_FACTOR * store.countOf(records.PROBATION);
+      const recency = store.seek(isProtectedFull ? records.PROTECTED : records.PROBATION);
+      if (recency === 0) break;
+      const { prefix, name } = format.splitRecordKey(store.key(recency).slice());
+      store.delete(recency);
+      const ref = this.#entries.find(prefix, name);
+      if (ref !== 0) this.#entries.delete(prefix, ref);
+      this.evictions++;
+    }
+    return bytesBefore - store.bytes;
+  }
+
+  /** Returns undefined if the prefix has no records. */
+  usageOf(prefix: Uint8Array): CacheUsage | undefined {
+    const list = this.#entries.listOf(prefix);
+    if (list === format.NO_LIST) return undefined;
+    return {
+      entries: this.#store.countOf(list + records.VALUES),
+      bytes: this.#store.bytesOf(list + records.VALUES),
+      ...this.#statsOf(prefix),
+      usedBytes: this.#store.bytes,
+      maxBytes: cacheCapacityBytes(this.#context.data),
+      evictions: this.evictions,
+    };
+  }
+
+  #run(prefix: Uint8Array, command: CacheCommand): CacheResult {
+    if (command.kind === "placeholder") return DONE;
+    if (command.kind === "report") return this.#report(prefix, command);
+    if (command.kind === "deletePrefix") return this.#deletePrefix(prefix, command.key);
+    const { key } = command;
+    const ref = this.#entries.find(prefix, key);
+    switch (command.kind) {
+      case "set":
+        return this.#set(prefix, ref, command);
+      case "increment":
+        return this.#increment(prefix, ref, command);
+      case "claim":
+        return this.#claim(prefix, ref, key, command.claim);
+      case "delete": {
+        if (ref === 0 || (command.claim !== 0 && !this.#hasClaim(ref, command.claim))) return MISSED;
+        const hadValue = this.#isLive(ref, records.VALUES);
+        this.#entries.delete(prefix, ref);
+        return hadValue ? DONE : MISSED;
+      }
+      case "expire": {
+        if (!this.#isLive(ref, records.VALUES)) return MISSED;
+        const copy = this.#copy(ref);
+        if (copy === undefined) return AGAIN;
+        this.#write(prefix, key, ref, { ...copy, position: records.VALUES, deadline: this.#deadlineOf(command.ttlMs) });
+        return DONE;
+      }
+      case "take":
+        return this.#take(prefix, ref);
+    }
+  }
+
+  #set(prefix: Uint8Array, ref: RecordRef, command: SetCommand): CacheResult {
+    if (command.claim !== 0 && !this.#hasClaim(ref, command.claim)) return MISSED;
+    if (command.ifAbsent && this.#isLive(ref, records.VALUES)) return EXISTS;
+    const deadline = this.#deadlineOf(command.ttlMs);
+    const flags = CACHE_FORMATS.indexOf(command.format);
+    this.#write(prefix, command.key, ref, { position: records.VALUES, deadline, flags, body: command.value });
+    return this.#isCrowded(cacheCapacityBytes(this.#context.data)) ? DONE_CROWDED : DONE;
+  }
+
+  #increment(prefix: Uint8Array, ref: RecordRef, { key, by, ttlMs }: IncrementCommand): CacheResult {
+    const header = this.#isLive(ref, records.VALUES) ? this.#store.header(ref) : undefined;
+    const sum = (header === undefined ? 0 : parseInteger(this.#bodyOf(ref))) + by;
+    if (!Number.isSafeInteger(sum)) return INVALID;
+    const { rank: deadline = this.#deadlineOf(ttlMs), flags = CACHE_FORMATS.indexOf("json") } = header ?? {};
+    this.#write(prefix, key, ref, { position: records.VALUES, deadline, flags, body: mapKeyToBytes(String(sum)) });
+    return { outcome: "done", number: sum };
+  }
+
+  #claim(prefix: Uint8Array, ref: RecordRef, key: Uint8Array, renewed: number): CacheResult {
+    if (renewed !== 0 && !this.#hasClaim(ref, renewed)) return MISSED;
+    if (renewed === 0 && (this.#isLive(ref, records.VALUES) || this.#isLive(ref, records.CLAIMS))) return EXISTS;
+    const claim = renewed === 0 ? this.#store.sequence + 1 : renewed;
+    const entry = { position: records.CLAIMS, deadline: this.#deadlineOf(CACHE_CLAIM_MS), flags: 0, body: packNumbers(claim) };
+    return this.#write(prefix, key, ref, entry) ? { outcome: "done", number: claim } : MISSED;
+  }
+
+  /** Like a deletion, it ends a claim. */
+  #take(prefix: Uint8Array, ref: RecordRef): CacheResult {
+    if (!this.#isLive(ref, records.VALUES)) {
+      if (ref !== 0) this.#entries.delete(prefix, ref);
+      return MISSED;
+    }
+    const copy = this.#copy(ref);
+    if (copy === undefined) return AGAIN;
+    this.#entries.delete(prefix, ref);
+    const number = this.#store.sequence;
+    const entry = { ...copy, position: records.INTERNAL, deadline: this.#deadlineOf(TAKEN_MS) };
+    return this.#write(prefix, mapKeyToBytes(takenName(number)), 0, entry) ? { outcome: "done", number } : MISSED;
+  }
+
+  #deletePrefix(prefix: Uint8Array, keyPrefix: Uint8Array): CacheResult {
+    const store = this.#store;
+    const stem = format.recordKey(prefix, records.CACHE_ENTRIES.entryTag, keyPrefix).slice();
+    // Internal entries sort last.
+    const found = store.withPrefix(stem, stem, CACHE_DELETE_STEP_ENTRIES);
+    const refs = found.filter((ref) => isCacheKey(format.splitRecordKey(store.key(ref)).name));
+    const number = refs.filter((ref) => this.#isLive(ref, records.VALUES)).length;
+    for (const ref of refs) this.#entries.delete(prefix, ref);
+    return { outcome: refs.length === CACHE_DELETE_STEP_ENTRIES ? "again" : "done", number };
+  }
+
+  #report(prefix: Uint8Array, { hits, misses, keys }: ReportCommand): CacheResult {
+    const isCrowded = this.#isCrowded(cacheCapacityBytes(this.#context.data));
+    for (const { key } of keys) this.#protect(prefix, key, isCrowded);
+    const stats = this.#statsOf(prefix);
+    const body = packNumbers(stats.hits + hits, stats.misses + misses);
+    const entry = { position: records.INTERNAL, deadline: this.#deadlineOf(STATS_MS), flags: 0, body };
+    this.#write(prefix, records.STATS_NAME, this.#entries.find(prefix, records.STATS_NAME), entry);
+    this.#protect(prefix, records.STATS_NAME, false);
+    return DONE;
+  }
+
+  #statsOf(prefix: Uint8Array): Pick<CacheUsage, "hits" | "misses"> {
+    const ref = this.#entries.find(prefix, records.STATS_NAME);
+    if (ref === 0) return { hits: 0, misses: 0 };
+    const reader = new ByteReader().open(this.#bodyOf(ref));
+    return { hits: reader.f64(), misses: reader.f64() };
+  }
+
+  /**
+   * Replaces `ref`, unless that is 0, and first evicts at most as much as that adds, which bounds the work. An entry that would
+   * displace half of all others counts as evicted at once. Returns whether it was stored.
+   */
+  #write(prefix: Uint8Array, name: Uint8Array, ref: RecordRef, { position, deadline, flags, body }: NewEntry): boolean {
+    const store = this.#store;
+    const capacityBytes = cacheCapacityBytes(this.#context.data);
+    const bytes = 2 * format.recordBytes(prefix.length + 2 + name.length, format.HEADER_BYTES) + body.length;
+    if (bytes > capacityBytes / 2) {
+      if (ref !== 0) this.#entries.delete(prefix, ref);
+      this.evictions++;
+      return false;
+    }
+    const growthBytes = ref === 0 ? bytes : format.HEADER_BYTES + body.length - store.value(ref).length;
+    const freedBytes = this.evict(Math.min(growthBytes, store.bytes + growthBytes - capacityBytes));
+    const writer = this.#entries.begin(prefix, position, deadline, 0, flags);
+    writer.raw(body);
+    store.put(format.recordKey(prefix, records.CACHE_ENTRIES.entryTag, name), writer.written());
+    if (ref !== 0 && freedBytes === 0 && !this.#isCrowded(capacityBytes)) return true;
+    const recency = ref === 0 ? 0 : this.#findRecency(prefix, name);
+    this.#putRecency(prefix, name, recency === 0 ? records.PROBATION : store.header(recency).list);
+    return true;
+  }
+
+  /** While eviction is far off, the order within a list is not worth a write. */
+  #isCrowded(capacityBytes: number): boolean {
+    return this.#store.bytes > capacityBytes / 2;
+  }
+
+  #protect(prefix: Uint8Array, name: Uint8Array, isCrowded: boolean): void {
+    const recency = this.#findRecency(prefix, name);
+    if (recency === 0) return;
+    if (isCrowded || this.#store.header(recency).list !== records.PROTECTED) this.#putRecency(prefix, name, records.PROTECTED);
+  }
+
+  #findRecency(prefix: Uint8Array, name: Uint8Array): RecordRef {
+    return this.#store.find(format.recordKey(prefix, records.TAG_RECENCY, name));
+  }
+
+  #putRecency(prefix: Uint8Array, name: Uint8Array, list: number): void {
+    const header = { type: records.TYPE_RECENCY, flags: 0, extraBytes: 0, list, rank: 0, tiebreak: this.#store.sequence + 1 };
+    this.#store.put(format.recordKey(prefix, records.TAG_RECENCY, name), format.beginRecord(header).written());
+  }
+
+  /** Returns undefined once this entry of the log has copied so much that its short commands could exhaust the memory. */
+  #copy(ref: RecordRef): Pick<NewEntry, "flags" | "body"> | undefined {
+    const { index } = this.#context;
+    if (this.#copied.index !== index) this.#copied = { index, bytes: 0 };
+    if (this.#copied.bytes >= ENTRY_SUPERSEDED_BYTES_MAX) return undefined;
+    const body = this.#bodyOf(ref).slice();
+    this.#copied.bytes += body.length;
+    return { flags: this.#store.header(ref).flags, body };
+  }
+
+  #isLive(ref: RecordRef, position: number): boolean {
+    if (ref === 0) return false;
+    const { list, rank: deadline } = this.#store.header(ref);
+    return entryListOf(list) === position && deadline > this.#context.wallMs;
+  }
+
+  /** A claim that has expired still counts until it is removed, because the key has not been written since it was made. */
+  #hasClaim(ref: RecordRef, claim: number): boolean {
+    if (ref === 0 || entryListOf(this.#store.header(ref).list) !== records.CLAIMS) return false;
+    return new ByteReader().open(this.#bodyOf(ref)).f64() === claim;
+  }
+
+  #bodyOf(ref: RecordRef): Uint8Array {
+    return this.#store.value(ref).subarray(format.HEADER_BYTES);
+  }
+
+  #deadlineOf(ttlMs: number): number {
+    return ttlMs === 0 ? records.NO_DEADLINE : this.#context.wallMs + ttlMs;
+  }
+}
+
+/** Returns NaN unless the bytes are the canonical text of a safe integer. */
+function parseInteger(bytes: Uint8Array): number {
+  const text = bytes.length > INTEGER_BYTES_MAX ? "" : mapKey(bytes);
+  const number = Number(text);
+  return Number.isSafeInteger(number) && String(number) === text ? number : Number.NaN;
+}
+
+function packNumbers(...numbers: number[]): Uint8Array {
+  const writer = new ByteWriter(8 * numbers.length);
+  for (const number of numbers) writer.f64(number);
+  return writer.written();
+}

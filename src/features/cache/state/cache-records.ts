@@ -1,0 +1,69 @@
+/**
+ * The records of a cache, which are evictable (MvccStore.evictable). Like a session store, it has expiring entries on the
+ * cluster's wall clock (unversioned/expiring-entries.ts). By the tag in their key, they are:
+ *
+ *   o        the cache, without a body
+ *   i NAME   an entry. Its list says what it is:
+ *              a value      the bytes, whose format is in the flags
+ *              a claim      f64 claim, while a loader runs
+ *              internal     a taken value, or under STATS_NAME: f64 hits | f64 misses
+ *   r NAME   no body: that entry's position in the order of eviction. A read moves it, and so need not copy the value.
+ */
+import { classifyRecord, entryListOf, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
+import * as format from "../../../core/kv/unversioned/record-format.ts";
+import { CACHE_FORMATS, isCacheKey, type CacheFormat } from "../commands/cache-command.ts";
+import { CACHE_KEY_BYTES_MAX, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
+
+export const CACHE_ENTRIES: ExpiringKind = {
+  headTag: 0x6f,
+  headType: 32,
+  entryTag: 0x69,
+  entryType: 33,
+  timers: format.WALL_TIMERS,
+  lists: 3,
+};
+export const TAG_RECENCY = 0x72;
+export const TYPE_RECENCY = 34;
+
+/** A cache's lists, relative to the first. */
+export const VALUES = 0;
+export const CLAIMS = 1;
+export const INTERNAL = 2;
+
+/** The lists that all caches share, oldest first: the entries that have not been read since they were created, and the others. */
+export const PROBATION = 4;
+export const PROTECTED = 5;
+
+export const STATS_NAME: Uint8Array = Uint8Array.of(0xff);
+/** The deadline of an entry without a TTL. Replicated. */
+export const NO_DEADLINE = 8e15;
+
+/** What a read finds. */
+export interface CacheItem {
+  readonly format: CacheFormat | "claim";
+  readonly remainingMs: number;
+  readonly bytes: Uint8Array;
+}
+
+/** Returns undefined if the entry has expired. The bytes are a view of the record's value. */
+export function readCacheItem(header: format.RecordHeader, value: Uint8Array, nowMs: number): CacheItem | undefined {
+  const { list, flags, rank: deadline } = header;
+  if (deadline <= nowMs) return undefined;
+  return {
+    format: entryListOf(list) === CLAIMS ? "claim" : CACHE_FORMATS[flags]!,
+    remainingMs: deadline === NO_DEADLINE ? Number.POSITIVE_INFINITY : deadline - nowMs,
+    bytes: value.subarray(format.HEADER_BYTES),
+  };
+}
+
+/** Returns whether a snapshot's record belongs to a cache, and is valid. */
+export function isCacheRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
+  const { type, flags, extraBytes, list, rank } = format.headerOf(value);
+  const bodyBytes = value.length - format.HEADER_BYTES;
+  if (name.length > CACHE_KEY_BYTES_MAX || bodyBytes > CACHE_VALUE_BYTES_MAX) return false;
+  if (tag === TAG_RECENCY)
+    return type === TYPE_RECENCY && (list === PROBATION || list === PROTECTED) && rank === 0 && extraBytes + bodyBytes === 0;
+  const role = classifyRecord(CACHE_ENTRIES, tag, name, value);
+  if (role !== "entry") return role === "head";
+  return flags < CACHE_FORMATS.length && rank <= NO_DEADLINE && isCacheKey(name) === (entryListOf(list) !== INTERNAL);
+}
