@@ -21,6 +21,7 @@ export const ENTRY_POINTS = {
     fastify: "src/adapters/fastify.ts",
     "fastify-rate-limit": "src/features/rate-limits/adapters/fastify-rate-limit.ts",
     "fastify-session": "src/features/web-sessions/adapters/fastify-session.ts",
+    keyv: "src/features/cache/adapters/keyv.ts",
     nestjs: "src/adapters/nestjs.ts",
     "nestjs-throttler": "src/features/rate-limits/adapters/nestjs-throttler.ts",
     "node-cron": "src/features/tasks/adapters/node-cron.ts",

@@ -53,6 +53,7 @@ outbox      npm
 old-drivers npm
 bullmq      npm
 shutdown    npm
+keyv        npm
 nextjs      npm
 tinyproxy   apt-get
 dnsmasq     apt-get
@@ -163,6 +164,13 @@ install_bullmq() {
   npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
     @nestjs/bullmq@12.0.0 @bull-board/api@9.10.1 @bull-board/express@9.10.1 @bull-board/ui@9.10.1
   provide "BULLMQ_LIBRARIES=$PWD"
+}
+
+# Both versions of Keyv, its test suite, and what builds on it. The benchmark compares with @keyv/redis.
+install_keyv() {
+  npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
+    keyv@5.6.0 keyv6@npm:keyv@6.2.0 @keyv/test-suite@2.1.2 @keyv/redis@5.1.6 cache-manager@7.2.9 @nestjs/cache-manager@12.0.5
+  provide "KEYV_LIBRARIES=$PWD"
 }
 
 # Libraries that install signal handlers.

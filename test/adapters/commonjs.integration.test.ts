@@ -16,6 +16,7 @@ test("the CommonJS builds of the adapters load their libraries and have the same
     "fastify",
     "fastify-rate-limit",
     "fastify-session",
+    "keyv",
     "nestjs",
     "nestjs-throttler",
     "node-cron",

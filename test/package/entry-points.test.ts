@@ -45,6 +45,7 @@ test("the package has exactly these entry points", () => {
     "./fastify",
     "./fastify-rate-limit",
     "./fastify-session",
+    "./keyv",
     "./nestjs",
     "./nestjs-throttler",
     "./node-cron",
