@@ -1,5 +1,6 @@
 /** The CLI commands of each feature. Within a section of the help, they appear in this order. */
 import type { FeatureCli } from "../cli/command.ts";
+import { cachesCli } from "./cache/cli/feature.ts";
 import { channelsCli } from "./channels/cli/feature.ts";
 import { distributionsCli } from "./distributions/cli/feature.ts";
 import { locksCli } from "./locks/cli/feature.ts";
@@ -17,5 +18,6 @@ export const FEATURE_CLIS: readonly FeatureCli[] = [
   queuesCli,
   rateLimitsCli,
   webSessionsCli,
+  cachesCli,
   channelsCli,
 ];

@@ -1,5 +1,6 @@
 /** The features that add calls to the dashboard. features/ui.tsx lists their parts of the page. */
 import type { AnyDashboardFeature } from "../dashboard/calls/handler.ts";
+import { CACHE_DASHBOARD, type CacheReads, type CacheWrites } from "./cache/dashboard/feature.ts";
 import { LOCK_DASHBOARD, type LockReads, type LockWrites } from "./locks/dashboard/feature.ts";
 import { QUEUE_DASHBOARD } from "./queues/dashboard/feature.ts";
 import type { QueueReads, QueueWrites } from "./queues/dashboard/protocol.ts";
@@ -14,8 +15,9 @@ export const DASHBOARD_FEATURES: readonly AnyDashboardFeature[] = [
   QUEUE_DASHBOARD,
   RATE_LIMIT_DASHBOARD,
   WEB_SESSION_DASHBOARD,
+  CACHE_DASHBOARD,
   UNDO_DASHBOARD,
 ];
 
-export type FeatureReads = LockReads & TaskReads & QueueReads & RateLimitReads & WebSessionReads & UndoReads;
-export type FeatureWrites = LockWrites & TaskWrites & QueueWrites & UndoWrites;
+export type FeatureReads = LockReads & TaskReads & QueueReads & RateLimitReads & WebSessionReads & CacheReads & UndoReads;
+export type FeatureWrites = LockWrites & TaskWrites & QueueWrites & CacheWrites & UndoWrites;

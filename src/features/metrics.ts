@@ -2,6 +2,7 @@
 import { Lister } from "../client/listings/lister.ts";
 import type { Scope } from "../client/scope/scope.ts";
 import type { FeatureMetric } from "../engine/metrics/scrape.ts";
+import { cacheMetrics } from "./cache/metrics.ts";
 import { distributionMetrics } from "./distributions/metrics.ts";
 import { lockMetrics, localLockMetrics } from "./locks/metrics.ts";
 import { queueMetrics, localQueueMetrics } from "./queues/metrics.ts";
@@ -19,6 +20,7 @@ export function scrapeFeatures(scope: Scope): readonly (FeatureMetric[] | Promis
     queueMetrics(lister),
     rateLimitMetrics(lister),
     webSessionMetrics(lister),
+    cacheMetrics(lister),
     localQueueMetrics(lister),
     localLockMetrics(lister),
     distributionMetrics(lister),

@@ -86,6 +86,7 @@ const READS: ParamsOf<DashboardReads> = {
   rateLimiters: {},
   heaviestKeys: QUEUE,
   sessionStores: {},
+  caches: {},
 };
 const WRITES: ParamsOf<DashboardWrites> = {
   put: { key: "z/new", value: "", modRevision: 0 },
@@ -98,6 +99,7 @@ const WRITES: ParamsOf<DashboardWrites> = {
   runSchedule: { name: "z/job" },
   pauseSchedule: { name: "z/job", isPaused: true },
   pauseQueue: { ...QUEUE, isPaused: true },
+  clearCache: QUEUE,
   pauseGroup: { ...QUEUE, group: "a", forMs: 1 },
   setLimits: { ...QUEUE, group: "a", concurrency: 1, max: 1, windowMs: 1 },
   runJobSchedule: { ...QUEUE, schedule: "a" },
@@ -118,6 +120,7 @@ test("no call reveals or changes what its user may not access", async (context) 
   await engine.namespace("z/").queue("mail").upsertSchedule("secret", "0 0 29 2 *", 1);
   for (const name of ["mail", "secret"]) {
     await engine.namespace("z/").rateLimiter(name, { max: 1, windowMs: 600_000 }).consume("secret");
+    await engine.namespace("z/").cache(name).set("secret", "secret");
     await new Promise((resolve) =>
       createExpressSessionStore(engine.namespace("z/"), { name }).set("secret", {} as never, resolve),
     );
@@ -137,7 +140,7 @@ test("no call reveals or changes what its user may not access", async (context) 
   assert.equal(
     await findLeaks(root),
     "children search get history changes summarize export previewRevert locks leases " +
-      "schedules queues jobs job previewJobs groups jobSchedules rateLimiters sessionStores",
+      "schedules queues jobs job previewJobs groups jobSchedules rateLimiters sessionStores caches",
   );
   assert.equal(await findLeaks(ann), "");
   for (const [name, params] of Object.entries(READS))

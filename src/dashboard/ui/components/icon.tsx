@@ -12,6 +12,7 @@ const PATHS = {
   calendar: "M3 5h14v12H3zM3 9h14M7 3v3M13 3v3",
   queue: "M3 5h14M3 10h14M3 15h8",
   gauge: "M4 15.5a7.5 7.5 0 1 1 12 0M10 11.5l3-4",
+  bolt: "M11 2.5L4.5 11H10l-1 6.5L15.5 9H10z",
   clock: `${circle(10, 10, 7.2)}M10 6v4l3 2`,
   search: `${circle(9, 9, 5.5)}M13 13l4 4`,
   chevron: "M8 5.5l4.5 4.5L8 14.5",

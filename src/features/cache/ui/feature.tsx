@@ -1,0 +1,88 @@
+/** The size and the hit rate of each cache. */
+import { Dialog, DialogButton } from "../../../dashboard/ui/components/controls.tsx";
+import { Card, Empty, Header, Loaded, Meter, Num, Table } from "../../../dashboard/ui/components/layout.tsx";
+import type { UiFeature } from "../../../dashboard/ui/components/slot.tsx";
+import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
+import { formatBytes, formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
+import { POLL_MS } from "../../../dashboard/ui/limits.ts";
+import { call } from "../../../dashboard/ui/state/api.ts";
+import { useCall } from "../../../dashboard/ui/state/query.ts";
+import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
+import { CACHES_PREFIX } from "../limits.ts";
+
+const COLUMNS = ["Name", "#Hit rate", "#Hits", "#Misses", "#Entries", "#Size", ""];
+const EXAMPLE = 'await engine.cache("users").getOrLoad(id, () => findUser(id))';
+
+export const CACHE_UI: UiFeature = {
+  screen: { id: "caches", title: "Caches", icon: "bolt", shortcut: "a", Screen: CachesScreen },
+};
+
+function CachesScreen() {
+  const { writable } = useSession();
+  const empty = (
+    <Empty icon="bolt" title="No caches" example={EXAMPLE}>
+      A cache appears here while it has entries, and for an hour after its last read.
+    </Empty>
+  );
+  return (
+    <>
+      <Header title="Caches" about="How often each cache has had what all replicas asked for" />
+      <Loaded query={useCall("caches", {}, POLL_MS)}>
+        {({ caches, cursor }) => (
+          <>
+            <Card title="Hit rates">
+              <Table label="Caches" columns={COLUMNS} empty={empty} more={cursor && "The CLI lists more."}>
+                {caches.map(({ name, namespace, entries, bytes, hits, misses }) => (
+                  <tr key={`${namespace} ${name}`}>
+                    <th scope="row">
+                      <code>{name}</code>
+                      {namespace && <small>in {namespace}</small>}
+                    </th>
+                    <Num label="Hit rate">{hits + misses > 0 && `${((100 * hits) / (hits + misses)).toFixed(1)}%`}</Num>
+                    <Num label="Hits">{formatCount(hits)}</Num>
+                    <Num label="Misses">{formatCount(misses)}</Num>
+                    <Num label="Entries">{formatCount(entries)}</Num>
+                    <Num label="Size">{formatBytes(bytes)}</Num>
+                    <td class="actions">
+                      {coversPrefix(writable, textToKey(`${namespace}${CACHES_PREFIX}${name}/`)) && (
+                        <DialogButton opens={<ClearDialog name={name} namespace={namespace} />}>Clear</DialogButton>
+                      )}
+                    </td>
+                  </tr>
+                ))}
+              </Table>
+            </Card>
+            {caches[0] && <SpaceCard {...caches[0]} />}
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+function SpaceCard({ usedBytes, maxBytes, evictions }: Record<"usedBytes" | "maxBytes" | "evictions", number>) {
+  return (
+    <Card title="Space">
+      <Table label="Space of all caches" columns={["Used", "#Capacity", "#Evicted since this member started"]}>
+        {[
+          <tr>
+            <td class="nowrap">
+              <Meter fraction={usedBytes / Math.max(1, maxBytes)} /> {formatBytes(usedBytes)}
+            </td>
+            <Num label="Capacity">{formatBytes(maxBytes)}</Num>
+            <Num label="Evicted">{formatCount(evictions)}</Num>
+          </tr>,
+        ]}
+      </Table>
+    </Card>
+  );
+}
+
+function ClearDialog(cache: { name: string; namespace: string }) {
+  const clear = () => call("clearCache", cache).then(({ deleted }) => `Deleted ${plural(deleted, "key")}`);
+  return (
+    <Dialog title={`Clear ${cache.name}?`} confirm="Clear" isDestructive action={clear}>
+      <p>All replicas then load its entries again, which can overload their source.</p>
+    </Dialog>
+  );
+}
