@@ -19,7 +19,7 @@ export default {
     "bench/page/main.ts",
     "bench/{main,sequential-writes}.ts",
     "bench/{discovery-member,floor-member,lock-member,member}.ts",
-    "bench/{bullmq-member,outbox-member,session-member,redis-contender}.ts",
+    "bench/{bullmq-member,cache-member,outbox-member,session-member,redis-contender}.ts",
     "bench/fixed-cost-process.ts",
     "bench/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",

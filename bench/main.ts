@@ -55,6 +55,7 @@ import { compareDistantJoin, compareDistantMember, compareFailover, compareThinL
 import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./protocol.ts";
 import { measureOutbox } from "./outbox.ts";
 import { measureBullMq } from "./bullmq.ts";
+import { measureCache, measureCacheFlood } from "./cache.ts";
 
 const { values: flags } = parseArgs({
   options: {
@@ -534,6 +535,8 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   groups: () => measureJobGroups(context),
   sustained: () => measureSustainedLoad(context),
   sessions: () => measureSessions(context),
+  cache: () => measureCache(context),
+  cacheflood: () => measureCacheFlood(context),
   store: compareStores,
   keys: measureManyKeys,
   increment: () => measureIncrements(context),
@@ -570,7 +573,8 @@ async function main(): Promise<number> {
     ...availability(context, flags.against?.[0]),
     ...fixedCosts(context, flags.against ?? []),
   };
-  const names = flags.only?.split(",") ?? Object.keys(parts);
+  // The flood alone takes over half an hour.
+  const names = flags.only?.split(",") ?? Object.keys(parts).filter((name) => name !== "cacheflood");
   const unknown = names.filter((name) => parts[name] === undefined);
   if (unknown.length > 0) {
     process.stderr.write(`unknown benchmark: ${unknown.join(", ")}; available: ${Object.keys(parts).join(", ")}\n`);

@@ -2,15 +2,12 @@
  * Compares one caller on a follower of three replicas with one caller of a Redis that syncs once a second, over the links and
  * disks of a cloud. Both sides get the same delays (delays.c).
  */
-import { spawnSync } from "node:child_process";
-import { mkdtempSync, writeFileSync } from "node:fs";
-import path from "node:path";
-import { repoPath } from "../../test/support/paths.ts";
 import { ProcessCluster } from "../../test/support/process-cluster.ts";
 import type { BenchContext } from "../interruptions.ts";
 import { redisVersion, startRedis } from "../redis.ts";
 import { median, round, summarize } from "../report.ts";
 import type { CallKind, CallsCommand, CallSide } from "./calls-member.ts";
+import { buildDelays } from "./delays.ts";
 
 interface Setting {
   readonly name: string;
@@ -28,13 +25,10 @@ const SETTINGS: readonly Setting[] = [
 const SIDES: readonly CallSide[] = ["d-engine", "Redis"];
 
 export async function measureReplicaCalls({ directoryPrefix, quick, print, goals, series }: BenchContext): Promise<void> {
-  const directory = mkdtempSync(directoryPrefix);
-  const [library, delays] = [path.join(directory, "delays.so"), path.join(directory, "delays")];
-  const flags = ["-O2", "-shared", "-fPIC", "-pthread", "-o", library, repoPath("bench/replicas/delays.c")];
-  if (process.platform !== "linux" || redisVersion() === undefined || spawnSync("cc", flags, { stdio: "inherit" }).status !== 0)
+  const delays = buildDelays(directoryPrefix);
+  if (delays === undefined || redisVersion() === undefined)
     return print("\nThe benchmark of a follower's calls needs Linux, Redis and a C compiler; skipping it");
-  writeFileSync(delays, new Uint32Array(2));
-  const env = { LD_PRELOAD: library, DELAYS_FILE: delays };
+  const { env } = delays;
   const redis = await startRedis(directoryPrefix, "everysec", env);
   const cluster = await ProcessCluster.create<CallsCommand>({
     program: new URL("calls-member.js", import.meta.url),
@@ -50,7 +44,7 @@ export async function measureReplicaCalls({ directoryPrefix, quick, print, goals
       for (const side of SIDES) await follower.request({ kind, side, maxMs: 20_000, maxCalls: quick ? 1_000 : 4_000 });
     print("\nOne caller on a follower of three replicas, beside Redis with everysec");
     for (const { name, roundTripMs, syncMs, required } of SETTINGS) {
-      writeFileSync(delays, Uint32Array.of(1_000 * roundTripMs, 1_000 * syncMs), { flag: "r+" });
+      delays.set({ roundTripMs, syncMs });
       for (const kind of Object.keys(required) as CallKind[]) {
         const rates = { "d-engine": [] as number[], Redis: [] as number[] };
         for (let turn = -1; turn < (quick || name === "slow" ? 3 : 7); turn++)
