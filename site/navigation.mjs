@@ -14,7 +14,7 @@ const SECTIONS = [
       "guides/keys",
       "guides/watches",
       "guides/channels",
-      ["guides/local-caches", "Local caches"],
+      ["guides/cache", "Cache"],
       "guides/locks",
       "guides/tasks",
       "queues",

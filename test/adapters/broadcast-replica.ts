@@ -1,5 +1,5 @@
 /**
- * A replica of a chat application, with Socket.IO and the cache of docs/guides/local-caches.md. Its database is a file.
+ * A replica of a chat application, with Socket.IO and a local cache that a channel invalidates. Its database is a file.
  *
  *   node broadcast-replica.js OPTIONS        the options of Engine.open, as JSON
  */

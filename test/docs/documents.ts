@@ -80,7 +80,6 @@ const LINKED_PACKAGES: readonly string[] = [
   "postgres",
   "rate-limiter-flexible",
   "socket.io",
-  "lru-cache",
   "drizzle-orm",
   "kysely",
 ];
