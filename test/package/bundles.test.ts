@@ -59,7 +59,7 @@ test("an adapter is only in its own entry point, and loads no engine", () => {
     (name) => /adapters[\\/]([\w-]+)\.ts$/.exec(name)?.[1] ?? [],
   );
   const entryPoints = files.filter((file) => adapters.some((name) => new RegExp(`[\\\\/]${name}\\.c?js$`).test(file)));
-  assert.equal(entryPoints.length, 18);
+  assert.equal(entryPoints.length, 20);
   const loadedBy = (file: string): ReadonlySet<string> => {
     const loaded = new Set([file]);
     for (const each of loaded)
