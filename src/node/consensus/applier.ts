@@ -21,6 +21,8 @@ import type { NodeContext } from "../context/node-context.ts";
 const APPLY_SLICE_RECORDS = 1_000;
 /** Approximate time spent applying entries per iteration, short enough that heartbeats are never late. */
 const APPLY_ITERATION_MS_MAX = 5;
+/** After a local entry that wrote this many records, its results are posted first, so that its caller can go on. */
+const EARLY_RESULTS_RECORDS = 50;
 /** Maximum size of the committed entries that the applier fetches at once, from memory or from disk. */
 const APPLY_READ_BYTES_MAX = 4 << 20;
 const NO_ENTRIES: readonly Entry[] = [];
@@ -79,6 +81,7 @@ export class Applier implements PolledComponent {
   #current: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined } | undefined;
   /** The total size of the unversioned records that were superseded before that entry. */
   #supersededBefore = 0;
+  #sequenceBefore = 0;
   #term = 0;
   /** Whether the state has been notified that it has caught up. */
   #isCaughtUp = false;
@@ -159,7 +162,10 @@ export class Applier implements PolledComponent {
           if (clock.now() >= deadline) return true;
           continue;
         }
+        const records = (this.#state.kv?.unversioned.sequence ?? 0) - this.#sequenceBefore;
+        const isUrgent = this.#current.awaitedBatch !== undefined && records >= EARLY_RESULTS_RECORDS;
         this.#finish(raft, this.#current);
+        if (isUrgent && this.#state.appliedIndex < raft.commitIndex) return true;
       }
       const next = this.#state.appliedIndex + 1;
       if (next > raft.commitIndex) {
@@ -191,6 +197,7 @@ export class Applier implements PolledComponent {
     const { index, term } = entry;
     const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
     this.#supersededBefore = this.#state.kv?.supersededBytes ?? 0;
+    this.#sequenceBefore = this.#state.kv?.unversioned.sequence ?? 0;
     this.#state.begin(stateEntry, call, call === undefined ? undefined : proposals.getDelivery(header!));
     this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };
   }
