@@ -18,7 +18,7 @@ import { toJobJson, toText, type NextJob } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
 import { JobPrefetcher } from "./job-prefetcher.ts";
 import { listJobsInState } from "./job-ranges.ts";
-import { processClock, type QueueClient } from "./queue-client.ts";
+import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
 import { WorkerLease } from "./worker-lease.ts";
 
 /** The token with which BullMQ skips the check of a lock. */
@@ -198,8 +198,12 @@ export class JobPuller {
   async requeueStalled(): Promise<string[]> {
     const queue = this.#queue;
     try {
-      for (const { id, isLocked } of await listJobsInState(queue, "active", 0, Number.POSITIVE_INFINITY))
-        if (!isLocked && (await queue.send({ kind: "stall", id: toIdBytes(id) })).status === "done") this.#stalled.push(id);
+      const expired = (await listJobsInState(queue, "active", 0, Number.POSITIVE_INFINITY)).filter(({ isLocked }) => !isLocked);
+      await changeEach(expired, async ({ id }) => {
+        const isStalled = (await queue.send({ kind: "stall", id: toIdBytes(id) })).status === "done";
+        if (isStalled) this.#stalled.push(id);
+        return isStalled;
+      });
     } catch (error) {
       if (!isOutage(error) && !queue.context.scope.isClosed) throw error;
     }

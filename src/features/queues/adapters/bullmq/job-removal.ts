@@ -7,7 +7,7 @@ import { listDependencies } from "./job-dependencies.ts";
 import { toIdBytes } from "./job-keys.ts";
 import { countRanges, listJobsInState, toListMask, rangesOf, stateOf, type ListedJob } from "./job-ranges.ts";
 import { isCurrentIteration } from "./job-schedulers.ts";
-import { BULK_COMMANDS_MAX, processClock, type QueueClient } from "./queue-client.ts";
+import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
 
 const ALL_LISTS = 0xffff_ffff;
 
@@ -18,17 +18,6 @@ interface Descendant {
 
 async function discard(queue: QueueClient, id: string, lists: number, mode: Discard["mode"]): Promise<boolean> {
   return (await queue.send({ kind: "discard", id: toIdBytes(id), lists, mode })).status === "done";
-}
-
-/** Calls `change` for a page at a time, and returns the items for which it resolves with true. */
-async function changeEach<T>(items: readonly T[], change: (item: T) => Promise<boolean>): Promise<T[]> {
-  const changed: T[] = [];
-  for (let start = 0; start < items.length; start += BULK_COMMANDS_MAX) {
-    const page = items.slice(start, start + BULK_COMMANDS_MAX);
-    const results = await Promise.all(page.map(change));
-    changed.push(...page.filter((_, at) => results[at]));
-  }
-  return changed;
 }
 
 /** Lists parents before their children, and skips the subtrees that `isIncluded` rejects. */

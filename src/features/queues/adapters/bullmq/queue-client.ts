@@ -27,6 +27,17 @@ export const BULK_COMMANDS_MAX = 1_000;
 export const processClock: Clock = createNodeClock();
 const warnings = new LogRateLimiter();
 
+/** Calls `change` for a page at a time, and returns the items for which it resolves with true. */
+export async function changeEach<T>(items: readonly T[], change: (item: T) => Promise<boolean>): Promise<T[]> {
+  const changed: T[] = [];
+  for (let start = 0; start < items.length; start += BULK_COMMANDS_MAX) {
+    const page = items.slice(start, start + BULK_COMMANDS_MAX);
+    const results = await Promise.all(page.map(change));
+    changed.push(...page.filter((_, at) => results[at]));
+  }
+  return changed;
+}
+
 export class QueueClient {
   /** As the caller sees it. A test cluster wraps that one, and advances its time while one of its calls is pending. */
   readonly client: Client;
