@@ -205,7 +205,13 @@ test("a worker fills its slots with a few commits, and returns in order what it 
   let finish = (): void => {};
   const finished = new Promise<void>((resolve) => (finish = resolve));
   const started: string[] = [];
-  const worker = bullmq.worker(async ({ id }) => void (started.push(id!), await finished), { concurrency: 100, autorun: false });
+  const worker = bullmq.worker(
+    ({ id }) => {
+      started.push(id!);
+      return finished;
+    },
+    { concurrency: 100, autorun: false },
+  );
   fixture.own({ close: finish });
   await worker.waitUntilReady();
   const appliedIndex = async (): Promise<number> => (await engine.maintenance.status()).appliedIndex;

@@ -17,7 +17,10 @@ const REJECTION = { code: "INCOMPATIBLE", message: /earlier development build.*e
 
 /** A build whose only feature level is 1. It has no worker files, so it runs inline. */
 const levelOne = await buildEdited(
-  [{ file: "core/feature-levels.ts", find: "FEATURE_LEVEL_MIN = 2", replace: "FEATURE_LEVEL_MIN = 1" }],
+  [
+    { file: "core/feature-levels.ts", find: "FEATURE_LEVEL_MIN = 2", replace: "FEATURE_LEVEL_MIN = 1" },
+    { file: "core/feature-levels.ts", find: "FEATURE_LEVEL_MIN + FEATURE_LEVELS.length - 1", replace: "1" },
+  ],
   "src/index.ts",
 );
 after(levelOne.close);

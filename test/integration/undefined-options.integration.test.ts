@@ -50,6 +50,11 @@ import {
   type RecurrenceOptions,
   type RateLimiterOptions,
   type TokenBucketOptions,
+  type CacheListOptions,
+  type CacheLoadOptions,
+  type CacheOptions,
+  type CacheSetOptions,
+  type CacheWriteOptions,
   type ChannelOptions,
   type SubscribeOptions,
   type HoldOptions,
@@ -75,6 +80,7 @@ import { dashboard, type DashboardOptions } from "d-engine/dashboard";
 import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express-rate-limit";
 import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "d-engine/express-session";
 import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
+import { createKeyvStore, type KeyvStoreOptions } from "d-engine/keyv";
 import { D_ENGINE, DEngineModule, type DEngineModuleOptions } from "d-engine/nestjs";
 import { createPostgresStore, openOutbox, type OutboxOptions, type PostgresStoreOptions } from "d-engine/postgres";
 import { createAdapter, createEmitter, type SocketIoAdapterOptions, type SocketIoEmitterOptions } from "d-engine/socket.io";
@@ -302,6 +308,13 @@ test("an engine and its calls ignore undefined options", async () => {
   const subscribe: Undefined<SubscribeOptions> = { prefix: undefined, signal: undefined };
   await engine.channel("c", channel).subscribe(subscribe).ready(call);
   await engine.channel("c", channel).publish(1, call);
+  const cache = engine.cache("c", { ttlMs: undefined } satisfies Undefined<CacheOptions>);
+  const cacheWrite: Undefined<CacheWriteOptions> = { ...call, ttlMs: undefined };
+  await cache.set("a", 1, { ...cacheWrite, ifAbsent: undefined } satisfies Undefined<CacheSetOptions>);
+  await cache.increment("a", undefined, cacheWrite);
+  await cache.getOrLoad("b", { ...cacheWrite, maxLoadMs: undefined } satisfies Undefined<CacheLoadOptions>, () => 1);
+  await cache.list({ ...call, limit: undefined, cursor: undefined, prefix: undefined } satisfies Undefined<CacheListOptions>);
+  await createKeyvStore(engine, { name: undefined, timeoutMs: undefined } satisfies Undefined<KeyvStoreOptions>).get("a");
   const adapter: Undefined<SocketIoAdapterOptions> = { name: undefined, onGap: undefined, onError: undefined };
   createAdapter(engine, adapter);
   const emitter: Undefined<SocketIoEmitterOptions> = { name: undefined, onError: undefined };

@@ -57,8 +57,8 @@ export interface ExtendedJob extends NewJob {
 }
 
 /**
- * How a pulled job's run ends. "retry" and "backOff" use an attempt, and "delay" and "release" do not. "unclaim" releases a job that has not
- * started. A position is its encoding.
+ * How a pulled job's run ends. "retry" and "backOff" use an attempt, and "delay" and "release" do not.
+ * "unclaim" releases a job that has not started. A position is its encoding.
  */
 const RUN_ENDINGS = ["complete", "fail", "retry", "backOff", "delay", "release", "waitForChildren", "unclaim"] as const;
 
