@@ -84,24 +84,27 @@ export class ChannelSubscription<T> implements Subscription<T> {
     return closingIterator(this.#events(), () => this.close());
   }
 
-  async *#events(): AsyncGenerator<ChannelEvent<T>, void> {
+  /** Each round is a generator of its own. A suspended one keeps its last batch, which may be large. */
+  async *#round(): AsyncGenerator<ChannelEvent<T>, void> {
     const { codec, nameOffset } = this.#spec;
+    for (const batch of await this.#receive()) {
+      this.#end.throwIfCancelled();
+      if (batch.length === 0) yield { kind: "gap" };
+      const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
+      let at = fieldEnd(bytes, 0);
+      const channel = bytes.toString("utf8", 4 + nameOffset, at);
+      while (at < bytes.length && !this.#end.isCancelled()) {
+        const start = at + 4;
+        at = fieldEnd(bytes, at);
+        yield codec.decode(channel, bytes, start, at);
+      }
+    }
+  }
+
+  async *#events(): AsyncGenerator<ChannelEvent<T>, void> {
     try {
       await this.#ready;
-      for (;;) {
-        for (const batch of await this.#receive()) {
-          this.#end.throwIfCancelled();
-          if (batch.length === 0) yield { kind: "gap" };
-          const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
-          let at = fieldEnd(bytes, 0);
-          const channel = bytes.toString("utf8", 4 + nameOffset, at);
-          while (at < bytes.length && !this.#end.isCancelled()) {
-            const start = at + 4;
-            at = fieldEnd(bytes, at);
-            yield codec.decode(channel, bytes, start, at);
-          }
-        }
-      }
+      for (;;) yield* this.#round();
     } catch (error) {
       if (!this.#isClosed) throw error;
     }
