@@ -62,7 +62,8 @@ export interface Cache<T = unknown> {
   /**
    * Resolves with the cached value, or else with that of `load`, which runs on one replica at a time. If that replica dies or is
    * cut off for four seconds, another takes over. The result is stored unless it is undefined, or the key has been written or
-   * deleted since the load began. Rejects with what `load` throws.
+   * deleted since the load began. Every caller gets it as stored, so a Date becomes a string. Rejects with what `load` throws,
+   * and like set().
    */
   getOrLoad<Loaded extends T | undefined>(key: string, load: CacheLoader<Loaded>): Promise<T | Loaded>;
   getOrLoad<Loaded extends T | undefined>(key: string, options: CacheLoadOptions, load: CacheLoader<Loaded>): Promise<T | Loaded>;

@@ -77,3 +77,41 @@ test("a loader that fails, hangs or finds nothing stores nothing, and holds up n
   assert.equal(await cache.getOrLoad("a", never), "slow");
   assert.ok(Number(cluster.clock.now()) - Number(startedAt) < CACHE_CLAIM_MS);
 });
+
+test("a replica whose loads keep finding nothing lets the others have their turn", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const busy = await cluster.leader();
+  const other = cluster.engines.find(({ name }) => name !== busy.name)!;
+  const findNothing = (): Promise<undefined> => cluster.clock.sleep(500).then(() => undefined);
+  const calls: Promise<unknown>[] = [];
+  let hasLoaded = false;
+  for (let step = 0; step < 25; step++) {
+    calls.push(busy.cache("c").getOrLoad("gone", findNothing));
+    if (step === 5) calls.push(other.cache("c").getOrLoad("gone", () => void (hasLoaded = true)));
+    await cluster.clock.advance(200);
+  }
+  assert.ok(hasLoaded);
+  await Promise.all(calls);
+});
+
+test("a caller that has waited for longer than it would load, loads without storing", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1 });
+  const slow = cluster
+    .engine("n1")
+    .cache("c")
+    .getOrLoad("a", () => cluster.clock.sleep(20_000).then(() => "slow"));
+  const cache = (await cluster.connect()).cache("c");
+  await cluster.clock.advance(100);
+  assert.deepEqual([await cache.getOrLoad("a", { maxLoadMs: 100 }, () => "own"), await cache.get("a")], ["own", undefined]);
+  assert.deepEqual([await slow, await cache.get("a")], ["slow", "slow"]);
+});
+
+test("closing a view does not fail the load that it shares with another", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1 });
+  const views = [1, 2].map(() => cluster.engine("n1").namespace("tenant/"));
+  const [first, second] = views.map((view) => view.cache("c").getOrLoad("a", () => cluster.clock.sleep(100).then(() => 1)));
+  first!.catch(() => {});
+  await cluster.clock.advance(50);
+  await views[0]!.close();
+  assert.equal(await second, 1);
+});

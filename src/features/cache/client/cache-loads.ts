@@ -62,19 +62,22 @@ export class CacheLoads {
   async load(load: Load): Promise<Loaded> {
     const call = ++lastCall;
     const id = `${this.#prefix}\0${load.name}`;
-    for (;;) {
-      const flight = this.#flights.get(id) ?? this.#start(id, load);
-      await flight.loaded.catch(() => {});
+    for (let delayMs = 0; ;) {
+      const flight = this.#flights.get(id) ?? this.#start(id, load, delayMs);
+      const loaded = await flight.loaded.catch(() => undefined);
       if (call <= flight.coversCall) return await flight.loaded;
+      // After a load that stored nothing, other clients must get a turn, however busy this one is.
+      if (loaded === undefined) delayMs = 2 * POLL_MS.max;
     }
   }
 
-  #start(id: string, load: Load): Flight {
+  #start(id: string, load: Load, delayMs: number): Flight {
     const ended = new Cancellation();
-    this.#scope.registerWait(ended, undefined);
+    this.#scope.root.registerWait(ended, undefined);
     const cover = (): void => void (flight.coversCall = lastCall);
     // Deferred, so that `flight` exists.
-    const loaded = Promise.resolve().then(() => this.#fly(load, ended, cover));
+    const started = delayMs === 0 ? Promise.resolve() : ended.sleep(this.#scope.host.clock, delayMs);
+    const loaded = started.then(() => this.#fly(load, ended, cover));
     const flight: Flight = {
       coversCall: lastCall,
       loaded: loaded.finally(() => {
@@ -89,6 +92,7 @@ export class CacheLoads {
   async #fly(load: Load, ended: Cancellation, cover: () => void): Promise<Loaded> {
     const { clock } = this.#scope.host;
     const key = mapKeyToBytes(load.name);
+    const waitsUntil = clock.now() + load.maxLoadMs + CACHE_CLAIM_MS;
     for (let delayMs = 0; ;) {
       ended.throwIfCancelled();
       cover();
@@ -99,6 +103,7 @@ export class CacheLoads {
         // Without space for a claim, there is none for the value either.
         if (outcome !== "exists") return await this.#loadWithClaim(load, number, ended, cover);
       }
+      if (clock.now() >= waitsUntil) return await this.#loadWithClaim(load, 0, ended, cover);
       delayMs = nextBackoff(delayMs, POLL_MS.min, POLL_MS.max);
       await ended.sleep(clock, delayMs);
     }

@@ -129,3 +129,9 @@ test("writes that must first confirm the cluster's feature level keep their own 
   await Promise.all([cache.set("a", "first"), cache.set("b", "other")]);
   assert.deepEqual(await cache.getMany(["a", "b"]), ["first", "other"]);
 });
+
+test("a lookup of names ignores the fields of a listing, whatever they hold", async (context) => {
+  const engine = (await openCluster(context, { nodes: 1 })).engine("n1");
+  const query = { kind: "cache", names: [], limit: { valueOf: 0, toString: 0 } };
+  assert.deepEqual([...(await scopeOf(engine).internalCalls.lookUp(Buffer.from("c/"), query))], [0]);
+});

@@ -52,7 +52,7 @@ export function lookUpCache(data: MvccStore, prefix: Uint8Array, query: CacheLoo
     count++;
   }
   const result = writer.written().slice();
-  result[0] = Number(count < names.length || ("limit" in query && count >= query.limit));
+  result[0] = Number(count < names.length || (!("names" in query) && count >= query.limit));
   return result;
 }
 
