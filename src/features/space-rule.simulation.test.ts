@@ -4,6 +4,7 @@ import { test } from "node:test";
 import type { Client } from "../client/client.ts";
 import { diagnose } from "../doctor/diagnose.ts";
 import { EngineError } from "../errors.ts";
+import { FaultyCluster } from "../testing/test/faulty-cluster.ts";
 import { IS_SHORT } from "../../test/support/depth.ts";
 import { openCluster } from "./queues/test/queue-fixture.ts";
 import { openStore, session } from "./web-sessions/test/store-fixture.ts";
@@ -81,4 +82,42 @@ test("a flood of keys leaves jobs, sessions and counters their minimums, and the
     await assert.rejects(client.put("more", TEXT.repeat(10)), { code: "NO_SPACE" });
   }
   assert.ok((await leader.maintenance.status()).dataBytes <= 4 * MIB);
+});
+
+/** Fills new queues until one takes no job, and then expects space for sessions and counters. */
+async function floodQueuesThenLogIn(flooder: Client, other: Client): Promise<void> {
+  for (let queues = 0, added = 1; added > 0; queues++) {
+    const queue = flooder.queue(`flood${queues}`);
+    await flood(other, () => queue.add(TEXT), 1_000);
+    added = (await queue.counts()).waiting;
+  }
+  for (const write of Object.values(WRITES).slice(1)) for (let at = 0; at < 8; at++) await write(other, String(at));
+}
+
+test("jobs take no other kind's minimum once the indexes of small keys have filled the default quota", async () => {
+  const cluster = new FaultyCluster({ seed: 1, nodes: 1, node: { maxDataBytes: MIB, indexBytesFree: MIB / 4 } });
+  cluster.start(cluster.node("n1"));
+  await cluster.scheduler.advance(5_000);
+  const engine = cluster.node("n1").engine!;
+  const run = async (): Promise<void> => {
+    await engine.queue("first").add(1);
+    const putMany = (name: string) =>
+      Promise.all(Array.from({ length: 20 }, (_, at) => engine.put(`${name} ${at}`, "", { ttlMs: 3_600_000 })));
+    assert.equal((await flood(engine, putMany, 1_000)).code, "NO_SPACE");
+    await floodQueuesThenLogIn(engine, engine);
+  };
+  await Promise.all([run(), cluster.scheduler.advance(60_000)]);
+});
+
+test("a user's flood of many queues takes no other kind's minimum, and with a limit leaves space for jobs", async (context) => {
+  for (const maxBytes of [undefined, MIB / 4]) {
+    const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB } } })).engine("n1");
+    await engine.auth.addRole({ name: "eve", permissions: [{ access: "readwrite", target: { prefix: "eve/" } }] });
+    await engine.auth.addUser({ name: "eve", roles: ["eve"] });
+    await engine.auth.setLimits({ user: "eve" }, { maxBytes });
+    // Records do not count the history, which now takes half of the quota.
+    for (let at = 0; at < 60; at++) await engine.put("overwritten", TEXT.repeat(5));
+    await floodQueuesThenLogIn(engine.as("eve").namespace("eve/"), engine);
+    if (maxBytes !== undefined) for (let at = 0; at < 100; at++) await engine.queue("mail").add(TEXT);
+  }
 });

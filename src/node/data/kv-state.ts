@@ -83,9 +83,6 @@ const PUSHED_VALUE_BYTES_MAX = 3 << 20;
 const WATCH_KEY_BYTES_PER_WATCH = 1_024;
 /** Minimum total budget for watch interval keys, however few watches are allowed. */
 const WATCH_KEY_BYTES_MIN = 1 << 20;
-/** Measured memory per key and per lease beyond their logical size, including the copies made for a checkpoint. */
-export const KEY_INDEX_BYTES = 80;
-export const LEASE_INDEX_BYTES = 320;
 
 export interface KvStateOptions {
   readonly machine: NodeMachine;
@@ -272,10 +269,8 @@ export class KvState implements ReplicatedState {
   }
 
   get usedBytes(): number {
-    const { kv, table } = this.#machine;
-    // Only leases with keys count. Granting a lease needs no permission, so any user could otherwise exhaust the quota.
-    const indexBytes = table.keys * KEY_INDEX_BYTES + kv.data.leases.countWithKeys * LEASE_INDEX_BYTES;
-    return kv.usedBytes + Math.max(0, indexBytes - this.#indexBytesFree);
+    const { kv } = this.#machine;
+    return kv.usedBytes + Math.max(0, kv.data.indexBytes - this.#indexBytesFree);
   }
 
   reservedBytes(maxDataBytes: number): number {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { KEY_INDEX_BYTES, LEASE_INDEX_BYTES } from "../data/kv-state.ts";
+import { KEY_INDEX_BYTES, LEASE_INDEX_BYTES } from "../../core/kv/state/mvcc-store.ts";
 import { FaultyCluster } from "../../testing/test/faulty-cluster.ts";
 
 test("leases without keys do not use up the quota, and leases with keys do", async () => {

@@ -20,6 +20,10 @@ import { ReservedPrefixes } from "./reserved-prefixes.ts";
 import { SpaceBudget } from "../unversioned/space-budget.ts";
 import { UnversionedStore } from "../unversioned/unversioned-store.ts";
 
+/** Measured memory per key and per lease beyond their logical size, including the copies made for a checkpoint. Replicated. */
+export const KEY_INDEX_BYTES = 80;
+export const LEASE_INDEX_BYTES = 320;
+
 /** The replicated data, without the state machine's position in the log. */
 export class MvccStore {
   readonly table: Table;
@@ -57,6 +61,11 @@ export class MvccStore {
   /** See KvMachine.usedBytes. */
   get usedBytes(): number {
     return this.liveBytes + this.history.historyBytes + this.unversioned.bytes;
+  }
+
+  /** Only leases with keys count. Granting a lease needs no permission, so any user could otherwise exhaust the quota. */
+  get indexBytes(): number {
+    return this.table.keys * KEY_INDEX_BYTES + this.leases.countWithKeys * LEASE_INDEX_BYTES;
   }
 
   /** Returns the key's newest record if the key is live, otherwise 0. */

@@ -21,6 +21,16 @@ const USER_SHARE = 3 / 4;
 const SCARCE_FRACTION = 1 / 3;
 /** A kind's total counts only up to this fraction of the quota there, or rationing would waste much of the pool. Replicated. */
 const RATIONED_QUOTA_SHARE = 1 / 8;
+/**
+ * The indexes of keys take from the pool beyond this fraction of the quota, as they do from a default quota. Otherwise records
+ * would see a pool where the leader has only the minimums left. Replicated.
+ */
+const FREE_INDEX_QUOTA_SHARE = 1 / 4;
+
+interface KeyUsage {
+  readonly liveBytes: number;
+  readonly indexBytes: number;
+}
 
 /** A feature declares these in `FeatureMachine.spaceKinds`. Shares are fractions of the quota. Replicated. */
 export interface SpaceKind {
@@ -60,9 +70,9 @@ export class SpaceBudget {
   featureLevel: number = FEATURE_LEVEL;
   readonly kinds: SpaceKind[] = [];
   readonly #store: UnversionedStore;
-  readonly #keys: { readonly liveBytes: number };
+  readonly #keys: KeyUsage;
 
-  constructor(store: UnversionedStore, keys: { readonly liveBytes: number }) {
+  constructor(store: UnversionedStore, keys: KeyUsage) {
     this.#store = store;
     this.#keys = keys;
   }
@@ -84,7 +94,8 @@ export class SpaceBudget {
 
   /** How much the records may still grow before they reach the space that is left to keys. It can be negative. */
   get headroomBytes(): number {
-    return this.share(RECORDS_QUOTA_SHARE) - this.#keys.liveBytes - this.#store.bytes;
+    const indexBytes = this.hasFixedShares ? 0 : Math.max(0, this.#keys.indexBytes - this.share(FREE_INDEX_QUOTA_SHARE));
+    return this.share(RECORDS_QUOTA_SHARE) - this.#keys.liveBytes - indexBytes - this.#store.bytes;
   }
 
   /** Returns this fraction of the quota, in bytes. */
