@@ -138,6 +138,11 @@ export class ExpiringEntries {
   }
 }
 
+/** Returns the first list of entries of the prefix with this ID, which is the tiebreak of its head. */
+export function firstListOf(id: number): number {
+  return id + ENTRIES;
+}
+
 /** Returns the position of an entry's list among those of its prefix. */
 export function entryListOf(list: number): number {
   return (list % format.LISTS_PER_PREFIX) - ENTRIES;

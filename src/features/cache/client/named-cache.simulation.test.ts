@@ -6,10 +6,12 @@ import { Lister, parseListOptions } from "../../../client/listings/lister.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
+import type { Cache } from "../api.ts";
 import { CACHE_DELETE_STEP_ENTRIES } from "../state/cache-machine.ts";
 import { readCaches } from "./named-cache.ts";
 import { REPORT_INTERVAL_MS } from "./read-reporter.ts";
 
+const MIB = 1 << 20;
 const VALUE = "x".repeat(1_000);
 
 /** The LRU cache has the same bytes, and spends all of them on values. The popular keys change halfway if `shifts`. */
@@ -76,6 +78,63 @@ test("a flooded cache takes no space from keys, and never fails once they have t
     return keys;
   };
   assert.equal(await countKeys(true), await countKeys(false));
+});
+
+test("a cache has its minimum even if keys have filled the quota to the last kilobytes", async (context) => {
+  const { engine } = await openSmallEngine(context);
+  await engine.put("large", "x".repeat(MIB - 1_500));
+  await engine.cache("c").set("a", VALUE.repeat(5));
+  assert.equal(await engine.cache("c").get("a"), VALUE.repeat(5));
+});
+
+/** All caches together hold about 150 values. */
+async function openSmallEngine(context: TestContext) {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB } } });
+  return { cluster, engine: cluster.engine("n1") };
+}
+
+/** Writes so many values, reads each so that it is protected, and resolves with how many are left. */
+async function fill(cache: Cache, count: number): Promise<number> {
+  for (let at = 0; at < count; at++) await Promise.all([cache.set(String(at), VALUE), cache.get(String(at))]);
+  return await sizeOf(cache);
+}
+
+async function sizeOf(cache: Cache): Promise<number> {
+  return (await cache.list({ limit: 1_000 })).entries.length;
+}
+
+test("a flood of one cache evicts nothing from smaller ones, and a full one gives way to a new one", async (context) => {
+  const { engine } = await openSmallEngine(context);
+  const small = Array.from({ length: 20 }, (_, at) => engine.cache(`small${at}`));
+  for (const cache of small) await cache.set("unread", 1);
+  const flooded = await fill(engine.cache("flood"), 400);
+  const added = await fill(engine.cache("new"), 400);
+  assert.ok(flooded > 100 && Math.abs(added - flooded / 2) < 10, `${added} of ${flooded}`);
+  for (const cache of small) assert.equal(await cache.get("unread"), 1);
+});
+
+test("a user who floods many caches takes no more than an equal share from others", async (context) => {
+  const { engine } = await openSmallEngine(context);
+  await engine.auth.addRole({ name: "eve", permissions: [{ access: "readwrite", target: { prefix: "eve/" } }] });
+  await engine.auth.addUser({ name: "eve", roles: ["eve"] });
+  const eve = engine.as("eve").namespace("eve/");
+  const cache = engine.cache("c");
+  await fill(cache, 50);
+  for (let at = 0; at < 100; at++) await fill(eve.cache(`flood${at}`), 3);
+  assert.equal(await sizeOf(cache), 50);
+  assert.ok((await fill(cache, 200)) > 65, "the application gets its half back");
+});
+
+test("a cache that has not been used for an hour loses its share, and one that is only read keeps it", async (context) => {
+  const { cluster, engine } = await openSmallEngine(context);
+  const [abandoned, read] = [engine.cache("abandoned"), engine.cache("read")];
+  for (const cache of [abandoned, read]) await fill(cache, 20);
+  for (let round = 0; round < 2; round++) {
+    await cluster.clock.advance(1_810_000);
+    await read.get("0");
+  }
+  await fill(engine.cache("flood"), 200);
+  assert.deepEqual([await sizeOf(abandoned), await sizeOf(read)], [0, 20]);
 });
 
 test("the contents survive a restart of all replicas, and the loss of each one's disk in turn", async (context) => {

@@ -1,6 +1,6 @@
 /**
- * Stores the entries of all caches, and evicts them by segmented LRU (decision 183). Reads do not reach the log, so clients
- * report which entries they have read.
+ * Stores the entries of all caches, and evicts them (decision 183). Reads do not reach the log, so clients report which entries
+ * they have read.
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter, mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
@@ -22,15 +22,16 @@ import {
 } from "../commands/cache-command.ts";
 import { CACHE_CLAIM_MS } from "../limits.ts";
 import * as records from "./cache-records.ts";
-import type { SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
+import { userHashOf, type SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
 import { cacheCapacityBytes, CACHES } from "./cache-space.ts";
+import { EvictionOrder, type CacheWrite } from "./eviction-order.ts";
 
 /** Maximum number of entries that one command removes, which takes about a millisecond. Replicated. */
 export const CACHE_DELETE_STEP_ENTRIES = 500;
 /** What one step of maintenance evicts, once other data has taken the caches' space. Replicated. */
 const EVICTION_STEP_BYTES = 64 << 10;
-/** Entries that have been read are evicted only while they outnumber the others by more than this factor. Replicated. */
-const PROTECTED_FACTOR = 2;
+/** Counts the application's entries like a user's, because the store keeps no total for the hash 0. Replicated. */
+const APPLICATION_HASH = 1;
 /** How long a taken value waits for its caller, and how long the statistics outlast the last report. Replicated. */
 const TAKEN_MS = 60_000;
 const STATS_MS = 3_600_000;
@@ -70,6 +71,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
   readonly #context: RecordContext;
   readonly #store: UnversionedStore;
   readonly #entries: ExpiringEntries;
+  readonly #order: EvictionOrder;
   readonly #result = new ByteWriter();
   /** The bytes of stored values that the entry at `index` has copied. */
   #copied = { index: 0, bytes: 0 };
@@ -78,17 +80,18 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     const store = context.data.evictable;
     this.#context = context;
     this.#store = store;
+    this.#order = new EvictionOrder(context);
     this.#entries = new ExpiringEntries(store, records.CACHE_ENTRIES, (ref) => {
       const { prefix, name } = format.splitRecordKey(store.key(ref));
-      const recency = this.#findRecency(prefix, name);
+      const recency = this.#order.find(prefix, name);
       if (recency !== 0) store.delete(recency);
     });
     const excessBytes = (): number => store.bytes - cacheCapacityBytes(context.data);
     this.maintenance = {
       get isPending() {
-        return excessBytes() > 0 && store.countOf(records.PROBATION, records.PROTECTED) > 0;
+        return excessBytes() > 0 && store.bytesOfType(records.TYPE_RECENCY) > 0;
       },
-      step: () => this.evict(Math.min(excessBytes(), EVICTION_STEP_BYTES)) > 0,
+      step: () => this.#evict(Math.min(excessBytes(), EVICTION_STEP_BYTES)) > 0,
     };
   }
 
@@ -102,23 +105,6 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
 
   onTimer(ref: RecordRef): void {
     this.#entries.onTimer(ref, this.#context.wallMs);
-  }
-
-  /** Evicts entries until it has freed `bytes` or none is left, and returns what it has freed. Only while applying an entry. */
-  evict(bytes: number): number {
-    const store = this.#store;
-    const bytesBefore = store.bytes;
-    while (bytesBefore - store.bytes < bytes) {
-      const isProtectedFull = store.countOf(records.PROTECTED) > PROTECTED_FACTOR * store.countOf(records.PROBATION);
-      const recency = store.seek(isProtectedFull ? records.PROTECTED : records.PROBATION);
-      if (recency === 0) break;
-      const { prefix, name } = format.splitRecordKey(store.key(recency).slice());
-      store.delete(recency);
-      const ref = this.#entries.find(prefix, name);
-      if (ref !== 0) this.#entries.delete(prefix, ref);
-      this.evictions++;
-    }
-    return bytesBefore - store.bytes;
   }
 
   /** Returns undefined if the prefix has no records. */
@@ -219,12 +205,13 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
 
   #report(prefix: Uint8Array, { hits, misses, keys }: ReportCommand): CacheResult {
     const isCrowded = this.#isCrowded(cacheCapacityBytes(this.#context.data));
-    for (const { key } of keys) this.#protect(prefix, key, isCrowded);
+    for (const { key } of keys) this.#order.onRead(prefix, key, isCrowded);
     const stats = this.#statsOf(prefix);
     const body = packNumbers(stats.hits + hits, stats.misses + misses);
     const entry = { position: records.INTERNAL, deadline: this.#deadlineOf(STATS_MS), flags: 0, body };
     this.#write(prefix, records.STATS_NAME, this.#entries.find(prefix, records.STATS_NAME), entry);
-    this.#protect(prefix, records.STATS_NAME, false);
+    // This also shows that the cache is in use.
+    this.#order.onRead(prefix, records.STATS_NAME, true);
     return DONE;
   }
 
@@ -236,7 +223,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
   }
 
   /**
-   * Replaces `ref`, unless that is 0, and first evicts at most as much as that adds, which bounds the work. An entry that would
+   * Replaces `ref`, unless that is 0, and then evicts at most as much as that adds, which bounds the work. An entry that would
    * displace half of all others counts as evicted at once. Returns whether it was stored.
    */
   #write(prefix: Uint8Array, name: Uint8Array, ref: RecordRef, { position, deadline, flags, body }: NewEntry): boolean {
@@ -248,35 +235,39 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
       this.evictions++;
       return false;
     }
-    const growthBytes = ref === 0 ? bytes : format.HEADER_BYTES + body.length - store.value(ref).length;
-    const freedBytes = this.evict(Math.min(growthBytes, store.bytes + growthBytes - capacityBytes));
-    const writer = this.#entries.begin(prefix, position, deadline, 0, flags);
+    const bytesBefore = store.bytes;
+    const userHash = userHashOf(this.#context.caller) || APPLICATION_HASH;
+    const writer = this.#entries.begin(prefix, position, deadline, userHash, flags);
     writer.raw(body);
     store.put(format.recordKey(prefix, records.CACHE_ENTRIES.entryTag, name), writer.written());
-    if (ref !== 0 && freedBytes === 0 && !this.#isCrowded(capacityBytes)) return true;
-    const recency = ref === 0 ? 0 : this.#findRecency(prefix, name);
-    this.#putRecency(prefix, name, recency === 0 ? records.PROBATION : store.header(recency).list);
-    return true;
+    if (ref !== 0 && !this.#isCrowded(capacityBytes)) return true;
+    const list = this.#entries.listOf(prefix);
+    this.#order.onWritten(prefix, name, list, userHash, ref === 0);
+    const excessBytes = store.bytes - Math.max(bytesBefore, capacityBytes);
+    if (excessBytes <= 0) return true;
+    this.#evict(excessBytes, { list, userHash, recency: this.#order.find(prefix, name) });
+    return this.#entries.find(prefix, name) !== 0;
+  }
+
+  /** Evicts entries until it has freed `bytes` or none is left, and returns what it has freed. */
+  #evict(bytes: number, write?: CacheWrite): number {
+    const store = this.#store;
+    const bytesBefore = store.bytes;
+    while (bytesBefore - store.bytes < bytes) {
+      const recency = this.#order.next(write);
+      if (recency === 0) break;
+      const { prefix, name } = format.splitRecordKey(store.key(recency).slice());
+      store.delete(recency);
+      const ref = this.#entries.find(prefix, name);
+      if (ref !== 0) this.#entries.delete(prefix, ref);
+      this.evictions++;
+    }
+    return bytesBefore - store.bytes;
   }
 
   /** While eviction is far off, the order within a list is not worth a write. */
   #isCrowded(capacityBytes: number): boolean {
     return this.#store.bytes > capacityBytes / 2;
-  }
-
-  #protect(prefix: Uint8Array, name: Uint8Array, isCrowded: boolean): void {
-    const recency = this.#findRecency(prefix, name);
-    if (recency === 0) return;
-    if (isCrowded || this.#store.header(recency).list !== records.PROTECTED) this.#putRecency(prefix, name, records.PROTECTED);
-  }
-
-  #findRecency(prefix: Uint8Array, name: Uint8Array): RecordRef {
-    return this.#store.find(format.recordKey(prefix, records.TAG_RECENCY, name));
-  }
-
-  #putRecency(prefix: Uint8Array, name: Uint8Array, list: number): void {
-    const header = { type: records.TYPE_RECENCY, flags: 0, extraBytes: 0, list, rank: 0, tiebreak: this.#store.sequence + 1 };
-    this.#store.put(format.recordKey(prefix, records.TAG_RECENCY, name), format.beginRecord(header).written());
   }
 
   /** Returns undefined once this entry of the log has copied so much that its short commands could exhaust the memory. */

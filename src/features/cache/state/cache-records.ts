@@ -8,6 +8,7 @@
  *              a claim      f64 claim, while a loader runs
  *              internal     a taken value, or under STATS_NAME: f64 hits | f64 misses
  *   r NAME   no body: that entry's position in the order of eviction. A read moves it, and so need not copy the value.
+ *            Its rank is the time of that move.
  */
 import { classifyRecord, entryListOf, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
@@ -29,10 +30,9 @@ export const TYPE_RECENCY = 34;
 export const VALUES = 0;
 export const CLAIMS = 1;
 export const INTERNAL = 2;
-
-/** The lists that all caches share, oldest first: the entries that have not been read since they were created, and the others. */
-export const PROBATION = 4;
-export const PROTECTED = 5;
+/** The segments of its order of eviction, oldest first: the entries that have not been read yet, and the others. */
+export const PROBATION = 3;
+export const PROTECTED = 4;
 
 export const STATS_NAME: Uint8Array = Uint8Array.of(0xff);
 /** The deadline of an entry without a TTL. Replicated. */
@@ -61,8 +61,10 @@ export function isCacheRecord(tag: number | undefined, name: Uint8Array, value: 
   const { type, flags, extraBytes, list, rank } = format.headerOf(value);
   const bodyBytes = value.length - format.HEADER_BYTES;
   if (name.length > CACHE_KEY_BYTES_MAX || bodyBytes > CACHE_VALUE_BYTES_MAX) return false;
-  if (tag === TAG_RECENCY)
-    return type === TYPE_RECENCY && (list === PROBATION || list === PROTECTED) && rank === 0 && extraBytes + bodyBytes === 0;
+  if (tag === TAG_RECENCY) {
+    const isListed = list > format.LISTS_PER_PREFIX && [PROBATION, PROTECTED].includes(entryListOf(list));
+    return type === TYPE_RECENCY && isListed && Number.isSafeInteger(rank) && extraBytes + bodyBytes === 0;
+  }
   const role = classifyRecord(CACHE_ENTRIES, tag, name, value);
   if (role !== "entry") return role === "head";
   return flags < CACHE_FORMATS.length && rank <= NO_DEADLINE && isCacheKey(name) === (entryListOf(list) !== INTERNAL);

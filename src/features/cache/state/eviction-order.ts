@@ -1,0 +1,107 @@
+/**
+ * Decides which entry is evicted next (decision 183). Each cache orders its own entries by segmented LRU. The cache that loses
+ * one is the largest, of the user who holds the most, among the writer's and a sample of the others. So a flood displaces nothing
+ * from a user who holds less, nor from a smaller cache of the same user.
+ */
+import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import type { RecordRef } from "../../../core/kv/table/table.ts";
+import { entryListOf, firstListOf } from "../../../core/kv/unversioned/expiring-entries.ts";
+import * as format from "../../../core/kv/unversioned/record-format.ts";
+import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
+import { CACHE_ENTRIES, PROBATION, PROTECTED, TAG_RECENCY, TYPE_RECENCY } from "./cache-records.ts";
+
+/** Entries that have been read are evicted only while they outnumber the others by more than this factor. Replicated. */
+const PROTECTED_FACTOR = 2;
+/** The number of caches that one eviction compares, which bounds its work. Replicated. */
+const SAMPLED_CACHES = 8;
+/** A cache that has been unused for this long goes first, or an abandoned one would keep its share forever. Replicated. */
+const IDLE_MS = 3_600_000;
+
+/** The write that needs space. */
+export interface CacheWrite {
+  /** The first list of its cache. */
+  readonly list: number;
+  readonly userHash: number;
+  /** Its position, which goes last within its cache. */
+  readonly recency: RecordRef;
+}
+
+interface Candidate {
+  readonly recency: RecordRef;
+  readonly isIdle: boolean;
+  readonly userBytes: number;
+  readonly cacheBytes: number;
+}
+
+export class EvictionOrder {
+  readonly #context: RecordContext;
+  readonly #store: UnversionedStore;
+
+  constructor(context: RecordContext) {
+    this.#context = context;
+    this.#store = context.data.evictable;
+  }
+
+  /** Returns the record of an entry's position, or 0. */
+  find(prefix: Uint8Array, name: Uint8Array): RecordRef {
+    return this.#store.find(format.recordKey(prefix, TAG_RECENCY, name));
+  }
+
+  /** Moves an entry to the end of its segment. A new one is on probation. `list` is the first of its cache. */
+  onWritten(prefix: Uint8Array, name: Uint8Array, list: number, userHash: number, isNew: boolean): void {
+    const recency = isNew ? 0 : this.find(prefix, name);
+    this.#put(prefix, name, recency === 0 ? list + PROBATION : this.#store.header(recency).list, userHash);
+  }
+
+  /** Protects an entry. One that already is protected moves only if `mustMove`. */
+  onRead(prefix: Uint8Array, name: Uint8Array, mustMove: boolean): void {
+    const recency = this.find(prefix, name);
+    if (recency === 0) return;
+    const { list, userHash } = this.#store.header(recency);
+    const segment = entryListOf(list);
+    if (mustMove || segment !== PROTECTED) this.#put(prefix, name, list - segment + PROTECTED, userHash);
+  }
+
+  /** Returns the position of the entry to evict, or 0 if there is none. */
+  next(write?: CacheWrite): RecordRef {
+    const store = this.#store;
+    const caches = store.countOf(CACHE_ENTRIES.timers);
+    if (caches === 0) return 0;
+    let victim = write && this.#candidateOf(write.list, write);
+    // Every cache has a timer. All members start at the same pseudorandom one.
+    let head = store.seekOffset(CACHE_ENTRIES.timers, -Infinity, (Math.imul(store.sequence, 0x9e37_79b1) >>> 8) % caches);
+    for (let left = Math.min(caches, SAMPLED_CACHES); left > 0; left--) {
+      const { rank, tiebreak: id } = store.header(head);
+      const candidate = firstListOf(id) === write?.list ? undefined : this.#candidateOf(firstListOf(id));
+      if (candidate !== undefined && (victim === undefined || goesBefore(candidate, victim))) victim = candidate;
+      head = store.seek(CACHE_ENTRIES.timers, rank, id + 1) || store.seek(CACHE_ENTRIES.timers);
+    }
+    return victim?.recency ?? 0;
+  }
+
+  #candidateOf(list: number, write?: CacheWrite): Candidate | undefined {
+    const store = this.#store;
+    const segments = [list + PROBATION, list + PROTECTED];
+    if (store.countOf(list + PROTECTED) > PROTECTED_FACTOR * store.countOf(list + PROBATION)) segments.reverse();
+    const oldest = segments.map((segment) => store.seek(segment)).filter((ref) => ref !== 0);
+    const recency = oldest.find((ref) => ref !== write?.recency) ?? oldest[0];
+    if (recency === undefined) return undefined;
+    const userHash = write?.userHash ?? store.header(recency).userHash;
+    return {
+      recency,
+      isIdle: segments.every((segment) => store.seek(segment, this.#context.wallMs - IDLE_MS) === 0),
+      userBytes: store.bytesOfUser(userHash, CACHE_ENTRIES.entryType) + store.bytesOfUser(userHash, TYPE_RECENCY),
+      cacheBytes: store.bytesOf(list, list + PROTECTED),
+    };
+  }
+
+  #put(prefix: Uint8Array, name: Uint8Array, list: number, userHash: number): void {
+    const rank = this.#context.wallMs;
+    const header = { type: TYPE_RECENCY, flags: 0, userHash, extraBytes: 0, list, rank, tiebreak: this.#store.sequence + 1 };
+    this.#store.put(format.recordKey(prefix, TAG_RECENCY, name), format.beginRecord(header).written());
+  }
+}
+
+function goesBefore(a: Candidate, b: Candidate): boolean {
+  return (Number(a.isIdle) - Number(b.isIdle) || a.userBytes - b.userBytes || a.cacheBytes - b.cacheBytes) > 0;
+}
