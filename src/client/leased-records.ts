@@ -26,15 +26,22 @@ interface Batch<Item> {
   readonly items: Promise<ReadonlyMap<string, Item>>;
 }
 
-/** The last pending write of each record, by prefix and name. Bounded by the limit on pending calls. */
-const pendingByClient = new WeakMap<InternalCalls["context"], Map<string, Promise<unknown>>>();
+/** A client's pending writes, each as a promise that never rejects. Bounded by the limit on pending calls. */
+interface PendingWrites {
+  /** The last of each record, by prefix and name. */
+  readonly byKey: Map<string, Promise<unknown>>;
+  /** Those that cover all such keys with a prefix. */
+  readonly ranges: Map<Promise<unknown>, string>;
+}
+
+const pendingByClient = new WeakMap<InternalCalls["context"], PendingWrites>();
 
 export class LeasedRecords<Item> {
   readonly #calls: InternalCalls;
   readonly #prefix: Uint8Array;
   readonly #source: LeasedSource<Item>;
   readonly #stem: string;
-  readonly #pending: Map<string, Promise<unknown>>;
+  readonly #pending: PendingWrites;
   /** The reads that have not been sent. */
   #batch: Batch<Item> | undefined;
 
@@ -43,7 +50,7 @@ export class LeasedRecords<Item> {
     this.#prefix = prefix;
     this.#source = source;
     this.#stem = `${mapKey(prefix)}\xff`;
-    this.#pending = pendingByClient.get(calls.context) ?? new Map();
+    this.#pending = pendingByClient.get(calls.context) ?? { byKey: new Map(), ranges: new Map() };
     pendingByClient.set(calls.context, this.#pending);
   }
 
@@ -53,19 +60,37 @@ export class LeasedRecords<Item> {
    */
   track<T>(name: string, write: Promise<T>): Promise<T> {
     const key = this.#stem + name;
-    const forget = (): void => void (this.#pending.get(key) === settled && this.#pending.delete(key));
+    const { byKey } = this.#pending;
+    const forget = (): void => void (byKey.get(key) === settled && byKey.delete(key));
     const settled = write.then(forget, forget);
-    this.#pending.set(key, settled);
+    byKey.set(key, settled);
+    return write;
+  }
+
+  /** Like track(), for a write to all records whose names start with `namePrefix`. */
+  trackPrefix<T>(namePrefix: string, write: Promise<T>): Promise<T> {
+    const { ranges } = this.#pending;
+    const forget = (): void => void ranges.delete(settled);
+    const settled = write.then(forget, forget);
+    ranges.set(settled, this.#stem + namePrefix);
     return write;
   }
 
   /** Returns a promise only if the read has to wait. The result is undefined if a lookup has not found the record. */
   read(name: string, call?: CallOptions): Item | Promise<Item | undefined> {
-    const write = this.#pending.size === 0 ? undefined : this.#pending.get(this.#stem + name);
+    const { byKey, ranges } = this.#pending;
+    const write = byKey.size + ranges.size === 0 ? undefined : this.#pendingWriteOf(this.#stem + name);
     if (write === undefined) return this.#read(name, call);
     // A write that times out ends the wait, so only the caller's own options need a timer.
     const wait = call === undefined ? write : this.#calls.context.waitFor(call, write, "a pending write to the same key");
     return wait.then(() => this.#read(name, call));
+  }
+
+  #pendingWriteOf(key: string): Promise<unknown> | undefined {
+    const { byKey, ranges } = this.#pending;
+    const covering = [];
+    for (const [settled, prefix] of ranges) if (key.startsWith(prefix)) covering.push(settled);
+    return covering.length === 0 ? byKey.get(key) : Promise.all([byKey.get(key), ...covering]);
   }
 
   #read(name: string, call: CallOptions | undefined): Item | Promise<Item | undefined> {

@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
 import type { Cache } from "../api.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
+import { CACHE_DELETE_STEP_ENTRIES } from "../state/cache-machine.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import { FEATURE_LEVEL_MIN } from "../../../core/feature-levels.ts";
 
@@ -96,6 +97,20 @@ test("a read needs no network, is never stale, and fails without a quorum", asyn
   );
   await near.delete("a");
   await assert.rejects(far.get("a", { timeoutMs: 500 }), { message: /quorum|leader/ });
+});
+
+test("a read waits for its client's pending deletion of a prefix that covers it, through all steps", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1 });
+  const engine = cluster.engine("n1");
+  const cache = engine.cache("c");
+  const keys = [...Array.from({ length: CACHE_DELETE_STEP_ENTRIES }, (_, at) => `a${at}`), "az", "b"];
+  await Promise.all([...keys.map((key) => cache.set(key, 1)), engine.cache("other").set("az", 1)]);
+  await Promise.all([cache.get("b"), cluster.clock.sleep(100)]);
+  const deletions = [cache.deletePrefix("a"), cache.deletePrefix("a1")];
+  const unrelated = Promise.all([cache.get("b"), engine.cache("other").get("az")]);
+  const covered = engine.cache("c").get("az");
+  assert.deepEqual([await Promise.race([unrelated, ...deletions]), await covered], [[1, 1], undefined]);
+  assert.deepEqual(await Promise.all([cache.clear(), cache.get("b")]), [1, undefined]);
 });
 
 test("a cache works in a namespace, needs permissions, and counts toward no limit on storage", async (context) => {

@@ -170,8 +170,9 @@ export class NamedCache<T> implements api.Cache<T> {
 
   async deletePrefix(prefix: string, options?: CallOptions): Promise<number> {
     this.#check(options, CALL_OPTIONS);
-    const command = { kind: "deletePrefix", key: mapKeyToBytes(toName(prefix, "prefix")) } as const;
-    return (await this.#calls.runToEnd(command, options)).number;
+    const name = toName(prefix, "prefix");
+    const command = { kind: "deletePrefix", key: mapKeyToBytes(name) } as const;
+    return (await this.#calls.records.trackPrefix(name, this.#calls.runToEnd(command, options))).number;
   }
 
   clear(options?: CallOptions): Promise<number> {
