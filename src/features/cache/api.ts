@@ -55,7 +55,7 @@ export interface CachePage<T = unknown> extends Page {
  */
 export interface Cache<T = unknown> {
   readonly name: string;
-  /** Resolves with undefined if there is no entry. It waits for this client's pending write to the same key. */
+  /** Resolves with undefined if there is no entry. It waits for this client's pending writes to the key, such as a clear(). */
   get(key: string, options?: CallOptions): Promise<T | undefined>;
   /** Like get() for each key. The values need not be from the same moment. */
   getMany(keys: readonly string[], options?: CallOptions): Promise<(T | undefined)[]>;
@@ -63,7 +63,7 @@ export interface Cache<T = unknown> {
    * Resolves with the cached value, or else with that of `load`, which runs on one replica at a time. If that replica dies or is
    * cut off for four seconds, another takes over. The result is stored unless it is undefined, or the key has been written or
    * deleted since the load began. Every caller gets it as stored, so a Date becomes a string. Rejects with what `load` throws,
-   * and like set().
+   * and like set(): a result that is too large, or that JSON cannot encode, is an INVALID_ARGUMENT for all callers that share it.
    */
   getOrLoad<Loaded extends T | undefined>(key: string, load: CacheLoader<Loaded>): Promise<T | Loaded>;
   getOrLoad<Loaded extends T | undefined>(key: string, options: CacheLoadOptions, load: CacheLoader<Loaded>): Promise<T | Loaded>;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { openCluster, until } from "../../queues/test/queue-fixture.ts";
-import { CACHE_CLAIM_MS } from "../limits.ts";
+import { CACHE_CLAIM_MS, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 
 const never = (): Promise<never> => new Promise(() => {});
 
@@ -76,6 +76,23 @@ test("a loader that fails, hangs or finds nothing stores nothing, and holds up n
   await assert.rejects(impatient, { code: "TIMEOUT" });
   assert.equal(await cache.getOrLoad("a", never), "slow");
   assert.ok(Number(cluster.clock.now()) - Number(startedAt) < CACHE_CLAIM_MS);
+});
+
+test("a result that is too large fails all callers, after one load at a time on each replica", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3 });
+  const events: string[] = [];
+  const load = async (): Promise<string> => {
+    events.push("start");
+    await cluster.clock.sleep(100);
+    events.push("end");
+    return "x".repeat(CACHE_VALUE_BYTES_MAX + 1);
+  };
+  const startedAt = Number(cluster.clock.now());
+  const error = { code: "INVALID_ARGUMENT", message: /^load: cannot cache its result: .* at most 1048576 bytes/ };
+  const callers = [...cluster.engines, ...cluster.engines];
+  await Promise.all(callers.map((engine) => assert.rejects(engine.cache("c").getOrLoad("a", load), error)));
+  assert.deepEqual(events, ["start", "end", "start", "end", "start", "end"]);
+  assert.ok(Number(cluster.clock.now()) - startedAt < CACHE_CLAIM_MS, "nobody waits for a claim to expire");
 });
 
 test("a replica whose loads keep finding nothing lets the others have their turn", async (context) => {

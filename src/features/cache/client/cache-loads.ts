@@ -10,6 +10,7 @@ import type { SenderContext } from "../../../client/calls/client-context.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { timeoutError } from "../../../client/validation.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { blameArgument } from "../../../errors.ts";
 import { nextBackoff } from "../../../host/backoff.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
@@ -130,7 +131,7 @@ export class CacheLoads {
       cover();
       const value = await this.#runLoader(load, ended);
       if (value === undefined) return undefined;
-      const { format, value: transient } = encodeCacheValue(value);
+      const { format, value: transient } = blameArgument("load", () => encodeCacheValue(value), "cannot cache its result");
       const bytes = new Uint8Array(transient);
       const command = { kind: "set", key, claim, ifAbsent: false, ttlMs: load.ttlMs, format, value: bytes } as const;
       if (isClaimed()) await this.#calls.run(command, undefined, () => (isStored = true));
