@@ -122,7 +122,7 @@ class CacheStore implements KeyvStore {
     let cursor: string | undefined;
     do {
       const page = await this.#cache.list({ ...this.#call, prefix, cursor });
-      for (const { key, value } of page.entries) yield [key.slice(prefix.length), value as Awaited<Value>];
+      for (const { key, value } of page.entries) yield [key.slice(prefix.length).replace(/^##/, "#"), value as Awaited<Value>];
       ({ cursor } = page);
     } while (cursor !== undefined);
   }
@@ -131,11 +131,15 @@ class CacheStore implements KeyvStore {
     return this;
   }
 
-  /** Keys are often URLs, whose length the application does not choose. One that is too long is replaced by its hash. */
+  /**
+   * Keys are often URLs, whose length the application does not choose. One that is too long is replaced by "#" and its hash, so
+   * another that starts with "#" gets a second one.
+   */
   #keyOf(key: string): string {
-    const whole = this.#prefix + key;
+    const escaped = key[0] === "#" ? `#${key}` : key;
+    const whole = this.#prefix + escaped;
     const fits = 3 * whole.length <= CACHE_KEY_BYTES_MAX || Buffer.byteLength(whole) <= CACHE_KEY_BYTES_MAX;
-    return fits ? whole : this.#prefix + shortened(key);
+    return fits ? whole : this.#prefix + shortened(escaped);
   }
 }
 
