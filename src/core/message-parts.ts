@@ -16,6 +16,7 @@ export interface MessagePart {
 interface IncompleteMessage {
   readonly parts: Uint8Array[];
   readonly count: number;
+  /** Without the overhead. */
   bytes: number;
   isIdle: boolean;
 }
@@ -31,36 +32,53 @@ export function splitMessage(id: string, message: Uint8Array, maxPartBytes: numb
 
 export class MessageAssembler {
   readonly #maxBytes: number;
+  readonly #maxMessageBytes: number;
+  /** In the order of their first parts. */
   readonly #messages = new Map<string, IncompleteMessage>();
   #bytes = 0;
 
   /** `maxBytes` limits all incomplete messages together. */
-  constructor(maxBytes: number) {
+  constructor(maxBytes: number, maxMessageBytes: number = Number.POSITIVE_INFINITY) {
     this.#maxBytes = maxBytes;
+    this.#maxMessageBytes = maxMessageBytes;
   }
 
   get isEmpty(): boolean {
     return this.#messages.size === 0;
   }
 
-  /** Returns all parts once it has them. It drops the message if an earlier part is "missing", or if it is "full". */
-  add({ id, index, count, bytes }: MessagePart): Uint8Array[] | "incomplete" | "missing" | "full" {
-    const previous = this.#take(id);
-    const message = index === 0 ? { parts: [], count, bytes: 0, isIdle: false } : previous;
-    if (message?.parts.length !== index || message.count !== count) return "missing";
-    if (message.parts.push(bytes) === count) return message.parts;
-    message.bytes += bytes.length + PART_OVERHEAD_BYTES;
+  /**
+   * Returns all parts once it has them. It drops the message if an earlier part is "missing", or if it is "tooLarge". If it is
+   * "full", it has dropped the oldest messages, so that those which never complete cannot keep others out.
+   */
+  add({ id, index, count, bytes }: MessagePart): Uint8Array[] | "incomplete" | "missing" | "tooLarge" | "full" {
+    if (index === 0) {
+      this.#drop(id);
+      this.#messages.set(id, { parts: [], count, bytes: 0, isIdle: false });
+    }
+    const message = this.#messages.get(id);
+    if (message?.parts.length !== index || message.count !== count) {
+      this.#drop(id);
+      return "missing";
+    }
+    message.parts.push(bytes);
+    message.bytes += bytes.length;
     message.isIdle = false;
-    if (this.#bytes + message.bytes > this.#maxBytes) return "full";
-    this.#messages.set(id, message);
-    this.#bytes += message.bytes;
-    return "incomplete";
+    this.#bytes += bytes.length + PART_OVERHEAD_BYTES;
+    const isTooLarge = message.bytes > this.#maxMessageBytes;
+    if (isTooLarge || message.parts.length === count) {
+      this.#drop(id);
+      return isTooLarge ? "tooLarge" : message.parts;
+    }
+    if (this.#bytes <= this.#maxBytes) return "incomplete";
+    while (this.#bytes > this.#maxBytes) this.#drop(this.#messages.keys().next().value!);
+    return "full";
   }
 
   /** Drops the messages that have not grown since the last call. */
   dropIdle(): void {
     for (const [id, message] of this.#messages) {
-      if (message.isIdle) this.#take(id);
+      if (message.isIdle) this.#drop(id);
       message.isIdle = true;
     }
   }
@@ -70,10 +88,10 @@ export class MessageAssembler {
     this.#bytes = 0;
   }
 
-  #take(id: string): IncompleteMessage | undefined {
+  #drop(id: string): void {
     const message = this.#messages.get(id);
+    if (message === undefined) return;
     this.#messages.delete(id);
-    this.#bytes -= message?.bytes ?? 0;
-    return message;
+    this.#bytes -= message.bytes + message.parts.length * PART_OVERHEAD_BYTES;
   }
 }

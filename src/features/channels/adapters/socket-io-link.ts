@@ -222,7 +222,7 @@ export class SocketIoLink implements ScopedResource {
     const own = part.subarray(SOCKET_IO_HEADER_BYTES);
     // Responses to roll calls overtake the queue, so they must not disturb their sender's incomplete message.
     const parts = count === 1 ? [own] : this.#assembler.add({ id: from, index, count, bytes: own });
-    if (parts === "full") return this.#onGap();
+    if (parts === "full" || parts === "tooLarge") return this.#onGap();
     // A missing part preceded this subscription, or has been reported as a gap.
     if (parts === "incomplete" || parts === "missing") return;
     const bytes = count === 1 ? own : Buffer.concat(parts);

@@ -90,7 +90,7 @@ export class ChannelHub implements FeatureService {
   /** The subscriptions that may have both a poll and a backlog. */
   readonly #due = new Set<LocalSubscription>();
   readonly #backlogs = new Backlogs();
-  readonly #assembler = new MessageAssembler(CHANNEL_INCOMPLETE_BYTES_MAX);
+  readonly #assembler = new MessageAssembler(CHANNEL_INCOMPLETE_BYTES_MAX, CHANNEL_MESSAGE_BYTES_MAX);
   /** Gaps pass through it too, so that they keep their position among the messages. */
   readonly #fanOut = new FanOutQueue(() => this.#addGaps(this.#lastSubscriptionId));
   readonly #peers = new Map<MemberId, Peer>();
@@ -129,19 +129,15 @@ export class ChannelHub implements FeatureService {
   #addPart(request: Call<"publish">, part: MessagePart): void {
     const { call, batch } = request;
     const parts = this.#assembler.add(part);
-    if (parts === "incomplete") return this.#context.post({ kind: "publish", call, subscribers: 0 });
+    // The publisher of a message that has been dropped finds out with its next part.
+    if (parts === "incomplete" || parts === "full") return this.#context.post({ kind: "publish", call, subscribers: 0 });
     if (parts === "missing") {
-      const message = "a part of the message did not reach this member, so nothing was published; publish it again";
+      const message = "this member has missed or dropped a part of the message, so nothing was published; publish it again";
       return this.#fail(call, new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" }));
     }
-    if (parts === "full") {
-      const max = CHANNEL_INCOMPLETE_BYTES_MAX;
-      const message = `the large messages that this member is receiving exceed ${max} bytes; retry later`;
-      return this.#fail(call, overLimitError(message, "pendingMessageBytes", max, RETRY_AFTER_RESOURCE_MS));
-    }
-    const messageBytes = parts.reduce((sum, { length }) => sum + length, 0);
-    if (messageBytes > CHANNEL_MESSAGE_BYTES_MAX)
+    if (parts === "tooLarge")
       return this.#fail(call, invalidArgument("message", `must be at most ${CHANNEL_MESSAGE_BYTES_MAX} bytes`));
+    const messageBytes = parts.reduce((sum, { length }) => sum + length, 0);
     const keyEnd = fieldEnd(batch, 0);
     // Not from Node's pool, all of which a response would copy.
     const joined = Buffer.allocUnsafeSlow(keyEnd + 4 + messageBytes);

@@ -74,7 +74,7 @@ test("a message that lacks a part fails its publisher, and reaches nobody", asyn
   assert.equal(String(await read()), "whole");
 });
 
-test("a message, the pending ones and the incomplete ones are bounded", async (context) => {
+test("a message and the pending ones are bounded", async (context) => {
   const cluster = await openCluster(context, { nodes: 1 });
   const engine = cluster.engine("n1");
   const channel = engine.channel("pages", { codec });
@@ -85,11 +85,19 @@ test("a message, the pending ones and the incomplete ones are bounded", async (c
   assert.deepEqual(await sendParts(cluster, "n1", splitMessage("id", new Uint8Array(largest.length + 1), MIB)), [
     "INVALID_ARGUMENT",
   ]);
-  for (const id of ["a", "b", "c"])
-    assert.deepEqual(await sendParts(cluster, "n1", splitMessage(id, largest, MIB).slice(0, -1)), []);
-  await assert.rejects(channel.publish(largest), { code: "OVERLOADED", mayHaveApplied: false });
-  await cluster.clock.advance(61_000);
-  await channel.publish(largest);
+  const endless = splitMessage("endless", new Uint8Array(2 * largest.length), MIB);
+  assert.deepEqual(await sendParts(cluster, "n1", endless.slice(0, endless.length / 2 + 1)), ["INVALID_ARGUMENT"]);
+});
+
+test("messages that never complete hold up no other, because the oldest is dropped", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1 });
+  const largest = new Uint8Array(CHANNEL_MESSAGE_BYTES_MAX);
+  const [a, b, c] = ["a", "b", "c"].map((id) => splitMessage(id, largest, MIB));
+  // The oldest is also the one that has grown last.
+  assert.deepEqual(await sendParts(cluster, "n1", [a![0]!, ...b!.slice(0, -1), ...c!.slice(0, -1), ...a!.slice(1, -1)]), []);
+  await cluster.engine("n1").channel("pages", { codec }).publish(largest);
+  assert.deepEqual(await sendParts(cluster, "n1", a!.slice(-1)), ["UNAVAILABLE"]);
+  assert.deepEqual(await sendParts(cluster, "n1", [b!.at(-1)!, c!.at(-1)!]), []);
 });
 
 test("a message in parts counts as one operation", async (context) => {
