@@ -1,10 +1,12 @@
 /** The reads and commands of one cache. Names have one character per byte. */
 import { LeasedRecords } from "../../../client/leased-records.ts";
+import { rejectionError } from "../../../client/calls/rejection-errors.ts";
 import type { LeasedRecord } from "../../../client/data/reads.ts";
 import { malformedLookupError, type InternalCalls } from "../../../client/internal-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { openRecord } from "../../../core/kv/unversioned/record-format.ts";
+import { EngineError } from "../../../errors.ts";
 import { LOOKUP_QUERY_BYTES_MAX } from "../../../protocol/call-table.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
 import { CACHE_LEVEL, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
@@ -64,7 +66,13 @@ export class CacheCalls {
 
   async lookUp(query: CacheLookup, call: CallOptions | undefined): Promise<CacheLookupResult> {
     const options = { signal: call?.signal, timeoutMs: call?.timeoutMs, consistency: "lease" } as const;
-    return readCacheLookup(await this.#calls.lookUp(this.#prefix, query, options)) ?? malformedLookupError();
+    try {
+      return readCacheLookup(await this.#calls.lookUp(this.#prefix, query, options)) ?? malformedLookupError();
+    } catch (error) {
+      // A member of 1.0.0-rc.2 takes the query for a malformed one.
+      if (!EngineError.is(error, "INVALID_ARGUMENT") || error.details.argument !== "query") throw error;
+      throw rejectionError({ code: "unsupported", max: 0, lease: undefined });
+    }
   }
 
   /** Long keys and large values take several lookups. */
