@@ -61,6 +61,12 @@ async function startContainer(t: TestContext, mib: number, shape: Shape, options
 
 const skip = MemoryCgroup.unavailableReason();
 
+test("in 512 MiB, a busy application with a full cache saves 100,000 sessions of 200 bytes", { skip }, async (t) => {
+  const replica = await startContainer(t, 512, SHAPES["small values"]!, { dataDir: temporaryDirectory(), timeoutMs: 900_000 });
+  assert.deepEqual(await replica.run("logIn"), [100_000, 104 * 2 ** 20]);
+  t.diagnostic(`peak: ${replica.peakMib()} MiB`);
+});
+
 for (const mib of SIZES_MIB) {
   for (const [name, shape] of Object.entries(SHAPES)) {
     test(`in ${mib} MiB, a busy application survives snapshots of a store full of ${name}`, { skip }, async (t) => {

@@ -1,6 +1,9 @@
 /** A busy application with an embedded member, which container-memory.serial.integration.test.ts drives over IPC. */
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
+import type { SessionData } from "express-session";
 import { Engine, EngineError, type EngineOptions } from "d-engine";
+import { createExpressSessionStore } from "d-engine/express-session";
 
 export interface Shape {
   readonly valueBytes: number;
@@ -9,6 +12,7 @@ export interface Shape {
 export type Step = keyof typeof steps;
 
 const { options, shape } = JSON.parse(process.argv[2]!) as { options: EngineOptions; shape: Shape };
+const DAY_MS = 86_400_000;
 const FILLER = new Uint8Array(256 << 10).fill(1);
 
 // The application keeps an eighth of the container live on its heap, and replaces 8 MB of that per second.
@@ -42,6 +46,17 @@ const steps = {
     // Writes resume below 95% of a limit.
     for (const prefix of ["filler/", "key/f"]) await engine.delete({ prefix });
     return (await engine.maintenance.status()).maxDataBytes;
+  },
+  /** Fills the cache, and then saves 100,000 sessions of 200 bytes. Resolves with how many the store has, and the quota. */
+  async logIn(): Promise<readonly number[]> {
+    for (let i = 0; i < 200; i++) await engine.cache("pages").set(String(i), FILLER);
+    const store = createExpressSessionStore(engine);
+    const set = promisify(store.set.bind(store));
+    const cookie = { originalMaxAge: DAY_MS, secure: true, httpOnly: true, path: "/", sameSite: "lax" } as const;
+    const session = { cookie: { ...cookie, expires: new Date(Date.now() + DAY_MS) }, user: "x".repeat(200) } as SessionData;
+    for (let saved = 0; saved < 100_000; saved += 250)
+      await Promise.all(Array.from({ length: 250 }, (_, at) => set(String(saved + at).padStart(32, "0"), session)));
+    return [(await promisify(store.length.bind(store))())!, (await engine.maintenance.status()).maxDataBytes];
   },
   async overwrite(): Promise<void> {
     for (let written = 0; written < 150 << 20;) {
