@@ -33,8 +33,10 @@ const SIDES: readonly CacheSide[] = ["d-engine", "Redis"];
 const PROGRAM = new URL("cache-member.js", import.meta.url);
 
 const FLOOD_WRITES_PER_SECOND = 200;
-/** The default in a container of 512 MiB. */
+/** A little more than the default in a container of 512 MiB. */
 const FLOOD_QUOTA_BYTES = 128 << 20;
+/** The locks' history takes about 1 MiB per minute. By default it grows for an hour, which would look like a leak. */
+const FLOOD_HISTORY = { maxAgeMs: 60_000 };
 
 export async function measureCache({ directoryPrefix, quick, print, goals, series }: BenchContext): Promise<void> {
   if (redisVersion() === undefined || process.env["KEYV_LIBRARIES"] === undefined)
@@ -97,10 +99,11 @@ export async function measureCache({ directoryPrefix, quick, print, goals, serie
 }
 
 /** Two replicas with a continuous backup write 10 KB values under new keys, for half an hour. */
-export async function measureCacheFlood({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
+export async function measureCacheFlood({ directoryPrefix, quick, print, goals, series }: BenchContext): Promise<void> {
   const directory = mkdtempSync(directoryPrefix);
   const bucket = mkdtempSync(directoryPrefix);
-  const engine = { backup: { url: pathToFileURL(bucket).href }, limits: { maxDataBytes: FLOOD_QUOTA_BYTES } };
+  const backup = { url: pathToFileURL(bucket).href };
+  const engine = { backup, history: FLOOD_HISTORY, limits: { maxDataBytes: FLOOD_QUOTA_BYTES } };
   const cluster = await ProcessCluster.create<CacheLoad>({
     program: PROGRAM,
     nodes: 2,
@@ -131,21 +134,24 @@ export async function measureCacheFlood({ directoryPrefix, quick, print, goals }
       summarize("p99 of a lock with a flooded cache vs. without", [p99Of(lockMs.flooded) / p99Of(lockMs.idle)], atMost(2)),
     );
 
-    const samples: Record<"memory" | "disk", number>[] = [];
+    const samples = { memory: [] as number[], disk: [] as number[] };
     for (let at = 1; at <= (quick ? 6 : 90); at++) {
       const results = await run(FLOOD_WRITES_PER_SECOND, 20_000);
-      const sample = { memory: mib(Math.max(...results.map(({ rssBytes }) => rssBytes))), disk: mib(bytesUnder(directory) / 2) };
-      samples.push(sample);
-      const sizes = `memory ${round(sample.memory)} MiB, disk ${round(sample.disk)} MiB, backup ${round(mib(bytesUnder(bucket)))} MiB`;
+      const [memory, disk] = [mib(Math.max(...results.map(({ rssBytes }) => rssBytes))), mib(bytesUnder(directory) / 2)];
+      samples.memory.push(memory);
+      samples.disk.push(disk);
+      const sizes = `memory ${round(memory)} MiB, disk ${round(disk)} MiB, backup ${round(mib(bytesUnder(bucket)))} MiB`;
       if (at % 3 === 0) print(`  minute ${at / 3}: ${sizes}`);
     }
-    for (const resource of ["memory", "disk"] as const) {
-      const peakOf = (third: number): number =>
-        Math.max(
-          ...samples.slice((third * samples.length) / 3, ((third + 1) * samples.length) / 3).map((each) => each[resource]),
-        );
+    series["flooded cache, MiB"] = samples;
+    for (const [resource, values] of Object.entries(samples)) {
+      const third = (at: number): number[] => values.slice((at * values.length) / 3, ((at + 1) * values.length) / 3);
+      // The peaks allow for a warm-up, which could hide a slow leak. The medians ignore that, and the sawtooth of compaction.
+      const peaks = Math.max(...third(2)) / Math.max(...third(0));
+      const medians = median(third(2)) / median(third(1));
       goals.push(
-        summarize(`flooded cache: peak ${resource} in the last third vs. the first`, [peakOf(2) / peakOf(0)], atMost(1.15)),
+        summarize(`flooded cache: peak ${resource} in the last third vs. the first`, [peaks], atMost(1.15)),
+        summarize(`flooded cache: median ${resource} in the last third vs. the second`, [medians], atMost(1.02)),
       );
     }
   } finally {
