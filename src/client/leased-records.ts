@@ -2,8 +2,8 @@
  * Reads the leased records under one prefix, for session stores and caches: from shared memory while the node's read lease
  * allows (node/consensus/read-leases.ts), and otherwise with one lookup for all reads of a tick.
  */
-import { mapKey, mapKeyToBytes } from "../core/bytes.ts";
-import { recordKey } from "../core/kv/unversioned/record-format.ts";
+import { mapKey } from "../core/bytes.ts";
+import { recordKeyOfText } from "../core/kv/unversioned/record-format.ts";
 import type { InternalCalls } from "./internal-calls.ts";
 import type { CallOptions } from "./kv.ts";
 import type { LeasedRecord, RecordTableName } from "./data/reads.ts";
@@ -96,7 +96,7 @@ export class LeasedRecords<Item> {
   #read(name: string, call: CallOptions | undefined): Item | Promise<Item | undefined> {
     const source = this.#source;
     const record = source.usesLease
-      ? this.#calls.reads?.readLeased(source.table, recordKey(this.#prefix, source.tag, mapKeyToBytes(name)))
+      ? this.#calls.reads?.readLeased(source.table, recordKeyOfText(this.#prefix, source.tag, name))
       : undefined;
     return record === undefined ? this.#lookUp(name, call) : source.decode(record);
   }

@@ -57,6 +57,13 @@ export function recordKey(prefix: Uint8Array, tag: number, name?: Uint8Array): U
   return keyWriter.written();
 }
 
+/** Like recordKey(), for a name with one character per byte. */
+export function recordKeyOfText(prefix: Uint8Array, tag: number, name: string): Uint8Array {
+  recordKey(prefix, tag);
+  for (let at = 0; at < name.length; at++) keyWriter.u8(name.charCodeAt(at));
+  return keyWriter.written();
+}
+
 /** Returns views of the parts of a record's key. */
 export function splitRecordKey(key: Uint8Array): { prefix: Uint8Array; tag: number | undefined; name: Uint8Array } {
   const found = key.indexOf(SEPARATOR);

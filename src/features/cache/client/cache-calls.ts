@@ -5,7 +5,7 @@ import type { LeasedRecord } from "../../../client/data/reads.ts";
 import { malformedLookupError, type InternalCalls } from "../../../client/internal-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
-import { openRecord } from "../../../core/kv/unversioned/record-format.ts";
+import { HEADER_BYTES, openRecord } from "../../../core/kv/unversioned/record-format.ts";
 import { EngineError } from "../../../errors.ts";
 import { LOOKUP_QUERY_BYTES_MAX } from "../../../protocol/call-table.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
@@ -19,6 +19,8 @@ const LOOKUP_NAMES_MAX = 128;
 const LOOKUP_OVERHEAD_BYTES = 64;
 
 const reader = new ByteReader();
+/** Small values are copied into a pool, so most reads can reuse the view of the last. */
+let view: DataView = new DataView(new ArrayBuffer(0));
 
 export class CacheCalls {
   readonly records: LeasedRecords<CacheItem | undefined>;
@@ -92,5 +94,9 @@ export class CacheCalls {
 }
 
 function decodeRecord({ value, clusterMs }: LeasedRecord): CacheItem | undefined {
-  return value === undefined ? undefined : readCacheItem(openRecord(reader.open(value)), value, clusterMs);
+  if (value === undefined) return undefined;
+  const { buffer, byteOffset, length } = value;
+  if (view.buffer !== buffer) view = new DataView(buffer);
+  const body = new Uint8Array(buffer, byteOffset + HEADER_BYTES, length - HEADER_BYTES);
+  return readCacheItem(openRecord(reader.openAt(view, byteOffset, length)), body, clusterMs);
 }

@@ -3,7 +3,7 @@ import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter, EMPTY_BYTES, mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { choiceField } from "../../../core/kv/declarations/layout.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
-import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { HEADER_BYTES, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { CACHE_FORMATS, isCacheKey } from "../commands/cache-command.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_LOOKUP_ENTRIES_MAX } from "../limits.ts";
 import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "./cache-records.ts";
@@ -44,7 +44,7 @@ export function lookUpCache(data: MvccStore, prefix: Uint8Array, query: CacheLoo
   for (const name of names) {
     if (writer.length > LOOKUP_RESULT_BYTES) break;
     const ref = store.find(recordKey(prefix, CACHE_ENTRIES.entryTag, name));
-    const item = ref === 0 ? undefined : readCacheItem(store.header(ref), store.value(ref), nowMs);
+    const item = ref === 0 ? undefined : readCacheItem(store.header(ref), store.value(ref).subarray(HEADER_BYTES), nowMs);
     writer.bytes(name);
     writer.f64(item?.remainingMs ?? 0);
     FORMAT.write(writer, item?.format ?? "bytes");

@@ -45,14 +45,14 @@ export interface CacheItem {
   readonly bytes: Uint8Array;
 }
 
-/** Returns undefined if the entry has expired. The bytes are a view of the record's value. */
-export function readCacheItem(header: format.RecordHeader, value: Uint8Array, nowMs: number): CacheItem | undefined {
+/** Returns undefined if the entry has expired. */
+export function readCacheItem(header: format.RecordHeader, body: Uint8Array, nowMs: number): CacheItem | undefined {
   const { list, flags, rank: deadline } = header;
   if (deadline <= nowMs) return undefined;
   return {
     format: entryListOf(list) === CLAIMS ? "claim" : CACHE_FORMATS[flags]!,
     remainingMs: deadline === NO_DEADLINE ? Number.POSITIVE_INFINITY : deadline - nowMs,
-    bytes: value.subarray(format.HEADER_BYTES),
+    bytes: body,
   };
 }
 
