@@ -4,9 +4,10 @@ import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
 import { toKey, toValue } from "./calls/arguments.ts";
 import { withDeniedKeys } from "./calls/auth-errors.ts";
 import type { SenderContext } from "./calls/client-context.ts";
-import { withPrefixNames, unsupportedByMember } from "./calls/rejection-errors.ts";
+import { packingError, unsupportedByMember } from "./calls/rejection-errors.ts";
+import { RecordWaiter } from "./calls/record-waiter.ts";
 import { traceCall, type Propagate } from "./traced-operations.ts";
-import { recordPermissions, countingPutPermissions } from "../core/kv/commands/command-permissions.ts";
+import { countingPutPermissions } from "../core/kv/commands/command-permissions.ts";
 import type { RecordCommand, ResultsOf, CommandSet } from "../core/kv/declarations/command-set.ts";
 import type { ResultReader } from "../core/kv/results/result.ts";
 import { EngineError } from "../errors.ts";
@@ -84,24 +85,16 @@ export class InternalCalls {
   ): Promise<T> {
     const { context } = this;
     const signal = options?.signal;
-    const enrichError = (error: EngineError): EngineError =>
-      withDeniedKeys(withPrefixNames(error, [prefix]), () => recordPermissions(commandSet, prefix, command));
-    return context.command(
-      {
-        signal,
-        timeoutMs: context.timeout(options?.timeoutMs, signal),
-        writeClass: commandSet.declaration.isLeased === true ? "leased" : "normal",
-        enrichError,
-      },
-      (batch) => batch.record(commandSet, prefix, command),
-      (body) => {
-        const result = commandSet.declarationOf<Kind>(command.kind).result(body);
-        if (result !== undefined) return read(result);
-        const details = { limit: "responseBytes", max: 0, retryAfterMs: 0 };
-        const message = `the ${commandSet.declaration.noun}'s result could not be returned`;
-        throw new EngineError("OVERLOADED", message, details, { mayHaveApplied: true });
-      },
-    );
+    const timeoutMs = context.timeout(options?.timeoutMs, signal);
+    const writeClass = commandSet.declaration.isLeased === true ? "leased" : "normal";
+    return context.abortable<T>(signal, true, (resolve, reject) => {
+      try {
+        context.calls.beginWrite(timeoutMs, writeClass).record(commandSet, prefix, command);
+      } catch (error) {
+        throw packingError(error);
+      }
+      context.calls.finishWrite(new RecordWaiter(commandSet, prefix, command, read, resolve, reject));
+    });
   }
 
   /**

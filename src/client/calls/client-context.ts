@@ -157,8 +157,7 @@ export class ClientContext<Sender extends CallSender = Calls> {
     isWrite: boolean,
     start: (resolve: (value: T) => void, reject: (error: EngineError) => void) => void,
   ): Promise<T> {
-    if (signal === undefined)
-      return new Promise<T>((resolve) => start(resolve, (error) => resolve(rejectWithCallerStack(error))));
+    if (signal === undefined) return new Promise<T>((resolve) => start(resolve, createRejecter(resolve)));
     return new Promise<T>((resolve) => {
       const onAbort = (): void => resolve(rejectWithCallerStack(abortedError(signal, isWrite)));
       const removeListener = (): void => removeSharedAbortListener(signal, onAbort);
@@ -216,6 +215,11 @@ export class ClientContext<Sender extends CallSender = Calls> {
       addSharedAbortListener(signal, onAbort);
     });
   }
+}
+
+/** A closure in abortable() would keep the arguments of the call alive for as long as it is pending. */
+function createRejecter(resolve: (failure: PromiseLike<never>) => void): (error: EngineError) => void {
+  return (error) => resolve(rejectWithCallerStack(error));
 }
 
 export function throwIfCallAborted(signal: AbortSignal | undefined): void {

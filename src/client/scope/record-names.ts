@@ -1,6 +1,6 @@
 /** How unversioned records and their prefixes are named in the store. */
 import { describeValue } from "../validation.ts";
-import { mapKeyToBytes } from "../../core/bytes.ts";
+import { mapKey, mapKeyToBytes } from "../../core/bytes.ts";
 import { RECORD_NAME_BYTES_MAX, RECORD_PREFIX_BYTES_MAX } from "../../core/limits.ts";
 import { invalidArgument } from "../../errors.ts";
 import { createHash } from "../../host/node-builtins.ts";
@@ -28,9 +28,18 @@ export function shortened(text: string): string {
 }
 
 export function encodeKey(key: string): Uint8Array {
+  return isShortAscii(key) ? mapKeyToBytes(key) : encodeText(shortened(key));
+}
+
+/** Returns the result of encodeKey() with one character per byte. */
+export function toRecordName(key: string): string {
+  return isShortAscii(key) ? key : mapKey(encodeKey(key));
+}
+
+/** Most keys are ASCII, for which a TextEncoder would cost more than the rest of the call. Throws INVALID_ARGUMENT. */
+function isShortAscii(key: string): boolean {
   if (typeof key !== "string") throw invalidArgument("key", `must be a string, got ${describeValue(key)}`);
-  // Most keys are ASCII, for which a TextEncoder would cost more than the rest of the call.
-  let isShortAscii = key.length <= RECORD_NAME_BYTES_MAX;
-  for (let at = 0; isShortAscii && at < key.length; at++) isShortAscii = key.charCodeAt(at) < 0x80;
-  return isShortAscii ? mapKeyToBytes(key) : encodeText(shortened(key));
+  if (key.length > RECORD_NAME_BYTES_MAX) return false;
+  for (let at = 0; at < key.length; at++) if (key.charCodeAt(at) >= 0x80) return false;
+  return true;
 }

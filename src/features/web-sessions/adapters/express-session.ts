@@ -2,6 +2,7 @@
 /* oxlint-disable typescript/no-misused-promises -- as with connect-redis, a call without a callback can be awaited */
 import expressSession, { type Session, type SessionData, type Store } from "express-session";
 import type { Client } from "../../../client/client.ts";
+import { createPrivateSlot } from "../../../host/private-slot.ts";
 import { CREATED, SessionBackend, originOfLoaded, type Callback, type SessionOrigin } from "./session-backend.ts";
 import type { UserSessions, ExpressSessionStoreOptions } from "../api.ts";
 import type { WebSession } from "../client/web-session-store.ts";
@@ -39,7 +40,7 @@ class BackendStore extends expressSession.Store {
    * set() does not say whether a session is new. One that has been in the store may only be updated, so that a late save
    * cannot revive it. It is recognized by its identity, or by that of its cookie, which a shallow copy shares.
    */
-  readonly #origins = new WeakMap<object, readonly SessionOrigin[]>();
+  readonly #origins = createPrivateSlot<readonly SessionOrigin[]>();
 
   constructor(backend: SessionBackend) {
     super();
@@ -122,15 +123,21 @@ class BackendStore extends expressSession.Store {
   }
 
   #remember<T extends SessionData>(session: T, origin: SessionOrigin): T {
-    for (const key of session.cookie instanceof Object ? [session, session.cookie] : [session]) {
-      const others = this.#origins.get(key)?.filter(({ id }) => id !== origin.id) ?? [];
-      this.#origins.set(key, [origin, ...others.slice(0, SESSION_IDS_PER_OBJECT_MAX - 1)]);
-    }
+    this.#addOrigin(session, origin);
+    if (session.cookie instanceof Object) this.#addOrigin(session.cookie, origin);
     return session;
   }
 
+  #addOrigin(key: object, origin: SessionOrigin): void {
+    const known = this.#origins.get(key);
+    if (known === undefined) return this.#origins.set(key, [origin]);
+    if (known[0] === origin) return;
+    const others = known.filter(({ id }) => id !== origin.id);
+    this.#origins.set(key, [origin, ...others.slice(0, SESSION_IDS_PER_OBJECT_MAX - 1)]);
+  }
+
   #originOf(id: string, session: SessionData): SessionOrigin | undefined {
-    const find = (key: object): SessionOrigin | undefined => this.#origins.get(key)?.find((origin) => origin.id === id);
-    return find(session) ?? find(session.cookie);
+    const hasId = (origin: SessionOrigin): boolean => origin.id === id;
+    return this.#origins.get(session)?.find(hasId) ?? this.#origins.get(session.cookie)?.find(hasId);
   }
 }

@@ -6,6 +6,7 @@ import type { WebSession } from "../client/web-session-store.ts";
 import { SessionBackend, CREATED, originOfLoaded, SESSION_STORE_RULES, type SessionOrigin } from "./session-backend.ts";
 import type { SessionStoreOptions, UserSessions } from "../api.ts";
 import { readOptions } from "../../../client/option-rules.ts";
+import { createPrivateSlot } from "../../../host/private-slot.ts";
 
 export type { SessionStoreOptions, UserSessions } from "../api.ts";
 
@@ -28,7 +29,7 @@ export function createFastifySessionStore(
 ): SessionStore & UserSessions<Session> {
   const backend = new SessionBackend(client, readOptions(options as SessionStoreOptions<WebSession>, SESSION_STORE_RULES));
   /** Those of the sessions that the plugin has passed to set(), which it does until a save has succeeded. */
-  const origins = new WeakMap<object, SessionOrigin>();
+  const origins = createPrivateSlot<SessionOrigin>();
 
   /** The plugin has no touch. By default it saves on every request, which must not cost a write each. */
   async function replace(id: string, expected: string, session: FastifySession): Promise<boolean> {

@@ -99,42 +99,45 @@ export class SessionBackend extends WebSessionStore {
    * Creates the session at most once, so that no later save can undo a logout, even if the first is still in flight or has timed
    * out. A save that has lost against a logout succeeds, as if it had come first.
    */
-  async createOrUpdate(origin: SessionOrigin, session: WebSession, generation = ""): Promise<void> {
+  createOrUpdate(origin: SessionOrigin, session: WebSession, generation = ""): Promise<void> {
     const { creation } = origin;
     const saved = this.saveChanges(origin, session, generation, creation && generation);
     origin.creation ??= saved;
-    try {
-      if (await saved) origin.creation = CREATED;
+    return saved.then(
       // If the creation has failed, the session may never have existed.
-      else await creation;
-    } catch (error) {
-      if (origin.creation === saved && !(EngineError.is(error) && error.mayHaveApplied)) origin.creation = undefined;
-      throw error;
-    }
+      (isSaved) => (isSaved ? void (origin.creation = CREATED) : creation?.then(() => {})),
+      (error: unknown) => {
+        if (origin.creation === saved && !(EngineError.is(error) && error.mayHaveApplied)) origin.creation = undefined;
+        throw error;
+      },
+    );
   }
 
-  /** Like save(), but only extends a session whose data the request has not changed. */
-  async saveChanges(
-    origin: SessionOrigin,
-    session: WebSession,
-    generation: string,
-    expected: string | undefined,
-  ): Promise<boolean> {
-    const { id, body, original, isEmpty: wasEmpty } = origin;
-    const encoded = this.encode(session);
-    const isUnchanged = original ? haveSameData(original, session) : body !== undefined && equalBytes(body.data, encoded.data);
-    if (expected === generation && isUnchanged) return await this.extend(origin, session, generation);
-    const isEmpty = encoded.contents === "empty";
-    Object.assign(origin, {
-      body: undefined,
-      original: undefined,
-      deadline: undefined,
-      isEmpty: wasEmpty && isEmpty,
-      lastSave: encoded,
-    });
-    const isSaved = await this.save(id, encoded, this.ttlOf(session), { generation, expected, wasEmpty });
-    if (isSaved && origin.lastSave === encoded) Object.assign(origin, { body: encoded, isEmpty });
-    return isSaved;
+  /**
+   * Like save(), but only extends a session whose data the request has not changed. No function on the path of a save is async,
+   * because it would keep all of its variables alive until the write has been committed.
+   */
+  saveChanges(origin: SessionOrigin, session: WebSession, generation: string, expected: string | undefined): Promise<boolean> {
+    try {
+      const { id, body, original, isEmpty: wasEmpty } = origin;
+      const encoded = this.encode(session);
+      const isUnchanged = original ? haveSameData(original, session) : body !== undefined && equalBytes(body.data, encoded.data);
+      if (expected === generation && isUnchanged) return this.extend(origin, session, generation);
+      const isEmpty = encoded.contents === "empty";
+      origin.body = undefined;
+      origin.original = undefined;
+      origin.deadline = undefined;
+      origin.isEmpty = wasEmpty && isEmpty;
+      origin.lastSave = encoded;
+      return this.save(id, encoded, this.ttlOf(session), { generation, expected, wasEmpty }).then((isSaved) => {
+        if (!isSaved || origin.lastSave !== encoded) return isSaved;
+        origin.body = encoded;
+        origin.isEmpty = isEmpty;
+        return true;
+      });
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
   }
 
   /**
@@ -181,7 +184,7 @@ export class SessionBackend extends WebSessionStore {
 
   /** Returns the promise, which need not be awaited: `request.session.destroy()` passes no callback, and must not crash. */
   settle<T>(result: Promise<T>, callback: Callback<T> | undefined): Promise<T> {
-    void result.then((value) => callback?.(null, value), callback ?? this.#onUnreportedError);
+    void result.then(callback && ((value) => callback(null, value)), callback ?? this.#onUnreportedError);
     return result;
   }
 }

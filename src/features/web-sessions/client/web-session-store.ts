@@ -2,9 +2,9 @@
 import type { CallOptions } from "../../../client/kv.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { invalidArgument, overLimitError, EngineError } from "../../../errors.ts";
-import { decodeJson, decodeText, encodeJson, encodeText } from "../../../host/text.ts";
+import { decodeJson, decodeText, encodeText } from "../../../host/text.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
-import { encodeKey, toRecordPrefix, shortened } from "../../../client/scope/record-names.ts";
+import { encodeKey, toRecordName, toRecordPrefix, shortened } from "../../../client/scope/record-names.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX, WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
 import { malformedLookupError } from "../../../client/internal-calls.ts";
@@ -97,7 +97,7 @@ export class WebSessionStore {
   }
 
   async get(id: string): Promise<StoredWebSession | undefined> {
-    const body = this.#records.read(mapKey(encodeKey(id)));
+    const body = this.#records.read(toRecordName(id));
     return await this.#toStored(body instanceof Promise ? await body : body);
   }
 
@@ -107,7 +107,7 @@ export class WebSessionStore {
    */
   async getSettled(id: string): Promise<StoredWebSession | undefined> {
     const { reads } = this.#scope.internalCalls;
-    const name = mapKey(encodeKey(id));
+    const name = toRecordName(id);
     let body = reads === undefined ? undefined : await this.#records.read(name);
     if (body?.sequence === undefined)
       body = (await this.#lookUp({ ids: [name], onlySettled: true }, this.#settings.consistency)).get(name);
@@ -115,7 +115,7 @@ export class WebSessionStore {
     if (body !== undefined) return await this.#toStored(body);
     const stored = await this.get(id);
     // This changes nothing, but like any write, it is acknowledged only once all replicas have the state before it.
-    await this.#run({ ...BLANK, kind: "touch", expected: NO_GENERATION });
+    await this.#run("", { ...BLANK, kind: "touch", expected: NO_GENERATION }, toOutcome);
     return stored;
   }
 
@@ -131,16 +131,28 @@ export class WebSessionStore {
   encode(session: WebSession): EncodedWebSession {
     const { cookie, ...data } = session;
     const { serializer } = this.#settings;
-    const encoded = serializer === undefined ? encodeJson(data) : encodeText(serializer.stringify(session));
-    return { cookie: encodeCookie(cookie), data: checkSize(encoded), ...this.#labelOf(session) };
+    const encoded = encodePart(serializer === undefined ? JSON.stringify(data) : serializer.stringify(session));
+    const { contents, user } = this.#labelOf(session);
+    return { cookie: encodeCookie(cookie), data: encoded, contents, user };
   }
 
-  /** Resolves with false, and stores nothing, if the conditions do not hold. */
-  async save(id: string, session: EncodedWebSession, ttlMs: number, conditions: SaveConditions = {}): Promise<boolean> {
+  /** Resolves with false, and stores nothing, if the conditions do not hold. May throw instead of rejecting. */
+  save(id: string, session: EncodedWebSession, ttlMs: number, conditions: SaveConditions = {}): Promise<boolean> {
     const { generation = "", expected, wasEmpty = false } = conditions;
-    const names = { id: encodeKey(id), generation: encodeKey(generation), expected: encodeKey(expected ?? "") };
-    const kind = expected === undefined ? "add" : "replace";
-    return (await this.#run({ ...session, ...names, kind, ttlMs, expectedCookie: EMPTY, wasEmpty })) === "done";
+    const command = {
+      kind: expected === undefined ? "add" : "replace",
+      id: encodeKey(id),
+      ttlMs: Math.min(ttlMs, WEB_SESSION_TTL_MS_MAX),
+      expected: expected ? encodeKey(expected) : EMPTY,
+      generation: generation === "" ? EMPTY : encodeKey(generation),
+      cookie: session.cookie,
+      data: session.data,
+      contents: session.contents,
+      user: session.user,
+      expectedCookie: EMPTY,
+      wasEmpty,
+    } as const;
+    return this.#run(id, command, isDone);
   }
 
   isTouchDue(deadline: number, ttlMs: number): boolean {
@@ -158,15 +170,22 @@ export class WebSessionStore {
    */
   async touch(id: string, stored: StoredWebSession, cookie: Uint8Array, ttlMs: number, overwrites: boolean): Promise<boolean> {
     const { generation, data, cookie: expectedCookie } = stored.body;
-    const fields = { id: encodeKey(id), ttlMs, expected: generation, generation, cookie, data };
+    const fields = {
+      id: encodeKey(id),
+      ttlMs: Math.min(ttlMs, WEB_SESSION_TTL_MS_MAX),
+      expected: generation,
+      generation,
+      cookie,
+      data,
+    };
     const command = { ...fields, ...this.#labelOf(stored.session), kind: "extend", expectedCookie, wasEmpty: false } as const;
-    let outcome = await this.#run(command);
-    if (outcome === "changed" && overwrites) outcome = await this.#run({ ...fields, kind: "touch" });
+    let outcome = await this.#run(id, command, toOutcome);
+    if (outcome === "changed" && overwrites) outcome = await this.#run(id, { ...fields, kind: "touch" }, toOutcome);
     return outcome !== "missed";
   }
 
   async destroy(id: string): Promise<boolean> {
-    return (await this.#run({ ...BLANK, kind: "destroy", id: encodeKey(id) })) === "done";
+    return await this.#run(id, { ...BLANK, kind: "destroy", id: encodeKey(id) }, isDone);
   }
 
   /** Outpaces any flood of logins, because each step removes more sessions than can be created meanwhile. */
@@ -232,17 +251,9 @@ export class WebSessionStore {
     return { contents: "indexed", user: user === "" ? EMPTY : encodeUser(user, "the result of userOf") };
   }
 
-  #run(unbounded: PlainSessionCommand | LabeledSessionCommand): Promise<WebSessionResult["outcome"]> {
-    const command = { ...unbounded, ttlMs: Math.min(unbounded.ttlMs, WEB_SESSION_TTL_MS_MAX) };
-    const { internalCalls } = this.#scope;
-    const write = internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, ({ outcome, maxBytes }) => {
-      if (outcome !== "full") return outcome;
-      const message =
-        `the session store has reached its ${maxBytes} bytes; store nothing for anonymous visitors, shorten the cookie's ` +
-        "maxAge, or raise limits.maxDataBytes";
-      throw overLimitError(message, "sessionStoreBytes", maxBytes, RETRY_AFTER_RESOURCE_MS);
-    });
-    return this.#records.track(mapKey(command.id), write);
+  #run<T>(id: string, command: PlainSessionCommand | LabeledSessionCommand, read: (result: WebSessionResult) => T): Promise<T> {
+    const write = this.#scope.internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, read);
+    return this.#records.track(toRecordName(id), write);
   }
 
   async #lookUp(query: Omit<WebSessionLookup, "kind">, consistency?: StoreSettings["consistency"]): Promise<Records> {
@@ -253,6 +264,19 @@ export class WebSessionStore {
     while (reader.hasMore) records.set(mapKey(reader.bytes()), { remainingMs: reader.f64(), ...readWebSessionBody(reader) });
     return reader.close() ? records : malformedLookupError();
   }
+}
+
+/** Throws OVERLOADED if the store is full. */
+function toOutcome({ outcome, maxBytes }: WebSessionResult): WebSessionResult["outcome"] {
+  if (outcome !== "full") return outcome;
+  const message =
+    `the session store has reached its ${maxBytes} bytes; store nothing for anonymous visitors, shorten the cookie's ` +
+    "maxAge, or raise limits.maxDataBytes";
+  throw overLimitError(message, "sessionStoreBytes", maxBytes, RETRY_AFTER_RESOURCE_MS);
+}
+
+function isDone(result: WebSessionResult): boolean {
+  return toOutcome(result) === "done";
 }
 
 /** Lists the stores that have sessions, for the metrics, the CLI and the dashboard. */
@@ -277,10 +301,13 @@ function encodeUser(user: string | number, argument = "user"): Uint8Array {
 }
 
 export function encodeCookie(cookie: WebSessionCookie | undefined): Uint8Array {
-  return cookie === undefined ? EMPTY : checkSize(encodeJson(cookie));
+  return cookie === undefined ? EMPTY : encodePart(JSON.stringify(cookie));
 }
 
-function checkSize(bytes: Uint8Array): Uint8Array {
+/** Buffer.from() takes its memory from a pool, whereas a TextEncoder would allocate a buffer each time. */
+function encodePart(text: string): Uint8Array {
+  // The application's serializer may return anything.
+  const bytes = typeof text === "string" ? Buffer.from(text) : encodeText(text);
   if (bytes.length <= WEB_SESSION_BYTES_MAX) return bytes;
   throw invalidArgument(
     "session",

@@ -116,7 +116,9 @@ export const DESTROY_BY_USER_RESULT: Codec<DestroyByUserResult> = codecOf<Destro
 });
 
 function resultOf<T>(codec: Codec<T>): (result: ResultBody) => T | undefined {
-  return (result) => (result.body().length === 0 ? undefined : codec.read(new ByteReader().open(result.body())));
+  const decode = (view: DataView, at: number, length: number): T | undefined =>
+    length === 0 ? undefined : codec.read(new ByteReader().openAt(view, at, length));
+  return (result) => result.decodeBody(decode);
 }
 
 /** No command reveals a session. The audit log has the store, but never a session's ID, user or contents. */
