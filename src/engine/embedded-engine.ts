@@ -42,6 +42,7 @@ import { InternalCalls } from "../client/internal-calls.ts";
 import { assert } from "../core/assert.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import type { ClientContext } from "../client/calls/client-context.ts";
+import { HeapTrimmer } from "../host/heap-trimmer.ts";
 import { EventLoopProbe } from "../host/event-loop-probe.ts";
 import { loadReadBackup } from "./lazy-imports.ts";
 import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
@@ -140,6 +141,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
         // The node can also stop without close() being called.
         this.#certificates.close();
         threadReporter.stop();
+        heapTrimmer.stop();
         this.#backup?.stop();
         this.#departure?.stop();
         void this.#scope.close({ graceMs: 0 });
@@ -150,6 +152,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     super(port, context, status);
     this.#core = core;
     const threadReporter = startThreadReporter(context, reads);
+    const heapTrimmer = new HeapTrimmer(clock);
+    context.calls.onBurst = () => heapTrimmer.onBurst();
     this.#sharing = settings.sharing;
     if (opened.shared !== undefined) share(reads, opened.shared);
     const audit =

@@ -1,0 +1,31 @@
+/** Checks what a burst of calls leaves in the application's heap (decision 187). */
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import type { Scenario } from "./burst-process.ts";
+
+async function run(scenario: Scenario, ...flags: string[]): Promise<Record<string, number>> {
+  const program = fileURLToPath(new URL("burst-process.js", import.meta.url));
+  const { stdout, stderr } = await promisify(execFile)(process.execPath, [...flags, program, scenario]);
+  assert.equal(stderr, "");
+  return JSON.parse(stdout) as Record<string, number>;
+}
+
+test("a pending call keeps neither its arguments nor its command alive", async (t) => {
+  const { job, session } = await run("pending", "--expose-gc");
+  t.diagnostic(`bytes per pending call: ${job} for a job, ${session} for a session`);
+  assert.ok(job! < 900, `${job} bytes per job`);
+  assert.ok(session! < 2_600, `${session} bytes per session`);
+});
+
+test("the young generation is returned once the application is idle after a burst", async () => {
+  const { grownBytes, youngBytes, trims } = await run("idle");
+  assert.equal(trims, 1);
+  assert.ok(youngBytes! < grownBytes! / 4, `${youngBytes} of ${grownBytes} bytes`);
+});
+
+test("no collection blocks an application that stays busy, or has a large heap", async () => {
+  for (const { trims } of await Promise.all([run("busy"), run("large")])) assert.equal(trims, 0);
+});
