@@ -14,8 +14,8 @@ const TRIM_BUSY_MS_MAX = TRIM_IDLE_MS / 100;
 const TRIM_INTERVAL_MS_MIN = 60_000;
 /** A smaller young generation is not worth a collection. */
 const TRIM_YOUNG_BYTES_MIN = 16 << 20;
-/** The thread is blocked for about 3 ms per megabyte, so a larger old generation is left to V8. */
-const TRIM_OLD_BYTES_MAX = 32 << 20;
+/** The thread is blocked for about 3 ms per live megabyte, so a larger old generation is left to V8. It includes garbage. */
+const TRIM_OLD_BYTES_MAX = 64 << 20;
 
 export class HeapTrimmer {
   readonly #clock: Clock;

@@ -39,7 +39,7 @@ async function measurePending(call: () => Promise<unknown>): Promise<number> {
 }
 
 async function measureTrimming(scenario: Scenario): Promise<object> {
-  const kept = scenario === "large" ? Array.from({ length: 40 }, () => Array.from({ length: 1 << 17 }, () => 0.5)) : [];
+  const kept = scenario === "large" ? Array.from({ length: 80 }, () => Array.from({ length: 1 << 17 }, () => 0.5)) : [];
   while (youngBytes() < 24 << 20) await burst(saveSession);
   const grownBytes = youngBytes();
   // A trim takes two periods of 2 s, or more on an overloaded machine.
