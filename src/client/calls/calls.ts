@@ -113,8 +113,6 @@ export class Calls extends CallSender {
   #maxBatchCalls = Math.min(COMMANDS_MAX, POINT_READS_MAX);
   #maxBatchBytes = CALL_BATCH_BYTES_MAX;
   #isolateAboveBytes = Number.POSITIVE_INFINITY;
-  /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
-  #capacityBytes = 0;
   /** The jobs and locks in the open batch. */
   #openWork = 0;
   readonly #writeBatchesInFlight = new Set<CallId>();
@@ -179,7 +177,7 @@ export class Calls extends CallSender {
       if (writes !== undefined || isUrgent || this.#urgentWrites !== undefined) this.#sealWrites();
       writes = {
         // A remote cluster may be newer than this client.
-        batch: new CommandBatch(this.#capacityBytes, this.#options.maxRequestBytes, Math.min(this.featureLevel, FEATURE_LEVEL)),
+        batch: new CommandBatch(undefined, this.#options.maxRequestBytes, Math.min(this.featureLevel, FEATURE_LEVEL)),
         waiters: [],
         hasCaller: [],
         timeoutMs,
@@ -463,7 +461,6 @@ export class Calls extends CallSender {
     });
     const { isWide } = batch;
     const record = batch.finish();
-    this.#capacityBytes = Math.min(record.length + (record.length >>> 3), CALL_BATCH_BYTES_MAX + (CALL_BATCH_BYTES_MAX >>> 3));
     this.#outbox.push({ kind: "write", call, record, commands: waiters.length, timeoutMs, isUrgent, isAuthChange, isWide });
   }
 

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
+import { createCaller } from "../auth/caller.ts";
 import { CommandBatch, CommandReader } from "./command.ts";
 import { CommandError, type RejectionCode } from "../rejections.ts";
 import { KEY_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MS_MAX } from "../../limits.ts";
@@ -61,6 +62,24 @@ test("a finished batch uses at most twice its length in memory", () => {
     const record = batch.finish();
     assert(record.buffer.byteLength <= 2 * record.length, `${record.buffer.byteLength} for ${record.length}`);
   }
+});
+
+test("batches of varying sizes allocate one buffer each, and contain nothing of earlier ones", () => {
+  const build = (puts: number, hasCaller: boolean): Uint8Array => {
+    const batch = new CommandBatch();
+    for (let put = 0; put < puts; put++) batch.put(a, new Uint8Array(60).fill(puts));
+    if (hasCaller) batch.setCaller(createCaller({ user: "ann" }));
+    return batch.finish();
+  };
+  const first = build(3, false);
+  const copy = first.slice();
+  build(2_000, true);
+  const before = process.memoryUsage().arrayBuffers;
+  const records = [2_000, 3, 1_500, 3, 2_000].map((puts) => build(puts, false));
+  const allocatedBytes = process.memoryUsage().arrayBuffers - before;
+  assert(allocatedBytes < 1.1 * records.reduce((sum, { length }) => sum + length, 0), `${allocatedBytes} bytes`);
+  for (const record of records) assert.equal(record.buffer.byteLength, record.length);
+  assert.deepEqual([first, records[1]], [copy, copy]);
 });
 
 test("the reader returns the commands that the builder wrote", () => {

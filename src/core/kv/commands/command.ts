@@ -40,6 +40,13 @@ const NO_OPTIONS: PutCommandOptions = {};
 /** Scratch buffer for the amount of an increment, or an expected revision. */
 const amountBytes = new Uint8Array(header.AMOUNT_BYTES);
 const amountView = new DataView(amountBytes.buffer);
+/**
+ * A batch is packed in a spare buffer and then copied. A buffer of its own would be outgrown or oversized whenever batches differ
+ * in size, and V8 frees buffers late. A client usually has at most two batches open.
+ */
+const spares: { readonly buffer: Uint8Array<ArrayBuffer>; readonly view: DataView }[] = [];
+const SPARES_MAX = 2;
+const SPARE_BYTES_MAX = 512 << 10;
 
 /**
  * Encodes commands in the caller's thread. Adding a command that could never be applied throws
@@ -50,7 +57,7 @@ export class CommandBatch {
   isWide = false;
   readonly #maxRequestBytes: number;
   readonly #featureLevel: number;
-  #capacityBytes: number;
+  readonly #capacityBytes: number;
   #buffer: Uint8Array<ArrayBuffer> = EMPTY_BYTES;
   #view: DataView = EMPTY_VIEW;
   #end: number = BATCH_PREFIX_BYTES;
@@ -93,7 +100,7 @@ export class CommandBatch {
     return this.#shape.op;
   }
 
-  /** Returns a view of the command that was just added. */
+  /** Returns a view of the command that was just added, which is valid until the batch changes. */
   lastCommand(): Uint8Array {
     return this.#buffer.subarray(this.#end - this.#shape.length, this.#end);
   }
@@ -257,9 +264,14 @@ export class CommandBatch {
    */
   finish(): Uint8Array<ArrayBuffer> {
     this.#reserve(0);
-    if (this.#callers !== undefined) this.#appendCallers(this.#callers.finish(this.#commands));
-    const record = 2 * this.#end > this.#buffer.length ? this.#buffer.subarray(0, this.#end) : this.#buffer.slice(0, this.#end);
-    this.#capacityBytes = Math.min(1_048_576, Math.max(512, this.#end + (this.#end >>> 2)));
+    const runs = this.#callers?.finish(this.#commands);
+    if (runs !== undefined) this.#appendCallers(runs);
+    const buffer = this.#buffer;
+    const isSpare = buffer.length <= SPARE_BYTES_MAX && spares.length < SPARES_MAX;
+    const record = isSpare || 2 * this.#end <= buffer.length ? buffer.slice(0, this.#end) : buffer.subarray(0, this.#end);
+    // The prefix of a spare must stay empty.
+    if (runs !== undefined) writeCallerBytes(record, runs.length);
+    if (isSpare) spares.push({ buffer, view: this.#view });
     this.#buffer = EMPTY_BYTES;
     this.#end = BATCH_PREFIX_BYTES;
     this.#commands = 0;
@@ -271,7 +283,6 @@ export class CommandBatch {
     this.#reserve(runs.length);
     copyBytes(runs, this.#buffer, this.#end);
     this.#end += runs.length;
-    writeCallerBytes(this.#buffer, runs.length);
     this.#callers = undefined;
   }
 
@@ -339,6 +350,7 @@ export class CommandBatch {
   }
 
   #reserve(bytes: number): void {
+    if (this.#buffer === EMPTY_BYTES && spares.length > 0) ({ buffer: this.#buffer, view: this.#view } = spares.pop()!);
     const needed = this.#end + bytes;
     if (needed <= this.#buffer.length) return;
     const resized = new Uint8Array(Math.max(needed, this.#buffer.length * 2, this.#capacityBytes));
