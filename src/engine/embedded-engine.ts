@@ -42,7 +42,7 @@ import { InternalCalls } from "../client/internal-calls.ts";
 import { assert } from "../core/assert.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import type { ClientContext } from "../client/calls/client-context.ts";
-import { HeapTrimmer } from "../host/heap-trimmer.ts";
+import { HeapTrimmer } from "../host/node-heap-trimmer.ts";
 import { EventLoopProbe } from "../host/event-loop-probe.ts";
 import { loadReadBackup } from "./lazy-imports.ts";
 import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";

@@ -56,5 +56,5 @@ const result =
   scenario === "pending"
     ? { job: await measurePending(addJob), session: await measurePending(saveSession) }
     : await measureTrimming(scenario);
-console.log(JSON.stringify(result));
+process.stdout.write(JSON.stringify(result));
 await engine.close();
