@@ -290,7 +290,7 @@ export function renderPage(recording: Recording): Page {
   const sections = renderers.map((render) => render(figures));
   const markdown = `# Performance
 
-**A web application on two replicas responds faster than on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU time
+**A web application on two replicas responds as fast as on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU time
 either way.** Sessions are read from memory, whereas every write is synced on a quorum. Concurrent writes share that cost.
 
 In the charts, a bar to the right means that d-engine is that many times as fast, or as frugal. A bar to the left is a comparison that it loses.
