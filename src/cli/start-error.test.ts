@@ -4,8 +4,10 @@ import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { EngineError } from "../errors.ts";
+import { SETTINGS } from "./config/settings.ts";
 import { EXIT, ExitError } from "./exit.ts";
 import { translateOptionNames, toStartupError } from "./start-error.ts";
+import { ETCD_FLAGS } from "./test/etcd-flags.ts";
 import { run } from "./test/run-cli.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
@@ -61,4 +63,22 @@ test("a data directory that is a file is rejected, with its path in the error", 
   assert.equal(code, EXIT.usage);
   assert.ok(stderr.includes(JSON.stringify(file).slice(1, -1)), stderr);
   assert.doesNotMatch(stderr, /sync-time|may have been applied/);
+});
+
+test("etcd's duration flags accept every Go duration that is not negative, and an error names its flag", async () => {
+  const durations = SETTINGS.filter(({ kind }) => kind === "duration" || kind === "milliseconds");
+  const names = [...durations.flatMap(({ name, aliases = [] }) => [name, ...aliases]), "auto-compaction-retention"];
+  assert.ok(names.includes("warning-unary-request-duration"));
+  const base = ["config", "check", "--data-dir", temporaryDirectory(), "--listen-peer-urls", "http://127.0.0.1:2380"];
+  for (const name of names) {
+    const isEtcdDuration = ETCD_FLAGS.some((flag) => flag.name === name && flag.kind === "duration");
+    const backup = name.startsWith("backup-") ? ["--backup-url", "s3://bucket/prefix"] : [];
+    for (const value of ["0s", "1ns", "1us", "1500us", "1.1s", "+.5h", "2562047h", "-1s"]) {
+      const { code, stderr } = await run([...base, ...backup, `--${name}=${value}`]);
+      const description = `--${name}=${value}: ${stderr}`;
+      if (isEtcdDuration && value !== "-1s") assert.equal(code, EXIT.ok, description);
+      if (code !== EXIT.ok) assert.ok(code === EXIT.usage && stderr.includes(name), description);
+      assert.doesNotMatch(stderr, /[a-z]Ms\b/, description);
+    }
+  }
 });

@@ -22,6 +22,7 @@ const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[]
   [/\bbackup\.intervalMs\b/g, "backup-interval, in milliseconds"],
   [/\bbackup\.baseIntervalMs\b/g, "backup-base-interval, in milliseconds"],
   [/\bbackup\.synchronousForMs\b/g, "backup-synchronous-for, in milliseconds"],
+  [/\bpeer\.(replace|remove)AfterMs\b/g, "$1-after, in milliseconds"],
   [/\bdataDir\b/g, "data-dir"],
   [/ifWiped: "replace"/g, "--if-wiped=replace"],
   [/\bifWiped\b/g, "if-wiped"],

@@ -12,7 +12,9 @@ const PAST_TIME_SKEW_MS_MAX = 60_000;
 const UNIT_MS: Readonly<Record<string, number>> = {
   ns: 1e-6,
   us: 1e-3,
-  µs: 1e-3,
+  // Go accepts both the micro sign and the Greek letter.
+  "\u00B5s": 1e-3,
+  "\u03BCs": 1e-3,
   ms: 1,
   s: 1000,
   m: 60_000,
@@ -35,10 +37,12 @@ const TIME_LENGTH_MAX = 100;
 
 /**
  * Parses a Go-style duration, such as "300ms" or "1h30m", or "7d" with days of 24 hours.
- * Returns milliseconds, or undefined if it is invalid.
+ * Returns milliseconds, or undefined if it is invalid or negative.
  */
 export function parseDuration(text: string): number | undefined {
-  return sumParts(text, /(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h|d)/g, UNIT_MS);
+  if (/^[+-]?0$/.test(text)) return 0;
+  const ms = sumParts(text.replace(/^[+-]/, ""), /(\d+(?:\.\d*)?|\.\d+)([nu\u00B5\u03BCm]s|[smhd])/gy, UNIT_MS);
+  return text.startsWith("-") && ms !== 0 ? undefined : ms;
 }
 
 /**

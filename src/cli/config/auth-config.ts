@@ -43,7 +43,7 @@ function parseTokenOptions(settings: SettingsReader): Pick<AuthOptions, "signedT
   }
   const ttl = jwtOptions.get("ttl");
   return {
-    tokenTtlMs: ttl === undefined ? undefined : Math.ceil(parseDurationMs(ttl, "ttl of auth-token")),
+    tokenTtlMs: ttl === undefined ? undefined : parseDurationMs(ttl, "ttl of auth-token"),
     signedTokens: {
       algorithm: jwtOptions.get("sign-method") as SignedTokenOptions["algorithm"],
       privateKey: jwtOptions.get("priv-key"),

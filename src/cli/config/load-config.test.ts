@@ -126,10 +126,28 @@ test("TOML and YAML files are equivalent", () => {
 test("durations use Go syntax", () => {
   assert.deepEqual(
     ["300ms", "5s", "1h30m", "1.5h", "0s", "250us", "250µs", "500000ns", "1s500ms"].map((text) => parseDurationMs(text, "x")),
-    [300, 5_000, 5_400_000, 5_400_000, 0, 0.25, 0.25, 0.5, 1_500],
+    [300, 5_000, 5_400_000, 5_400_000, 0, 1, 1, 1, 1_500],
   );
-  for (const text of ["", "5", "5x", "-5s", "5 s", "s", "99999999999999999999h"])
+  assert.deepEqual(
+    ["0", "+0", "-0", "-0s", "+5s", ".5s", "5.s", "2000\u03BCs", "1ns", "1.1s", "2600us"].map((text) =>
+      parseDurationMs(text, "x"),
+    ),
+    [0, 0, 0, 0, 5_000, 500, 5_000, 2, 1, 1_100, 3],
+  );
+  for (const text of ["", "5", "5x", "-5s", "5 s", "s", ".s", "+", "++5s", "1s+1s", "99999999999999999999h"])
     assert.throws(() => parseDurationMs(text, "x"), /x must be a duration such as/, text);
+});
+
+test("a duration of 0 disables keepalive pings and compaction, however it is written", () => {
+  assert.equal(node(["--grpc-keepalive-timeout=0s"]).serve.keepAliveMs, 0);
+  for (const zero of ["0", "00", "0h0m0s", "0.0s"])
+    assert.equal(node([`--auto-compaction-retention=${zero}`]).engine.history, "forever", zero);
+});
+
+test("a number of nanoseconds in a file is rounded to a positive number of milliseconds", () => {
+  const file = writeConfigFile("yml", "warning-unary-request-duration: 1000\ngrpc-keepalive-interval: 2600000\n");
+  const { engine, serve: options } = node(["--config-file", file]);
+  assert.deepEqual([engine.slowRequestMs, options.keepAliveMs], [1, 3]);
 });
 
 /** The settings and values in etcd's sample configuration file (etcd.conf.yml.sample from 3.7). */

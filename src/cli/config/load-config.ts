@@ -11,6 +11,7 @@ import {
   isServiceLink,
   matchesBuiltInBehavior,
   parseSettingValue,
+  toWholeMs,
   type Config,
   type ConfigEntry,
   type Notice,
@@ -191,7 +192,7 @@ function parseFileValue(setting: Setting, value: unknown, origin: string): Setti
   if (Array.isArray(value) && value.every((item) => typeof item === "string"))
     return setting.kind === "list" ? value : parseSettingValue(setting, value.join(","), origin);
   // Go reads a bare number as nanoseconds where it expects a duration.
-  if (setting.kind === "duration" && typeof value === "number" && value >= 0) return value / NANOSECONDS_IN_MS;
+  if (setting.kind === "duration" && typeof value === "number" && value >= 0) return toWholeMs(value / NANOSECONDS_IN_MS);
   if (typeof value === "number" || typeof value === "string" || typeof value === "boolean")
     return parseSettingValue(setting, String(value), origin);
   throw usageError(`${origin}: invalid value ${JSON.stringify(value)}`);

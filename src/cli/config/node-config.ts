@@ -87,9 +87,9 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
       auth: parseAuthOptions(settings),
       maxRequestBytes: (member.limits?.maxRequestBytes ?? 0) + GRPC_OVERHEAD_BYTES,
       maxConcurrentStreams: settings.number("max-concurrent-streams", { max: CONCURRENT_STREAMS_CEILING }),
-      watchProgressNotifyMs: parseProgressNotifyMs(settings),
-      keepAliveMs: settings.number("grpc-keepalive-interval", { max: TIMER_MS_MAX }),
-      keepAliveTimeoutMs: settings.number("grpc-keepalive-timeout", { min: 1, max: TIMER_MS_MAX }),
+      // As in etcd, 0 means the default.
+      watchProgressNotifyMs: settings.number("watch-progress-notify-interval", { max: TIMER_MS_MAX }) || undefined,
+      ...parseKeepAlive(settings),
       serverThreads: settings.number("server-threads", { min: 1, max: SERVER_THREADS_MAX }),
     },
     metrics,
@@ -106,10 +106,11 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
   };
 }
 
-/** As in etcd, 0 means the default. */
-function parseProgressNotifyMs(settings: SettingsReader): number | undefined {
-  const ms = settings.number("watch-progress-notify-interval", { max: TIMER_MS_MAX }) ?? 0;
-  return ms === 0 ? undefined : Math.max(1, Math.round(ms));
+/** As in etcd, 0 for either setting disables the pings. */
+function parseKeepAlive(settings: SettingsReader): Pick<ServeOptions, "keepAliveMs" | "keepAliveTimeoutMs"> {
+  const keepAliveMs = settings.number("grpc-keepalive-interval", { max: TIMER_MS_MAX });
+  const keepAliveTimeoutMs = settings.number("grpc-keepalive-timeout", { max: TIMER_MS_MAX });
+  return keepAliveTimeoutMs === 0 ? { keepAliveMs: 0 } : { keepAliveMs, keepAliveTimeoutMs };
 }
 
 /**

@@ -51,7 +51,7 @@ function parseQuota(settings: SettingsReader): number | undefined {
 function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "forever" | undefined {
   const retention = settings.text("auto-compaction-retention");
   if (retention === undefined) return undefined;
-  if (/^0[a-z]*$/.test(retention)) return "forever";
+  if (/^0+[a-z]*$/.test(retention)) return "forever";
   if (settings.text("auto-compaction-mode") === "revision") {
     if (!/^\d+$/.test(retention))
       throw new SettingError(`auto-compaction-retention must be a number of revisions, not ${JSON.stringify(retention)}`);
@@ -66,7 +66,7 @@ function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "foreve
   const maxAgeMs = /^\d+$/.test(retention)
     ? Number(retention) * HOUR_MS
     : parseDurationMs(retention, "auto-compaction-retention");
-  return { maxAgeMs };
+  return maxAgeMs === 0 ? "forever" : { maxAgeMs };
 }
 
 /** Maps each key in the setting to the rule list that it appends to. */

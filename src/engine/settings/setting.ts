@@ -95,12 +95,15 @@ export function matchesBuiltInBehavior({ kind, equivalentValues = [] }: Setting,
   return text === "" || equivalentValues.includes(kind === "flag" ? String(parseBooleanFlag(text)) : text);
 }
 
-/** Parses a Go-style duration, such as "300ms" or "1h30m", to milliseconds. Throws SettingError. */
+/** Rounds to the resolution of timers. A positive duration stays positive, because 0 often means "never" or "the default". */
+export const toWholeMs = (ms: number): number => (ms === 0 ? 0 : Math.max(1, Math.round(ms)));
+
+/** Parses a Go-style duration, such as "300ms" or "1h30m", to whole milliseconds. Throws SettingError. */
 export function parseDurationMs(text: string, origin: string): number {
   const ms = parseDuration(text);
   if (ms === undefined)
     throw new SettingError(`${origin} must be a duration such as 300ms or 1h30m, not ${JSON.stringify(text)}`);
-  return ms;
+  return toWholeMs(ms);
 }
 
 /** Throws SettingError, which names `origin`. */
@@ -126,7 +129,7 @@ export function parseSettingValue(setting: Setting, input: string, origin: strin
     case "milliseconds":
       return /^\d{1,12}$/.test(text) ? Number(text) : parseDurationMs(text, origin);
     case "duration":
-      return text === "0" ? 0 : parseDurationMs(text, origin);
+      return parseDurationMs(text, origin);
     case "list":
       return text
         .split(",")
