@@ -32,7 +32,7 @@ interface ValidatedConfig extends NoticedConfig {
  * are generated and stored.
  */
 export async function readConfig(line: CommandLine, { environment }: ProcessIo, isServing: boolean): Promise<ValidatedConfig> {
-  const loaded = loadConfig(line, environment);
+  const loaded = withEtcdDefaultDir(loadConfig(line, environment));
   const dataDir = String(loaded.config.get("data-dir")?.value);
   const existing = readMemberIdentity(dataDir);
   const importsEtcd = dataDir !== "memory:" && isEtcdDataDir(dataDir);
@@ -61,6 +61,24 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
   }
   const mismatch = !hasCluster || hasJoined(existing) ? [] : checkInitialCluster(existing.bootstrap, settings);
   return { config, settings, importsEtcd, notices: [...loaded.notices, ...discovered.notices, ...settings.notices, ...mismatch] };
+}
+
+/**
+ * Without data-dir, etcd keeps its data in NAME.etcd. If that directory exists, it is treated as if data-dir named it, so that
+ * the server does not start empty beside it. A member in our own default directory takes precedence.
+ */
+function withEtcdDefaultDir({ config, notices }: NoticedConfig): NoticedConfig {
+  const { value, source } = config.get("data-dir")!;
+  const etcdDir = `${String(config.get("name")?.value ?? "default")}.etcd`;
+  if (source !== DEFAULT_SOURCE || !hasData(etcdDir)) return { config, notices };
+  if (readMemberIdentity(String(value)) !== undefined) {
+    const text = `using ./${String(value)} and ignoring etcd's ./${etcdDir}; remove one of them, or set data-dir`;
+    return { config, notices: [...notices, { level: "warn", text }] };
+  }
+  return {
+    config: withSettings(config, DEFAULT_SOURCE, { "data-dir": etcdDir }),
+    notices: [...notices, { level: "info", text: `data-dir is not set; using ./${etcdDir}, as etcd would` }],
+  };
 }
 
 /** An existing member keeps its name unless one is set explicitly. */
