@@ -8,7 +8,11 @@ import net from "node:net";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { after, before, test, type TestContext } from "node:test";
+import { promisify } from "node:util";
+import session from "express-session";
+import { createExpressSessionStore } from "../../src/features/web-sessions/adapters/express-session.ts";
 import { ListeningServer } from "../../src/rpc/test/listening-server.ts";
+import { connect, type Client } from "../../src/index.ts";
 import { EXIT } from "../../src/cli/exit.ts";
 import { startServer, type ServerProcess } from "../../src/cli/test/processes.ts";
 import { run, type CliResult, type RunOptions } from "../../src/cli/test/run-cli.ts";
@@ -57,6 +61,23 @@ test("status reports a cluster as new and empty until the first write", async ()
   await expectOutput(["status"], /^cluster +[0-9a-f]{16}, new and empty\n/);
   await runCli(["put", "first", "1"]);
   await expectOutput(["status"], /^cluster +[0-9a-f]{16}\n/);
+});
+
+test("status does not report a cluster that has only jobs or only sessions as new and empty", async (context) => {
+  const writes: readonly ((client: Client) => Promise<unknown>)[] = [
+    (client) => client.queue("emails").add({}),
+    (client) => {
+      const store = createExpressSessionStore(client);
+      return promisify(store.set.bind(store))("id", { cookie: new session.Cookie() } as session.SessionData);
+    },
+  ];
+  for (const write of writes) {
+    const { address } = await startServer(context);
+    await using client = await connect({ endpoints: [address] });
+    await write(client);
+    const options = { environment: { D_ENGINE_ENDPOINTS: address } };
+    await expectOutput(["status"], /^cluster +[0-9a-f]{16}\n[^]*^revision +1$/m, EXIT.ok, options);
+  }
 });
 
 test("put and get print text and JSON, and get exits with status 1 for a missing key", async () => {

@@ -59,9 +59,10 @@ export const status: CliCommand = remoteCommand("status")
       limits: limits.length === 0 ? undefined : limitsJson(limits),
     };
     const quota = response.dbSizeQuota > 0 ? ` of ${formatSize(response.dbSizeQuota)}` : "";
+    // The first write to a key has revision 2. Jobs, sessions and rate limits create no revisions, but count as data.
+    const isNew = revision === 1 && (details?.dataBytes ?? 0) === 0;
     const text = formatTable([
-      // The first write has revision 2, so revision 1 means that nothing has ever been written.
-      ["cluster", `${response.header?.cluster_id ?? ""}${revision === 1 ? ", new and empty" : ""}`],
+      ["cluster", `${response.header?.cluster_id ?? ""}${isNew ? ", new and empty" : ""}`],
       ["leader", leader === undefined ? "none" : `${leader.name} (${leader.ID}), term ${response.raftTerm}`],
       [
         "members",
