@@ -71,7 +71,7 @@ export type { StoreSource, ListedObject, ObjectStore } from "./client/backup-acc
 export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";
 export type { EngineOptions, HistoryOptions, OpenOptions, PeerOptions } from "./engine/options/engine-options.ts";
-export type { LogRecord } from "./client/settings.ts";
+export type { Logger, LogOption, LogRecord } from "./client/logger.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";
 export type * from "./client/kv.ts";
 export type { MemberId } from "./core/raft/configuration.ts";

@@ -1,5 +1,6 @@
 /** Declares the options of a call as one table, which names each of them and says how it is validated. */
 import { invalidArgument } from "../errors.ts";
+import { isLogOption } from "./logger.ts";
 import { checkChoice, checkNumber, checkOptions, describeValue } from "./validation.ts";
 
 /** Throws INVALID_ARGUMENT. It is not called for undefined. */
@@ -51,4 +52,5 @@ export function mustBe(description: string, isValid: (value: unknown) => boolean
 }
 
 export const FUNCTION_RULE: OptionRule<unknown> = mustBe("a function", (value) => typeof value === "function");
+export const LOG_RULE: OptionRule<unknown> = mustBe("a function, or a logger with warn, error, and info or log", isLogOption);
 export const HOST_NAME_RULE: OptionRule<unknown> = mustBe("a host name", (value) => typeof value === "string" && value !== "");

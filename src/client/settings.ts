@@ -2,6 +2,7 @@
 import { invalidArgument } from "../errors.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 import type { Consistency } from "../protocol/public-types.ts";
+import { toLogFunction, type LogOption, type LogRecord } from "./logger.ts";
 
 /**
  * The shortest TTL that outlasts a failover, in election timeouts. A holder has 0.57 of its TTL left when a renewal is due,
@@ -9,19 +10,15 @@ import type { Consistency } from "../protocol/public-types.ts";
  */
 const SAFE_TTL_ELECTION_TIMEOUTS = 4;
 
-export interface LogRecord {
-  readonly level: "debug" | "info" | "warn" | "error";
-  readonly message: string;
-  readonly fields: Readonly<Record<string, string | number | boolean>>;
-}
+export type { LogRecord };
 
 /** Calls the application's logger, which must not stop the engine by throwing or rejecting. */
-export function callLogger(log: ClientSettings["log"], record: LogRecord): void {
-  (async () => log?.(record))().catch(() => {});
+export function callLogger(log: LogOption | undefined, record: LogRecord): void {
+  if (log !== undefined) (async () => toLogFunction(log)(record))().catch(() => {});
 }
 
 /** Such a TTL works until the first failover, so it is reported even without a logger. */
-export function warnIfTtlIsShort(ttlMs: number, electionTimeoutMs: number, log: ClientSettings["log"]): void {
+export function warnIfTtlIsShort(ttlMs: number, electionTimeoutMs: number, log: LogOption | undefined): void {
   const safeMs = SAFE_TTL_ELECTION_TIMEOUTS * electionTimeoutMs;
   if (ttlMs >= safeMs) return;
   const risk = "healthy holders would lose their locks and jobs";

@@ -1,5 +1,6 @@
 /** Reports what an operator must see, also in an application that has no `log`. */
-import { callLogger, type ClientSettings, type LogRecord } from "../client/settings.ts";
+import type { LogOption } from "../client/logger.ts";
+import { callLogger, type LogRecord } from "../client/settings.ts";
 import { emitProcessWarning } from "../host/node-process.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 
@@ -7,7 +8,7 @@ import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 const UNLOGGED_ERRORS_MAX = 32;
 
 /** Without a logger, emits `warning` as a process warning, if there is one. */
-export function logOrWarn(log: ClientSettings["log"], record: LogRecord, warning: string | undefined): void {
+export function logOrWarn(log: LogOption | undefined, record: LogRecord, warning: string | undefined): void {
   if (log !== undefined) callLogger(log, record);
   else if (warning !== undefined) emitProcessWarning(Object.assign(new Error(warning), { name: "DEngineWarning" }));
 }

@@ -4,6 +4,7 @@ import { checkFlag, checkLeaseTiming, checkOptions, checkSignal, checkTimeout, d
 import type { ShutdownHandler, ShutdownServer } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
+import type { LogOption } from "../client/logger.ts";
 import { warnIfTtlIsShort, callLogger, type LogRecord } from "../client/settings.ts";
 import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, FEATURE_TTL_MS_DEFAULT } from "../client/limits.ts";
 import { invalidArgument, blameArgument } from "../errors.ts";
@@ -14,7 +15,7 @@ import {
   choiceOf,
   integerIn,
   numberIn,
-  FUNCTION_RULE,
+  LOG_RULE,
   HOST_NAME_RULE,
   readOptions,
   type DefinedOptions,
@@ -119,8 +120,8 @@ export interface ConnectOptions {
    * blocked application then loses its leases.
    */
   readonly thread?: "worker" | "inline" | undefined;
-  /** Receives a record for each connection or leader change. Without it, nothing is logged. */
-  readonly log?: ((record: LogRecord) => void) | undefined;
+  /** A logger or a function, which receives each connection or leader change. Without it, nothing is logged. */
+  readonly log?: LogOption | undefined;
 }
 
 /** Validated options with defaults applied. */
@@ -151,7 +152,7 @@ const OPTIONS: OptionRules<ConnectOptions> = {
   ttlMs: (ttlMs) => checkLeaseTiming({ ttlMs, maxAppLagMs: undefined }, 1),
   releaseOnExit: checkFlag,
   thread: choiceOf("worker", "inline"),
-  log: FUNCTION_RULE,
+  log: LOG_RULE,
   signal: checkSignal,
   handleSignals: checkFlag,
   closeTimeoutMs: numberIn(0, CLOSE_TIMEOUT_MS_MAX),

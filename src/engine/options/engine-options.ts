@@ -4,7 +4,7 @@ import type { AuditOptions } from "../audit/audit-options.ts";
 import type { PeerTlsOptions } from "../certificates/peer-certificate.ts";
 import type { Consistency } from "../../protocol/public-types.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
-import type { LogRecord } from "../../client/settings.ts";
+import type { LogOption } from "../../client/logger.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
 
 /** Where a node listens for other members, and how they authenticate. */
@@ -264,10 +264,10 @@ export interface EngineOptions {
   /** The storage quota and other resource limits. See docs/operations/capacity.md. */
   readonly limits?: LimitOptions | undefined;
   /**
-   * Receives log records. Without it, errors and long waits for a cluster are process warnings.
-   * Errors that it throws are ignored.
+   * The application's logger, such as pino's or Nest's, `console.log`, or a function that receives each record.
+   * Without it, errors and long waits for a cluster are process warnings. Errors that it throws are ignored.
    */
-  readonly log?: ((record: LogRecord) => void) | undefined;
+  readonly log?: LogOption | undefined;
   /**
    * Enables the audit log: one JSON line for every change that a client or user makes through this
    * member, and for every denied call. Disabled by default.

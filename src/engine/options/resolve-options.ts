@@ -63,11 +63,12 @@ import {
   choiceOf,
   numberIn,
   orInfinity,
-  FUNCTION_RULE,
+  LOG_RULE,
   integerIn,
   readOptions,
   type OptionRules,
 } from "../../client/option-rules.ts";
+import { toLogFunction } from "../../client/logger.ts";
 import type { CertificateSettings } from "../certificates/certificate-manager.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 import { HOUR_MS } from "../../host/time-units.ts";
@@ -162,7 +163,7 @@ const OPTIONS: OptionRules<EngineOptions> = {
   slowRequestMs: orInfinity(numberIn(1)),
   history: checkedLater,
   limits: checkedLater,
-  log: FUNCTION_RULE,
+  log: LOG_RULE,
   audit: checkedLater,
   backup: checkedLater,
 };
@@ -301,7 +302,7 @@ export function resolveOptions(
       minKeepAliveTtlMs,
       ttlMs: options.ttlMs ?? FEATURE_TTL_MS_DEFAULT,
       releaseOnExit: options.releaseOnExit ?? true,
-      log: options.log,
+      log: options.log && toLogFunction(options.log),
       peerCertificate,
       hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,
       discoveryLocation: discovery?.storeSource && toDiscoveryLocation(discovery.storeSource),

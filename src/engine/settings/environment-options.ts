@@ -8,6 +8,7 @@ import { MEMBER_SETTINGS } from "./member-settings.ts";
 import { parseInitialCluster, parseJoinAddresses, parsePeerSettings } from "./peer-settings.ts";
 import { isServiceLink, parseBooleanFlag, parseSettingValue, SettingError, variableName, type ConfigEntry } from "./setting.ts";
 import { SettingsReader } from "./settings-reader.ts";
+import { isLogOption } from "../../client/logger.ts";
 import { callLogger } from "../../client/settings.ts";
 import { isPlainRecord } from "../../client/validation.ts";
 import type { OpenOptions } from "../options/engine-options.ts";
@@ -60,7 +61,7 @@ function warnIfMistyped(variable: string, log: OpenOptions["log"]): void {
   if (match === undefined) return;
   const message = `unrecognized environment variable ${variable}; did you mean ${variableName(match)}?`;
   // The mistake could start a separate cluster, so it is reported even without a logger.
-  if (typeof log !== "function") return emitProcessWarning(invalidArgument("env", message));
+  if (!isLogOption(log)) return emitProcessWarning(invalidArgument("env", message));
   callLogger(log, { level: "warn", message, fields: {} });
 }
 

@@ -33,8 +33,8 @@ export async function withEnvironment<T>(
   }: OpenOptions): Promise<T> =>
     open({ ...rest, dataDir, closeTimeoutMs } as EngineOptions, env === false ? undefined : detectHostingPlatform(env));
   if (variables.length === 0) return openWithDefaults(options);
-  // The caller may change its objects while the module loads.
-  const copy = copyOptions(options, OPTION_DEPTH_MAX);
+  // The caller may change its objects while the module loads. A logger has state, and is used as it is.
+  const copy = { ...copyOptions(options, OPTION_DEPTH_MAX), log: options.log };
   const { openWithVariables } = await import("./environment-options.ts");
   return openWithVariables(copy, new Map(variables.map(([name, value]) => [name, String(value)])), openWithDefaults);
 }
