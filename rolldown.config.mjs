@@ -1,6 +1,7 @@
 // Bundles the compiler's output (build/) into the package (dist/). See
 // docs/decisions/047-bundle-with-rolldown.md.
 import { readFileSync, readdirSync } from "node:fs";
+import { createRequire } from "node:module";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 
@@ -53,6 +54,18 @@ export const ENTRY_POINTS = {
 };
 
 /**
+ * CommonJS packages that the CLI loads lazily, each of which becomes one file in dist/ instead of a dependency.
+ * See docs/decisions/189-keep-the-install-small.md.
+ */
+export const BUNDLED_PACKAGES = ["cross-spawn", "yaml"];
+
+/**
+ * The only user of the ASN.1 packages. It is bundled with them into one file for both module formats. As a chunk, it would also
+ * move the bundler's helpers into a file of their own, which every start would load.
+ */
+const X509_MODULE = "src/host/node-x509.ts";
+
+/**
  * Node spends a millisecond or two on each file that it loads, so the code that runs at startup is
  * gathered into a few chunks. Each takes these files and directories under src/, and whatever they
  * import that is not in an earlier chunk. test/package/startup.integration.test.ts checks the result.
@@ -60,7 +73,7 @@ export const ENTRY_POINTS = {
 const CHUNKS = {
   // What Engine.open needs of the client before it starts its threads. The rest loads while they start.
   "client-base": [
-    ...["calls/client-context", "close-deadline", "option-rules", "scope/signal-handler", "settings"].map(
+    ...["calls/client-context", "close-deadline", "logger", "option-rules", "scope/signal-handler", "settings"].map(
       (name) => `client/${name}`,
     ),
     ...["latency-histogram", "raft/configuration-codec", "raft/entry"].map((name) => `core/${name}`),
@@ -150,6 +163,17 @@ const keepCommonJs = {
   resolveId: (source) => (source.endsWith(".cjs") ? { id: `./${path.basename(source)}`, external: true } : null),
 };
 
+const useX509Bundle = {
+  name: "use-x509-bundle",
+  resolveId: (source, importer = root) =>
+    path.resolve(path.dirname(importer), source) === compiled(X509_MODULE) ? { id: "./x509.cjs", external: true } : null,
+};
+
+const useBundledPackages = {
+  name: "use-bundled-packages",
+  resolveId: (source) => (BUNDLED_PACKAGES.includes(source) ? { id: `./${source}.cjs`, external: true } : null),
+};
+
 // Relative to build/, the comment that the bundler puts before each module names its source.
 const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
 // Despite the option's name, "dce-only" is Rolldown's default: it drops dead code, and keeps names and line breaks.
@@ -201,13 +225,14 @@ export const DASHBOARD_BUNDLE = {
   output: { format: "esm", minify: true, comments: false, postFooter: licenses },
 };
 
-export default [
+/** Returns the bundles. It reads the compiler's output, whereas importing this module does not. */
+export default () => [
   {
     ...common,
     input: inputOf({ ...ENTRY_POINTS.library, ...ENTRY_POINTS.cli, ...ENTRY_POINTS.threads }),
     external,
     makeAbsoluteExternalsRelative: false,
-    plugins: [keepCommonJs],
+    plugins: [keepCommonJs, useX509Bundle],
     output: { ...shared, format: "esm", codeSplitting },
   },
   // For programs that implement their own require(), such as Jest. Node's require() loads the ES modules.
@@ -216,7 +241,7 @@ export default [
     input: inputOf(ENTRY_POINTS.library),
     external,
     makeAbsoluteExternalsRelative: false,
-    plugins: [keepCommonJs],
+    plugins: [keepCommonJs, useX509Bundle],
     checks: { ineffectiveDynamicImport: false },
     output: {
       ...shared,
@@ -239,6 +264,16 @@ export default [
     ...common,
     input: { [name]: compiled(source) },
     external,
+    makeAbsoluteExternalsRelative: false,
+    plugins: [useBundledPackages],
     output: { ...output, format: "cjs", entryFileNames: "[name].cjs" },
+  })),
+  ...[
+    ...BUNDLED_PACKAGES.map((name) => ({ [name]: createRequire(import.meta.url).resolve(name) })),
+    { x509: compiled(X509_MODULE) },
+  ].map((input) => ({
+    ...common,
+    input,
+    output: { ...output, format: "cjs", strict: true, entryFileNames: "[name].cjs", postFooter: licenses },
   })),
 ];

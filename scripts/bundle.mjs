@@ -4,7 +4,7 @@ import { chmodSync, copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync
 import path from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "rolldown";
-import configs, { DASHBOARD_BUNDLE, ENTRY_POINTS, WORKER_LOCATOR, compiled } from "../rolldown.config.mjs";
+import createConfigs, { DASHBOARD_BUNDLE, ENTRY_POINTS, WORKER_LOCATOR, compiled } from "../rolldown.config.mjs";
 import { root } from "./prepare.mjs";
 
 const dist = path.join(root, "dist");
@@ -51,7 +51,7 @@ async function buildDashboard() {
 }
 
 rmSync(dist, { recursive: true, force: true });
-await Promise.all([...configs.map((config) => build(config)), buildDashboard()]);
+await Promise.all([...createConfigs().map((config) => build(config)), buildDashboard()]);
 for (const name of Object.keys(ENTRY_POINTS.cli)) chmodSync(path.join(dist, `${name}.js`), 0o755);
 copyTypes();
 for (const name of Object.keys(ENTRY_POINTS.workers)) {

@@ -144,6 +144,33 @@ function hasBackdatedSource({ startedMs, endedMs }) {
   });
 }
 
+const generate = (script) => runCommand(process.execPath, [`scripts/${script}.mjs`]);
+const generateCodecs = () => step("Generating codecs", async () => (await generate("schema")) ?? generate("codecs"));
+const tsc = (...args) => runCommand(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);
+const bundle = () => step("Bundling", () => runCommand(process.execPath, ["scripts/bundle.mjs"]));
+
+/**
+ * Creates dist/ from only the sources that ship, without checking their types, unless the last build is current. Returns whether
+ * that succeeded. See docs/decisions/189-keep-the-install-small.md.
+ */
+export async function buildPackage() {
+  if (readJson(STAMP_FILE)?.stamp === buildStamp()) return true;
+  const { ENTRY_POINTS } = await import("../rolldown.config.mjs");
+  const project = path.join(root, "build/tsconfig.package.json");
+  const config = {
+    // This project has the options for JSX.
+    extends: "../src/dashboard/ui/tsconfig.json",
+    compilerOptions: { noCheck: true, composite: false, incremental: false, tsBuildInfoFile: null, sourceMap: false },
+    files: Object.values(ENTRY_POINTS).flatMap((group) => Object.values(group).map((source) => `../${source}`)),
+    include: [],
+  };
+  // The next full build must not mistake this output for its own.
+  removeBuildInfo();
+  mkdirSync(path.dirname(project), { recursive: true });
+  writeFileSync(project, JSON.stringify(config));
+  return (await generateCodecs()) && (await step("Compiling the package", () => tsc("-p", project))) && (await bundle());
+}
+
 /**
  * Compiles and bundles, unless nothing has changed. Returns whether the build succeeded. Errors go
  * to stderr. `instrument` may change the compiler's output before it is bundled.
@@ -153,17 +180,15 @@ export async function build(instrument) {
   if (hasBackdatedSource(last)) removeBuildInfo();
   else if (instrument === undefined && last.stamp === buildStamp()) return true;
   // They precede the start, or their output would count as a source that was saved during the build.
-  const generate = (script) => runCommand(process.execPath, [`scripts/${script}.mjs`]);
-  const isGenerated = await step("Generating codecs", async () => (await generate("schema")) ?? generate("codecs"));
+  const isGenerated = await generateCodecs();
   const startedMs = Date.now();
   removeStale(last);
-  const tsc = (...args) => runCommand(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);
   // Whatever imports the package by name is compiled last, against the declarations that ship.
   const isBuilt =
     isGenerated &&
     (await step("Compiling", () => tsc("-b", "src", "src/dashboard/ui"))) &&
     (instrument === undefined || (await step("Instrumenting", instrument))) &&
-    (await step("Bundling", () => runCommand(process.execPath, ["scripts/bundle.mjs"]))) &&
+    (await bundle()) &&
     (await step("Compiling tests and examples", () => tsc("-p", "test")));
   mkdirSync(path.dirname(STAMP_FILE), { recursive: true });
   writeFileSync(STAMP_FILE, JSON.stringify({ stamp: isBuilt ? buildStamp() : undefined, startedMs, endedMs: Date.now() }));

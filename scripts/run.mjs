@@ -3,7 +3,7 @@
 //
 // Plain JavaScript without dependencies, because it runs before they are installed.
 import path from "node:path";
-import { build, install, root, runNode } from "./prepare.mjs";
+import { build, buildPackage, install, root, runNode } from "./prepare.mjs";
 import { NODE_MAJOR, runOnCurrentNode } from "./current-node.mjs";
 import { TIERS } from "./tiers.mjs";
 
@@ -18,6 +18,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
       executable          the CLI and this Node.js as one file, in release/
       site                the documentation site, in site/dist
       fixtures            this version's data directory, snapshot file and backup, in test/fixtures
+  build package         creates dist/ alone, without tests or type checks, as npm pack does
   site [OPTIONS]        builds the documentation site and serves it: --port N
   test [WORD...]        the quick tests, or those that the first option selects:
       --tier TIER         ${Object.keys(TIERS).join(", ")}, a comma-separated list, or all
@@ -62,6 +63,7 @@ const cliCommands = { start: ["serve"], dev: ["dev"] };
 const actions = {
   build: (args) => (args.length === 0 ? 0 : printUsage()),
   "build api": async () => (await import("./api-report.mjs")).writeApiReport(root) ?? 0,
+  "build package": async () => ((await buildPackage()) ? 0 : 1),
   "build site": async () => (await import("./site.mjs")).site(undefined),
   site: async (args) => (await import("./site.mjs")).site(args),
   test: (args) => test("quick", args),
@@ -107,7 +109,8 @@ async function main(words) {
   await install();
   // The checks report a failed build themselves. Test results mean little after one, but a previously compiled program may
   // still be useful.
-  if (command !== "check" && !(await build()) && command !== "start" && command !== "demo") return 1;
+  const buildsItself = command === "check" || command === "build package";
+  if (!buildsItself && !(await build()) && command !== "start" && command !== "demo") return 1;
   return await (actions[command]?.(args) ??
     runNode(path.join(root, programs[command]), [...(cliCommands[command] ?? []), ...args]));
 }

@@ -7,13 +7,13 @@ import path from "node:path";
 import { compileFunction } from "node:vm";
 import { inject } from "postject";
 import { build } from "rolldown";
-import { ENTRY_POINTS, WORKER_LOCATOR, compiled, importsOf, licenses } from "../../rolldown.config.mjs";
+import { BUNDLED_PACKAGES, ENTRY_POINTS, WORKER_LOCATOR, compiled, importsOf, licenses } from "../../rolldown.config.mjs";
 import { root } from "../prepare.mjs";
 import { startScript } from "./start-script.mjs";
 
 const { dependencies } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"));
 /** The file cannot load packages from disk, so it includes the optional ones that the CLI can use. */
-const PACKAGES = [...Object.keys(dependencies), "pg", "@aws-sdk/credential-provider-node"];
+const PACKAGES = [...Object.keys(dependencies), ...BUNDLED_PACKAGES, "pg", "@aws-sdk/credential-provider-node"];
 /** The loader fails to find these, which their callers expect. */
 const OMITTED_PACKAGES = ["postgres", "pg-native", "@opentelemetry/api", "bufferutil", "utf-8-validate"];
 const FUSE = "NODE_SEA_FUSE_fce680ab2cc467b6e072b8b5df1996b2";

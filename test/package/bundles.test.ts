@@ -27,7 +27,10 @@ test("only the CLI enables the compile cache", () => {
 
 test("the entry points of each module format share their code", () => {
   for (const extension of [".js", ".cjs"]) {
-    const modules = files.filter((file) => file.endsWith(extension)).flatMap(bundledModules);
+    // A bundled package is a file of its own, with its own copy of the bundler's helpers.
+    const modules = files
+      .filter((file) => file.endsWith(extension))
+      .flatMap((file) => bundledModules(file).slice(/[\\/](?:cross-spawn|x509|yaml)\.cjs$/.test(file) ? 1 : 0));
     assert.ok(modules.length > 100);
     assert.deepEqual(
       modules.filter((name, at) => modules.indexOf(name) !== at),
@@ -48,6 +51,18 @@ test("no library chunk hides a dependency from an application's bundler", () => 
     filesMatching(/\b__require\(/).filter((file) => !file.endsWith("worker.mjs")),
     [],
   );
+});
+
+test("a file that contains another package's code has its license", () => {
+  const names = new Set<string>();
+  for (const file of files) {
+    const text = readFileSync(file, "utf8");
+    for (const [, name] of text.matchAll(/^\/\/ \S*node_modules\/(?:@[^/]+\/)?([^/]+)\//gm)) {
+      names.add(name!);
+      assert.match(text, new RegExp(`^/\\*\\n${name}\\n\\n(?:(?!\\*/)[^])*Copyright`, "m"), `${name} in ${file}`);
+    }
+  }
+  for (const name of ["asn1-x509", "cross-spawn", "yaml"]) assert.ok(names.has(name), name);
 });
 
 test("no file refers to a source map, since none ships", () => {

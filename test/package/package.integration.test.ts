@@ -157,18 +157,13 @@ test("the published package contains the library, types and documentation, but n
     readonly scripts?: Readonly<Record<string, string>>;
   };
   assert.deepEqual(Object.keys(manifest.dependencies ?? {}), [
-    "@peculiar/asn1-schema",
-    "@peculiar/asn1-x509",
-    "asn1js",
     "aws4fetch",
     "commander",
     "croner",
-    "cross-spawn",
     "jose",
-    "pino",
     "smol-toml",
+    "sonic-boom",
     "ws",
-    "yaml",
   ]);
   assert.deepEqual(
     Object.keys(manifest.scripts ?? {}).filter((name) => /^(pre|post)?(install|prepare)/.test(name)),
@@ -204,6 +199,21 @@ test("the CLI is installed, runs, and finds its dependencies", () => {
     /^name: n1 # d-engine.toml$/m,
   );
   assert.match(run("npx", ["--offline", "d-engine", "config", "check"], { cwd: directory }), /^ok$/m);
+});
+
+test("the installed CLI has the packages that are bundled into it", () => {
+  const cli = (...args: string[]): string => run(path.join(directory, "node_modules/.bin/d-engine"), args, { cwd: directory });
+  writeFileSync(path.join(directory, "d-engine.yml"), "name: n2\n");
+  assert.match(cli("config", "print", "--config-file", "d-engine.yml"), /^name: n2 # d-engine.yml$/m);
+  // This issues a certificate.
+  assert.match(cli("config", "check", "--auto-tls", "--listen-client-urls", "https://127.0.0.1:0"), /^ok$/m);
+  writeFileSync(
+    path.join(directory, "lazy.cjs"),
+    `const load = require("./node_modules/d-engine/dist/load-package.cjs");
+    const { stdout } = load("cross-spawn").sync(process.execPath, ["--print", "6 * 7"]);
+    new (load("sonic-boom"))({ fd: 1, sync: true }).write(String(stdout));`,
+  );
+  assert.equal(runNode("lazy.cjs"), "42\n");
 });
 
 async function bundle(

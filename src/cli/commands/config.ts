@@ -1,4 +1,6 @@
 /** The `config` commands validate and print the settings of `serve`. */
+import type * as Yaml from "yaml";
+import loadPackage from "../load-package.cts";
 import { OUTPUT_OPTION, defineCommand, type CliCommand, type ProcessIo, type CommandLine } from "../command.ts";
 import type { Config } from "../../engine/settings/setting.ts";
 import { SETTINGS } from "../config/settings.ts";
@@ -28,7 +30,7 @@ export const configPrint: CliCommand = defineCommand("config print", options)
   )
   .runs(async (line, io) => {
     const config = await loadSettings(line, io);
-    const { stringify } = await import("yaml");
+    const { stringify } = (loadPackage as (name: string) => unknown)("yaml") as typeof Yaml;
     const entries = SETTINGS.flatMap(({ name, kind, isSecret }) => {
       const entry = config.get(name);
       if (entry === undefined || isSecret === true) return [];

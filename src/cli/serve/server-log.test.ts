@@ -1,10 +1,12 @@
 import assert from "node:assert/strict";
-import { readFileSync, renameSync, truncateSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { closeSync, constants, openSync, readFileSync, renameSync, truncateSync } from "node:fs";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { test } from "node:test";
 import type { ProcessIo } from "../command.ts";
 import { createServerLog } from "./server-log.ts";
+import { NO_POSIX_SHELL } from "../../../test/support/platform.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 function captureLog(
@@ -86,4 +88,17 @@ test("logging continues in a new file after rotation, and an unwritable file is 
     () => createServerLog(world, { logLevel: "info", logFormat: "text", logOutputs: [nowhere] }),
     /log-outputs: ENOENT/,
   );
+});
+
+test("a pipe whose reader has exited is reported once, and no longer written to", { skip: NO_POSIX_SHELL }, () => {
+  const pipe = path.join(temporaryDirectory(), "pipe");
+  execFileSync("mkfifo", [pipe]);
+  const reader = openSync(pipe, constants.O_RDONLY | constants.O_NONBLOCK);
+  const errors: string[] = [];
+  const world = { printStderr: (line: string) => void errors.push(line) } as ProcessIo;
+  const log = createServerLog(world, { logLevel: "info", logFormat: "text", logOutputs: [pipe] });
+  closeSync(reader);
+  for (const message of ["one", "two"]) log.write("info", message);
+  assert.equal(errors.length, 1);
+  assert.match(errors[0]!, /failed to write log to .*EPIPE/);
 });

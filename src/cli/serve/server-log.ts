@@ -2,13 +2,14 @@
  * The server's log: human-readable lines on a terminal, and otherwise one JSON object per line.
  * Written to stderr unless log-outputs says otherwise.
  */
-import type { destination } from "pino";
+import type { SonicBoom } from "sonic-boom";
 import { messageOf } from "../../errors.ts";
 import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import loadPackage from "../load-package.cts";
 import { escapeControlChars } from "../output.ts";
+import { formatFields } from "../../client/logger.ts";
 import type { LogRecord } from "../../client/settings.ts";
 
 type LogFields = LogRecord["fields"];
@@ -23,12 +24,6 @@ export interface ServerLog {
 }
 
 const LEVELS = ["debug", "info", "warn", "error"];
-
-/** Quotes values that could pass for another line or field. Names and reasons may be untrusted input. */
-function formatFieldValue(value: string | number | boolean): string {
-  const text = String(value);
-  return /^[^\s"=\p{C}]+$/u.test(text) ? text : JSON.stringify(text);
-}
 
 /** Throws ExitError (EXIT.rejected) if a file is not writable. */
 export function createServerLog(io: ProcessIo, settings: Pick<NodeConfig, "logLevel" | "logFormat" | "logOutputs">): ServerLog {
@@ -51,9 +46,8 @@ function formatLine(format: LogFormat, level: LogLevel, message: string, fields:
   const ts = new Date().toISOString();
   // The keys are those of etcd's log, so that existing parsers and alerts work.
   if (format === "json") return JSON.stringify({ level, ts, caller: "d-engine", ...fields, msg: message });
-  const pairs = Object.entries(fields).map(([name, value]) => ` ${name}=${formatFieldValue(value)}`);
   // A message can name a queue or a limiter. Its further lines are indented, so that none can pass for a record.
-  return `${ts} ${level.padEnd(5)} ${escapeControlChars(message).replaceAll("\n", "\n    ")}${pairs.join("")}`;
+  return `${ts} ${level.padEnd(5)} ${escapeControlChars(message).replaceAll("\n", "\n    ")}${formatFields(fields)}`;
 }
 
 function defaultLogFormat(io: ProcessIo): LogFormat {
@@ -72,12 +66,17 @@ function openOutput(output: string, io: ProcessIo): LogOutput {
   if (STANDARD_ERROR.has(output)) return { write: (line) => io.printStderr(line) };
   if (output === "stdout") return { write: (line) => void io.print(`${line}\n`) };
   try {
-    // Loaded lazily, because that takes 35 ms and most servers log to stderr.
-    const pino = (loadPackage as (name: string) => unknown)("pino") as { readonly destination: typeof destination };
-    const file = pino.destination({ dest: output, sync: true });
+    // Loaded lazily, because most servers log to stderr.
+    const LogFile = (loadPackage as (name: string) => unknown)("sonic-boom") as typeof SonicBoom;
+    const file = new LogFile({ dest: output, sync: true });
+    // Lines for a pipe whose reader has exited would pile up in memory.
+    let isBroken = false;
     // A full disk must not crash the server, so report the error on stderr.
-    file.on("error", (error: Error) => io.printStderr(`failed to write log to ${output}: ${error.message}`));
-    return { write: (line) => void file.write(`${line}\n`), reopen: () => file.reopen() };
+    file.on("error", (error: NodeJS.ErrnoException) => {
+      isBroken ||= error.code === "EPIPE";
+      io.printStderr(`failed to write log to ${output}: ${error.message}`);
+    });
+    return { write: (line) => void (isBroken || file.write(`${line}\n`)), reopen: () => void (isBroken || file.reopen()) };
   } catch (error) {
     throw new ExitError(EXIT.rejected, `log-outputs: ${messageOf(error)}`, { cause: error });
   }

@@ -1,0 +1,40 @@
+/** Tests the shorter build that `npm pack` runs. The other tests use the output of the full build. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { cpSync, readFileSync, readdirSync, symlinkSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { ROOT, readText, repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
+
+const listFiles = (directory: string): readonly string[] =>
+  readdirSync(directory, { recursive: true, encoding: "utf8" }).filter((name) => /\.\w*(?:js|ts)$/.test(name));
+
+/** Omits the paths of bundled packages, which depend on where node_modules is, and the hashes in the names of chunks. */
+function readPackage(root: string): ReadonlySet<string> {
+  const dist = path.join(root, "dist");
+  const normalize = (text: string): string =>
+    text.replaceAll(/^\/\/ \S*node_modules\/.*$/gm, "").replaceAll(/-[\w-]{8}(?=\.c?js\b)/g, "");
+  return new Set(listFiles(dist).map((name) => normalize(`${name}\n${readFileSync(path.join(dist, name), "utf8")}`)));
+}
+
+test("npm pack compiles no test in a fresh clone, and ships the same code as the full build", { timeout: 300_000 }, () => {
+  const clone = temporaryDirectory();
+  const filter = (file: string): boolean => !/(?:\.generated\.ts|node_modules)$/.test(file);
+  // These are also all the files that deploy/Dockerfile builds from.
+  for (const name of readText(".dockerignore").match(/(?<=^!).+/gm)!)
+    cpSync(repoPath(name), path.join(clone, name), { recursive: true, filter });
+  symlinkSync(repoPath("node_modules"), path.join(clone, "node_modules"), "junction");
+  const { scripts } = JSON.parse(readText("package.json")) as { readonly scripts: { readonly prepack: string } };
+  execFileSync(process.execPath, scripts.prepack.split(" ").slice(1), { cwd: clone, stdio: "pipe" });
+  assert.deepEqual(
+    listFiles(path.join(clone, "build")).filter((name) => /\.test\./.test(name)),
+    [],
+  );
+  const [packed, built] = [readPackage(clone), readPackage(ROOT)];
+  assert.deepEqual(
+    [...built].filter((file) => !packed.has(file)).map((file) => file.split("\n", 1)[0]),
+    [],
+  );
+  assert.equal(packed.size, built.size);
+});
