@@ -56,6 +56,7 @@ import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watcher
 import { measureOutbox } from "./outbox.ts";
 import { measureBullMq } from "./bullmq.ts";
 import { measureCache, measureCacheFlood } from "./cache.ts";
+import { measureGrowth, measureTransferLatency } from "./growth.ts";
 
 const { values: flags } = parseArgs({
   options: {
@@ -537,6 +538,8 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   sessions: () => measureSessions(context),
   cache: () => measureCache(context),
   cacheflood: () => measureCacheFlood(context),
+  growth: () => measureGrowth(context),
+  transfer: () => measureTransferLatency(context),
   store: compareStores,
   keys: measureManyKeys,
   increment: () => measureIncrements(context),

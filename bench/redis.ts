@@ -22,17 +22,19 @@ export function redisVersion(): string | undefined {
 
 /**
  * With "always", Redis syncs before it acknowledges a write, as d-engine does. With "defaults", it only saves a snapshot now
- * and then, and with "none" it stores nothing.
+ * and then, and with "none" it stores nothing. With the setting `replicaof`, resolves after the full synchronization.
  */
 export async function startRedis(
   directoryPrefix: string,
   appendfsync: "always" | "everysec" | "defaults" | "none",
   env: Readonly<Record<string, string>> = {},
+  overrides: Readonly<Record<string, string>> = {},
 ): Promise<RedisServer> {
   const port = (await freePorts(1))[0]!;
   const log = appendfsync === "none" ? { appendonly: "no" } : { appendonly: "yes", appendfsync };
   const persistence = appendfsync === "defaults" ? {} : { save: "", ...log };
-  const settings = { bind: "127.0.0.1", port, dir: mkdtempSync(directoryPrefix), ...persistence };
+  const settings = { bind: "127.0.0.1", port, dir: mkdtempSync(directoryPrefix), ...persistence, ...overrides };
+  const readyText = "replicaof" in overrides ? "sync: Finished with success" : "Ready to accept connections";
   const flags = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, String(value)]);
   const server = spawn(PROGRAM, flags, { stdio: ["ignore", "pipe", "inherit"], env: { ...process.env, ...env } });
   const exited = once(server, "exit");
@@ -41,7 +43,7 @@ export async function startRedis(
     await exited;
   };
   await new Promise<void>((resolve, reject) => {
-    createInterface(server.stdout).on("line", (line) => line.includes("Ready to accept connections") && resolve());
+    createInterface(server.stdout).on("line", (line) => line.includes(readyText) && resolve());
     exited.then(() => reject(new Error("Redis exited during startup")), reject);
   });
   return { port, pid: server.pid!, close };

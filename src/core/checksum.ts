@@ -3,6 +3,9 @@
  * not deliberate tampering.
  */
 
+/** Computes what crc32() does. Callers that process much data accept a native implementation, which is several times faster. */
+export type Crc32 = (bytes: Uint8Array, crc: number) => number;
+
 const TABLES = createTables();
 
 function createTables(): Int32Array {

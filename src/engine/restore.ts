@@ -1,7 +1,7 @@
 /**
  * Implements Engine.restore: creates a new data directory from a backup. The whole backup is loaded
- * into memory and verified before anything is written to disk. All work, including file I/O, runs
- * in short steps on the caller's thread. On failure or abort, everything it created is removed.
+ * into memory and verified before anything is written to disk. The work runs in short steps on the
+ * caller's thread, except for the file I/O of a large state. On failure or abort, everything it created is removed.
  */
 // oxlint-disable-next-line no-restricted-imports -- runs before any node or disk thread exists
 import { existsSync, lstatSync, readdirSync } from "node:fs";
@@ -17,6 +17,7 @@ import { writeRestoredMember, type InitialState } from "../node/membership/ident
 import { chooseRevisionBump } from "../node/membership/identity/start-revision.ts";
 import { LOCK_FILE } from "../storage/data-directory-lock.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
+import { diskThreadFile, hasThreadFile } from "../thread-files.ts";
 import { checkSignal, checkFlag } from "../client/validation.ts";
 import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
@@ -29,6 +30,9 @@ import { rmSync } from "../host/node-files.ts";
 import { checkedLater, integerIn, readOptions, type OptionRules } from "../client/option-rules.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { withGitignore, GITIGNORE_FILE } from "./gitignore.ts";
+
+/** From this size, a disk thread saves more time than its start takes. */
+const DISK_THREAD_BYTES_MIN = 32 << 20;
 
 const clock: Clock = createNodeClock();
 const OPTIONS: OptionRules<RestoreOptions> = {
@@ -141,7 +145,8 @@ function listContents(directory: string): string[] {
 }
 
 async function writeMember(directory: string, { signal, ...member }: MemberSeed): Promise<Revision> {
-  const storage = await openDiskStorage({ directory, unsafeNoFsync: false, thread: "inline" });
+  const isThreaded = member.backup.kv.usedBytes >= DISK_THREAD_BYTES_MIN && hasThreadFile(diskThreadFile());
+  const storage = await openDiskStorage({ directory, unsafeNoFsync: false, thread: isThreaded ? "worker" : "inline" });
   try {
     const { identity, log } = storage.recovered;
     // The directory was empty when it was checked, so these files were written concurrently.

@@ -379,8 +379,10 @@ class SnapshotLoader {
       if (kv.version > 0) return restorer.addPut(kv) === undefined;
       return restorer.addDeletion(kv.key, kv.modRevision, CAUSES[causeCodes[deletions++] ?? 0]) === undefined;
     });
-    if (isComplete) await this.#loadUnversioned(restorer);
-    const kv = isComplete ? restorer.finish({ index: description.index, term: 1 }) : undefined;
+    if (!isComplete) return undefined;
+    await this.#loadUnversioned(restorer);
+    while (!restorer.buildIndexes()) await this.#options.pause();
+    const kv = restorer.finish({ index: description.index, term: 1 });
     return kv instanceof SnapshotFault ? undefined : kv;
   }
 
@@ -389,8 +391,9 @@ class SnapshotLoader {
     await this.#visit(format.UNVERSIONED_BUCKET, (leaf, index) => {
       if (!entryName(leaf, index).startsWith(format.UNVERSIONED_KEYS.record)) return;
       const packed = leaf.value(index);
-      const record = packed.length > 0 && packedKvBytes(packed, 0) === packed.length ? decodeKv(packed, 0) : undefined;
-      if (record === undefined || restorer.addUnversioned(record) !== undefined)
+      const isWhole = packed.length > 0 && packedKvBytes(packed, 0) === packed.length;
+      const record = isWhole ? decodeKv(leaf.bytes, leaf.valueStart(index), leaf.view) : undefined;
+      if (record === undefined || restorer.addUnversioned(record, leaf.view) !== undefined)
         throw this.#corrupt("a record of a queue or rate limiter", "an invalid one");
       if (JOB_RECORD_TYPES.includes(headerOf(record.value).type)) this.#jobs++;
     });

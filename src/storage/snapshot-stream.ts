@@ -8,7 +8,8 @@
  */
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import { numberKey, readNumberKey } from "./records/record-index.ts";
-import { PartWriter, readRecords } from "./records/store-format.ts";
+import { NewStore } from "./new-store.ts";
+import { readRecords } from "./records/store-format.ts";
 import { corruptFileError } from "./storage-errors.ts";
 import type { StateStore, Storage } from "./storage.ts";
 import { SNAPSHOT_SLICE_BYTES } from "./limits.ts";
@@ -19,25 +20,21 @@ export const PAGE_TAG = 112;
 /** Writes one snapshot. Calls must not overlap, except that abandon() may be called at any time. */
 export class SnapshotStreamWriter {
   bytes = 0;
-  readonly #storage: Pick<Storage, "createStore">;
+  readonly #store: NewStore;
   readonly #meta: SnapshotMeta;
-  readonly #partWriter = new PartWriter();
-  #store: Promise<StateStore> | undefined;
   #pageCount = 0;
 
   constructor(storage: Pick<Storage, "createStore">, meta: SnapshotMeta) {
-    this.#storage = storage;
+    this.#store = new NewStore(storage);
     this.#meta = meta;
   }
 
   /** Appends the next chunk of the stream, up to one slice in size. */
   async write(bytes: Uint8Array): Promise<void> {
     if (bytes.byteLength === 0) return;
-    this.#partWriter.put(numberKey(PAGE_TAG, this.#pageCount++, 0), bytes);
+    this.#store.parts.put(numberKey(PAGE_TAG, this.#pageCount++, 0), bytes);
     this.bytes += bytes.byteLength;
-    // Each part is its own batch. This is safe because the store holds no state until it has a
-    // header.
-    if (this.#partWriter.isFull) await (await this.#getStore()).write(this.#partWriter.take(), { last: true });
+    if (this.#store.parts.isFull) await this.#store.flush();
   }
 
   /**
@@ -61,8 +58,8 @@ export class SnapshotStreamWriter {
    * `resetLog`.
    */
   async commit(options: { readonly resetLog: boolean }): Promise<void> {
-    const store = await this.#getStore();
-    await store.write(this.#partWriter.take(), {
+    const store = await this.#store.settle();
+    await store.write(this.#store.parts.take(), {
       last: true,
       header: { meta: this.#meta, pageBytes: this.bytes, isSnapshot: true },
     });
@@ -70,14 +67,8 @@ export class SnapshotStreamWriter {
   }
 
   /** Removes what was written. A no-op after commit(). Never rejects. */
-  async abandon(): Promise<void> {
-    const store = await this.#store?.catch(() => undefined);
-    await store?.abandon();
-  }
-
-  #getStore(): Promise<StateStore> {
-    this.#store ??= this.#storage.createStore();
-    return this.#store;
+  abandon(): Promise<void> {
+    return this.#store.abandon();
   }
 }
 

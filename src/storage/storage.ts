@@ -57,6 +57,16 @@ export interface StoreHeader {
    * and the pages hold only the rest of the state.
    */
   readonly isSnapshot: boolean;
+  /** The approximate size of the records, for progress reports. 1.0.0-rc.2 does not write it. */
+  readonly recordBytes?: number;
+}
+
+/** The number keys from `start` (inclusive) to `end` (exclusive). */
+export interface StoreRange {
+  readonly start: Uint8Array;
+  readonly end: Uint8Array;
+  /** Allows any order instead of key order, so that the files can be read sequentially. */
+  readonly isUnordered?: boolean;
 }
 
 /** One of this member's record stores, as seen by the node. See records/record-store.ts. */
@@ -82,14 +92,10 @@ export interface StateStore {
    */
   activate(options: { readonly resetLog: boolean }): Promise<void>;
   /**
-   * Reads the records from `start` (inclusive) to `end` (exclusive) in key order, as of the first
-   * call to the returned function. Each call returns the next part, or undefined at the end. `recycled`
-   * is an earlier part that the caller has finished with, whose memory is reused.
+   * Reads the records of a range, as of the first call to the returned function. Each call returns the next part, or undefined
+   * at the end. `recycled` is an earlier part that the caller has finished with, whose memory is reused.
    */
-  read(range: {
-    readonly start: Uint8Array;
-    readonly end: Uint8Array;
-  }): (recycled?: Uint8Array) => Promise<Uint8Array | undefined>;
+  read(range: StoreRange): (recycled?: Uint8Array) => Promise<Uint8Array | undefined>;
   /** Removes a store that the log never referenced. A no-op after activate(). */
   abandon(): Promise<void>;
 }

@@ -108,7 +108,7 @@ export interface Transport {
    * Sends a frame. Returns false if it was dropped because the connection is down or a limit was
    * reached.
    *
-   * The bytes are not copied, and must not change afterward.
+   * The bytes are not copied, and must not change until the peer has received them.
    */
   send(to: MemberId, lane: Lane, frame: readonly Uint8Array[]): boolean;
   /**

@@ -17,6 +17,7 @@ import { fingerprintOf, hasSameData, type Upload } from "../timeline.ts";
 import { backupNotFoundError, type BackupReader, type DownloadedPart } from "./backup-reader.ts";
 import type { RestorePlan } from "./restore-plan.ts";
 import type { BackupTarget } from "../../client/backup-access.ts";
+import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { createSeededTable } from "../../core/kv/table/packed-table.ts";
 
 export interface ReplayedState {
@@ -94,7 +95,7 @@ export class Replay {
   constructor(reader: BackupReader, target: BackupTarget) {
     this.#reader = reader;
     this.#target = target;
-    this.#restorer = new SnapshotRestorer({ table: createSeededTable(reader.options.random) });
+    this.#restorer = new SnapshotRestorer({ table: createSeededTable(reader.options.random), crc32: zlibCrc32 });
   }
 
   async add(part: DownloadedPart): Promise<void> {
@@ -123,6 +124,7 @@ export class Replay {
       await this.#reader.pause();
     }
     if (!isLast) return;
+    while (!this.#restorer.buildIndexes()) await this.#reader.pause();
     const kv = this.#restorer.finish({ index: upload.last, term: 1 });
     if (kv instanceof SnapshotFault) throw corruptObjectError(name, "a valid snapshot stream", kv.reason);
     this.kv = kv;

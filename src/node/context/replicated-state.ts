@@ -192,8 +192,8 @@ export interface ReplicatedState extends PendingCalls {
 
 export interface SnapshotSource {
   /**
-   * Returns up to `maxBytes` bytes, possibly none for now, or undefined at the end. Calls must not
-   * overlap.
+   * Returns up to `maxBytes` bytes, possibly none for now, or undefined at the end. They are valid until
+   * the next call. Calls must not overlap.
    */
   read(maxBytes: number): Uint8Array | undefined | Promise<Uint8Array | undefined>;
   /** Stops reading, so that the pinned revision can be freed. */
@@ -204,6 +204,8 @@ export interface SnapshotSource {
 export interface StateRestorer {
   /** Consumes the next bytes. Returns a description of the problem if they are invalid. */
   write(bytes: Uint8Array): string | undefined;
+  /** Does a short step of what finish() would otherwise do all at once. Returns true when that is done. */
+  buildIndexes?(): boolean;
   /** Ends the stream. Returns a description of the problem if it is invalid. */
   finish(meta: SnapshotMeta): string | undefined;
 }

@@ -6,6 +6,7 @@
 import type { NodeOptions } from "../context/node-options.ts";
 import { assert } from "../../core/assert.ts";
 import { SUSPENSION_MS, RESULT_BYTES_MAX, DATA_BYTES_MAX } from "../../core/limits.ts";
+import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { classifyGrowth, rejectGrowth } from "../../core/kv/commands/no-space.ts";
@@ -326,7 +327,9 @@ export class KvState implements ReplicatedState {
   }
 
   snapshot(): SnapshotSource {
-    return readSnapshot(this.#machine.kv);
+    const serializer = readSnapshot(this.#machine.kv, { isHashed: false, crc32: zlibCrc32 });
+    // Without the margin, a second slice would follow each full one, with the end of its last record.
+    return { read: (maxBytes) => serializer.readView(maxBytes, maxBytes - maxBytes / 8), cancel: () => serializer.cancel() };
   }
 
   beginRestore(): StateRestorer {

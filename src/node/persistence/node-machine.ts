@@ -3,9 +3,10 @@
  * that the log references, or from a snapshot stream.
  */
 import { KvMachine } from "../../core/kv/machine/machine.ts";
-import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
+import { SnapshotFault, SnapshotRestorer, type RecordListener } from "../../core/kv/snapshots/snapshot-restorer.ts";
 import { createSeededTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
+import { zlibCrc32 } from "../../host/node-builtins.ts";
 import type { Random } from "../../host/random.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
@@ -57,11 +58,20 @@ export class MachineRestorer implements StateRestorer {
 
   constructor(random: Random) {
     this.#table = createSeededTable(random);
-    this.#restorer = new SnapshotRestorer({ table: this.#table });
+    this.#restorer = new SnapshotRestorer({ table: this.#table, crc32: zlibCrc32 });
+  }
+
+  /** See SnapshotRestorer.onRecord. */
+  onRecord(listener: RecordListener): void {
+    this.#restorer.onRecord = listener;
   }
 
   write(bytes: Uint8Array): string | undefined {
     return describeFault(this.#restorer.write(bytes));
+  }
+
+  buildIndexes(): boolean {
+    return this.#restorer.buildIndexes();
   }
 
   finish(meta: SnapshotMeta): string | undefined {

@@ -73,7 +73,7 @@ export class RaftSnapshots implements PolledComponent {
   #snapshotter: Snapshotter | undefined;
   #writer: StoreWriter | undefined;
   readonly #senders = new Map<MemberId, SnapshotSender>();
-  #receiver: SnapshotReceiver<StateRestorer> | undefined;
+  #receiver: SnapshotReceiver | undefined;
   /** The commit index when a snapshot last did not fit on the disk. */
   #lackedSpaceAt: number | undefined;
   readonly #retention: LogRetention;
@@ -307,7 +307,8 @@ export class RaftSnapshots implements PolledComponent {
         stallMs: electionTimeoutMs,
         abortAfterMs: electionTimeoutMs * 10,
         send: (lane, frame) => send(to, lane, frame),
-        isSending: () => (this.#context.transport?.pendingBytes(to, "snapshot") ?? 0) > 0,
+        pendingBytes: () => this.#context.transport?.pendingBytes(to, "snapshot") ?? 0,
+        roundTripMs: () => this.#context.transport?.roundTripMs(to) ?? 0,
         onDone: (installed) => {
           this.#senders.delete(to);
           this.#recordOutcome(to, installed);
@@ -361,15 +362,17 @@ export class RaftSnapshots implements PolledComponent {
     const fields = { from, index: begin.meta.lastIncludedIndex };
     const log = (message: string): void => this.#context.log("info", message, fields);
     log("receiving snapshot");
-    const sink = this.#createSink(begin.meta);
-    const receiver: SnapshotReceiver<StateRestorer> = new SnapshotReceiver({
+    const restorer = state.beginRestore(begin.meta);
+    const sink = this.#createSink(begin.meta, restorer);
+    const receiver: SnapshotReceiver = new SnapshotReceiver({
       from,
       begin,
       sink,
-      restorer: state.beginRestore(begin.meta),
+      restorer,
+      pause: this.#pause,
       ack: (frame) => send(from, "urgent", frame),
       onComplete: () => (this.#snapshotter?.running === true ? undefined : this.#context.raft?.beginSnapshotInstall(begin.meta)),
-      onInstalled: (meta, resetLog, restorer) => {
+      onInstalled: (meta, resetLog) => {
         // Both changes must happen in the same iteration. If the commit index advanced first, an
         // iteration in between would apply entries to the old state, and callers would see them
         // roll back when the new state, which lacks them, replaces it.
@@ -392,11 +395,11 @@ export class RaftSnapshots implements PolledComponent {
     this.#receiver = receiver;
   }
 
-  #createSink(meta: SnapshotMeta): StoreSink | SnapshotStreamWriter {
+  #createSink(meta: SnapshotMeta, restorer: StateRestorer): StoreSink | SnapshotStreamWriter {
     const { storage } = this.#context;
     const writer = this.#writer;
     if (writer === undefined) return new SnapshotStreamWriter(storage, meta);
-    return new StoreSink({ storage, meta, settled: () => writer.settled(), pause: this.#pause });
+    return new StoreSink({ storage, meta, restorer, settled: () => writer.settled() });
   }
 
   /** Continues writing to the new store, which the log now references and which holds the node's state. */

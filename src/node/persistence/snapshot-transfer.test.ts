@@ -39,6 +39,7 @@ test("a receiver builds a state from chunks and installs it once the sink refere
       const { outcome, received } = decodeSnapshotAck(frame!)!;
       outcomes.push(`${outcome} ${received}`);
     },
+    pause: nextIteration,
     onComplete: () => ({ resetLog: true }),
     onInstalled: () => outcomes.push("in place"),
     onAborted: (reason) => outcomes.push(reason),
@@ -75,7 +76,8 @@ test("a sender rewinds to the last acknowledged byte, and aborts if the receiver
         if (chunk?.transfer === 3) chunks.push(`${chunk.offset}+${chunk.bytes.byteLength}`);
         return true;
       },
-      isSending: () => false,
+      pendingBytes: () => 0,
+      roundTripMs: () => 0,
       onDone: (installed) => outcomes.push(installed),
     },
     0,
@@ -130,11 +132,10 @@ test("the node keeps iterating while a snapshot is written, even if a slice is e
   assert.equal(iterations, 100);
 });
 
-/** Returns the MiB sent in each round trip of an endless snapshot, of which at most `maxMib` are acknowledged. */
+/** Returns the MiB sent in each round trip of an endless snapshot, of which the link transmits at most `maxMib`. */
 async function measureWindows(link: { readonly roundTripMs: number; readonly maxMib: number }): Promise<readonly number[]> {
-  const slice = new Uint8Array(1 << 20);
-  const source = { read: () => slice, cancel: () => {} };
-  let [sent, acked] = [0, 0];
+  const source = { read: (maxBytes: number) => new Uint8Array(maxBytes), cancel: () => {} };
+  let [sentBytes, maxBytes] = [0, 0];
   const sender = new SnapshotSender(
     {
       term: 1,
@@ -142,34 +143,53 @@ async function measureWindows(link: { readonly roundTripMs: number; readonly max
       stream: new StateStream({ meta, source, pause: () => Promise.resolve() }),
       stallMs: 1_000,
       abortAfterMs: 10_000,
-      send: (_lane, [, bytes]) => {
-        if (bytes === slice) sent++;
+      send: (_lane, frame) => {
+        const chunk = decodeSnapshotChunk(Buffer.concat(frame));
+        if (chunk?.transfer === 3) sentBytes += chunk.bytes.length;
         return true;
       },
-      isSending: () => sent > acked,
+      pendingBytes: () => Math.max(0, sentBytes - maxBytes),
+      roundTripMs: () => link.roundTripMs,
       onDone: () => {},
     },
     0,
   );
   const windows: number[] = [];
-  for (let round = 0; round < 5; round++) {
-    const before = sent;
-    sender.poll(round * link.roundTripMs);
+  for (let round = 0; round < 4; round++) {
     const now = round * link.roundTripMs;
-    acked = Math.min(sent, acked + link.maxMib);
-    if (acked > 0) {
-      sender.onAck(Buffer.concat(encodeSnapshotAck({ transfer: 3, received: acked << 20, outcome: "receiving" })), now);
-    }
+    const before = sentBytes;
+    const received = Math.min(sentBytes, maxBytes);
+    maxBytes = received + (link.maxMib << 20);
+    if (received > 0) sender.onAck(Buffer.concat(encodeSnapshotAck({ transfer: 3, received, outcome: "receiving" })), now);
+    sender.poll(now);
     await nextIteration();
-    windows.push(sent - before);
+    windows.push((sentBytes - before) / 2 ** 20);
   }
   return windows;
 }
 
-test("the window grows to 32 MiB on a long link", async () => {
-  assert.deepEqual(await measureWindows({ roundTripMs: 150, maxMib: 100 }), [2, 8, 32, 32, 32]);
+test("the window is 32 MiB on a long link, and stays small on a short one", async () => {
+  assert.deepEqual(await measureWindows({ roundTripMs: 150, maxMib: 100 }), [32, 32, 32, 32]);
+  assert.deepEqual(await measureWindows({ roundTripMs: 1, maxMib: 100 }), [2.5, 2.5, 2.5, 2.5]);
+});
+
+test("a sender queues only 2 MiB for a long link that is slow", async () => {
+  assert.deepEqual(await measureWindows({ roundTripMs: 150, maxMib: 1 }), [3, 1, 1, 1]);
 });
 
 test("a sender repeats nothing while a slow connection is still transmitting", async () => {
-  assert.deepEqual(await measureWindows({ roundTripMs: 2_000, maxMib: 0 }), [2, 0, 0, 0, 0]);
+  assert.deepEqual(await measureWindows({ roundTripMs: 2_000, maxMib: 0 }), [2, 0, 0, 0]);
+});
+
+test("a slice's memory is reused once it is acknowledged, unless a second copy may still be waiting", async () => {
+  let filler = 0;
+  const source = { read: (maxBytes: number) => new Uint8Array(maxBytes).fill(++filler), cancel: () => {} };
+  const stream = new StateStream({ meta, source, pause: () => Promise.resolve() });
+  const once = await stream.read(0);
+  const twice = await stream.read(once.length);
+  await stream.read(once.length);
+  stream.onAcked(2 * once.length);
+  assert.equal((await stream.read(2 * once.length)).buffer, once.buffer);
+  await stream.read(3 * once.length);
+  assert.ok(twice.every((byte) => byte === 2));
 });

@@ -3,10 +3,10 @@
  *
  * The sender streams the snapshot over a dedicated connection. If the stream stalls, it resumes
  * from the last acknowledged byte, so a dropped connection costs little. The window of bytes in
- * flight follows the rate of acknowledgments, so that it saturates a high-latency link without
- * overloading a low-bandwidth one.
+ * flight is proportional to the round-trip time, so that it saturates a long link and does not pile
+ * up in the memory of a nearby receiver. On a slow link, the connection's backpressure limits it.
  *
- * The receiver builds the new state from the stream and writes it to a new store on disk. The new
+ * The receiver builds the new state from the stream, and meanwhile writes it to a new store on disk. The new
  * state replaces the old one once the log references that store.
  */
 import { assert } from "../../core/assert.ts";
@@ -26,10 +26,12 @@ import { SnapshotThrottle } from "./snapshot-throttle.ts";
 import type { StateStream } from "./state-stream.ts";
 import { SNAPSHOT_WINDOW_BYTES_MAX } from "../limits.ts";
 
-/** Unacknowledged bytes of a snapshot that may always be in flight. */
+/** Unacknowledged bytes of a snapshot that may always be in flight, and bytes that may wait for the connection. */
 const SNAPSHOT_WINDOW_BYTES_MIN = 2 << 20;
-/** Window growth per recently acknowledged byte. The window quadruples each round trip while the link keeps up. */
-const SNAPSHOT_WINDOW_GAIN = 3;
+/** The window allows this throughput, which is more than a receiver can process. */
+const SNAPSHOT_WINDOW_BYTES_PER_MS = 400_000;
+/** How often a sender checks whether its connection takes more. */
+const SNAPSHOT_BACKPRESSURE_POLL_MS = 5;
 
 export interface SnapshotSenderOptions {
   readonly term: number;
@@ -39,8 +41,9 @@ export interface SnapshotSenderOptions {
   /** The sender aborts after this long without progress. */
   readonly abortAfterMs: number;
   send(lane: "urgent" | "snapshot", frame: readonly Uint8Array[]): boolean;
-  /** Returns whether the connection still has chunks to transmit. */
-  isSending(): boolean;
+  /** Returns the size of the chunks that the connection has yet to transmit. */
+  pendingBytes(): number;
+  roundTripMs(): number;
   onDone(installed: boolean): void;
 }
 
@@ -49,8 +52,6 @@ export class SnapshotSender {
   readonly #throttle = new SnapshotThrottle();
   #sentBytes = 0;
   #ackedBytes = 0;
-  /** The bytes acknowledged within about the last `stallMs`, as an exponentially decaying sum. */
-  #recentBytes = 0;
   #started = false;
   /** Whether the empty end-of-stream chunk has been sent. */
   #endSent = false;
@@ -82,9 +83,8 @@ export class SnapshotSender {
       return Number.POSITIVE_INFINITY;
     }
     // A slow connection has lost nothing, and second copies would only queue up behind the first.
-    if (now >= this.#retryAt && this.#started && this.#options.isSending()) this.#retryAt = now + stallMs;
+    if (now >= this.#retryAt && this.#started && this.#options.pendingBytes() > 0) this.#retryAt = now + stallMs;
     if (now >= this.#retryAt) {
-      this.#recentBytes = 0;
       this.#retryAt = now + stallMs;
       this.#sentBytes = this.#ackedBytes;
       this.#endSent = false;
@@ -94,17 +94,24 @@ export class SnapshotSender {
     const throttledUntil = this.#throttle.advance(now, lastIndex, this.#sentBytes);
     assert(this.#sentBytes >= this.#ackedBytes, "acknowledged bytes are never sent again");
     if (this.#started) this.#pump();
-    return Math.min(this.#retryAt, throttledUntil);
+    // A connection does not report that it has drained.
+    const isActive = this.#started && !this.#endSent && (this.#reading || this.#isCongested);
+    return Math.min(this.#retryAt, throttledUntil, isActive ? now + SNAPSHOT_BACKPRESSURE_POLL_MS : Number.POSITIVE_INFINITY);
   }
 
   get #windowBytes(): number {
-    return Math.min(SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_WINDOW_BYTES_MIN + SNAPSHOT_WINDOW_GAIN * this.#recentBytes);
+    const productBytes = this.#options.roundTripMs() * SNAPSHOT_WINDOW_BYTES_PER_MS;
+    return Math.min(SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_WINDOW_BYTES_MIN + productBytes);
+  }
+
+  get #isCongested(): boolean {
+    return this.#options.pendingBytes() >= SNAPSHOT_WINDOW_BYTES_MIN;
   }
 
   #pump(): void {
     const { stream, transfer } = this.#options;
     if (this.#reading || this.#endSent || this.#sentBytes - this.#ackedBytes >= this.#windowBytes) return;
-    if (this.#sentBytes >= this.#throttle.allowedBytes) return;
+    if (this.#sentBytes >= this.#throttle.allowedBytes || this.#isCongested) return;
     this.#reading = true;
     const offset = this.#sentBytes;
     stream.read(offset).then(
@@ -134,8 +141,6 @@ export class SnapshotSender {
     // The receiver restarted and lost its progress. Raft will request another snapshot.
     if (ack.received === 0 && this.#ackedBytes > 0) return this.stop(false);
     if (ack.received > this.#ackedBytes) {
-      const decay = Math.exp((this.#lastProgressAt - now) / this.#options.stallMs);
-      this.#recentBytes = this.#recentBytes * decay + ack.received - this.#ackedBytes;
       this.#ackedBytes = ack.received;
       this.#sentBytes = Math.max(this.#sentBytes, this.#ackedBytes);
       this.#options.stream.onAcked(this.#ackedBytes);
@@ -154,14 +159,11 @@ export class SnapshotSender {
 }
 
 /** Persists an incoming snapshot. */
-export interface SnapshotSink<Restorer extends StateRestorer> {
-  /** Writes the next chunk of the stream. Calls must not overlap. */
+export interface SnapshotSink {
+  /** Writes the next chunk of the stream, which the restorer has accepted. Calls must not overlap. */
   write(bytes: Uint8Array): Promise<void>;
-  /**
-   * Writes the restored state so that commit() can reference it. Called after the entire stream has
-   * been received. `onProgress` is called after each slice.
-   */
-  prepare?(restorer: Restorer, onProgress: () => void): Promise<void>;
+  /** Completes the state, so that commit() can reference it. Called once the stream is verified. Awaits `pause` between slices. */
+  prepare?(pause: () => Promise<void>): Promise<void>;
   /**
    * Makes the log reference the new state, from which recovery then starts. See
    * StateStore.activate() for `resetLog`.
@@ -171,18 +173,20 @@ export interface SnapshotSink<Restorer extends StateRestorer> {
   abandon(): Promise<void>;
 }
 
-export interface SnapshotReceiverOptions<Restorer extends StateRestorer> {
+export interface SnapshotReceiverOptions {
   readonly from: MemberId;
   readonly begin: SnapshotBeginFrame;
-  readonly sink: SnapshotSink<Restorer>;
-  readonly restorer: Restorer;
+  readonly sink: SnapshotSink;
+  readonly restorer: StateRestorer;
   ack(frame: readonly Uint8Array[]): void;
+  /** Yields to the node's other work for one iteration. */
+  pause(): Promise<void>;
   /**
    * Called once the snapshot is received and verified, just before the log references it. Returns
    * whether the log must also be reset, or undefined if the snapshot is no longer needed.
    */
   onComplete(): { readonly resetLog: boolean } | undefined;
-  onInstalled(meta: SnapshotMeta, resetLog: boolean, restorer: Restorer): void;
+  onInstalled(meta: SnapshotMeta, resetLog: boolean): void;
   /** `error` is what a write failed with, if that is the reason. */
   onAborted(reason: string, error: unknown): void;
 }
@@ -191,11 +195,11 @@ export interface SnapshotReceiverOptions<Restorer extends StateRestorer> {
  * Receives one snapshot, ignoring out-of-order chunks. Its acknowledgments carry the byte count
  * from which the sender continues.
  */
-export class SnapshotReceiver<Restorer extends StateRestorer> {
+export class SnapshotReceiver {
   readonly from: MemberId;
   readonly transfer: number;
   readonly meta: SnapshotMeta;
-  readonly #options: SnapshotReceiverOptions<Restorer>;
+  readonly #options: SnapshotReceiverOptions;
   readonly #queue: Uint8Array[] = [];
   #queuedBytes = 0;
   /** Offset of the next expected chunk. The bytes between #receivedBytes and here are queued. */
@@ -208,7 +212,7 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
   /** True while the log is being switched to the new state, during which nothing may be appended. */
   installing = false;
 
-  constructor(options: SnapshotReceiverOptions<Restorer>) {
+  constructor(options: SnapshotReceiverOptions) {
     this.from = options.from;
     this.transfer = options.begin.transfer;
     this.meta = options.begin.meta;
@@ -251,9 +255,17 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
       this.#isDraining = false;
       return;
     }
+    const pause = (): Promise<void> => {
+      if (!this.#done) this.#acknowledge("installing");
+      return this.#options.pause();
+    };
+    while (restorer.buildIndexes?.() === false) {
+      await pause();
+      if (this.#done) return;
+    }
     const problem = restorer.finish(begin.meta);
     if (problem !== undefined) return this.abort(problem);
-    await sink.prepare?.(restorer, () => this.#acknowledge("installing"));
+    await sink.prepare?.(pause);
     if (this.#done) return;
     const installOptions = this.#options.onComplete();
     if (installOptions === undefined) return this.abort("the snapshot is no longer needed");
@@ -262,7 +274,7 @@ export class SnapshotReceiver<Restorer extends StateRestorer> {
     if (this.#done) return;
     this.installing = false;
     this.#done = true;
-    this.#options.onInstalled(begin.meta, installOptions.resetLog, restorer);
+    this.#options.onInstalled(begin.meta, installOptions.resetLog);
     this.#acknowledge("installed");
   }
 

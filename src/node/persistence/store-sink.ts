@@ -1,33 +1,48 @@
 /**
- * Writes a received state to a new record store once it is complete and verified. The new store
- * takes over when the log references it. After an earlier crash, the node starts from the old state
- * and removes the new store.
+ * Writes a state to a new record store while it is being received. The store gets its header once the state is complete and
+ * verified, and takes over when the log references it. After an earlier crash, the node starts from the old state and removes
+ * the new store.
  */
-import type { SnapshotMeta } from "../../core/raft/message.ts";
-import type { StateStore, Storage } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
+import { EMPTY_BYTES } from "../../core/bytes.ts";
+import { TAG_BASE } from "../../core/kv/snapshots/format.ts";
+import type { RecordRef, Table } from "../../core/kv/table/table.ts";
+import type { SnapshotMeta } from "../../core/raft/message.ts";
+import { NewStore } from "../../storage/new-store.ts";
+import type { Storage } from "../../storage/storage.ts";
+import type { StateRestorer } from "../context/replicated-state.ts";
 import { MachineRestorer } from "./node-machine.ts";
 import type { SnapshotSink } from "./snapshot-transfer.ts";
-import type { StateRestorer } from "../context/replicated-state.ts";
-import { StoreWriter } from "./store-writer.ts";
-import type { StoreProgress } from "./stored-state.ts";
+import { putVersion, StoreWriter } from "./store-writer.ts";
+import { pinPosition, type StoreProgress } from "./stored-state.ts";
+import { SubRevisions } from "./sub-revisions.ts";
+import { putUnversioned, RECORD_TABLES } from "./unversioned-batch.ts";
 
 export interface StoreSinkOptions {
   readonly storage: Storage;
   readonly meta: SnapshotMeta;
+  /** Must not have consumed anything yet. */
+  readonly restorer: StateRestorer;
   /** Resolves when no batch is being written to the current store. */
   settled(): Promise<void>;
-  pause(): Promise<void>;
 }
 
-export class StoreSink implements SnapshotSink<StateRestorer> {
+export class StoreSink implements SnapshotSink {
   readonly #options: StoreSinkOptions;
+  readonly #restorer: MachineRestorer;
+  readonly #subRevisions = new SubRevisions();
+  readonly #store: NewStore;
   #writer: StoreWriter | undefined;
-  #store: StateStore | undefined;
-  #isFinished = false;
+  /** The revision of the last event, or 0 within the base, and the last record's position. */
+  #revision = 0;
+  #subRevision = 0;
 
   constructor(options: StoreSinkOptions) {
+    assert(options.restorer instanceof MachineRestorer, "a record store can hold only key-value data");
     this.#options = options;
+    this.#store = new NewStore(options.storage);
+    this.#restorer = options.restorer;
+    this.#restorer.onRecord((tag, table, ref) => this.#put(tag, table, ref));
   }
 
   /** What the new store holds. Undefined before prepare(). */
@@ -35,45 +50,50 @@ export class StoreSink implements SnapshotSink<StateRestorer> {
     return this.#writer?.stored;
   }
 
-  /** Discards the stream, since prepare() writes the state that was built from it. */
-  write(): Promise<void> {
-    return this.#isFinished ? Promise.reject(new Error("the snapshot was aborted")) : Promise.resolve();
+  #put(tag: number, table: Table, ref: RecordRef): void {
+    const tags = RECORD_TABLES.find(({ streamTag }) => streamTag === tag);
+    if (tags !== undefined) return putUnversioned(this.#store.parts, tags, table, ref);
+    // The base is in key order, so its records are numbered throughout, which makes each unique within its revision.
+    const revision = tag === TAG_BASE ? 0 : table.revision(ref);
+    this.#subRevision = revision === this.#revision ? this.#subRevision + 1 : 0;
+    this.#revision = revision;
+    putVersion(this.#store.parts, table, ref, this.#subRevision);
+    if (this.#subRevision !== 0) this.#subRevisions.set(ref, this.#subRevision);
   }
 
-  async prepare(restorer: StateRestorer, onProgress: () => void): Promise<void> {
-    assert(restorer instanceof MachineRestorer, "a record store can hold only key-value data");
-    const { storage, meta, pause } = this.#options;
+  /** Writes the records that the restorer has taken from the chunk. */
+  write(): Promise<void> {
+    return this.#store.flush();
+  }
+
+  async prepare(pause: () => Promise<void>): Promise<void> {
+    const store = await this.#store.settle();
+    const { storage, meta } = this.#options;
+    const { kv } = this.#restorer.machine;
     this.#writer = new StoreWriter({
       storage,
-      kv: restorer.machine.kv,
-      stored: undefined,
+      kv,
+      // The store has all records, but not yet the preamble and the header.
+      stored: { store, subRevisions: this.#subRevisions, preamble: EMPTY_BYTES, ...pinPosition(kv), appliedIndex: 0 },
       minLogBytes: Number.POSITIVE_INFINITY,
       meta: () => meta,
       isPersisted: () => true,
       onCheckpoint: () => Promise.resolve(),
-      pause: () => {
-        onProgress();
-        return pause();
-      },
+      pause,
       onDone: () => {},
       onFailed: () => {},
     });
-    const store = await this.#writer.writeAll();
-    this.#store = store;
-    if (this.#isFinished) await store.abandon();
+    await this.#writer.writeBatch();
     await this.#options.settled();
   }
 
   async commit(options: { readonly resetLog: boolean }): Promise<void> {
-    assert(this.#store !== undefined, "prepare() must precede commit()");
-    await this.#store.activate(options);
-    this.#isFinished = true;
+    assert(this.stored !== undefined, "prepare() must precede commit()");
+    await this.stored.store.activate(options);
   }
 
-  async abandon(): Promise<void> {
-    if (this.#isFinished) return;
-    this.#isFinished = true;
+  abandon(): Promise<void> {
     this.#writer?.stop();
-    await this.#store?.abandon();
+    return this.#store.abandon();
   }
 }

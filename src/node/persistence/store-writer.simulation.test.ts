@@ -283,19 +283,6 @@ test("a state streamed from one store is restored into another, which replaces t
     pause: nextIteration,
   });
   const restorer = new MachineRestorer(seededRandom(3));
-  let offset = 0;
-  for (;;) {
-    const bytes = await stream.read(offset);
-    if (bytes.byteLength === 0) break;
-    assert.deepEqual(await stream.read(offset), bytes, "unacknowledged bytes can be read again");
-    assert.equal(restorer.write(bytes), undefined);
-    offset += bytes.byteLength;
-    stream.onAcked(offset);
-  }
-  await assert.rejects(stream.read(0));
-  stream.release();
-  assert.equal(restorer.finish(snapshotMeta), undefined);
-
   const target = await createNode(createSimFileSystem(11), 11, { maxRevisions: 30, maxBytes: 1 << 20 });
   target.writer.poll();
   await target.writer.settled();
@@ -303,10 +290,24 @@ test("a state streamed from one store is restored into another, which replaces t
   const sink = new StoreSink({
     storage: target.storage,
     meta: snapshotMeta,
+    restorer,
     settled: () => target.writer.settled(),
-    pause: nextIteration,
   });
-  await sink.prepare(restorer, () => {});
+  let offset = 0;
+  for (;;) {
+    const bytes = await stream.read(offset);
+    if (bytes.byteLength === 0) break;
+    assert.deepEqual(await stream.read(offset), bytes, "unacknowledged bytes can be read again");
+    assert.equal(restorer.write(bytes), undefined);
+    await sink.write();
+    offset += bytes.byteLength;
+    stream.onAcked(offset);
+  }
+  await assert.rejects(stream.read(0));
+  stream.release();
+  assert.equal(restorer.finish(snapshotMeta), undefined);
+
+  await sink.prepare(nextIteration);
   // After a crash before the log references the new store, the old store remains and the new one is
   // removed.
   const crashed = target.fileSystem.clone(seededRandom(4));
@@ -329,4 +330,24 @@ test("a state streamed from one store is restored into another, which replaces t
   }
   target.fileSystem.crash();
   await reopen(target, 13, "the target, after further writes");
+});
+
+test("the records of a snapshot that turns out to be damaged are removed, even while they are being written", async () => {
+  const random = seededRandom(14);
+  const source = await createNode(createSimFileSystem(14), 14, { maxRevisions: 30, maxBytes: 1 << 20 });
+  for (let step = 0; step < 40; step++) await apply(source, (below) => random.uint32() % below);
+  const stream = readSnapshot(source.machine.kv).read(1 << 20)!;
+  stream[stream.length - 1]! ^= 1;
+
+  const target = await createNode(createSimFileSystem(15), 15, { maxRevisions: 30, maxBytes: 1 << 20 });
+  const countStoreFiles = (): number => target.fileSystem.paths().filter((path) => path.includes("store-")).length;
+  const restorer = new MachineRestorer(seededRandom(3));
+  const sink = new StoreSink({ storage: target.storage, meta: meta(41, 1), restorer, settled: () => Promise.resolve() });
+  assert.equal(restorer.write(stream.subarray(0, -1)), undefined);
+  await sink.write();
+  assert.ok(countStoreFiles() > 0);
+  assert.match(restorer.write(stream.subarray(-1))!, /checksum/);
+  await sink.abandon();
+  await assert.rejects(sink.write(), { code: "CLOSED" });
+  assert.equal(countStoreFiles(), 0);
 });

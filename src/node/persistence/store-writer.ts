@@ -25,6 +25,7 @@ import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { CAUSES } from "../../core/kv/table/event-queue.ts";
 import { DELETE_HEADER_BYTES, TAG_DELETE, TAG_PUT } from "../../core/kv/snapshots/format.ts";
 import { KV_HEADER_BYTES, packKv } from "../../core/kv/table/packed-kv.ts";
+import type { RecordRef, Table } from "../../core/kv/table/table.ts";
 import { ByteWriter, equalBytes, EMPTY_BYTES } from "../../core/bytes.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, asEngineError } from "../../errors.ts";
@@ -160,16 +161,13 @@ export class StoreWriter {
     this.#run(target);
   }
 
-  /**
-   * Writes the entire state to a new store, which the log does not yet reference. Resolves when the
-   * store is complete, or rejects if it cannot be written.
-   */
-  async writeAll(): Promise<StateStore> {
+  /** Writes one batch now, without a checkpoint. Rejects if it cannot be written. */
+  async writeBatch(): Promise<void> {
     const target = this.#createTarget();
     assert(target !== undefined, "a stored state's last log entry must be known");
     this.#target = target;
     try {
-      return await this.#write(target);
+      await this.#write(target);
     } finally {
       this.#releaseTarget();
     }
@@ -271,7 +269,8 @@ export class StoreWriter {
         await this.#options.pause();
       }
       this.#throwIfStopped();
-      await store.write(this.#parts.take(), { last: true, header: { meta, pageBytes: preamble.length, isSnapshot: false } });
+      const header = { meta, pageBytes: preamble.length, isSnapshot: false, recordBytes: kv.storedBytes };
+      await store.write(this.#parts.take(), { last: true, header });
       batch.commit();
       previous?.pin.release();
       this.stored = { store, subRevisions: batch.subRevisions, preamble, ...position };
@@ -415,26 +414,30 @@ class Batch {
   }
 
   #put(ref: number, subRevision: number): void {
-    const { table } = this.#kv;
-    const cause = table.deletionCause(ref);
-    const keyBytes = table.keyBytes(ref);
-    const bytes = cause === undefined ? 1 + KV_HEADER_BYTES + keyBytes + table.valueBytes(ref) : DELETE_HEADER_BYTES + keyBytes;
-    const offset = this.#parts.beginPut(NUMBER_KEY_BYTES, bytes);
-    writeNumberKey(this.#parts.view, offset, { tag: RECORD_TAG, high: table.revision(ref), low: subRevision });
-    const { bytes: part, view } = this.#parts;
-    const valueOffset = offset + NUMBER_KEY_BYTES;
-    if (cause === undefined) {
-      part[valueOffset] = TAG_PUT;
-      packKv(view, valueOffset + 1, table, ref);
-    } else {
-      view.setUint32(valueOffset, TAG_DELETE | (CAUSES.indexOf(cause) << 8), true);
-      view.setFloat64(valueOffset + 4, table.revision(ref), true);
-      view.setUint32(valueOffset + 12, keyBytes, true);
-      part.set(table.key(ref), valueOffset + DELETE_HEADER_BYTES);
-    }
+    putVersion(this.#parts, this.#kv.table, ref, subRevision);
     if (subRevision === 0) return;
     if (this.#stored === undefined) this.subRevisions.set(ref, subRevision);
     else this.#added.push(ref, subRevision);
+  }
+}
+
+/** Writes a key's put or deletion, at this position within its revision. */
+export function putVersion(parts: PartWriter, table: Table, ref: RecordRef, subRevision: number): void {
+  const cause = table.deletionCause(ref);
+  const keyBytes = table.keyBytes(ref);
+  const bytes = cause === undefined ? 1 + KV_HEADER_BYTES + keyBytes + table.valueBytes(ref) : DELETE_HEADER_BYTES + keyBytes;
+  const offset = parts.beginPut(NUMBER_KEY_BYTES, bytes);
+  const { bytes: part, view } = parts;
+  writeNumberKey(view, offset, { tag: RECORD_TAG, high: table.revision(ref), low: subRevision });
+  const valueOffset = offset + NUMBER_KEY_BYTES;
+  if (cause === undefined) {
+    part[valueOffset] = TAG_PUT;
+    packKv(view, valueOffset + 1, table, ref);
+  } else {
+    view.setUint32(valueOffset, TAG_DELETE | (CAUSES.indexOf(cause) << 8), true);
+    view.setFloat64(valueOffset + 4, table.revision(ref), true);
+    view.setUint32(valueOffset + 12, keyBytes, true);
+    part.set(table.key(ref), valueOffset + DELETE_HEADER_BYTES);
   }
 }
 

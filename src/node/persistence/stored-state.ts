@@ -14,17 +14,17 @@
  * Records at or below the compact revision form the base of the state, and those above it are the
  * history's events.
  */
-import { KV_HEADER_BYTES } from "../../core/kv/table/packed-kv.ts";
-import { DELETE_HEADER_BYTES, SNAPSHOT_HEADER_BYTES, TAG_BASE, TAG_PUT } from "../../core/kv/snapshots/format.ts";
+import { SNAPSHOT_HEADER_BYTES, TAG_BASE } from "../../core/kv/snapshots/format.ts";
 import { SnapshotFault, SnapshotRestorer } from "../../core/kv/snapshots/snapshot-restorer.ts";
 import { createSeededTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
+import { zlibCrc32 } from "../../host/node-builtins.ts";
 import type { Random } from "../../host/random.ts";
 import { readPages } from "../../storage/snapshot-stream.ts";
 import { numberKey, readNumberKey } from "../../storage/records/record-index.ts";
 import { readRecords } from "../../storage/records/store-format.ts";
-import type { StateStore } from "../../storage/storage.ts";
+import type { StateStore, StoreRange } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { SubRevisions } from "./sub-revisions.ts";
@@ -87,10 +87,7 @@ export async function loadStoredState(
   const table = createSeededTable(random);
   const loader = new StoreLoader(store, table, onProgress);
   await loader.loadPages();
-  if (!header.isSnapshot) {
-    await loader.loadRecords();
-    for (const { keyTag } of RECORD_TABLES) await loader.loadUnversioned(keyTag);
-  }
+  if (!header.isSnapshot) await loader.loadRecords();
   const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
   const kv = loader.restorer.finish({ index, term });
   if (kv instanceof SnapshotFault) throw corruptStoreError(store, `${kv.reason} at the end`);
@@ -105,16 +102,16 @@ class StoreLoader {
   /** The concatenated pages of a record store. Empty for a snapshot. */
   preamble: Uint8Array = new Uint8Array(0);
   readonly #store: StateStore;
-  readonly #table: PackedTable;
   readonly #onProgress: (progress: number) => void;
   #compactRevision = 0;
-  #revision = 1;
+  #loadedBytes = 0;
+  /** The position of the record that is being read within its revision. */
+  #subRevision = 0;
 
   constructor(store: StateStore, table: PackedTable, onProgress: (progress: number) => void) {
     this.#store = store;
-    this.#table = table;
     this.#onProgress = onProgress;
-    this.restorer = new SnapshotRestorer({ table, isStored: !store.header!.isSnapshot });
+    this.restorer = new SnapshotRestorer({ table, isStored: !store.header!.isSnapshot, crc32: zlibCrc32 });
   }
 
   async loadPages(): Promise<void> {
@@ -123,84 +120,55 @@ class StoreLoader {
     let bytes = 0;
     for await (const page of readPages(this.#store)) {
       if (!isSnapshot) this.preamble.set(page, bytes);
-      this.#feed(page);
+      this.#check(this.restorer.write(page));
       bytes += page.length;
       this.#onProgress(isSnapshot ? bytes / pageBytes : 0);
     }
     if (isSnapshot) return;
     if (bytes < SNAPSHOT_HEADER_BYTES) throw corruptStoreError(this.#store, `${bytes} bytes of pages`);
-    const view = new DataView(this.preamble.buffer);
-    this.#revision = view.getFloat64(8, true);
-    this.#compactRevision = view.getFloat64(16, true);
+    this.#compactRevision = new DataView(this.preamble.buffer).getFloat64(16, true);
   }
 
   async loadRecords(): Promise<void> {
-    const readPage = this.#store.read({ start: numberKey(RECORD_TAG, 0, 0), end: numberKey(RECORD_TAG + 1, 0, 0) });
-    for (let page = await readPage(); page !== undefined; page = await readPage(page)) {
-      /**
-       * The bytes from runFrom to runEnd have been read but not yet fed. They are packed together
-       * within the page, with the keys between them removed.
-       */
-      let runFrom = 0;
-      let runEnd = 0;
-      let revision = 0;
-      this.#forEachRecord(page, (key, offset, end) => {
-        const { high, low } = readNumberKey(key)!;
-        revision = high;
-        if (high <= this.#compactRevision) page[offset] = TAG_BASE;
-        if (runFrom === runEnd) {
-          runFrom = offset;
-          runEnd = offset;
-        }
-        const start = runEnd;
-        page.copyWithin(start, offset, end);
-        runEnd += end - offset;
-        if (low === 0) return;
-        this.#feed(page.subarray(runFrom, runEnd));
-        this.#setSubRevision(page.subarray(start, runEnd), low);
-        runFrom = runEnd;
-      });
-      if (runEnd > runFrom) this.#feed(page.subarray(runFrom, runEnd));
-      this.#onProgress(Math.min(1, revision / this.#revision));
-    }
+    this.restorer.onRecord = (_tag, _table, ref) => {
+      if (this.#subRevision !== 0) this.subRevisions.set(ref, this.#subRevision);
+    };
+    const firstEvent = numberKey(RECORD_TAG, this.#compactRevision + 1, 0);
+    await this.#loadRange({ start: numberKey(RECORD_TAG, 0, 0), end: firstEvent, isUnordered: true });
+    await this.#loadRange({ start: firstEvent, end: numberKey(RECORD_TAG + 1, 0, 0) });
+    for (const { keyTag } of RECORD_TABLES)
+      await this.#loadRange({ start: numberKey(keyTag, 0, 0), end: numberKey(keyTag + 1, 0, 0), isUnordered: true });
   }
 
-  async loadUnversioned(tag: number): Promise<void> {
-    const readPage = this.#store.read({ start: numberKey(tag, 0, 0), end: numberKey(tag + 1, 0, 0) });
-    for (let page = await readPage(); page !== undefined; page = await readPage(page)) {
-      this.#forEachRecord(page, (_key, offset, end) => this.#feed(page.subarray(offset, end)));
-      this.#onProgress(1);
-    }
+  async #loadRange(range: StoreRange): Promise<void> {
+    const readPage = this.#store.read(range);
+    for (let page = await readPage(); page !== undefined; page = await readPage(page)) this.#loadPage(page);
   }
 
-  /**
-   * Sets the position of a record that was just fed to the table. A put's key follows its kv
-   * header, and a deletion's key follows the deletion header.
-   */
-  #setSubRevision(record: Uint8Array, subRevision: number): void {
-    const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
-    const isPut = record[0] === TAG_BASE || record[0] === TAG_PUT;
-    const keyOffset = isPut ? 1 + KV_HEADER_BYTES : DELETE_HEADER_BYTES;
-    const keyBytes = view.getUint32(isPut ? 33 : 12, true);
-    this.subRevisions.set(this.#table.find(record.subarray(keyOffset, keyOffset + keyBytes)), subRevision);
+  #loadPage(page: Uint8Array): void {
+    const view = new DataView(page.buffer, page.byteOffset, page.byteLength);
+    const problem = readRecords(page, {
+      put: (keyOffset, keyBytes, _offset, end) => {
+        const key = readNumberKey(page, keyOffset, keyBytes);
+        if (key === undefined) throw corruptStoreError(this.#store, `a key of ${keyBytes} bytes`);
+        const offset = keyOffset + keyBytes;
+        if (key.tag === RECORD_TAG && key.high <= this.#compactRevision) page[offset] = TAG_BASE;
+        this.#subRevision = key.tag === RECORD_TAG ? key.low : 0;
+        this.#check(this.restorer.writeRecord(page, view, offset, end));
+      },
+    });
+    assert(problem === undefined, "records returned by a store must be well-formed");
+    this.#loadedBytes += page.length;
+    this.#onProgress(Math.min(1, this.#loadedBytes / (this.#store.header!.recordBytes || 1)));
   }
 
-  #feed(bytes: Uint8Array): void {
-    const fault = this.restorer.write(bytes);
+  #check(fault: SnapshotFault | undefined): void {
     if (fault === undefined) return;
     if (fault.reason === "version") {
       const message = "the store was written by a newer version of d-engine";
       throw incompatibleError(message, `format of ${this.#store.file}`, "a newer version", "this version's format");
     }
     throw corruptStoreError(this.#store, `${fault.reason} at byte ${fault.offset} of the stream`);
-  }
-
-  #forEachRecord(page: Uint8Array, onRecord: (key: Uint8Array, valueOffset: number, end: number) => void): void {
-    const problem = readRecords(page, {
-      put: (keyOffset, keyBytes, _at, end) => onRecord(page.subarray(keyOffset, keyOffset + keyBytes), keyOffset + keyBytes, end),
-      delete: () => {},
-    });
-    assert(problem === undefined, "records returned by a store must be well-formed");
   }
 }
 

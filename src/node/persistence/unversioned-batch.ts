@@ -46,7 +46,8 @@ export function* writeUnversioned(
 ): Generator<void> {
   if (table === undefined) return;
   if (stored === undefined) {
-    for (const ref of recordsOf({ table, sequence: target.sequence })) yield ref === 0 ? undefined : put(parts, tags, table, ref);
+    for (const ref of recordsOf({ table, sequence: target.sequence }))
+      yield ref === 0 ? undefined : putUnversioned(parts, tags, table, ref);
     return;
   }
   // One flag for each sequence number since the last batch.
@@ -62,12 +63,13 @@ export function* writeUnversioned(
   }
   for (let at = stored.endEvent; at < target.endEvent; at++) {
     const ref = table.event(at);
-    if (table.version(ref) > 0 && isSuperseded[table.revision(ref) - stored.sequence] === 0) put(parts, tags, table, ref);
+    if (table.version(ref) > 0 && isSuperseded[table.revision(ref) - stored.sequence] === 0)
+      putUnversioned(parts, tags, table, ref);
     yield;
   }
 }
 
-function put(parts: PartWriter, tags: RecordTable, table: Table, ref: RecordRef): void {
+export function putUnversioned(parts: PartWriter, tags: RecordTable, table: Table, ref: RecordRef): void {
   const offset = parts.beginPut(NUMBER_KEY_BYTES, 1 + KV_HEADER_BYTES + table.keyBytes(ref) + table.valueBytes(ref));
   writeKey(parts, tags, offset, table.revision(ref));
   parts.bytes[offset + NUMBER_KEY_BYTES] = tags.streamTag;

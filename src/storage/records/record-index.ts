@@ -10,10 +10,11 @@
  */
 import { mapKey, compareBytes, contains } from "../../core/bytes.ts";
 import { assert } from "../../core/assert.ts";
+import type { StoreRange } from "../storage.ts";
 import type { RecordRange } from "./record-store.ts";
 
 /** Number of entries per index chunk. A change shifts, and copy-on-write copies, only one chunk. */
-const RECORD_INDEX_CHUNK_ENTRIES = 512;
+const RECORD_INDEX_CHUNK_ENTRIES = 128;
 export const NUMBER_KEY_BYTES = 13;
 
 /**
@@ -27,11 +28,13 @@ export interface IndexEntry {
   readonly bytes: number;
 }
 
+/** An entry is f64 high | f64 position | u32 low | u32 bytes. They are interleaved, so that a change shifts only one array. */
+const ENTRY_DOUBLES = 3;
+const ENTRY_WORDS = 6;
+
 class Chunk {
-  readonly high: Float64Array = new Float64Array(RECORD_INDEX_CHUNK_ENTRIES);
-  readonly low: Uint32Array = new Uint32Array(RECORD_INDEX_CHUNK_ENTRIES);
-  readonly position: Float64Array = new Float64Array(RECORD_INDEX_CHUNK_ENTRIES);
-  readonly bytes: Uint32Array = new Uint32Array(RECORD_INDEX_CHUNK_ENTRIES);
+  readonly #doubles = new Float64Array(RECORD_INDEX_CHUNK_ENTRIES * ENTRY_DOUBLES);
+  readonly #words = new Uint32Array(this.#doubles.buffer);
   count = 0;
   /**
    * The index's epoch when this chunk was created. A chunk older than the last freeze may be shared
@@ -43,70 +46,94 @@ class Chunk {
     this.epoch = epoch;
   }
 
+  high(slot: number): number {
+    return this.#doubles[slot * ENTRY_DOUBLES]!;
+  }
+
+  low(slot: number): number {
+    return this.#words[slot * ENTRY_WORDS + 4]!;
+  }
+
+  position(slot: number): number {
+    return this.#doubles[slot * ENTRY_DOUBLES + 1]!;
+  }
+
+  entry(slot: number): IndexEntry {
+    return { position: this.position(slot), bytes: this.#words[slot * ENTRY_WORDS + 5]! };
+  }
+
+  set(slot: number, high: number, low: number, position: number, bytes: number): void {
+    this.#doubles[slot * ENTRY_DOUBLES] = high;
+    this.#doubles[slot * ENTRY_DOUBLES + 1] = position;
+    this.#words[slot * ENTRY_WORDS + 4] = low;
+    this.#words[slot * ENTRY_WORDS + 5] = bytes;
+  }
+
+  hasAt(slot: number, high: number, low: number): boolean {
+    return slot < this.count && this.high(slot) === high && this.low(slot) === low;
+  }
+
+  isBelow(slot: number, high: number, low: number): boolean {
+    return this.high(slot) < high || (this.high(slot) === high && this.low(slot) < low);
+  }
+
   /** Returns the first slot whose key is not below the given one. */
   lowerBound(high: number, low: number): number {
+    if (this.count === 0 || this.isBelow(this.count - 1, high, low)) return this.count;
     let from = 0;
-    let to = this.count;
+    let to = this.count - 1;
     while (from < to) {
       const middle = (from + to) >>> 1;
-      const middleHigh = this.high[middle]!;
-      if (middleHigh < high || (middleHigh === high && this.low[middle]! < low)) from = middle + 1;
+      if (this.isBelow(middle, high, low)) from = middle + 1;
       else to = middle;
     }
     return from;
   }
 
   appendFrom(from: Chunk, start: number, end: number): void {
-    this.high.set(from.high.subarray(start, end), this.count);
-    this.low.set(from.low.subarray(start, end), this.count);
-    this.position.set(from.position.subarray(start, end), this.count);
-    this.bytes.set(from.bytes.subarray(start, end), this.count);
+    this.#words.set(from.#words.subarray(start * ENTRY_WORDS, end * ENTRY_WORDS), this.count * ENTRY_WORDS);
     this.count += end - start;
   }
 
   shift(slot: number, delta: number): void {
-    this.high.copyWithin(slot + delta, slot, this.count);
-    this.low.copyWithin(slot + delta, slot, this.count);
-    this.position.copyWithin(slot + delta, slot, this.count);
-    this.bytes.copyWithin(slot + delta, slot, this.count);
+    if (slot < this.count) this.#words.copyWithin((slot + delta) * ENTRY_WORDS, slot * ENTRY_WORDS, this.count * ENTRY_WORDS);
     this.count += delta;
   }
 }
 
 /** The number keys with the same tag. */
 class NumberKeys {
-  chunks: Chunk[] = [];
-  /** The chunk to try first, because consecutive lookups are often for neighboring keys. */
-  #lastChunkIndex = 0;
-
+  readonly chunks: Chunk[] = [];
   /**
-   * Returns whether the key sorts after all others, which is common because most keys are written
-   * in order.
+   * For each chunk, a key that is above those of the earlier chunks, and not above its own. Searching these arrays instead of
+   * the chunks avoids most cache misses. The first chunk's key is not used.
    */
-  isBeyond(high: number, low: number): boolean {
-    const last = this.chunks[this.chunks.length - 1];
-    if (last === undefined || last.count === 0) return true;
-    const lastHigh = last.high[last.count - 1]!;
-    return lastHigh < high || (lastHigh === high && last.low[last.count - 1]! < low);
+  readonly #highs: number[] = [];
+  readonly #lows: number[] = [];
+
+  insertChunk(at: number, chunk: Chunk, high: number, low: number): void {
+    this.chunks.splice(at, 0, chunk);
+    this.#highs.splice(at, 0, high);
+    this.#lows.splice(at, 0, low);
+  }
+
+  removeChunk(at: number): void {
+    for (const column of [this.chunks, this.#highs, this.#lows]) column.splice(at, 1);
   }
 
   /** Returns the position of the chunk that holds or would hold the key. */
   chunkOf(high: number, low: number): number {
-    const { chunks } = this;
-    const hint = chunks[this.#lastChunkIndex];
-    if (hint !== undefined && hint.count > 0 && hint.high[0]! < high && high < hint.high[hint.count - 1]!)
-      return this.#lastChunkIndex;
-    let from = 0;
-    let to = chunks.length;
+    let from = 1;
+    let to = this.chunks.length;
+    // Most keys are written in order.
+    if (to > 1 && this.#highs[to - 1]! < high) return to - 1;
     while (from < to) {
       const middle = (from + to) >>> 1;
-      const chunk = chunks[middle]!;
-      const first = chunk.high[0]!;
-      if (first < high || (first === high && chunk.low[0]! <= low)) from = middle + 1;
+      const first = this.#highs[middle]!;
+      if (first < high || (first === high && this.#lows[middle]! <= low)) from = middle + 1;
       else to = middle;
     }
-    this.#lastChunkIndex = Math.max(0, from - 1);
-    return this.#lastChunkIndex;
+    return from - 1;
   }
 }
 
@@ -167,10 +194,12 @@ export function writeNumberKey(
 
 /** Returns the numbers of a key, or undefined if it is not a number key. */
 export function readNumberKey(
-  key: Uint8Array,
+  bytes: Uint8Array,
+  offset = 0,
+  length: number = bytes.length,
 ): { readonly tag: number; readonly high: number; readonly low: number } | undefined {
-  parse(key, 0, key.length);
-  return parsed.tag < 0 ? undefined : { ...parsed };
+  parse(bytes, offset, length);
+  return parsed.tag < 0 ? undefined : { tag: parsed.tag, high: parsed.high, low: parsed.low };
 }
 
 /**
@@ -198,27 +227,20 @@ export class RecordIndex {
     return this.#frozenCount > 0;
   }
 
-  get(key: Uint8Array): IndexEntry | undefined {
-    parse(key, 0, key.length);
+  get(bytes: Uint8Array, from = 0, length: number = bytes.length): IndexEntry | undefined {
+    parse(bytes, from, length);
     const { tag, high, low } = parsed;
-    if (tag < 0) return this.#others.get(mapKey(key));
+    if (tag < 0) return this.#others.get(mapKey(bytes.subarray(from, from + length)));
     const keys = this.#numbers[tag];
     const chunk = keys?.chunks[keys.chunkOf(high, low)];
-    const slot = chunk?.lowerBound(high, low) ?? 0;
-    if (chunk === undefined || slot >= chunk.count || chunk.high[slot] !== high || chunk.low[slot] !== low) return undefined;
-    return { position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
+    if (chunk === undefined) return undefined;
+    const slot = chunk.lowerBound(high, low);
+    return chunk.hasAt(slot, high, low) ? chunk.entry(slot) : undefined;
   }
 
   /** Returns the position of the key's record, or -1 if there is none. */
   positionOf(bytes: Uint8Array, from: number, length: number): number {
-    parse(bytes, from, length);
-    const { tag, high, low } = parsed;
-    if (tag < 0) return this.#others.get(mapKey(bytes.subarray(from, from + length)))?.position ?? -1;
-    const keys = this.#numbers[tag];
-    if (keys === undefined || keys.isBeyond(high, low)) return -1;
-    const chunk = keys.chunks[keys.chunkOf(high, low)]!;
-    const slot = chunk.lowerBound(high, low);
-    return slot < chunk.count && chunk.high[slot] === high && chunk.low[slot] === low ? chunk.position[slot]! : -1;
+    return this.get(bytes, from, length)?.position ?? -1;
   }
 
   /** Returns the position and size of the replaced record, or undefined if there was none. */
@@ -227,38 +249,30 @@ export class RecordIndex {
     const { tag, high, low } = parsed;
     if (tag < 0) return this.#putOther(source.subarray(from, from + length), position, bytes);
     const keys = (this.#numbers[tag] ??= new NumberKeys());
-    if (keys.chunks.length === 0) keys.chunks.push(new Chunk(this.#epoch));
-    const isBeyond = keys.isBeyond(high, low);
-    const chunkIndex = isBeyond ? keys.chunks.length - 1 : keys.chunkOf(high, low);
+    if (keys.chunks.length === 0) keys.insertChunk(0, new Chunk(this.#epoch), high, low);
+    const chunkIndex = keys.chunkOf(high, low);
     let chunk = this.#getMutableChunk(keys, chunkIndex);
-    let slot = isBeyond ? chunk.count : chunk.lowerBound(high, low);
-    if (slot < chunk.count && chunk.high[slot] === high && chunk.low[slot] === low) {
-      const previous = { position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
-      chunk.position[slot] = position;
-      chunk.bytes[slot] = bytes;
+    let slot = chunk.lowerBound(high, low);
+    if (chunk.hasAt(slot, high, low)) {
+      const previous = chunk.entry(slot);
+      chunk.set(slot, high, low, position, bytes);
       return previous;
     }
     if (chunk.count === RECORD_INDEX_CHUNK_ENTRIES) {
       const next = new Chunk(this.#epoch);
       // Most keys arrive in order, so when appending, leave the chunk full and start a new one.
-      const splitAt =
-        slot === RECORD_INDEX_CHUNK_ENTRIES && chunkIndex === keys.chunks.length - 1
-          ? RECORD_INDEX_CHUNK_ENTRIES
-          : RECORD_INDEX_CHUNK_ENTRIES / 2;
+      const isAppend = slot === RECORD_INDEX_CHUNK_ENTRIES && chunkIndex === keys.chunks.length - 1;
+      const splitAt = isAppend ? RECORD_INDEX_CHUNK_ENTRIES : RECORD_INDEX_CHUNK_ENTRIES / 2;
       next.appendFrom(chunk, splitAt, RECORD_INDEX_CHUNK_ENTRIES);
       chunk.count = splitAt;
-      keys.chunks.splice(chunkIndex + 1, 0, next);
-      if (slot >= splitAt) {
+      keys.insertChunk(chunkIndex + 1, next, isAppend ? high : next.high(0), isAppend ? low : next.low(0));
+      if (isAppend || slot > splitAt) {
         chunk = next;
         slot -= splitAt;
       }
     }
-    if (slot < chunk.count) chunk.shift(slot, 1);
-    else chunk.count++;
-    chunk.high[slot] = high;
-    chunk.low[slot] = low;
-    chunk.position[slot] = position;
-    chunk.bytes[slot] = bytes;
+    chunk.shift(slot, 1);
+    chunk.set(slot, high, low, position, bytes);
     this.#numberCount++;
     return undefined;
   }
@@ -273,13 +287,12 @@ export class RecordIndex {
     const chunkIndex = keys.chunkOf(high, low);
     const candidate = keys.chunks[chunkIndex]!;
     const slot = candidate.lowerBound(high, low);
-    if (slot >= candidate.count || candidate.high[slot] !== high || candidate.low[slot] !== low) return undefined;
+    if (!candidate.hasAt(slot, high, low)) return undefined;
     const chunk = this.#getMutableChunk(keys, chunkIndex);
-    const previous = { position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
-    if (slot + 1 < chunk.count) chunk.shift(slot + 1, -1);
-    else chunk.count--;
+    const previous = chunk.entry(slot);
+    chunk.shift(slot + 1, -1);
     this.#numberCount--;
-    if (chunk.count === 0) keys.chunks.splice(chunkIndex, 1);
+    if (chunk.count === 0) keys.removeChunk(chunkIndex);
     else if (chunk.count < RECORD_INDEX_CHUNK_ENTRIES / 4) this.#merge(keys, chunkIndex);
     return previous;
   }
@@ -291,6 +304,21 @@ export class RecordIndex {
     this.#othersSorted ??= [...this.#others.values()].sort((a, b) => compareBytes(a.key, b.key));
     const chunks = this.#numbers.flatMap((keys, tag) => keys?.chunks.map((chunk) => ({ tag, chunk })) ?? []);
     return { entries: mergeEntries(numberEntries(chunks, range), this.#othersSorted, range), release: () => this.#frozenCount-- };
+  }
+
+  /** Like freeze(), for number keys that have the tag of `start`. */
+  freezePositions({ start, end }: StoreRange): FrozenPositions {
+    const first = readNumberKey(start);
+    const last = readNumberKey(end);
+    assert(first !== undefined && last !== undefined, "a scanned range is bounded by number keys");
+    const positions = new Float64Array(this.#numberCount);
+    let count = 0;
+    for (const chunk of this.#numbers[first.tag]?.chunks ?? []) {
+      const endSlot = last.tag > first.tag ? chunk.count : chunk.lowerBound(last.high, last.low);
+      for (let slot = chunk.lowerBound(first.high, first.low); slot < endSlot; slot++) positions[count++] = chunk.position(slot);
+    }
+    this.#frozenCount++;
+    return { positions: positions.subarray(0, count).sort(), release: () => this.#frozenCount-- };
   }
 
   /** Returns a mutable chunk, copying it first if a frozen index may share it. */
@@ -308,7 +336,7 @@ export class RecordIndex {
     const first = chunkIndex + 1 < chunks.length ? chunkIndex : chunkIndex - 1;
     if (first < 0 || chunks[first]!.count + chunks[first + 1]!.count > (RECORD_INDEX_CHUNK_ENTRIES * 3) / 4) return;
     this.#getMutableChunk(keys, first).appendFrom(chunks[first + 1]!, 0, chunks[first + 1]!.count);
-    chunks.splice(first + 1, 1);
+    keys.removeChunk(first + 1);
   }
 
   #putOther(key: Uint8Array, position: number, bytes: number): IndexEntry | undefined {
@@ -334,6 +362,13 @@ export interface FrozenIndex {
   release(): void;
 }
 
+/** The positions of the records in a range, in ascending order. No segment is removed until release(). */
+export interface FrozenPositions {
+  readonly positions: Float64Array;
+  /** Must be called exactly once. */
+  release(): void;
+}
+
 /** Yields, in the range's order, all entries of the chunks that overlap it. */
 function* numberEntries(
   chunks: readonly { readonly tag: number; readonly chunk: Chunk }[],
@@ -341,12 +376,12 @@ function* numberEntries(
 ): Generator<KeyedEntry, undefined> {
   for (const { tag, chunk } of reverse ? chunks.toReversed() : chunks) {
     assert(chunk.count > 0, "no chunk is empty");
-    const keyAt = (slot: number): Uint8Array => numberKey(tag, chunk.high[slot]!, chunk.low[slot]!);
+    const keyAt = (slot: number): Uint8Array => numberKey(tag, chunk.high(slot), chunk.low(slot));
     const last = chunk.count - 1;
     if (compareBytes(keyAt(last), start) < 0 || (end !== undefined && compareBytes(keyAt(0), end) >= 0)) continue;
     for (let i = 0; i <= last; i++) {
       const slot = reverse ? last - i : i;
-      yield { key: keyAt(slot), position: chunk.position[slot]!, bytes: chunk.bytes[slot]! };
+      yield { key: keyAt(slot), ...chunk.entry(slot) };
     }
   }
 }

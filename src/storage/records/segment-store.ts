@@ -16,6 +16,7 @@ import type { FileHandle } from "../../host/file-system.ts";
 import { assert } from "../../core/assert.ts";
 import { LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, type SegmentReader } from "../log/segment.ts";
+import type { StoreRange } from "../storage.ts";
 import { corruptFileError } from "../storage-errors.ts";
 import { countLive, PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex, type FrozenIndex } from "./record-index.ts";
@@ -31,6 +32,7 @@ import {
   writePart,
   isValidPut,
 } from "./store-format.ts";
+import { StoreScan } from "./store-scan.ts";
 import { createStoreSegment, openStoreReader, type StoreSegment } from "./segment-store-file.ts";
 import type { SegmentOptions } from "../log/segment-creation.ts";
 
@@ -186,7 +188,7 @@ export class SegmentStore {
     current.usedBytes = this.#batchEndOffset;
     this.#batchEndOffset = 0;
     if (pending.apply(this.#index, this.#slots)) this.#mayNeedRewrite = true;
-    assert(this.#index.count === records, "the record count after a batch matches its header");
+    if (this.#index.count !== records) throw invalidArgument("batch", "a key occurs more than once");
     this.#syncIfDue(current.usedBytes);
   }
 
@@ -209,6 +211,11 @@ export class SegmentStore {
   /** Opens a cursor over a range, unaffected by later writes. The cursor must be closed. */
   openCursor(range: RecordRange): StoreCursor {
     return new StoreCursor(this.#index.freeze(range), (position, bytes) => this.#read(position, bytes));
+  }
+
+  /** Like openCursor(), in the order of the files, and for number keys that have one tag. */
+  openScan(range: StoreRange): StoreScan {
+    return new StoreScan(this.#options, this.#slots, this.#index.freezePositions(range));
   }
 
   /**

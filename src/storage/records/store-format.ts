@@ -147,7 +147,8 @@ export class PartWriter {
   put(key: Uint8Array, value: Uint8Array): void {
     const offset = this.beginPut(key.length, value.length);
     this.#bytes.set(key, offset);
-    this.#bytes.set(value, offset + key.length);
+    // Unless both sides are aligned, set() copies into shared memory byte by byte.
+    Buffer.prototype.copy.call(value, this.#bytes, offset + key.length);
   }
 
   /**

@@ -10,6 +10,7 @@ import { FileError } from "../../host/file-system.ts";
 import { randomId } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
 import { STORE_NAME } from "../log/log-state.ts";
+import type { StoreRange } from "../storage.ts";
 import { isNoSpace } from "../storage-errors.ts";
 import type { ModuleRef, OpenRecordStore, RecordStore, RecordRange } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN } from "../limits.ts";
@@ -42,7 +43,7 @@ export type StoreRequestBody =
     }
   | { readonly kind: "syncStore"; readonly store: string }
   /** Responds with a cursor number for readStore. */
-  | { readonly kind: "openCursor"; readonly store: string; readonly start: Uint8Array; readonly end: Uint8Array }
+  | ({ readonly kind: "openCursor"; readonly store: string } & StoreRange)
   /**
    * Responds with a page of records, or undefined at the end. `into` is a buffer for the page, and
    * its ownership passes to the disk.
@@ -65,6 +66,7 @@ export type Eventually<T> = T | Promise<T>;
 
 interface Cursor {
   read(maxBytes: number, into?: Uint8Array): Eventually<Uint8Array | undefined>;
+  close?(): void;
 }
 
 interface OpenStore {
@@ -135,7 +137,10 @@ export class StoreManager {
       case "syncStore":
         return andThen(store.sync(), () => undefined);
       case "openCursor":
-        cursors.set(++this.#lastCursor, store.openCursor(request));
+        cursors.set(
+          ++this.#lastCursor,
+          request.isUnordered === true && store instanceof SegmentStore ? store.openScan(request) : store.openCursor(request),
+        );
         return this.#lastCursor;
       case "readStore":
         return andThen(cursors.get(request.cursor)?.read(request.maxBytes, request.into), (page) => {
@@ -162,6 +167,8 @@ export class StoreManager {
 
   /** Closes all stores. After a failure `clean` is false, and nothing more is written. */
   close(clean: boolean): void | Promise<void> {
+    // A scan that was not read to its end has a file open.
+    for (const { cursors } of this.#openStores.values()) for (const cursor of cursors.values()) cursor.close?.();
     const results = [...this.#openStores.values()].map(({ store }) => (clean ? store.close() : store.closeUnclean()));
     this.#openStores.clear();
     const closing = results.filter((result) => result instanceof Promise);

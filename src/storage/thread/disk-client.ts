@@ -18,7 +18,7 @@ import { STORE_HEADER_KEY } from "../records/store-manager.ts";
 import { PartWriter } from "../records/store-format.ts";
 import { isSnapshotMeta } from "../log/log-state.ts";
 import { corruptFileError, type DiscardedTail } from "../storage-errors.ts";
-import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "../storage.ts";
+import type { LogWrite, Recovered, StateStore, Storage, StoreHeader, StoreRange } from "../storage.ts";
 import { TermRuns } from "../log/term-runs.ts";
 import { InlineAppender, type InlineGrant, type InlineAppendHost, type InlineReport } from "../log/inline-appender.ts";
 
@@ -488,7 +488,7 @@ class StoreClient implements StateStore {
     }
   }
 
-  read(range: Parameters<StateStore["read"]>[0]): ReturnType<StateStore["read"]> {
+  read(range: StoreRange): ReturnType<StateStore["read"]> {
     const { file } = this;
     let cursor: number | undefined;
     let prefetched: Promise<Uint8Array | undefined> | undefined;

@@ -6,8 +6,15 @@
  */
 import { isCount } from "../../count.ts";
 import { ByteWriter, compareBytes, EMPTY_BYTES, EMPTY_VIEW } from "../../bytes.ts";
-import { crc32 } from "../../checksum.ts";
-import { COMMAND_BYTES_MAX, KEY_BYTES_MAX, LEASES_MAX, SESSION_WINDOW_MAX, SESSIONS_MAX } from "../../limits.ts";
+import { crc32, type Crc32 } from "../../checksum.ts";
+import {
+  COMMAND_BYTES_MAX,
+  KEY_BYTES_MAX,
+  LEASES_MAX,
+  RECORD_PREFIX_BYTES_MAX,
+  SESSION_WINDOW_MAX,
+  SESSIONS_MAX,
+} from "../../limits.ts";
 import { leaseFromWords } from "../table/lease-id.ts";
 import { LEASE_DRAINING, LEASE_GRANTED, LEASE_IMPLICIT } from "../state/lease-table.ts";
 import { KvMachine } from "../machine/machine.ts";
@@ -16,13 +23,12 @@ import { MvccStore } from "../state/mvcc-store.ts";
 import { restoreCachedResult, restoreSession } from "./session-records.ts";
 import * as format from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
-import type { DeletionCause, Table } from "../table/table.ts";
-import { HEADER_BYTES, isRecordPrefix, headerOf, splitRecordKey } from "../unversioned/record-format.ts";
+import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
+import { HEADER_BYTES, SnapshotRecord } from "../unversioned/record-format.ts";
 import { readLeasePrincipal, restoreAuthRecord } from "./auth-records.ts";
 import type { RecordValidator } from "../state/feature-machine.ts";
 import { createRecordValidators, EVICTABLE_RECORD_VALIDATORS } from "../../../features/state.ts";
 import { areValidHistoryLimits } from "../table/history-tracker.ts";
-import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 
 /**
  * Why a stream was rejected. "version" means that a newer release wrote it. Every other reason
@@ -54,8 +60,28 @@ export class SnapshotFault {
 
 const RECORD_BYTES_MAX: number = COMMAND_BYTES_MAX + KV_HEADER_BYTES + 1;
 
-/** Call write() for each slice, then finish(). */
+/** Keys that one call of buildIndexes() visits, which takes about a millisecond. */
+const INDEX_SLICE_KEYS = 8_192;
+
+export interface SnapshotRestorerOptions {
+  /** An empty table, which will belong to the restored state machine. */
+  readonly table: Table;
+  /**
+   * Whether the stream comes from a record store, which has already verified its integrity. The base records are then in any
+   * order, and there is no end record.
+   */
+  readonly isStored?: boolean;
+  readonly crc32?: Crc32;
+}
+
+/** `tag` is the record's in the stream (format.ts), and `table` the one that it has been added to. */
+export type RecordListener = (tag: number, table: Table, ref: RecordRef) => void;
+
+/** Call write() for each slice, optionally buildIndexes() until it is done, and then finish(). */
 export class SnapshotRestorer {
+  /** Is called for each record that has been added to a table. The stream may still turn out to be invalid. */
+  onRecord: RecordListener | undefined;
+  readonly #crc32: Crc32;
   readonly #table: Table;
   readonly #isFromRecordStore: boolean;
   readonly #validators = createRecordValidators();
@@ -63,6 +89,8 @@ export class SnapshotRestorer {
   #fault: SnapshotFault | undefined = undefined;
   /** The bytes received so far of an incomplete record. */
   readonly #pending: ByteWriter = new ByteWriter();
+  /** That record's length, or 0 if it is not known yet. */
+  #incompleteBytes = 0;
   #offset = 0;
   #crc = 0;
   #ended = false;
@@ -76,21 +104,15 @@ export class SnapshotRestorer {
   #sessionsRemaining = 0;
   #baseCount = 0;
   #events = 0;
-  #lastKey: Uint8Array = EMPTY_BYTES;
+  readonly #lastKey = new ByteWriter(256, true);
   #lastRevision = 0;
   #bytes: Uint8Array = EMPTY_BYTES;
   #view: DataView = EMPTY_VIEW;
 
-  /**
-   * Takes an empty table, which will belong to the restored state machine.
-   *
-   * `isStored` means that the stream comes from a record store, which has already verified its
-   * integrity. The base records are then ordered by revision instead of by key, and there is no end
-   * record.
-   */
-  constructor(options: { readonly table: Table; readonly isStored?: boolean }) {
+  constructor(options: SnapshotRestorerOptions) {
     this.#table = options.table;
     this.#isFromRecordStore = options.isStored ?? false;
+    this.#crc32 = options.crc32 ?? crc32;
   }
 
   /**
@@ -98,21 +120,42 @@ export class SnapshotRestorer {
    * after which all further input is ignored.
    */
   write(slice: Uint8Array): SnapshotFault | undefined {
-    if (this.#fault !== undefined || slice.length === 0) return this.#fault;
     const pending = this.#pending;
-    if (pending.length === 0) {
-      const consumed = this.#consume(slice);
-      if (this.#fault === undefined) pending.raw(slice.subarray(consumed));
-      return this.#fault;
+    // Views of a subclass, such as Buffer, are slow to create.
+    let rest = new Uint8Array(slice.buffer, slice.byteOffset, slice.length);
+    // Only a record that spans slices is copied. Its length is known once its header is complete.
+    while (this.#fault === undefined && pending.length > 0 && rest.length > 0) {
+      const missing = Math.max(1, this.#incompleteBytes - pending.length);
+      pending.raw(rest.subarray(0, missing));
+      rest = rest.subarray(missing);
+      if (pending.length >= this.#incompleteBytes && this.#consume(pending.written()) > 0) pending.length = 0;
     }
-    pending.raw(slice);
-    const consumed = this.#consume(pending.written());
-    if (consumed > 0) {
-      const rest = pending.written(consumed).slice();
-      pending.length = 0;
-      pending.raw(rest);
-    }
+    if (this.#fault !== undefined || rest.length === 0) return this.#fault;
+    const consumed = this.#consume(rest);
+    if (this.#fault === undefined) pending.raw(rest.subarray(consumed));
     return this.#fault;
+  }
+
+  /** Like write(), for one whole record of a record store, from `at` to `end`. `view` covers the same bytes as `page`. */
+  writeRecord(page: Uint8Array, view: DataView, at: number, end: number): SnapshotFault | undefined {
+    if (this.#fault !== undefined) return this.#fault;
+    this.#bytes = page;
+    this.#view = view;
+    const isWhole = this.isBetweenRecords && at < end && this.#recordBytes(at) === end - at;
+    const reason = isWhole ? this.#readRecord(at) : "malformed";
+    if (reason !== undefined) this.#fail(reason);
+    this.#offset += end - at;
+    return this.#fault;
+  }
+
+  /**
+   * Does a short step of the work that follows the last record, and returns true when it is done. Otherwise finish() does all
+   * of it, which takes a third of a second per million keys that arrived in scattered order.
+   */
+  buildIndexes(): boolean {
+    if (this.#fault !== undefined) return true;
+    const tables = [this.#table, this.#data?.unversioned.table, this.#data?.evictable.table];
+    return tables.every((table) => table?.endBulkLoad(INDEX_SLICE_KEYS) !== false);
   }
 
   /**
@@ -129,6 +172,7 @@ export class SnapshotRestorer {
     if (this.#fault === undefined && !data!.times.isConsistent(this.#revision, this.#clockMs)) this.#fail("malformed");
     if (this.#fault !== undefined) return this.#fault;
     this.#syncUsageCounters();
+    while (!this.buildIndexes());
     return new KvMachine({
       table: this.#table,
       state: { data: data!, revision: this.#revision },
@@ -146,10 +190,11 @@ export class SnapshotRestorer {
       const length = this.#recordBytes(at);
       if (length === 0 || at + length > bytes.length) {
         if (length > RECORD_BYTES_MAX) this.#fail("malformed");
+        this.#incompleteBytes = length;
         break;
       }
       if (this.#data !== undefined && bytes[at] === format.TAG_END) {
-        this.#crc = crc32(bytes.subarray(digested, at), this.#crc);
+        this.#crc = this.#crc32(bytes.subarray(digested, at), this.#crc);
         digested = at + length;
       }
       const reason = this.#data === undefined ? this.#readHeader(at) : this.#readRecord(at);
@@ -157,7 +202,7 @@ export class SnapshotRestorer {
       at += length;
       this.#offset += length;
     }
-    if (digested < at && !this.#isFromRecordStore) this.#crc = crc32(bytes.subarray(digested, at), this.#crc);
+    if (digested < at && !this.#isFromRecordStore) this.#crc = this.#crc32(bytes.subarray(digested, at), this.#crc);
     this.#bytes = EMPTY_BYTES;
     return at;
   }
@@ -252,15 +297,14 @@ export class SnapshotRestorer {
         return restoreAuthRecord(this.#data!, json) ? undefined : "account";
       }
       case format.TAG_BASE:
-        return this.addBase(decodeKv(this.#bytes, at + 1));
+        return this.addBase(decodeKv(this.#bytes, at + 1, this.#view));
       case format.TAG_PUT:
-        return this.addPut(decodeKv(this.#bytes, at + 1));
+        return this.addPut(decodeKv(this.#bytes, at + 1, this.#view));
       case format.TAG_DELETE:
         return this.#readDelete(at);
       case format.TAG_UNVERSIONED:
-        return this.addUnversioned(decodeKv(this.#bytes, at + 1));
       case format.TAG_EVICTABLE:
-        return this.#addRecord(decodeKv(this.#bytes, at + 1), this.#data!.evictable, EVICTABLE_RECORD_VALIDATORS);
+        return this.#addRecord(this.#bytes[at]!, decodeKv(this.#bytes, at + 1, this.#view), this.#view);
       default:
         return this.#readEnd(at);
     }
@@ -284,6 +328,11 @@ export class SnapshotRestorer {
     while (usageCounters.isCounting) usageCounters.count(Number.POSITIVE_INFINITY);
   }
 
+  #prepareForKey(): void {
+    this.#syncUsageCounters();
+    if (!this.#hasKeys()) this.#table.beginBulkLoad();
+  }
+
   #readLease(at: number): SnapshotFaultReason | undefined {
     const view = this.#view;
     const { leases } = this.#data!;
@@ -305,24 +354,27 @@ export class SnapshotRestorer {
 
   /** The add methods take a decoded record, and return why it is invalid, if it is. */
   addBase(kv: UnpackedKv): SnapshotFaultReason | undefined {
-    this.#syncUsageCounters();
+    this.#prepareForKey();
     if (!isValidKv(kv)) return "malformed";
     if (this.#lacksPreamble() || this.#events > 0 || kv.modRevision > this.#compactRevision) return "order";
-    if (this.#isFromRecordStore ? this.#table.find(kv.key) !== 0 : compareBytes(kv.key, this.#lastKey) <= 0) return "order";
+    if (!this.#isFromRecordStore && compareBytes(kv.key, this.#lastKey.written()) <= 0) return "order";
     if (kv.version > kv.modRevision - kv.createRevision + 1) return "malformed";
     const data = this.#data!;
     const { table } = data;
     const { key, value, createRevision, version, lease } = kv;
     const ref = table.restore({ key, value, revision: kv.modRevision, createRevision, version, lease });
+    if (ref === 0) return "order";
     data.onRestored(key, value);
     if (lease !== undefined) data.leases.attach(lease, ref);
-    if (!this.#isFromRecordStore) this.#lastKey = kv.key.slice();
+    this.#lastKey.length = 0;
+    if (!this.#isFromRecordStore) this.#lastKey.raw(key);
     this.#baseCount++;
+    this.onRecord?.(format.TAG_BASE, table, ref);
     return undefined;
   }
 
   addPut(kv: UnpackedKv): SnapshotFaultReason | undefined {
-    this.#syncUsageCounters();
+    this.#prepareForKey();
     if (!isValidKv(kv)) return "malformed";
     const data = this.#data!;
     const { table } = data;
@@ -334,19 +386,29 @@ export class SnapshotRestorer {
     if (kv.version !== version || kv.createRevision !== createRevision) return "malformed";
     data.put(kv.key, kv.value, kv.modRevision, kv.lease);
     this.#events++;
+    this.onRecord?.(format.TAG_PUT, table, table.event(table.endEvent - 1));
     return undefined;
   }
 
-  addUnversioned(kv: UnpackedKv): SnapshotFaultReason | undefined {
-    return this.#addRecord(kv, this.#data!.unversioned, this.#validators);
+  /** The value must end at `kv.next` in `view`. */
+  addUnversioned(kv: UnpackedKv, view: DataView): SnapshotFaultReason | undefined {
+    return this.#addRecord(format.TAG_UNVERSIONED, kv, view);
   }
 
-  #addRecord(kv: UnpackedKv, store: UnversionedStore, validators: readonly RecordValidator[]): SnapshotFaultReason | undefined {
+  #addRecord(tag: number, kv: UnpackedKv, view: DataView): SnapshotFaultReason | undefined {
     this.#syncUsageCounters();
-    const { key, value, createRevision, modRevision, version } = kv;
-    if (![createRevision, modRevision, version].every(isCount) || createRevision > modRevision || version < 1) return "malformed";
-    if (!isUnversionedRecord(key, value, validators)) return "malformed";
-    return validators.every((each) => each.accepts?.(kv) !== false) && store.restore(kv) ? undefined : "order";
+    const { value, createRevision, modRevision, version } = kv;
+    if (!isCount(createRevision) || !isCount(modRevision) || !isCount(version)) return "malformed";
+    if (createRevision > modRevision || version < 1 || value.length < HEADER_BYTES) return "malformed";
+    const isEvictable = tag === format.TAG_EVICTABLE;
+    const record = new SnapshotRecord(kv, view);
+    const validator = findValidator(record, isEvictable ? EVICTABLE_RECORD_VALIDATORS : this.#validators);
+    if (validator === undefined) return "malformed";
+    const store = isEvictable ? this.#data!.evictable : this.#data!.unversioned;
+    const ref = validator.accepts?.(record) === false ? 0 : store.restore(record);
+    if (ref === 0) return "order";
+    this.onRecord?.(tag, store.table!, ref);
+    return undefined;
   }
 
   #readDelete(at: number): SnapshotFaultReason | undefined {
@@ -367,6 +429,7 @@ export class SnapshotRestorer {
     if (newest === 0 || table.version(newest) === 0) return "malformed";
     data.delete(newest, revision, cause);
     this.#events++;
+    this.onRecord?.(format.TAG_DELETE, table, table.event(table.endEvent - 1));
     return undefined;
   }
 
@@ -400,12 +463,12 @@ export class SnapshotRestorer {
   }
 }
 
-function isUnversionedRecord(key: Uint8Array, value: Uint8Array, validators: readonly RecordValidator[]): boolean {
-  const { prefix, tag, name } = splitRecordKey(key);
-  if (!isRecordPrefix(prefix) || value.length < HEADER_BYTES) return false;
-  const { list, rank, tiebreak } = headerOf(value);
-  if (!isCount(list) || Number.isNaN(rank) || !Number.isSafeInteger(tiebreak)) return false;
-  return validators.some((each) => each.isValid(tag, name, value) && (isCount(tiebreak) || each.hasSignedTiebreak?.(value)));
+/** Returns the validator of the record's feature, or undefined if the record is invalid. */
+function findValidator(record: SnapshotRecord, validators: readonly RecordValidator[]): RecordValidator | undefined {
+  const { prefixBytes, header } = record;
+  if (prefixBytes === 0 || prefixBytes > RECORD_PREFIX_BYTES_MAX) return undefined;
+  if (!isCount(header.list) || Number.isNaN(header.rank) || !Number.isSafeInteger(header.tiebreak)) return undefined;
+  return validators.find((each) => each.isValid(record) && (isCount(header.tiebreak) || each.hasSignedTiebreak?.(header)));
 }
 
 function isValidTime(ms: number): boolean {

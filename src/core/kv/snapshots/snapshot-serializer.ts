@@ -7,7 +7,7 @@ import type { KvMachine } from "../machine/machine.ts";
 import { createBootstrapState, raiseBootstrapState, type StateOrigin } from "./bootstrap-state.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 import { mapKeyToBytes, ByteWriter } from "../../bytes.ts";
-import { crc32 } from "../../checksum.ts";
+import { crc32, type Crc32 } from "../../checksum.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import { writeCachedResult, writeSession } from "./session-records.ts";
 import { CAUSES } from "../table/event-queue.ts";
@@ -26,10 +26,18 @@ const SNAPSHOT_SLICE_RECORDS_MAX = 1_024;
 /** Writes a part of the stream, and yields after each record that it has visited. */
 type Section = Iterator<void, void>;
 
+export interface SnapshotSerializerOptions {
+  /** If false, `hash` is meaningless, and each record is checksummed once instead of twice. Default true. */
+  readonly isHashed?: boolean;
+  /** For the checksum of the whole stream. */
+  readonly crc32?: Crc32;
+}
+
 /** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
 export class SnapshotSerializer {
   readonly #source: SnapshotView;
   readonly #isHashed: boolean;
+  readonly #crc32: Crc32;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
   /** The sections that remain to be written. */
   #sections: Section[];
@@ -43,9 +51,9 @@ export class SnapshotSerializer {
   #baseCount = 0;
   #events = 0;
 
-  /** Without `isHashed`, `hash` is meaningless, and each record is checksummed once instead of twice. */
-  constructor(source: SnapshotView, isHashed = true) {
-    this.#isHashed = isHashed;
+  constructor(source: SnapshotView, options: SnapshotSerializerOptions = {}) {
+    this.#isHashed = options.isHashed ?? true;
+    this.#crc32 = options.crc32 ?? crc32;
     this.#source = source;
     this.#preamble = [
       this.#writeHeaderAndLeases(),
@@ -64,6 +72,11 @@ export class SnapshotSerializer {
    * records are rarely split across slices.
    */
   read(maxBytes: number, targetBytes: number = maxBytes): Uint8Array<ArrayBuffer> | undefined {
+    return this.readView(maxBytes, targetBytes)?.slice();
+  }
+
+  /** Like read(), but the slice is valid only until the next call. */
+  readView(maxBytes: number, targetBytes: number): Uint8Array<ArrayBuffer> | undefined {
     const writer = this.#writer;
     if (this.#sent === writer.length) {
       if (this.#sections.length === 0) return undefined;
@@ -72,9 +85,9 @@ export class SnapshotSerializer {
       const sections = this.#sections;
       for (let budget = SNAPSHOT_SLICE_RECORDS_MAX; budget > 0 && writer.length < targetBytes && sections.length > 0; budget--)
         if (sections[0]!.next().done === true) sections.shift();
-      this.#crc = crc32(writer.written(), this.#crc);
+      this.#crc = this.#crc32(writer.written(), this.#crc);
     }
-    const slice = writer.written(this.#sent).slice(0, maxBytes);
+    const slice = writer.written(this.#sent).subarray(0, maxBytes);
     this.#sent += slice.length;
     return slice;
   }
@@ -183,7 +196,7 @@ export class SnapshotSerializer {
     }
     // Like the end of any other section, this takes a step, so that the end record can start a new slice.
     yield;
-    const crc = crc32(writer.written(), this.#crc);
+    const crc = this.#crc32(writer.written(), this.#crc);
     writer.u32(format.TAG_END);
     writer.f64(this.#baseCount);
     writer.f64(this.#events);
@@ -206,8 +219,8 @@ export class SnapshotSerializer {
 }
 
 /** Starts reading the current state in slices. Must be called between entries. */
-export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSerializer {
-  return new SnapshotSerializer(machine.copy());
+export function readSnapshot(machine: Pick<KvMachine, "copy">, options?: SnapshotSerializerOptions): SnapshotSerializer {
+  return new SnapshotSerializer(machine.copy(), options);
 }
 
 /** Like readSnapshot(), without what stays out of backups. */
@@ -219,11 +232,16 @@ export function readBackupSnapshot(machine: Pick<KvMachine, "copy">): SnapshotSe
  * Starts reading the bootstrap state for a new cluster (bootstrap-state.ts). Must be called between
  * entries.
  */
-export function readBootstrapSnapshot(machine: KvMachine, bumpRevision: number, origin?: StateOrigin): SnapshotSerializer {
-  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision, origin), false);
+export function readBootstrapSnapshot(
+  machine: KvMachine,
+  bumpRevision: number,
+  origin?: StateOrigin,
+  checksum: Crc32 = crc32,
+): SnapshotSerializer {
+  return new SnapshotSerializer(createBootstrapState(machine.copy(), bumpRevision, origin), { isHashed: false, crc32: checksum });
 }
 
 /** Starts reading a bootstrap state, to which no entry has been applied, as of a higher start revision. */
 export function readRaisedSnapshot(machine: KvMachine, revision: number): SnapshotSerializer {
-  return new SnapshotSerializer(raiseBootstrapState(machine.copy(), revision), false);
+  return new SnapshotSerializer(raiseBootstrapState(machine.copy(), revision), { isHashed: false });
 }

@@ -5,7 +5,7 @@ import type { ByteWriter } from "../../bytes.ts";
 import type { RecordCommand } from "../declarations/command-set.ts";
 import type { RejectionCode, LimitExcess, CommandRejection } from "../rejections.ts";
 import type { StorageUsage } from "./usage-counters.ts";
-import type { UnpackedKv } from "../table/packed-kv.ts";
+import type { RecordHeader, SnapshotRecord } from "../unversioned/record-format.ts";
 import type { RecordRef } from "../table/table.ts";
 import type { Caller } from "../auth/caller.ts";
 
@@ -76,9 +76,9 @@ export interface TxnMachine<Command extends RecordCommand = RecordCommand> {
 /** Validates a feature's records while a snapshot is restored. */
 export interface RecordValidator {
   /** Returns whether the record is one of this feature's, and is valid by itself. */
-  isValid(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean;
+  isValid(record: SnapshotRecord): boolean;
   /** Returns whether a valid record may have a negative tiebreak. By default none may. */
-  hasSignedTiebreak?(value: Uint8Array): boolean;
-  /** Returns false if a valid record conflicts with the earlier ones. */
-  accepts?(kv: UnpackedKv): boolean;
+  hasSignedTiebreak?(header: RecordHeader): boolean;
+  /** Returns false if a valid record of this feature conflicts with the earlier ones. */
+  accepts?(record: SnapshotRecord): boolean;
 }

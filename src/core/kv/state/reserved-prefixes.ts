@@ -45,9 +45,11 @@ export class ReservedPrefixes {
 
   #add(prefix: string): void {
     if (this.#prefixes.has(prefix)) return;
-    // Checking two prefixes for each new one keeps the unused ones from accumulating.
-    this.#dropNextIfUnused();
-    this.#dropNextIfUnused();
+    // Checking two prefixes for each new one keeps the unused ones from accumulating. A check would end a bulk load.
+    if (!this.#table.isBulkLoading || this.#prefixes.size >= RESERVED_PREFIXES_MAX / 2) {
+      this.#dropNextIfUnused();
+      this.#dropNextIfUnused();
+    }
     if (this.#prefixes.size < RESERVED_PREFIXES_MAX) this.#prefixes.add(prefix);
     else this.isIncomplete = true;
   }

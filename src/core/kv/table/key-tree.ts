@@ -69,8 +69,8 @@ export class KeyTree {
     return this.leaves.memoryBytes + this.inner.memoryBytes;
   }
 
-  /** Inserts a new key and marks it live. */
-  insert(ref: number): void {
+  /** Inserts a new key and marks it live. Returns whether it is the greatest. */
+  insert(ref: number): boolean {
     this.generation++;
     this.#seekRef(ref);
     if (this.root === NONE) {
@@ -91,7 +91,9 @@ export class KeyTree {
       node = this.inner.child(node, slot);
     }
 
-    let right = this.#insertSlot(node, this.#lowerBound(this.leaves, node, false), undefined, ref, isLast);
+    const leafSlot = this.#lowerBound(this.leaves, node, false);
+    const isGreatest = isLast && leafSlot === this.leaves.size(node);
+    let right = this.#insertSlot(node, leafSlot, undefined, ref, isLast);
     for (let level = 0; level < this.height; level++) {
       const parent = this.#path[level]!;
       const slot = this.#pathSlots[level]!;
@@ -104,6 +106,36 @@ export class KeyTree {
       }
     }
     if (right !== NONE) this.#growRoot(right);
+    return isGreatest;
+  }
+
+  /** Like insert(), for keys in ascending order. Beyond the tree's greatest key, only the first of each leaf needs a descent. */
+  insertSorted(refs: Uint32Array): void {
+    for (let next = 0; next < refs.length;) if (this.insert(refs[next++]!)) next += this.#fillLastLeaf(refs, next);
+  }
+
+  /** Appends as many keys from `from` on as fit into the last leaf, and returns their number. */
+  #fillLastLeaf(refs: Uint32Array, from: number): number {
+    const { inner, leaves } = this;
+    let leaf = this.root;
+    for (let level = 0; level < this.height; level++) {
+      this.#path[level] = leaf;
+      leaf = inner.child(leaf, inner.size(leaf) - 1);
+    }
+    const size = leaves.size(leaf);
+    const added = Math.min(NODE_SLOTS - size, refs.length - from);
+    for (let i = 0; i < added; i++) {
+      leaves.words(leaf)[leaves.base(leaf) + KEYS + size + i] = refs[from + i]!;
+      leaves.setCount(leaf, size + i, 1);
+    }
+    leaves.setSize(leaf, size + added);
+    this.#recomputeShared(leaves, leaf);
+    for (let level = 0; level < this.height; level++) {
+      const node = this.#path[level]!;
+      const slot = inner.size(node) - 1;
+      inner.setCount(node, slot, inner.count(node, slot) + added);
+    }
+    return added;
   }
 
   /** Removes a key that is in the tree and not live. */

@@ -7,7 +7,7 @@
  * In a deletion, createRevision and version are 0, and modRevision is the revision of the
  * deletion. In the result of a write, a negative version marks a value that was omitted.
  */
-import type { ByteWriter } from "../../bytes.ts";
+import { wordAt, type ByteWriter } from "../../bytes.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow, writeLease } from "./lease-id.ts";
 import type { RecordRef, Table } from "./table.ts";
 import { VALUE_INLINE_BYTES } from "../../limits.ts";
@@ -79,26 +79,28 @@ export function packKv(view: DataView, at: number, table: Table, ref: RecordRef,
  */
 export function packedKvBytes(bytes: Uint8Array, offset: number): number {
   if (bytes.byteLength - offset < KV_HEADER_BYTES) return 0;
-  const view = new DataView(bytes.buffer, bytes.byteOffset + offset, KV_HEADER_BYTES);
-  return KV_HEADER_BYTES + view.getUint32(32, true) + view.getUint32(36, true);
+  return KV_HEADER_BYTES + wordAt(bytes, offset + 32) + wordAt(bytes, offset + 36);
 }
 
 /**
  * Decodes a key-value pair. The input comes from the engine itself and is not validated. If it is
- * truncated, so are the key and value.
+ * truncated, so are the key and value. `view` must cover the same bytes, and saves creating one.
  */
-export function decodeKv(bytes: Uint8Array, offset: number): UnpackedKv {
-  const view = new DataView(bytes.buffer, bytes.byteOffset + offset, KV_HEADER_BYTES);
+export function decodeKv(
+  bytes: Uint8Array,
+  offset: number,
+  view: DataView = new DataView(bytes.buffer, bytes.byteOffset, offset + KV_HEADER_BYTES),
+): UnpackedKv {
   const keyAt = offset + KV_HEADER_BYTES;
-  const valueAt = keyAt + view.getUint32(32, true);
-  const next = valueAt + view.getUint32(36, true);
+  const valueAt = keyAt + view.getUint32(offset + 32, true);
+  const next = valueAt + view.getUint32(offset + 36, true);
   return {
     key: bytes.subarray(keyAt, valueAt),
     value: bytes.subarray(valueAt, next),
-    createRevision: view.getFloat64(0, true),
-    modRevision: view.getFloat64(8, true),
-    version: view.getFloat64(16, true),
-    lease: leaseFromWords(view.getUint32(24, true), view.getUint32(28, true)),
+    createRevision: view.getFloat64(offset, true),
+    modRevision: view.getFloat64(offset + 8, true),
+    version: view.getFloat64(offset + 16, true),
+    lease: leaseFromWords(view.getUint32(offset + 24, true), view.getUint32(offset + 28, true)),
     next,
   };
 }

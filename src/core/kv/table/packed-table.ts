@@ -20,6 +20,7 @@ import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "./logical-bytes.ts";
 import { assert } from "../../assert.ts";
 import type { DeletionCause, HashSeed, RecordRef, RestoredRecord, Table, TableCursor } from "./table.ts";
 import { EMPTY_BYTES, type KeyInterval } from "../../bytes.ts";
+import { BulkLoad, inSlices } from "./bulk-load.ts";
 import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
 import { KeyIndex } from "./key-index.ts";
@@ -112,6 +113,9 @@ export class PackedTable implements Table {
   readonly #seedHigh: number;
   readonly #listeners: ((growth: SharedTableGrowth) => void)[] = [];
   readonly #unlinked: Uint32Array = new Uint32Array(TABLE_UNLINKED_MAX);
+  /** While this is set, the tree lacks some keys, and regards all others as live. */
+  #bulkLoad: BulkLoad | undefined;
+  #bulkLoadEnd: Iterator<number, void> | undefined;
   #unlinkedCount = 0;
   #indexedKeys = 0;
   #liveKeys = 0;
@@ -139,6 +143,10 @@ export class PackedTable implements Table {
 
   get memoryBytes(): number {
     return this.#slabs.memoryBytes + this.#index.memoryBytes + this.#tree.memoryBytes + this.#events.memoryBytes;
+  }
+
+  get isBulkLoading(): boolean {
+    return this.#bulkLoad !== undefined;
   }
 
   get firstEvent(): number {
@@ -179,7 +187,7 @@ export class PackedTable implements Table {
     const ref = this.#allocateRecord(EMPTY_BYTES, undefined, CAUSES.indexOf(cause) + 1, revision, 0, 0);
     this.#supersede(keyRef, previous, ref);
     this.#liveKeys--;
-    this.#tree.markDeleted(keyRef, revision);
+    if (this.#bulkLoad === undefined) this.#tree.markDeleted(keyRef, revision);
     this.historyBytes += keyBytes + RECORD_OVERHEAD_BYTES + EVENT_BYTES;
     this.#events.push(ref);
     return ref;
@@ -211,22 +219,54 @@ export class PackedTable implements Table {
     return ref;
   }
 
-  /**
-   * Inserts an existing record verbatim, without an event. The key must not have a record yet.
-   * Records may be restored in any revision order, but later puts must not have lower revisions.
-   */
+  /** Adds no event. Records may be restored in any revision order, but later puts must not have lower revisions. */
   restore(record: RestoredRecord): RecordRef {
     const { key, value, revision } = record;
+    const hash = hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh);
+    if (this.#index.find(key, hash) !== 0) return 0;
     this.#checkWrite(key, Math.max(revision, this.#lastRevision));
     assert(
       record.createRevision <= revision && Number.isSafeInteger(record.version),
       "a restored record must have a valid create revision and version",
     );
-    const hash = hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh);
-    assert(this.#index.find(key, hash) === 0, "a restored key must not already have a record");
     const ref = this.#allocateRecord(value, record.lease, 0, revision, record.createRevision, record.version);
     this.#addKey(key, hash, ref);
     return ref;
+  }
+
+  beginBulkLoad(): void {
+    assert(this.#indexedKeys === 0, "a bulk load starts with an empty table");
+    this.#bulkLoad = new BulkLoad(this.#slabs, this.#tree);
+  }
+
+  endBulkLoad(maxKeys: number): boolean {
+    if (this.#bulkLoad === undefined) return true;
+    this.#bulkLoadEnd ??= this.#buildTree(this.#bulkLoad);
+    for (let visited = 0; visited < maxKeys;) {
+      const step = this.#bulkLoadEnd.next();
+      if (step.done === true) {
+        this.#bulkLoad = undefined;
+        this.#bulkLoadEnd = undefined;
+        return true;
+      }
+      visited += step.value;
+    }
+    return false;
+  }
+
+  *#buildTree(bulkLoad: BulkLoad): Generator<number, void> {
+    const indexedKeys = this.#indexedKeys;
+    const endEvent = this.#events.end;
+    yield* bulkLoad.finish();
+    if (this.#liveKeys < indexedKeys)
+      yield* inSlices(this.#events.first, endEvent, (from, to) => {
+        for (let at = from; at < to; at++) {
+          const event = this.#events.at(at);
+          const key = this.#word(event, RECORD_KEY);
+          if (!this.#isPut(event) && this.#word(key, KEY_HEAD) === event) this.#tree.markDeleted(key, this.revision(event));
+        }
+      });
+    assert(this.#indexedKeys === indexedKeys && this.#events.end === endEvent, "nothing is written while a bulk load ends");
   }
 
   revision(ref: RecordRef): number {
@@ -292,10 +332,12 @@ export class PackedTable implements Table {
   }
 
   cursor(interval: KeyInterval, order: "ascending" | "descending", revision: number = Number.POSITIVE_INFINITY): TableCursor {
+    this.endBulkLoad(Number.POSITIVE_INFINITY);
     return new PackedCursor({ table: this, tree: this.#tree, slabs: this.#slabs }, interval, order, revision);
   }
 
   count(interval: KeyInterval): number {
+    this.endBulkLoad(Number.POSITIVE_INFINITY);
     const below = interval.start.length === 0 ? 0 : this.#tree.rank(interval.start);
     const through = interval.end === undefined ? this.#liveKeys : this.#tree.rank(interval.end);
     return Math.max(0, through - below);
@@ -321,6 +363,7 @@ export class PackedTable implements Table {
    * change.
    */
   compact(revision: number, maxRecords: number): boolean {
+    this.endBulkLoad(Number.POSITIVE_INFINITY);
     let finished = true;
     for (let processed = 0; this.#events.first < this.#events.end; processed++) {
       const event = this.#events.at(this.#events.first);
@@ -450,7 +493,8 @@ export class PackedTable implements Table {
     this.#setWord(record, RECORD_KEY, ref);
     this.#index.insert(ref, hash);
     if (this.#index.retired) this.#reclaim();
-    this.#tree.insert(ref);
+    if (this.#bulkLoad === undefined) this.#tree.insert(ref);
+    else this.#bulkLoad.add(ref);
     this.#indexedKeys++;
     this.#liveKeys++;
   }
@@ -464,7 +508,7 @@ export class PackedTable implements Table {
     } else {
       this.#setWord(previous, DELETION_NEXT, record);
       this.#liveKeys++;
-      this.#tree.markLive(key);
+      if (this.#bulkLoad === undefined) this.#tree.markLive(key);
     }
     this.#storeLink(key, KEY_HEAD, record);
   }

@@ -3,14 +3,18 @@
  * it saves the last key that it returned and seeks again if the tree has changed.
  * It skips whole subtrees of tombstones (key-tree.ts), so each step takes logarithmic time.
  */
+import { assert } from "../../assert.ts";
 import { compareBytes, type KeyInterval } from "../../bytes.ts";
 import type { RecordRef, Table, TableCursor } from "./table.ts";
 import type { KeyTree, TreePosition } from "./key-tree.ts";
-import { KEY_BYTES, KEY_HEAD, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS_MASK } from "./layout.ts";
+import { KEY_BYTES, KEY_HEAD, KEY_HEADER_BYTES, RECORD_KEY, SLAB_UNITS_LOG2, SLAB_UNITS_MASK } from "./layout.ts";
 import type { SlabAllocator } from "./slab-allocator.ts";
 import { COUNTS, NONE } from "./tree-nodes.ts";
 
 const NO_POSITION: TreePosition = { nodes: [], slots: [] };
+
+/** A cursor that has crossed this many leaves is likely to visit all of the next one. */
+const PREFETCH_AFTER_LEAVES = 2;
 
 export class PackedCursor implements TableCursor {
   readonly #table: Table;
@@ -24,6 +28,7 @@ export class PackedCursor implements TableCursor {
   #last: Uint8Array = new Uint8Array(32);
   #lastKeyBytes = -1;
   #generation = -1;
+  #leavesEntered = 0;
   /** At each depth, the next slot to visit, and the first slot beyond the interval. */
   #position = NO_POSITION;
   #boundary = NO_POSITION;
@@ -62,11 +67,27 @@ export class PackedCursor implements TableCursor {
       if (depth === height) return this.#readKey(leaves.key(node, slot));
       const child = inner.child(node, slot);
       nodes[++depth] = child;
+      if (depth === height && ++this.#leavesEntered > PREFETCH_AFTER_LEAVES) this.#prefetch(child);
       slots[depth] = step > 0 ? 0 : (depth === height ? leaves : inner).size(child) - 1;
     }
     // The skipped keys may be put again later, so make the next call seek again.
     this.#generation = -1;
     return 0;
+  }
+
+  /**
+   * Touches a leaf's keys and their records, which are scattered in memory. In one short loop, the CPU overlaps the cache
+   * misses. The assertion keeps the compiler from removing the loads.
+   */
+  #prefetch(leaf: number): void {
+    const { leaves } = this.#tree;
+    const { words } = this.#slabs;
+    for (let slot = leaves.size(leaf) - 1; slot >= 0; slot--) {
+      const key = leaves.key(leaf, slot);
+      const record = words[key >>> SLAB_UNITS_LOG2]![((key & SLAB_UNITS_MASK) << 1) + KEY_HEAD]!;
+      const owner = words[record >>> SLAB_UNITS_LOG2]![((record & SLAB_UNITS_MASK) << 1) + RECORD_KEY];
+      assert(owner === key, "a key's newest record must refer to it");
+    }
   }
 
   /** Returns the first slot from `from` under which there may be a key to return, or `stop`. Leaves have height 0. */

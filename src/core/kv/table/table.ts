@@ -56,8 +56,20 @@ export interface Table {
   put(key: Uint8Array, value: Uint8Array, revision: number, lease?: string): RecordRef;
   /** Appends a tombstone for the key of `previous`, which must be its live record. */
   delete(previous: RecordRef, revision: number, cause: DeletionCause): RecordRef;
-  /** Inserts an existing record during a restore. `createRevision` and `version` are taken as given. */
+  /**
+   * Inserts an existing record during a restore. `createRevision` and `version` are taken as given. Returns 0, and changes
+   * nothing, if the key already has a record.
+   */
   restore(record: RestoredRecord): RecordRef;
+
+  /**
+   * Postpones the work on the ordered index, which makes writes in scattered key order several times cheaper. No result
+   * changes, because a call that needs that index first ends the bulk load, in one step.
+   */
+  beginBulkLoad(): void;
+  readonly isBulkLoading: boolean;
+  /** Visits about `maxKeys` keys, and returns true when the bulk load has ended. Nothing may be written until then. */
+  endBulkLoad(maxKeys: number): boolean;
 
   revision(ref: RecordRef): number;
   /** Returns the revision at which the key was created, or 0 for a tombstone. */

@@ -62,6 +62,7 @@ export class SimpleTable implements Table {
   protected eventLog: SimpleRecord[] = [];
   protected lastRevision = 0;
   protected published = 0;
+  readonly isBulkLoading = false;
   firstEvent = 0;
 
   get endEvent(): number {
@@ -115,8 +116,14 @@ export class SimpleTable implements Table {
     readonly version: number;
     readonly lease: string | undefined;
   }): RecordRef {
-    assert(this.find(record.key) === 0, "a restored key must not have a record");
-    return this.append({ ...record, cause: undefined, event: false });
+    return this.find(record.key) === 0 ? this.append({ ...record, cause: undefined, event: false }) : 0;
+  }
+
+  /** A bulk load changes no result. */
+  beginBulkLoad(): void {}
+
+  endBulkLoad(): boolean {
+    return true;
   }
 
   revision(ref: RecordRef): number {

@@ -151,15 +151,14 @@ export function entryListOf(list: number): number {
 /** Returns which record of this kind a snapshot's record is, if its header is valid. The caller checks an entry's body. */
 export function classifyRecord(
   kind: ExpiringKind,
-  tag: number | undefined,
-  name: Uint8Array,
-  value: Uint8Array,
+  record: format.SnapshotRecord,
+  tag: number | undefined = record.tag,
 ): "head" | "entry" | undefined {
-  const { type, extraBytes, list, rank, tiebreak } = format.headerOf(value);
+  const { type, extraBytes, list, rank, tiebreak } = record.header;
   if (extraBytes !== 0 || !isCount(rank) || tiebreak === 0) return undefined;
   const position = entryListOf(list);
   if (tag === kind.entryTag && type === kind.entryType)
     return list > format.LISTS_PER_PREFIX && isCount(position) && position < kind.lists ? "entry" : undefined;
-  const isBare = name.length === 0 && value.length === format.HEADER_BYTES && tiebreak % format.LISTS_PER_PREFIX === 0;
+  const isBare = record.nameBytes === 0 && record.valueBytes === format.HEADER_BYTES && tiebreak % format.LISTS_PER_PREFIX === 0;
   return tag === kind.headTag && type === kind.headType && list === kind.timers && isBare ? "head" : undefined;
 }

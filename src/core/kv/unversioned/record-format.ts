@@ -12,9 +12,10 @@
  * A record is in at most one list, at the position in its header (list-index.ts). `extraBytes` is the size of other
  * records that are charged to its list and type.
  */
-import type { ByteReader } from "../../byte-reader.ts";
+import { ByteReader } from "../../byte-reader.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { RECORD_PREFIX_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
+import type { UnpackedKv } from "../table/packed-kv.ts";
 import type { ListPosition } from "./list-index.ts";
 
 export const HEADER_BYTES = 32;
@@ -105,6 +106,40 @@ export function openRecord(reader: ByteReader): RecordHeader {
 /** `value` must be at least as long as a header. */
 export function headerOf(value: Uint8Array): RecordHeader {
   return readHeader(new DataView(value.buffer, value.byteOffset, HEADER_BYTES), 0);
+}
+
+/** A record of a snapshot, which is not validated yet. It is valid until the snapshot's next bytes are read. */
+export class SnapshotRecord {
+  readonly kv: UnpackedKv;
+  readonly header: RecordHeader;
+  readonly prefixBytes: number;
+  readonly tag: number | undefined;
+  readonly nameBytes: number;
+  readonly valueBytes: number;
+  readonly #view: DataView;
+
+  /** The value must be at least as long as a header, and end at `kv.next` in `view`. */
+  constructor(kv: UnpackedKv, view: DataView) {
+    const { key } = kv;
+    let prefixBytes = 0;
+    while (prefixBytes < key.length && key[prefixBytes] !== SEPARATOR) prefixBytes++;
+    this.kv = kv;
+    this.prefixBytes = prefixBytes;
+    this.tag = key[prefixBytes + 1];
+    this.nameBytes = Math.max(0, key.length - prefixBytes - 2);
+    this.valueBytes = kv.value.length;
+    this.header = readHeader(view, kv.next - this.valueBytes);
+    this.#view = view;
+  }
+
+  get name(): Uint8Array {
+    return this.kv.key.subarray(this.prefixBytes + 2);
+  }
+
+  /** Returns a reader of the whole value. */
+  read(): ByteReader {
+    return new ByteReader().openAt(this.#view, this.kv.next - this.valueBytes, this.valueBytes);
+  }
 }
 
 /** Returns a record's logical size, which counts against the storage quota. */

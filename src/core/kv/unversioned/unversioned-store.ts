@@ -11,7 +11,6 @@ import { ByteReader } from "../../byte-reader.ts";
 import { prefixEnd } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { DATA_BYTES_MAX, WALL_MS_MAX } from "../../limits.ts";
-import type { UnpackedKv } from "../table/packed-kv.ts";
 import { createTable, type PackedTable, type TableOptions } from "../table/packed-table.ts";
 import { Pins, type Pin } from "../table/pins.ts";
 import { liveAsOf, type RecordRef, type Table } from "../table/table.ts";
@@ -22,8 +21,8 @@ import {
   NO_LIST,
   readHeader,
   recordBytes,
-  headerOf,
   type RecordHeader,
+  type SnapshotRecord,
 } from "./record-format.ts";
 
 /** The storage quota until a leader has set its own: the default with 4 GiB of memory. Replicated. */
@@ -219,17 +218,24 @@ export class UnversionedStore implements UnversionedScalars {
     this.lastWriteAtMs = timeMs;
   }
 
-  /** Inserts a record of a snapshot, which the caller has validated by itself. Returns false if it conflicts with the state. */
-  restore({ key, value, modRevision: revision, createRevision, version }: UnpackedKv): boolean {
-    const table = (this.table ??= createTable(this.#options));
-    if (revision > this.sequence || table.find(key) !== 0) return false;
-    // Later writes take their tiebreaks and list IDs from the sequence, and must not collide with this record's.
-    const header = headerOf(value);
+  /**
+   * Inserts a record of a snapshot, which the caller has validated by itself. Returns 0 if it conflicts with the state. The
+   * first one begins a bulk load of the table.
+   */
+  restore({ kv, header }: SnapshotRecord): RecordRef {
+    const { key, value, modRevision: revision, createRevision, version } = kv;
     const { list, tiebreak } = header;
-    if (list !== LEASED_RECORDS && Math.max(prefixIdOf(list), tiebreak) > this.sequence) return false;
-    const ref = table.restore({ key, value, revision, createRevision, version, lease: undefined });
+    if (this.table === undefined) {
+      this.table = createTable(this.#options);
+      this.table.beginBulkLoad();
+    }
+    if (revision > this.sequence) return 0;
+    // Later writes take their tiebreaks and list IDs from the sequence, and must not collide with this record's.
+    if (list !== LEASED_RECORDS && Math.max(prefixIdOf(list), tiebreak) > this.sequence) return 0;
+    const ref = this.table.restore({ key, value, revision, createRevision, version, lease: undefined });
+    if (ref === 0) return 0;
     this.#account(ref, header, 1);
-    return list === NO_LIST || this.#index.insert(header, ref);
+    return list === NO_LIST || this.#index.insert(header, ref) ? ref : 0;
   }
 
   /** Restores the parsed result of scalarsText(). Returns false if it is invalid. */

@@ -57,15 +57,16 @@ export function readCacheItem(header: format.RecordHeader, body: Uint8Array, now
 }
 
 /** Returns whether a snapshot's record belongs to a cache, and is valid. */
-export function isCacheRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
-  const { type, flags, extraBytes, list, rank } = format.headerOf(value);
-  const bodyBytes = value.length - format.HEADER_BYTES;
+export function isCacheRecord(record: format.SnapshotRecord): boolean {
+  const { tag, name, header, valueBytes } = record;
+  const { type, flags, extraBytes, list, rank } = header;
+  const bodyBytes = valueBytes - format.HEADER_BYTES;
   if (name.length > CACHE_KEY_BYTES_MAX || bodyBytes > CACHE_VALUE_BYTES_MAX) return false;
   if (tag === TAG_RECENCY) {
     const isListed = list > format.LISTS_PER_PREFIX && [PROBATION, PROTECTED].includes(entryListOf(list));
     return type === TYPE_RECENCY && isListed && Number.isSafeInteger(rank) && extraBytes + bodyBytes === 0;
   }
-  const role = classifyRecord(CACHE_ENTRIES, tag, name, value);
+  const role = classifyRecord(CACHE_ENTRIES, record);
   if (role !== "entry") return role === "head";
   return flags < CACHE_FORMATS.length && rank <= NO_DEADLINE && isCacheKey(name) === (entryListOf(list) !== INTERNAL);
 }

@@ -1,9 +1,7 @@
 /** Validates the records of queues in a snapshot. */
-import { ByteReader } from "../../../core/byte-reader.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import { canonicalLease, leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
-import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { decodeKey } from "./deduplication-keys.ts";
 import { decodeJobReference } from "../commands/job-reference.ts";
@@ -23,12 +21,12 @@ function isInPosition(job: records.JobRecord, { rank, tiebreak }: format.RecordH
 }
 
 /** Returns whether the record is a queue's, and has the type, the list and the body that its tag calls for. */
-function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
-  const header = format.headerOf(value);
+function isQueueRecord(record: format.SnapshotRecord): boolean {
+  const { tag, nameBytes, header } = record;
   const { type, list, tiebreak } = header;
-  const reader = new ByteReader().open(value);
-  const isSingleton = name.length === 0 && tiebreak > 0 && tiebreak % format.LISTS_PER_PREFIX === 0;
-  const hasName = name.length > 0 && name.length <= (tag === records.TAG_KEY ? JOB_KEY_BYTES_MAX : JOB_ID_BYTES_MAX);
+  const reader = record.read();
+  const isSingleton = nameBytes === 0 && tiebreak > 0 && tiebreak % format.LISTS_PER_PREFIX === 0;
+  const hasName = nameBytes > 0 && nameBytes <= (tag === records.TAG_KEY ? JOB_KEY_BYTES_MAX : JOB_ID_BYTES_MAX);
   const own = hasName && list >= format.LISTS_PER_PREFIX ? records.listOf(header) : -1;
   const isRanking = (shared: number): boolean => isSingleton && type === records.TYPE_RANKING && list === shared;
   const isMetadata = (first: number, last = first): boolean =>
@@ -65,7 +63,7 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
       return isRanking(records.SCHEDULE_TIMERS);
     case records.TAG_GROUP_TIMER:
       return (
-        name.length === 0 &&
+        nameBytes === 0 &&
         type === records.TYPE_RANKING &&
         list === format.WINDOW_TIMERS &&
         (tiebreak + 1) % format.LISTS_PER_PREFIX === 0
@@ -78,8 +76,8 @@ function isQueueRecord(tag: number | undefined, name: Uint8Array, value: Uint8Ar
       return isMetadata(records.DEDUPLICATION_KEYS) && decodeKey(reader) !== undefined;
     case records.TAG_CHILD: {
       const isListed = list >= format.LISTS_PER_PREFIX && records.listOf(header) === records.FAMILIES && isCount(header.rank);
-      const child = name.subarray(FAMILY_ID_BYTES);
-      const isNamed = name.length === FAMILY_ID_BYTES || decodeJobReference(child) !== undefined;
+      const child = record.name.subarray(FAMILY_ID_BYTES);
+      const isNamed = nameBytes === FAMILY_ID_BYTES || decodeJobReference(child) !== undefined;
       return type === records.TYPE_CHILD && isListed && isNamed;
     }
     case records.TAG_SCHEDULE:
@@ -99,19 +97,22 @@ export class QueueRecordValidator implements RecordValidator {
   readonly #prefixes = new Map<number, string>();
 
   /** That of a waiting job is its order. */
-  hasSignedTiebreak(value: Uint8Array): boolean {
-    const header = format.headerOf(value);
+  hasSignedTiebreak(header: format.RecordHeader): boolean {
     return header.type === records.TYPE_UNFINISHED_JOB && records.listOf(header) <= records.GROUPED;
   }
 
-  accepts({ key, value, modRevision }: UnpackedKv): boolean {
-    const { type, list, rank, tiebreak } = format.headerOf(value);
+  accepts(record: format.SnapshotRecord): boolean {
+    const { key, modRevision } = record.kv;
+    const { type, list, rank, tiebreak } = record.header;
     switch (type) {
-      case records.TYPE_UNFINISHED_JOB:
-        // The job's order.
-        return Math.abs(new DataView(value.buffer, value.byteOffset).getFloat64(format.HEADER_BYTES, true)) <= modRevision;
+      case records.TYPE_UNFINISHED_JOB: {
+        const reader = record.read();
+        reader.skip(format.HEADER_BYTES);
+        const order = reader.f64();
+        return Math.abs(order) <= modRevision;
+      }
       case records.TYPE_WORKER: {
-        const lease = mapKey(format.splitRecordKey(key).name);
+        const lease = mapKey(record.name);
         if (canonicalLease(lease) !== lease) return false;
         return list !== format.LEASED_RECORDS || (rank === leaseHigh(lease) && tiebreak === leaseLow(lease));
       }

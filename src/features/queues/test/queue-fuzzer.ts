@@ -98,7 +98,10 @@ export function restoreEdited(machine: KvMachine, edit: (records: UnpackedKv[]) 
   const preamble = readSnapshot(machine).onlyPreamble();
   for (let slice; (slice = preamble.read(4_096)) !== undefined;) restorer.write(slice);
   preamble.cancel();
-  if (edit(recordsIn(machine)).some((kv) => restorer.addUnversioned(kv) !== undefined)) return undefined;
+  for (const kv of edit(recordsIn(machine))) {
+    const view = new DataView(kv.value.buffer, kv.value.byteOffset, kv.value.length);
+    if (restorer.addUnversioned({ ...kv, next: kv.value.length }, view) !== undefined) return undefined;
+  }
   const restored = restorer.finish({ index: machine.appliedIndex, term: 1 });
   return restored instanceof SnapshotFault ? undefined : restored;
 }

@@ -7,7 +7,7 @@
  *
  * A counter's tiebreak is the ID of its window.
  */
-import { ByteReader } from "../../../core/byte-reader.ts";
+import type { ByteReader } from "../../../core/byte-reader.ts";
 import { isCount } from "../../../core/count.ts";
 import { RECORD_NAME_BYTES_MAX } from "../../../core/limits.ts";
 import { classifyRecord, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
@@ -96,12 +96,12 @@ export function decodeCounterRecord(reader: ByteReader): Counter | undefined {
 }
 
 /** Returns whether a snapshot's record is a rate limiter's, and is valid. */
-export function isLimiterRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
-  const role = classifyRecord(COUNTERS, tag, name, value);
+export function isLimiterRecord(record: format.SnapshotRecord): boolean {
+  const role = classifyRecord(COUNTERS, record);
   if (role !== "entry") return role === "head";
-  const counter = decodeCounterRecord(new ByteReader().open(value));
-  if (counter === undefined || name.length > RECORD_NAME_BYTES_MAX) return false;
-  return hasValidNumbers(counter) && deadlineOf(counter) === format.headerOf(value).rank;
+  const counter = decodeCounterRecord(record.read());
+  if (counter === undefined || record.nameBytes > RECORD_NAME_BYTES_MAX) return false;
+  return hasValidNumbers(counter) && deadlineOf(counter) === record.header.rank;
 }
 
 function hasValidNumbers(counter: Counter): boolean {

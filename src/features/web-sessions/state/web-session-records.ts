@@ -7,7 +7,7 @@
  *   U u8 length USER ID   no body. It indexes that session, has its deadline, and is never removed before it.
  *   E                     no body. It exists for a while after an empty session has been evicted.
  */
-import { ByteReader } from "../../../core/byte-reader.ts";
+import type { ByteReader } from "../../../core/byte-reader.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { EMPTY_BYTES } from "../../../core/bytes.ts";
 import { entryListOf, classifyRecord, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
@@ -57,13 +57,14 @@ export function userIndexKey(prefix: Uint8Array, user: Uint8Array, id: Uint8Arra
 }
 
 /** Returns whether a snapshot's record belongs to a store of web sessions, and is valid. */
-export function isWebSessionRecord(tag: number | undefined, name: Uint8Array, value: Uint8Array): boolean {
+export function isWebSessionRecord(record: format.SnapshotRecord): boolean {
+  const { tag } = record;
   const isMarker = tag === TAG_USER_INDEX || tag === TAG_EVICTION;
-  const role = classifyRecord(WEB_SESSIONS, isMarker ? WEB_SESSIONS.entryTag : tag, name, value);
+  const role = classifyRecord(WEB_SESSIONS, record, isMarker ? WEB_SESSIONS.entryTag : tag);
   if (role !== "entry") return role === "head";
-  if (isMarker !== (entryListOf(format.headerOf(value).list) === SESSION_MARKERS)) return false;
-  if (isMarker) return value.length === format.HEADER_BYTES;
-  const reader = new ByteReader().open(value);
+  if (isMarker !== (entryListOf(record.header.list) === SESSION_MARKERS)) return false;
+  if (isMarker) return record.valueBytes === format.HEADER_BYTES;
+  const reader = record.read();
   readWebSessionRecord(reader);
-  return reader.close() && name.length <= RECORD_NAME_BYTES_MAX;
+  return reader.close() && record.nameBytes <= RECORD_NAME_BYTES_MAX;
 }

@@ -13,6 +13,7 @@ import { isStartRevision, type StateOrigin } from "../../../core/kv/snapshots/bo
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../../core/raft/message.ts";
 import { invalidArgument } from "../../../errors.ts";
+import { zlibCrc32 } from "../../../host/node-builtins.ts";
 import type { Random } from "../../../host/random.ts";
 import type { SnapshotDescription } from "../../../protocol/messages.ts";
 import type { Storage } from "../../../storage/storage.ts";
@@ -87,7 +88,7 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
 const NO_MEMBERS = { incoming: [], outgoing: [], learners: [], learnersNext: [], members: [] };
 
 async function writeSnapshot({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {
-  const reader = readBootstrapSnapshot(backup.kv, bumpRevision, backup);
+  const reader = readBootstrapSnapshot(backup.kv, bumpRevision, backup, zlibCrc32);
   const writer = new SnapshotStreamWriter(storage, meta);
   try {
     await writer.writeAll(reader, pause);
