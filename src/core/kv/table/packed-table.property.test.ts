@@ -307,18 +307,10 @@ describe("the packed table", () => {
     table.put(testKey(1), filledBytes(1, 1), 3);
     assert.throws(() => table.put(testKey(1), filledBytes(1, 1), 2), invariantError);
     assert.throws(() => table.put(testKey(1), filledBytes(1, 1), 3, "xyz"), invariantError);
-    assert.throws(
-      () =>
-        table.restore({
-          key: testKey(1),
-          value: filledBytes(1, 1),
-          revision: 3,
-          createRevision: 3,
-          version: 1,
-          lease: undefined,
-        }),
-      invariantError,
-    );
+    const record = { key: testKey(1), value: filledBytes(1, 1), revision: 3, createRevision: 3, version: 1, lease: undefined };
+    assert.equal(table.restore(record), 0, "a key that has a record is not restored");
+    assert.throws(() => table.restore({ ...record, key: testKey(2), createRevision: 4 }), invariantError);
+    assert.throws(() => table.beginBulkLoad(), invariantError);
     assert.throws(() => table.compact(3, 1), invariantError, "revision 3 is not published");
     assert.throws(() => table.event(7), invariantError);
     table.publish(3);
