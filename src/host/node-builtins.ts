@@ -20,8 +20,9 @@ const loadNet = (): typeof net => process.getBuiltinModule("node:net");
 const loadTls = (): typeof tls => process.getBuiltinModule("node:tls");
 
 /** For a thread that is about to need these, and has to wait for something else first. */
-export function preloadBuiltins(): void {
+export function preloadBuiltins(usesTls: boolean): void {
   for (const name of ["node:crypto", "node:net", "node:perf_hooks"]) process.getBuiltinModule(name);
+  if (usesTls) loadTls();
 }
 
 export const createHash: typeof crypto.createHash = lazy(() => loadCrypto().createHash);

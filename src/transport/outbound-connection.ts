@@ -107,6 +107,8 @@ export class OutboundConnection {
   #rejection: string | undefined;
   /** Why none of the peer's own addresses can be dialed. */
   #resolveProblem: string | undefined;
+  /** Whether preconnect() has dialed, and nothing has been sent since. */
+  #isPreconnecting = false;
   #idleIntervals = 0;
   /** When the last ping was sent, if it is still unacknowledged. */
   #pingSentAt: number | undefined;
@@ -142,6 +144,7 @@ export class OutboundConnection {
   /** Sends a frame. Returns false if it was dropped. */
   send(lane: Lane, parts: readonly Uint8Array[]): boolean {
     if (this.#purpose === "snapshot") {
+      this.#isPreconnecting = false;
       if (this.#state === "idle") this.start();
       // Frames sent while dialing are queued until the connection is up, and dropped if the dial
       // fails.
@@ -156,6 +159,15 @@ export class OutboundConnection {
     if (this.#state !== "idle" || !other.isUp) return;
     const position = this.#targets().all.findIndex((target) => isSameTarget(target, other.#target));
     this.#attempts = Math.max(0, position);
+  }
+
+  /** Dials ahead of the first frame, if the peer can be at only one address. A failure causes no backoff. */
+  preconnect(): void {
+    const { own, called } = this.#targets();
+    if (this.#state !== "idle" || own.length !== 1 || called.length > 0) return;
+    this.#isPreconnecting = true;
+    this.#attempts = 0;
+    this.#dial();
   }
 
   /** Starts dialing. Idempotent. */
@@ -420,7 +432,8 @@ export class OutboundConnection {
   #backOff(reason: string): void {
     const { clock, limits, random, resolver } = this.#context;
     for (const host of hostsOf(this.#endpoints)) resolver.refresh(host);
-    this.#state = "waiting";
+    this.#state = this.#isPreconnecting ? "idle" : "waiting";
+    if (this.#isPreconnecting) return;
     // If the address was only a guess, another process may have responded, which says nothing about
     // the peer.
     const problem = this.#isGuessedTarget ? this.#resolveProblem : reason;

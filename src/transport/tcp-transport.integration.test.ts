@@ -563,6 +563,26 @@ test("a snapshot connection is dialed on demand and closed when idle, without on
   assert.deepEqual(a.reports, [`up ${b.id}`]);
 });
 
+test("a snapshot connection can be dialed in advance, and a failure of that delays no frame", TEST_TIMEOUT, async (t) => {
+  let isAdmitting = false;
+  let rejections = 0;
+  const a = await open(t, 1, { clock: new ManualClock() });
+  const b = await open(t, 2);
+  b.admit = () => (isAdmitting ? undefined : `not yet, ${++rejections}`);
+  a.transport.setPeers([b.address]);
+  a.transport.preconnectSnapshot(b.id);
+  await eventually(() => rejections === 2 && b.transport.connections.handshaking === 0);
+  isAdmitting = true;
+  // The clock stands still, so a backoff would never end.
+  await eventually(() => {
+    a.transport.preconnectSnapshot(b.id);
+    return b.transport.connections.accepted === 1;
+  });
+  assert.equal(a.send(b, "snapshot", "chunk"), true);
+  await b.waitUntil(() => b.texts(a).includes("chunk"));
+  assert.equal(b.transport.connections.accepted, 1);
+});
+
 test("a silent connection to a vanished peer is closed", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
   const a = await open(t, 1, { clock });

@@ -236,6 +236,10 @@ export class TcpTransport implements Transport {
     });
   }
 
+  preconnectSnapshot(to: MemberId): void {
+    this.#peers.get(to)?.dialed?.snapshot.preconnect();
+  }
+
   ping(to: MemberId): void {
     pathOf(this.#peers.get(to))?.ping();
   }

@@ -121,6 +121,8 @@ export interface Transport {
    * the response, or rejects with UNAVAILABLE if there is none.
    */
   sendRequest?(address: string, request: Uint8Array): Promise<Uint8Array>;
+  /** Opens the connection of the snapshot lane in advance, which saves two round trips. Absent if it has no connection of its own. */
+  preconnectSnapshot?(to: MemberId): void;
   /** Pings a peer now, if it is connected. */
   ping(to: MemberId): void;
   /** Returns the measured round-trip time to a peer, or 0 if the connection is down. */

@@ -109,7 +109,7 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
     (error: unknown) => deliver([{ kind: "openFailed", error: toWire(asEngineError(error)) }, { kind: "closed" }]),
   );
   // The disk thread is locking the directory meanwhile.
-  preloadBuiltins();
+  preloadBuiltins(options.peer?.tls !== undefined);
 }
 
 function attach(attachments: Attachments, attachedPort: MessagePort): void {

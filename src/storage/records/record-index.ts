@@ -317,8 +317,10 @@ export class RecordIndex {
       const endSlot = last.tag > first.tag ? chunk.count : chunk.lowerBound(last.high, last.low);
       for (let slot = chunk.lowerBound(first.high, first.low); slot < endSlot; slot++) positions[count++] = chunk.position(slot);
     }
+    const found = positions.subarray(0, count);
+    if (found.some((position, at) => position > found[at + 1]!)) found.sort();
     this.#frozenCount++;
-    return { positions: positions.subarray(0, count).sort(), release: () => this.#frozenCount-- };
+    return { positions: found, release: () => this.#frozenCount-- };
   }
 
   /** Returns a mutable chunk, copying it first if a frozen index may share it. */

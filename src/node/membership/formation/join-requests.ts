@@ -108,7 +108,7 @@ export class JoinRequests implements PolledComponent {
 
   #decide(request: JoinRequest, isTrusted: boolean): JoinResponse {
     const { record, state, clusterId } = request;
-    const { raft, identity, phase, environment, wake } = this.#context;
+    const { raft, identity, phase, environment, storage, transport, wake } = this.#context;
     if (raft === undefined || phase !== "open") return { kind: "wait" };
     const { members } = raft.configuration;
     const existing = members.find(({ id, incarnation }) => id === record.id || incarnation === record.incarnation);
@@ -125,6 +125,8 @@ export class JoinRequests implements PolledComponent {
       if (existing.incarnation !== record.incarnation)
         return reject(`${existing.name} has already joined with a different data directory`);
       if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };
+      // The new member's log starts at index 2.
+      if (raft.role === "leader" && storage.firstIndex > 2) transport?.preconnectSnapshot?.(existing.id);
       return {
         kind: "joined",
         clusterId: identity.clusterId,

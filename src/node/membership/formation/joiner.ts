@@ -28,7 +28,9 @@ interface Contact {
   readonly origin: string;
   /** Where the current request goes: the origin, or the leader that it has redirected to. */
   address: string;
+  /** The last delay after no response, and after a response that said to wait. */
   backoffMs: number;
+  waitMs?: number;
   timer: Timer | undefined;
   loggedReason?: string;
 }
@@ -85,7 +87,7 @@ export class Joiner {
       (bytes) => onResponse(decodeJoinResponse(bytes), "unrecognized response"),
       (error: Error) => onResponse(undefined, error.message),
     );
-    contact.timer = environment.clock.setTimer(options.heartbeatMs / 2, () => this.#followUp(contact, address));
+    contact.timer = environment.clock.setTimer(options.heartbeatMs / 5, () => this.#followUp(contact, address));
   }
 
   /**
@@ -128,7 +130,9 @@ export class Joiner {
         // Stay quiet at first, because an election takes a moment.
         if (response.reason !== undefined && now > this.#startedAt + JOIN_REJECTED_RETRY_MS)
           this.#logReason(contact, response.reason);
-        return this.#retryIn(contact, heartbeatMs);
+        // A leader that is admitting this node usually needs only a few milliseconds.
+        contact.waitMs = nextBackoff(contact.waitMs ?? 0, heartbeatMs / 10, heartbeatMs);
+        return this.#retryIn(contact, contact.waitMs);
       case "rejected":
         this.#logReason(contact, response.reason);
         return this.#retryIn(contact, JOIN_REJECTED_RETRY_MS);
