@@ -208,8 +208,8 @@ export class Calls extends CallSender {
   }
 
   /**
-   * Sends the open batch early once it has PIPELINED_BATCH_WORK jobs or locks, which cost several times as much as puts. With two
-   * batches in flight, the node applies one while this thread prepares the other. More would only add syncs.
+   * Sends the open batch early once it has PIPELINED_BATCH_WORK jobs, locks or cache entries, which cost several times as much as
+   * puts. With two batches in flight, the node applies one while this thread prepares the other. More would only add syncs.
    */
   override onCostlyWork(count: number): void {
     this.#openWork += count;

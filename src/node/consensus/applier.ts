@@ -81,7 +81,7 @@ export class Applier implements PolledComponent {
   #current: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined } | undefined;
   /** The total size of the unversioned records that were superseded before that entry. */
   #supersededBefore = 0;
-  #sequenceBefore = 0;
+  #recordWritesBefore = 0;
   #term = 0;
   /** Whether the state has been notified that it has caught up. */
   #isCaughtUp = false;
@@ -162,7 +162,7 @@ export class Applier implements PolledComponent {
           if (clock.now() >= deadline) return true;
           continue;
         }
-        const records = (this.#state.kv?.unversioned.sequence ?? 0) - this.#sequenceBefore;
+        const records = this.#recordWrites - this.#recordWritesBefore;
         const isUrgent = this.#current.awaitedBatch !== undefined && records >= EARLY_RESULTS_RECORDS;
         this.#finish(raft, this.#current);
         if (isUrgent && this.#state.appliedIndex < raft.commitIndex) return true;
@@ -197,9 +197,15 @@ export class Applier implements PolledComponent {
     const { index, term } = entry;
     const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
     this.#supersededBefore = this.#state.kv?.supersededBytes ?? 0;
-    this.#sequenceBefore = this.#state.kv?.unversioned.sequence ?? 0;
+    this.#recordWritesBefore = this.#recordWrites;
     this.#state.begin(stateEntry, call, call === undefined ? undefined : proposals.getDelivery(header!));
     this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };
+  }
+
+  /** Grows by one with each write of an unversioned or evictable record. */
+  get #recordWrites(): number {
+    const data = this.#state.kv?.data;
+    return data === undefined ? 0 : data.unversioned.sequence + data.evictable.sequence;
   }
 
   #finish(raft: Raft, { entry, awaitedBatch }: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined }): void {

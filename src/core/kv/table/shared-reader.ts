@@ -65,8 +65,6 @@ const SHARED_READ_UNPUBLISHED_MAX = 4096;
 const SHARED_READ_POOLED_BYTES_MAX = 1024;
 /** Size of one pooled buffer. A small value retains its whole buffer, so this is kept small. */
 const SHARED_READ_POOL_BYTES = 16_384;
-/** Both sizes are this many times larger for values that are decoded and dropped at once. */
-const TRANSIENT_POOL_FACTOR = 4;
 
 /** A key's record at the published revision, owned by the caller. */
 export interface SharedHit {
@@ -75,8 +73,8 @@ export interface SharedHit {
   readonly version: number;
   readonly lease: string | undefined;
   /**
-   * Nothing else writes to these bytes. A small value shares its ArrayBuffer with others and
-   * retains that whole buffer.
+   * Nothing else writes to these bytes, unless the reader's values are transient. A small value shares its
+   * ArrayBuffer with others and retains that whole buffer.
    */
   readonly value: Uint8Array<ArrayBuffer>;
 }
@@ -95,16 +93,15 @@ export class SharedTableReader {
   readonly #words: (Uint32Array | undefined)[] = [];
   readonly #bytes: (Uint8Array | undefined)[] = [];
   readonly #epochs: number[] = [];
-  readonly #pooledBytesMax: number;
-  #pool: Uint32Array<ArrayBuffer>;
+  readonly #areValuesTransient: boolean;
+  #pool: Uint32Array<ArrayBuffer> = new Uint32Array(SHARED_READ_POOL_BYTES / 4);
   #pooledWords = 0;
   readonly #float: Float64Array = new Float64Array(1);
   readonly #bits: BigUint64Array = new BigUint64Array(this.#float.buffer);
 
+  /** A transient value is valid only until the next get(), which saves allocating and clearing memory for it. */
   constructor(handle: SharedTableHandle, areValuesTransient = false) {
-    const factor = areValuesTransient ? TRANSIENT_POOL_FACTOR : 1;
-    this.#pooledBytesMax = factor * SHARED_READ_POOLED_BYTES_MAX;
-    this.#pool = new Uint32Array((factor * SHARED_READ_POOL_BYTES) / 4);
+    this.#areValuesTransient = areValuesTransient;
     this.#control = new Uint32Array(handle.control);
     this.#slots = new BigUint64Array(handle.control, CONTROL_SLOTS * 4, SHARED_SLOTS);
     this.#seedLow = handle.hashSeedLow;
@@ -237,7 +234,7 @@ export class SharedTableReader {
     const length = word & VALUE_BYTES_MASK;
     if (from + length > bytes.length) return AGAIN;
     const value =
-      length <= this.#pooledBytesMax
+      length <= (this.#areValuesTransient ? SHARED_READ_POOL_BYTES : SHARED_READ_POOLED_BYTES_MAX)
         ? this.#copyToPool(words, from >>> 2, length)
         : (bytes.slice(from, from + length) as Uint8Array<ArrayBuffer>);
     return {
@@ -255,6 +252,10 @@ export class SharedTableReader {
    */
   #copyToPool(words: Uint32Array, from: number, length: number): Uint8Array<ArrayBuffer> {
     const count = (length + 3) >>> 2;
+    if (this.#areValuesTransient) {
+      this.#pool.set(words.subarray(from, from + count));
+      return new Uint8Array(this.#pool.buffer, 0, length);
+    }
     if (this.#pooledWords + count > this.#pool.length) {
       this.#pool = new Uint32Array(this.#pool.length);
       this.#pooledWords = 0;

@@ -5,8 +5,10 @@ import type { LeasedRecord } from "../../../client/data/reads.ts";
 import { malformedLookupError, type InternalCalls } from "../../../client/internal-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
+import { EMPTY_BYTES } from "../../../core/bytes.ts";
 import { HEADER_BYTES, openRecord } from "../../../core/kv/unversioned/record-format.ts";
 import { EngineError } from "../../../errors.ts";
+import { decodeText } from "../../../host/text.ts";
 import { LOOKUP_QUERY_BYTES_MAX } from "../../../protocol/call-table.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
 import { CACHE_LEVEL, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
@@ -19,7 +21,7 @@ const LOOKUP_NAMES_MAX = 128;
 const LOOKUP_OVERHEAD_BYTES = 64;
 
 const reader = new ByteReader();
-/** Small values are copied into a pool, so most reads can reuse the view of the last. */
+/** Small values are copied into one buffer, so most reads can reuse the view of the last. */
 let view: DataView = new DataView(new ArrayBuffer(0));
 
 export class CacheCalls {
@@ -48,7 +50,11 @@ export class CacheCalls {
   /** Resolves with what `read` returns. Rejects with UNSUPPORTED during that upgrade. May throw instead of rejecting. */
   run<T>(command: CacheCommand, call: CallOptions | undefined, read: (result: CacheResult) => T): Promise<T> {
     const calls = this.#calls;
-    if (this.isSupported) return calls.run(CACHE_COMMAND_SET, this.#prefix, command, call, read);
+    if (this.isSupported) {
+      const result = calls.run(CACHE_COMMAND_SET, this.#prefix, command, call, read);
+      if (command.kind === "set") calls.context.calls.onCostlyWork(1);
+      return result;
+    }
     const kept = command.kind === "set" ? { ...command, value: new Uint8Array(command.value) } : command;
     const signal = call?.signal;
     const { context } = calls;
@@ -98,5 +104,12 @@ function decodeRecord({ value, clusterMs }: LeasedRecord): CacheItem | undefined
   const { buffer, byteOffset, length } = value;
   if (view.buffer !== buffer) view = new DataView(buffer);
   const body = new Uint8Array(buffer, byteOffset + HEADER_BYTES, length - HEADER_BYTES);
-  return readCacheItem(openRecord(reader.openAt(view, byteOffset, length)), body, clusterMs);
+  const item = readCacheItem(openRecord(reader.openAt(view, byteOffset, length)), body, clusterMs);
+  if (item === undefined) return undefined;
+  // The next read reuses the memory of `value`.
+  const { format, remainingMs } = item;
+  const text = format === "text" || format === "json" ? decodeText(body) : undefined;
+  return text === undefined
+    ? { format, remainingMs, bytes: Buffer.from(body) }
+    : { format, remainingMs, bytes: EMPTY_BYTES, text };
 }

@@ -32,7 +32,7 @@ export interface Load {
 }
 
 /** Undefined if the loader has returned that. */
-type Loaded = Pick<CacheItem, "format" | "bytes"> | undefined;
+type Loaded = Omit<CacheItem, "remainingMs"> | undefined;
 
 interface Flight {
   /** The last call that had begun when the flight last read the cache or started its loader. Later ones may have seen a write. */

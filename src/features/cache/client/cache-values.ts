@@ -40,9 +40,10 @@ export function encodeCacheValue(value: unknown): CacheValue {
 }
 
 /** Returns a new copy on each call. Throws INVALID_VALUE for bytes that only a client that bypasses this API can have stored. */
-export function decodeCacheValue(name: string, { format, bytes }: Pick<CacheItem, "format" | "bytes">): unknown {
+export function decodeCacheValue(name: string, item: Omit<CacheItem, "remainingMs">): unknown {
+  const { format, bytes } = item;
   if (format === "bytes") return Buffer.from(bytes);
-  const text = decodeText(bytes);
+  const text = item.text ?? decodeText(bytes);
   try {
     if (text !== undefined) return format === "text" ? text : JSON.parse(text);
   } catch {

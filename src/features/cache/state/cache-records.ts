@@ -43,6 +43,8 @@ export interface CacheItem {
   readonly format: CacheFormat | "claim";
   readonly remainingMs: number;
   readonly bytes: Uint8Array;
+  /** Takes the place of `bytes`, if they have been decoded. */
+  readonly text?: string;
 }
 
 /** Returns undefined if the entry has expired. */
