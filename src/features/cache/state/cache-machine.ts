@@ -157,8 +157,9 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     if (command.ifAbsent && this.#isLive(ref, records.VALUES)) return EXISTS;
     const deadline = this.#deadlineOf(command.ttlMs);
     const flags = CACHE_FORMATS.indexOf(command.format);
-    this.#write(prefix, command.key, ref, { position: records.VALUES, deadline, flags, body: command.value });
-    return this.#isCrowded(cacheCapacityBytes(this.#context.data)) ? DONE_CROWDED : DONE;
+    const capacityBytes = cacheCapacityBytes(this.#context.data);
+    this.#write(prefix, command.key, ref, { position: records.VALUES, deadline, flags, body: command.value }, capacityBytes);
+    return this.#isCrowded(capacityBytes) ? DONE_CROWDED : DONE;
   }
 
   #increment(prefix: Uint8Array, ref: RecordRef, { key, by, ttlMs }: IncrementCommand): CacheResult {
@@ -226,9 +227,14 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
    * Replaces `ref`, unless that is 0, and then evicts at most as much as that adds, which bounds the work. An entry that would
    * displace half of all others counts as evicted at once. Returns whether it was stored.
    */
-  #write(prefix: Uint8Array, name: Uint8Array, ref: RecordRef, { position, deadline, flags, body }: NewEntry): boolean {
+  #write(
+    prefix: Uint8Array,
+    name: Uint8Array,
+    ref: RecordRef,
+    { position, deadline, flags, body }: NewEntry,
+    capacityBytes = cacheCapacityBytes(this.#context.data),
+  ): boolean {
     const store = this.#store;
-    const capacityBytes = cacheCapacityBytes(this.#context.data);
     const bytes = 2 * format.recordBytes(prefix.length + 2 + name.length, format.HEADER_BYTES) + body.length;
     if (bytes > capacityBytes / 2) {
       if (ref !== 0) this.#entries.delete(prefix, ref);
@@ -239,7 +245,8 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     const userHash = userHashOf(this.#context.caller) || APPLICATION_HASH;
     const writer = this.#entries.begin(prefix, position, deadline, userHash, flags);
     writer.raw(body);
-    store.put(format.recordKey(prefix, records.CACHE_ENTRIES.entryTag, name), writer.written());
+    if (ref === 0) store.put(format.recordKey(prefix, records.CACHE_ENTRIES.entryTag, name), writer.written());
+    else store.replace(ref, writer.written());
     if (ref !== 0 && !this.#isCrowded(capacityBytes)) return true;
     const list = this.#entries.listOf(prefix);
     this.#order.onWritten(prefix, name, list, userHash, ref === 0);
