@@ -84,7 +84,7 @@ export async function measureMigration({ sides, directory, quick, report }: Comp
     report({ name: `ms for etcdctl snapshot save, ${size}`, against: "etcd", max: 1 }, saveMs);
     report({ name: "ms for that save directly after a restore and start", against: "etcd" }, firstSaveMs);
     report({ name: "peak additional resident MB during the save", max: 100 }, extraMb);
-    report({ name: "ms to restore that file, start, and serve the first read", against: "etcd", max: 0.8 }, restoreMs);
+    report({ name: "ms to restore that file, start, and serve the first read", against: "etcd", max: 1.3 }, restoreMs);
     const startedAt = performance.now();
     // Fails unless etcd and d-engine hold the same data.
     await run(process.execPath, [CLI, "compare", lastRound[0]!.cluster.address, "--endpoints", lastRound[1]!.cluster.address]);

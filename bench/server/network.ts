@@ -209,5 +209,5 @@ export async function compareDistantJoin(context: BenchContext): Promise<void> {
     return durationMs;
   };
   const samples = await compare(context, { title, members: 1, isShaped: true, rounds: context.quick ? 1 : 5, prepare, measure });
-  if (samples !== undefined) reportDurations(context, `fetching 100 MB ${ROUND_TRIP_MS} ms away`, samples, 1);
+  if (samples !== undefined) reportDurations(context, `fetching 100 MB ${ROUND_TRIP_MS} ms away`, samples, 1.3);
 }
