@@ -121,7 +121,7 @@ export interface Transport {
    * the response, or rejects with UNAVAILABLE if there is none.
    */
   sendRequest?(address: string, request: Uint8Array): Promise<Uint8Array>;
-  /** Opens the connection of the snapshot lane in advance, which saves two round trips. Absent if it has no connection of its own. */
+  /** Opens the snapshot lane's connection in advance, which saves two round trips. Absent if the lane has no connection. */
   preconnectSnapshot?(to: MemberId): void;
   /** Pings a peer now, if it is connected. */
   ping(to: MemberId): void;

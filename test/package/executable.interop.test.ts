@@ -169,6 +169,7 @@ test("the commands for keys, leases and features work", OPTIONS, async (t) => {
   const [lock, permit] = [await client.lock("held"), await client.semaphore("slots", { permits: 1 }).acquire()];
   client.schedule("nightly", "0 3 * * *", () => {});
   await client.rateLimiter("api", { max: 5, windowMs: 600_000 }).consume("ann");
+  await client.cache("pages").set("home", "hello");
   const exported = await cli("put a 1").then(() => cli("export --prefix a"));
   await cli("import --overwrite", { stdin: exported });
   await cli("txn", { stdin: "\nput a 2\n" });
@@ -189,6 +190,7 @@ test("the commands for keys, leases and features work", OPTIONS, async (t) => {
     ...["schedule list", ...["run", "list-runs", "pause", "resume"].map((verb) => `schedule ${verb} nightly`)],
     ...["distribution add shards s1", "distribution list", "distribution get shards", "distribution remove shards s1"],
     ...["rate-limit list", "rate-limit top api", "rate-limit get api ann", "rate-limit reset api ann"],
+    ...["cache list", "cache keys pages", "cache get pages home", "cache del pages home", "cache clear pages"],
     ...["session-store list", "session-store clear web", "compact 2"],
     ...[
       "queue add mail {} --id one --delay 1h --group g",

@@ -150,8 +150,8 @@ const MUTANTS = [
     "a TTL runs out",
     /wrong expiry/,
     "node/membership/identity/restored-member.ts",
-    "bumpRevision, backup);",
-    "bumpRevision, {});",
+    "bumpRevision, backup, zlibCrc32);",
+    "bumpRevision, {}, zlibCrc32);",
   ],
   ["time spent sealed is ignored", "time spent sealed", /wrong expiry/, AGE, "nowMs === undefined ||", "true ||"],
   [

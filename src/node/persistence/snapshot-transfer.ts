@@ -162,7 +162,7 @@ export class SnapshotSender {
 export interface SnapshotSink {
   /** Writes the next chunk of the stream, which the restorer has accepted. Calls must not overlap. */
   write(bytes: Uint8Array): Promise<void>;
-  /** Completes the state, so that commit() can reference it. Called once the stream is verified. Awaits `pause` between slices. */
+  /** Completes the state, so that commit() can reference it, once the stream is verified. Awaits `pause` between slices. */
   prepare?(pause: () => Promise<void>): Promise<void>;
   /**
    * Makes the log reference the new state, from which recovery then starts. See

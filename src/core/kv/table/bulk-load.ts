@@ -1,7 +1,7 @@
 /**
  * Builds the ordered index of a table that is being loaded. Keys that arrive in scattered order would each cost a descent
- * with several cache misses. Instead they are collected, sorted by a most-significant-digit radix sort, and added a leaf at a time.
- * Keys that arrive in ascending order, as in a snapshot, need no sort, and are added while they are still in the CPU's cache.
+ * with several cache misses. Instead they are collected, sorted by a most-significant-digit radix sort, and added a leaf at a
+ * time. Keys that arrive in ascending order, as in a snapshot, need no sort, and are added while they are in the CPU's cache.
  */
 import { grown } from "../../bytes.ts";
 import type { KeyTree } from "./key-tree.ts";
