@@ -30,8 +30,8 @@ interface Batch<Item> {
 interface PendingWrites {
   /** The last of each record, by prefix and name. */
   readonly byKey: Map<string, Promise<unknown>>;
-  /** Those that cover all such keys with a prefix. */
-  readonly ranges: Map<Promise<unknown>, string>;
+  /** Those that cover all such keys with a prefix, by the length of that prefix and then by the prefix. */
+  readonly ranges: Map<number, Map<string, Promise<unknown>>>;
 }
 
 const pendingByClient = new WeakMap<InternalCalls["context"], PendingWrites>();
@@ -70,9 +70,14 @@ export class LeasedRecords<Item> {
   /** Like track(), for a write to all records whose names start with `namePrefix`. */
   trackPrefix<T>(namePrefix: string, write: Promise<T>): Promise<T> {
     const { ranges } = this.#pending;
-    const forget = (): void => void ranges.delete(settled);
-    const settled = write.then(forget, forget);
-    ranges.set(settled, this.#stem + namePrefix);
+    const prefix = this.#stem + namePrefix;
+    const byPrefix = ranges.get(prefix.length) ?? new Map<string, Promise<unknown>>();
+    // A later deletion can end before an earlier one.
+    const settled = Promise.allSettled([byPrefix.get(prefix), write]).then(() => {
+      if (byPrefix.get(prefix) === settled) byPrefix.delete(prefix);
+      if (byPrefix.size === 0) ranges.delete(prefix.length);
+    });
+    ranges.set(prefix.length, byPrefix.set(prefix, settled));
     return write;
   }
 
@@ -89,7 +94,10 @@ export class LeasedRecords<Item> {
   #pendingWriteOf(key: string): Promise<unknown> | undefined {
     const { byKey, ranges } = this.#pending;
     const covering = [];
-    for (const [settled, prefix] of ranges) if (key.startsWith(prefix)) covering.push(settled);
+    for (const [length, byPrefix] of ranges) {
+      const settled = byPrefix.get(key.slice(0, length));
+      if (settled !== undefined) covering.push(settled);
+    }
     return covering.length === 0 ? byKey.get(key) : Promise.all([byKey.get(key), ...covering]);
   }
 

@@ -84,7 +84,7 @@ export interface Cache<T = unknown> {
   setTtl(key: string, ttlMs: number, options?: CallOptions): Promise<boolean>;
   /** Lists entries in the order of their keys' bytes. A page has at most `limit` of them, by default 100 and at most 1,000. */
   list(options?: CacheListOptions): Promise<CachePage<T>>;
-  /** Deletes the entries whose keys start with `prefix`, in steps of 500. Resolves with their number. */
+  /** Deletes the entries whose keys start with `prefix`, in steps of 500 that share one timeout. Resolves with their number. */
   deletePrefix(prefix: string, options?: CallOptions): Promise<number>;
   /** Like deletePrefix(), for all entries. */
   clear(options?: CallOptions): Promise<number>;

@@ -15,3 +15,10 @@ test("no key collides with the hash of a long one, and the iterator yields short
   for await (const [key, at] of store.iterator<number>()) listed[at] = key;
   assert.deepEqual(listed.slice(1, 5), keys.slice(1, 5));
 });
+
+test("a value that is too large does not leave the old one to be served", async (context) => {
+  const store = createKeyvStore((await openCluster(context)).engine("n1"));
+  await store.set("page", "old");
+  await assert.rejects(store.set("page", "x".repeat(2 << 20)), { code: "INVALID_ARGUMENT" });
+  assert.equal(await store.get("page"), undefined);
+});

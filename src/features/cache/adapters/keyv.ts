@@ -4,6 +4,7 @@ import type { Client } from "../../../client/client.ts";
 import { checkedLater, readOptions } from "../../../client/option-rules.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
 import { checkTimeout } from "../../../client/validation.ts";
+import { EngineError } from "../../../errors.ts";
 import type { Cache } from "../api.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_TTL_MS_MAX } from "../limits.ts";
 
@@ -25,12 +26,14 @@ export interface KeyvStore {
   getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]>;
   has(key: string): Promise<boolean>;
   hasMany(keys: readonly string[]): Promise<boolean[]>;
+  /** A value above 1 MiB deletes the key, and rejects with INVALID_ARGUMENT. */
   set(key: string, value: unknown, expiry?: number): Promise<boolean>;
   setMany(entries: readonly { key: string; value: unknown; ttl?: number; expires?: number }[]): Promise<boolean[]>;
   delete(key: string): Promise<boolean>;
   /** Under Keyv 5, it resolves with whether all keys existed, as that version expects. */
   deleteMany(keys: readonly string[]): Promise<boolean[]>;
   clear(): Promise<void>;
+  /** A key above 1,024 bytes is stored only as its hash, so it cannot be recovered from here. clear() covers it. */
   iterator<Value>(): AsyncGenerator<[string, Awaited<Value>], void>;
   /** The store emits no events, because its calls reject. */
   on(event: string, listener: (...values: never[]) => void): this;
@@ -97,7 +100,11 @@ class CacheStore implements KeyvStore {
   set(key: string, value: unknown, expiry?: number): Promise<boolean> {
     const ttlMs = ttlOf(expiry);
     if (ttlMs <= 0) return this.delete(key).then(() => true);
-    return this.#cache.set(this.#keyOf(key), value, { ttlMs, timeoutMs: this.#call?.timeoutMs });
+    return this.#cache.set(this.#keyOf(key), value, { ttlMs, timeoutMs: this.#call?.timeoutMs }).catch(async (error: unknown) => {
+      // Keyv turns the rejection into an event, so a value that has outgrown the limit would leave its predecessor to be served.
+      if (EngineError.is(error, "INVALID_ARGUMENT")) await this.delete(key);
+      throw error;
+    });
   }
 
   setMany(entries: Parameters<KeyvStore["setMany"]>[0]): Promise<boolean[]> {

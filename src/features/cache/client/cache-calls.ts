@@ -4,10 +4,11 @@ import { rejectionError } from "../../../client/calls/rejection-errors.ts";
 import type { LeasedRecord } from "../../../client/data/reads.ts";
 import { malformedLookupError, type InternalCalls } from "../../../client/internal-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
+import { timeoutError } from "../../../client/validation.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { EMPTY_BYTES } from "../../../core/bytes.ts";
 import { HEADER_BYTES, openRecord } from "../../../core/kv/unversioned/record-format.ts";
-import { EngineError } from "../../../errors.ts";
+import { EngineError, withOverallTimeout } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { LOOKUP_QUERY_BYTES_MAX } from "../../../protocol/call-table.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
@@ -19,6 +20,8 @@ import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "../state/cache-rec
 const LOOKUP_NAMES_MAX = 128;
 /** What a query needs besides its names. */
 const LOOKUP_OVERHEAD_BYTES = 64;
+/** These delete more entries per round trip than a cluster can write, and delay other writes by milliseconds. */
+const DELETE_STEPS_IN_FLIGHT_MAX = 8;
 
 const reader = new ByteReader();
 /** Small values are copied into one buffer, so most reads can reuse the view of the last. */
@@ -63,12 +66,33 @@ export class CacheCalls {
     );
   }
 
-  /** Like run(), but repeats the command until it has finished. The result's number is the sum of all. */
+  /**
+   * Like run(), but repeats the command until it has finished, within one timeout. The result's number is the sum of all.
+   * The steps of a deletion are sent in growing batches, or concurrent writers could refill the prefix as fast as it is deleted.
+   */
   async runToEnd(command: CacheCommand, call: CallOptions | undefined): Promise<CacheResult> {
-    for (let total = 0; ;) {
-      const { outcome, number } = await this.run(command, call, (result) => result);
-      total += number;
-      if (outcome !== "again") return { outcome, number: total };
+    const { context } = this.#calls;
+    const signal = call?.signal;
+    const timeoutMs = context.timeout(call?.timeoutMs, signal);
+    const deadline = context.clock.now() + timeoutMs;
+    let { outcome, number } = await this.run(command, call, (result) => result);
+    try {
+      for (let steps = 1; outcome === "again";) {
+        const remainingMs = Math.min(timeoutMs, Math.ceil(deadline - context.clock.now()));
+        if (remainingMs <= 0) throw timeoutError(`the cache did not finish within ${timeoutMs} ms`, timeoutMs, "queue");
+        if (command.kind === "deletePrefix") steps = Math.min(2 * steps, DELETE_STEPS_IN_FLIGHT_MAX);
+        const step = async (): Promise<CacheResult> => this.run(command, { signal, timeoutMs: remainingMs }, (result) => result);
+        for (const result of await Promise.all(Array.from({ length: steps }, step))) {
+          number += result.number;
+          if (result.outcome !== "again") ({ outcome } = result);
+        }
+      }
+      return { outcome, number };
+    } catch (cause) {
+      const error = withOverallTimeout(cause, timeoutMs);
+      if (command.kind !== "deletePrefix" || !EngineError.is(error)) throw error;
+      const message = `only a part of the entries was deleted, so repeat the call: ${error.message}`;
+      throw new EngineError(error.code, message, error.details, { mayHaveApplied: true, cause });
     }
   }
 

@@ -125,6 +125,16 @@ test("a user who floods many caches takes no more than an equal share from other
   assert.ok((await fill(cache, 200)) > 65, "the application gets its half back");
 });
 
+test("one entry of another user does not shield a large cache", async (context) => {
+  const { engine } = await openSmallEngine(context);
+  await engine.auth.addRole({ name: "team", permissions: [{ access: "readwrite", target: { prefix: "team/" } }] });
+  for (const name of ["bob", "eve"]) await engine.auth.addUser({ name, roles: ["team"] });
+  const shared = (user: string): Cache => engine.as(user).namespace("team/").cache("c");
+  await shared("bob").set("oldest", 1);
+  await fill(shared("eve"), 130);
+  assert.ok((await fill(engine.cache("c"), 200)) > 65, "the application gets its half");
+});
+
 test("a cache that has not been used for an hour loses its share, and one that is only read keeps it", async (context) => {
   const { cluster, engine } = await openSmallEngine(context);
   const [abandoned, read] = [engine.cache("abandoned"), engine.cache("read")];

@@ -113,6 +113,29 @@ test("a read waits for its client's pending deletion of a prefix that covers it,
   assert.deepEqual(await Promise.all([cache.clear(), cache.get("b")]), [1, undefined]);
 });
 
+test("the steps of a deletion outrun concurrent writers, and share one timeout", async (context) => {
+  const cluster = await openCluster(context, { nodes: 2 });
+  const leader = await cluster.leader();
+  cluster.link("n1", "n2", { delayMs: 10 });
+  const cache = leader.cache("c");
+  const writeRound = (round: number, count = CACHE_DELETE_STEP_ENTRIES + 1): Promise<unknown> =>
+    Promise.all(Array.from({ length: count }, (_, at) => cache.set(`${round}/${at}`, 1)));
+  await writeRound(0);
+  let isCleared = false;
+  const cleared = cache.clear().finally(() => (isCleared = true));
+  for (let round = 1; !isCleared; round++) {
+    assert.ok(round < 6, "clear() keeps running");
+    await writeRound(round);
+  }
+  await cleared;
+
+  await writeRound(0, 3 * CACHE_DELETE_STEP_ENTRIES);
+  const startedAt = Number(cluster.clock.now());
+  await cache.delete("none");
+  const timeoutMs = Math.ceil(1.5 * (Number(cluster.clock.now()) - startedAt));
+  await assert.rejects(cache.clear({ timeoutMs }), { code: "TIMEOUT", mayHaveApplied: true, message: /only a part/ });
+});
+
 test("a cache works in a namespace, needs permissions, and counts toward no limit on storage", async (context) => {
   const cluster = await openCluster(context, { nodes: 1 });
   const engine = cluster.engine("n1");

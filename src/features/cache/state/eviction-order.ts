@@ -87,11 +87,14 @@ export class EvictionOrder {
     const recency = oldest.find((ref) => ref !== write?.recency) ?? oldest[0];
     if (recency === undefined) return undefined;
     const userHash = write?.userHash ?? store.header(recency).userHash;
+    const userBytes = store.bytesOfUser(userHash, CACHE_ENTRIES.entryType) + store.bytesOfUser(userHash, TYPE_RECENCY);
+    const cacheBytes = store.bytesOf(list, list + PROTECTED);
     return {
       recency,
       isIdle: segments.every((segment) => store.seek(segment, this.#context.wallMs - IDLE_MS) === 0),
-      userBytes: store.bytesOfUser(userHash, CACHE_ENTRIES.entryType) + store.bytesOfUser(userHash, TYPE_RECENCY),
-      cacheBytes: store.bytesOf(list, list + PROTECTED),
+      // Otherwise one old entry of another user would shield a large cache.
+      userBytes: Math.max(userBytes, cacheBytes),
+      cacheBytes,
     };
   }
 
