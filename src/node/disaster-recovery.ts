@@ -57,7 +57,7 @@ export async function readSurvivingMember(
     const message = "only key-value data can be recovered, but the directory contains a custom state machine";
     throw incompatibleError(message, "state machine", "a custom state machine (d-engine/raft)", "key-value data");
   }
-  const { kv } = await restoreMachine(storage, random);
+  const { kv } = await restoreMachine(storage, random, pause);
   const stored = { index: kv.appliedIndex, revision: kv.revision };
   await applyAll(storage, kv, log.lastIndex, pause);
   // A term's first entry records the wall-clock time, and the lease clock measures the time since.

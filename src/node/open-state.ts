@@ -26,7 +26,8 @@ export async function openState(
 ): Promise<StateFactory> {
   if (options.stateMachine !== undefined) return await openUserState(environment, options.stateMachine.module, storage);
   const { clock, random } = environment;
-  const machine = await restoreMachine(storage, random, options, onProgress);
+  const pause = (): Promise<void> => new Promise((resolve) => clock.defer(resolve));
+  const machine = await restoreMachine(storage, random, pause, options, onProgress);
   return (host) => new KvState({ machine, host, clock, random, options });
 }
 

@@ -27,7 +27,7 @@ export class NewStore {
   async flush(): Promise<void> {
     const store = await this.#getStore();
     const { parts } = this;
-    const written = store.write(parts.take(), { last: true }).then(() => parts);
+    const written = store.write(parts.take(), { last: true, isInsertOnly: true }).then(() => parts);
     written.catch(() => {}); // Whoever waits for the buffer gets the error.
     this.#inFlight.push(written);
     this.parts = this.#inFlight.length < NEW_STORE_PARTS_IN_FLIGHT_MAX ? new PartWriter() : await this.#inFlight.shift()!;

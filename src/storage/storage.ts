@@ -69,6 +69,13 @@ export interface StoreRange {
   readonly isUnordered?: boolean;
 }
 
+export interface StoreWrite {
+  readonly last: boolean;
+  readonly header?: StoreHeader;
+  /** For a batch of one part. The default store then rejects a key that it already has, with INVALID_ARGUMENT. */
+  readonly isInsertOnly?: boolean;
+}
+
 /** One of this member's record stores, as seen by the node. See records/record-store.ts. */
 export interface StateStore {
   /** The name by which the log references this store. */
@@ -81,7 +88,7 @@ export interface StateStore {
    * The caller must not touch `part` until the promise settles. Everything in a batch must already
    * be synced in the log, because the store must never be ahead of the log.
    */
-  write(part: Uint8Array, batch: { readonly last: boolean; readonly header?: StoreHeader }): Promise<void>;
+  write(part: Uint8Array, batch: StoreWrite): Promise<void>;
   /**
    * Makes this store the starting point of recovery. Syncs all batches so far, appends a log record
    * that references the store and its state, and then removes the previously referenced store.

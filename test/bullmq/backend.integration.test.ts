@@ -354,3 +354,18 @@ test("a sandboxed processor needs no engine of its own", async (context) => {
   const [job, pid] = await once(bullmq.worker(file), "completed");
   assert.ok(job.progress === 50 && pid !== process.pid);
 });
+
+test("an add without permission is denied, and fails no other call of its batch", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  await engine.auth.addRole({ name: "adder", permissions: [{ access: "readwrite", target: { prefix: "__d-engine/queues/" } }] });
+  await engine.auth.addUser({ name: "ann", roles: ["adder"] });
+  const queue = fixture.on(engine.as("ann")).queue();
+  await queue.add("allowed", 1);
+  await engine.auth.revokeRole("ann", "adder");
+  const denied = assert.rejects(queue.add("denied", 1), { code: "PERMISSION_DENIED" });
+  const puts = [];
+  // The add reaches its batch after some microtasks.
+  for (let at = 0; at < 30; at++) puts.push(engine.put(await Promise.resolve(`key ${at}`), ""));
+  await Promise.all([denied, ...puts]);
+});

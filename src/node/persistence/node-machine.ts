@@ -38,11 +38,12 @@ export function createMachine(random: Random): NodeMachine {
 export async function restoreMachine(
   { store }: Storage,
   random: Random,
+  pause: () => Promise<void>,
   options?: NodeOptions,
   onProgress: (progress: number) => void = () => {},
 ): Promise<NodeMachine> {
   if (store === undefined) return createMachine(random);
-  const { machine, stored } = await loadStoredState(store, random, onProgress);
+  const { machine, stored } = await loadStoredState(store, random, pause, onProgress);
   if (stored === undefined) return machine;
   if (options !== undefined && usesStore(options) && store.file.startsWith("module-") === (typeof options.store === "object"))
     return { ...machine, stored };

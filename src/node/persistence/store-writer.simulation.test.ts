@@ -177,7 +177,7 @@ async function reopen(node: SimulatedNode, seed: number, context: string): Promi
     assert.equal(node.referencedIndex, 0, `${context}: a store that the log references must exist`);
     throw new SimulatedCrash();
   }
-  const { machine, stored } = await loadStoredState(store, seededRandom(seed), () => {});
+  const { machine, stored } = await loadStoredState(store, seededRandom(seed), nextIteration, () => {});
   const index = machine.kv.appliedIndex;
   assert.ok(index >= node.referencedIndex, `${context}: ${index} is below ${node.referencedIndex}, which the log references`);
   assert.ok(index <= storage.lastIndex && index >= storage.firstIndex - 1, `${context}: ${index} is in the log`);
@@ -250,6 +250,23 @@ test("an idle node stores a tail of its log that is too short for a batch under 
   assert.equal(await storedAfter(200, true), 2);
   assert.equal(await storedAfter(300 << 10, false), 2);
   assert.equal(await storedAfter(200, true), 5);
+});
+
+test("loading many scattered keys yields while it builds their index", async () => {
+  const node = await createNode(createSimFileSystem(4), 4, { maxRevisions: 1 << 20, maxBytes: 1 << 30 });
+  const [batch, random, count] = [new CommandBatch(), seededRandom(4), 20_000];
+  for (let at = 0; at < count; at++) batch.put(text(String(random.uint32())), text(""));
+  const commands = batch.finish().subarray(ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES);
+  await node.storage.append({ vote: undefined, entries: [entry(2, 1, 200)] });
+  node.machine.kv.begin({ index: 2, term: 1, clockMs: 0, featureLevel: 2, commands, count }, false);
+  while (!node.machine.kv.step(1_000));
+  node.writer.poll();
+  await node.writer.settled();
+  let pauses = 0;
+  const pause = async (): Promise<void> => void pauses++;
+  const { machine } = await loadStoredState(node.writer.stored!.store, random, pause, () => {});
+  assert.equal(stateHash(machine.kv), stateHash(node.machine.kv));
+  assert.ok(pauses > 1);
 });
 
 test("a batch that hits a full disk is abandoned, and the next succeeds once there is space", async () => {

@@ -72,11 +72,13 @@ export function pinPosition(kv: KvMachine): StorePosition {
 
 /**
  * Loads a store's state. Rejects with CORRUPT or INCOMPATIBLE if this version cannot read it.
- * `stored` is undefined if the store holds a snapshot. `onProgress` receives values from 0 to 1.
+ * `stored` is undefined if the store holds a snapshot. `pause` yields to other work on this thread, and `onProgress` receives values
+ * from 0 to 1.
  */
 export async function loadStoredState(
   store: StateStore,
   random: Random,
+  pause: () => Promise<void>,
   onProgress: (progress: number) => void,
 ): Promise<{
   readonly machine: { readonly kv: KvMachine; readonly table: PackedTable };
@@ -88,6 +90,7 @@ export async function loadStoredState(
   const loader = new StoreLoader(store, table, onProgress);
   await loader.loadPages();
   if (!header.isSnapshot) await loader.loadRecords();
+  while (!loader.restorer.buildIndexes()) await pause();
   const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
   const kv = loader.restorer.finish({ index, term });
   if (kv instanceof SnapshotFault) throw corruptStoreError(store, `${kv.reason} at the end`);

@@ -149,12 +149,12 @@ export class SegmentStore {
 
   /**
    * Writes one part of a batch. The batch takes effect when its last part is written. A key may
-   * occur only once per batch.
+   * occur only once per batch, and with `isInsertOnly`, only once in the store.
    *
    * The part starts with space for a header. This method fills in the header and the checksums of
    * the puts. Throws INVALID_ARGUMENT if the records are malformed.
    */
-  write(part: Uint8Array, last: boolean): void {
+  write(part: Uint8Array, last: boolean, isInsertOnly = false): void {
     const pending = this.#pending;
     if (this.#batchEndOffset === 0) {
       if (this.#mustRoll || this.#activeSegment.usedBytes >= this.#segmentBytes) this.#roll();
@@ -162,8 +162,10 @@ export class SegmentStore {
     }
     const position = this.#activeSegment.slot * OFFSET_SPAN + this.#batchEndOffset;
     const view = new DataView(part.buffer, part.byteOffset, part.byteLength);
+    let puts = 0;
     const problem = readRecords(part, {
       put: (keyOffset, keyBytes, start, end) => {
+        puts++;
         view.setUint32(start + LOG_RECORD_HEADER_BYTES, putChecksum(view, start, end), true);
         pending.put(part, keyOffset, keyBytes, position + start, end - start);
       },
@@ -176,6 +178,7 @@ export class SegmentStore {
     }
     const records = last ? this.#index.count + pending.growth(this.#index) : 0;
     try {
+      if (isInsertOnly && records !== this.#index.count + puts) throw invalidArgument("batch", "a key occurs more than once");
       this.#append(part, { flags: last ? PART_LAST : 0, records, offset: this.#batchEndOffset });
     } catch (error) {
       this.abort();

@@ -3,6 +3,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { openDiskStorage } from "../thread/disk-storage.ts";
 import { meta } from "../test/fixture.ts";
+import { NewStore } from "../new-store.ts";
 import { numberKey } from "./record-index.ts";
 import { PartWriter, readRecords } from "./store-format.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
@@ -55,3 +56,24 @@ for (const thread of ["worker", "inline"] as const) {
     await storage.close();
   });
 }
+
+test("small records after a large one do not each grow the part", () => {
+  const parts = new PartWriter();
+  parts.put(numberKey(TAG, 0, 0), new Uint8Array(3 << 20));
+  const { bytes } = parts;
+  for (let n = 1; n < 100; n++) parts.put(numberKey(TAG, n, 0), recordValue(n));
+  assert.ok(parts.bytes === bytes);
+});
+
+test("a new store rejects a key that an earlier part had, instead of losing that record", async (context) => {
+  const storage = await openDiskStorage({ directory: path.join(root, "new"), unsafeNoFsync: true, thread: "inline" });
+  context.after(() => storage.close());
+  await storage.bootstrap(meta());
+  const store = new NewStore(storage);
+  for (const n of [1, 2, 1]) {
+    store.parts.put(numberKey(TAG, n, 0), recordValue(n));
+    await store.flush();
+  }
+  await assert.rejects(store.settle(), { code: "INVALID_ARGUMENT", message: /more than once/ });
+  await store.abandon();
+});

@@ -198,8 +198,11 @@ export class PartWriter {
 
   #beginRecord(kind: number, bytes: number): number {
     const end = this.#used + LOG_RECORD_HEADER_BYTES + bytes;
-    if (end > this.#bytes.length)
-      this.#grow(end > BATCH_PART_BUFFER_BYTES_MAX ? end : Math.max(BATCH_PART_BUFFER_BYTES_MIN, 2 ** Math.ceil(Math.log2(end))));
+    if (end > this.#bytes.length) {
+      // A large record gets little more than it needs, but enough that the small ones after it do not each copy the buffer.
+      const isLarge = end > BATCH_PART_BUFFER_BYTES_MAX;
+      this.#grow(isLarge ? Math.ceil(1.25 * end) : Math.max(BATCH_PART_BUFFER_BYTES_MIN, 2 ** Math.ceil(Math.log2(end))));
+    }
     const bodyOffset = writeRecordHeader(this.#view, this.#used, { kind, bytes });
     this.#used = end;
     return bodyOffset;

@@ -40,6 +40,7 @@ export type StoreRequestBody =
       readonly part: Uint8Array;
       readonly first: boolean;
       readonly last: boolean;
+      readonly isInsertOnly?: boolean;
     }
   | { readonly kind: "syncStore"; readonly store: string }
   /** Responds with a cursor number for readStore. */
@@ -130,7 +131,7 @@ export class StoreManager {
         // The remainder of an aborted batch must not become part of another.
         if (request.first && store.isInBatch) store.abort();
         if (!request.first && !store.isInBatch) throw invalidArgument("part", "its batch was aborted");
-        return andThen(store.write(request.part, request.last), () => {
+        return andThen(store.write(request.part, request.last, request.isInsertOnly), () => {
           open.isOutOfSpace = false;
           return undefined;
         });

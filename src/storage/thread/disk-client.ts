@@ -18,7 +18,7 @@ import { STORE_HEADER_KEY } from "../records/store-manager.ts";
 import { PartWriter } from "../records/store-format.ts";
 import { isSnapshotMeta } from "../log/log-state.ts";
 import { corruptFileError, type DiscardedTail } from "../storage-errors.ts";
-import type { LogWrite, Recovered, StateStore, Storage, StoreHeader, StoreRange } from "../storage.ts";
+import type { LogWrite, Recovered, StateStore, Storage, StoreHeader, StoreRange, StoreWrite } from "../storage.ts";
 import { TermRuns } from "../log/term-runs.ts";
 import { InlineAppender, type InlineGrant, type InlineAppendHost, type InlineReport } from "../log/inline-appender.ts";
 
@@ -458,9 +458,9 @@ class StoreClient implements StateStore {
     this.#storage = storage;
   }
 
-  async write(part: Uint8Array, { last, header }: { readonly last: boolean; readonly header?: StoreHeader }): Promise<void> {
+  async write(part: Uint8Array, { last, header, isInsertOnly }: StoreWrite): Promise<void> {
     assert(header === undefined || last, "only the last part of a batch has a header");
-    await this.#write(part, last && header === undefined);
+    await this.#write(part, last && header === undefined, isInsertOnly);
     if (header === undefined) return;
     // The header is the batch's last part, so the two take effect atomically.
     const headerPart = new PartWriter();
@@ -469,11 +469,11 @@ class StoreClient implements StateStore {
     this.header = header;
   }
 
-  async #write(part: Uint8Array, last: boolean): Promise<void> {
+  async #write(part: Uint8Array, last: boolean, isInsertOnly = false): Promise<void> {
     const first = !this.#isInBatch;
     // A failed part aborts the whole batch.
     this.#isInBatch = false;
-    await this.#storage.request({ kind: "writeStore", store: this.file, part, first, last });
+    await this.#storage.request({ kind: "writeStore", store: this.file, part, first, last, isInsertOnly });
     this.#isInBatch = !last;
   }
 

@@ -131,8 +131,9 @@ test("one entry of another user does not shield a large cache", async (context) 
   for (const name of ["bob", "eve"]) await engine.auth.addUser({ name, roles: ["team"] });
   const shared = (user: string): Cache => engine.as(user).namespace("team/").cache("c");
   await shared("bob").set("oldest", 1);
-  await fill(shared("eve"), 130);
-  assert.ok((await fill(engine.cache("c"), 200)) > 65, "the application gets its half");
+  await fill(shared("eve"), 100);
+  const [own, others] = [await fill(engine.cache("c"), 200), await sizeOf(shared("eve"))];
+  assert.ok(Math.abs(own - others) < 10, `${own} and ${others}`);
 });
 
 test("a cache that has not been used for an hour loses its share, and one that is only read keeps it", async (context) => {
