@@ -1,15 +1,17 @@
 /**
  * Compiles and runs the code of the guides and reference pages.
- * The README's code runs in the quick tier, and the outbox's needs PostgreSQL.
+ * The README's code runs in the quick tier, the outbox's needs PostgreSQL, and replacing-redis.interop.test.ts has that guide's.
  */
 import { test } from "node:test";
 import { DOCUMENTS, assertCompiles, extractBlocks, runBlocks } from "./documents.ts";
 
+const PAGES = DOCUMENTS.filter((name) => name !== "docs/guides/replacing-redis.md");
+
 test("every TypeScript block in the documentation compiles", () => {
-  assertCompiles(DOCUMENTS.flatMap(extractBlocks));
+  assertCompiles(PAGES.flatMap(extractBlocks));
 });
 
-for (const document of DOCUMENTS.filter((name) => name !== "README.md" && name !== "docs/guides/outbox.md")) {
+for (const document of PAGES.filter((name) => name !== "README.md" && name !== "docs/guides/outbox.md")) {
   const blocks = extractBlocks(document).filter(({ isRunnable }) => isRunnable);
   if (blocks.length > 0) test(`the code in ${document} runs`, { timeout: 60_000 }, (context) => runBlocks(context, blocks));
 }

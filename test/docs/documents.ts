@@ -70,7 +70,12 @@ const LINKED_PACKAGES: readonly string[] = [
   "bullmq",
   "etcd3",
   "@fastify",
-  "@nestjs",
+  "@nestjs/common",
+  "@nestjs/core",
+  "@nestjs/platform-express",
+  "@nestjs/terminus",
+  "@nestjs/throttler",
+  "rxjs",
   "express",
   "express-rate-limit",
   "express-session",
@@ -89,7 +94,7 @@ export function createApplication(): string {
   // Wine has no junctions, but inside the package its own name resolves without one.
   if (IS_WINE) return temporaryDirectory(ROOT);
   const directory = temporaryDirectory();
-  mkdirSync(path.join(directory, "node_modules"));
+  mkdirSync(path.join(directory, "node_modules/@nestjs"), { recursive: true });
   symlinkSync(ROOT, path.join(directory, "node_modules/d-engine"), "junction");
   for (const name of LINKED_PACKAGES)
     symlinkSync(path.join(ROOT, "node_modules", name), path.join(directory, "node_modules", name), "junction");
@@ -98,8 +103,7 @@ export function createApplication(): string {
 }
 
 /** Type-checks each block as a module of a strict application. */
-export function assertCompiles(blocks: readonly Omit<Block, "isRunnable">[]): void {
-  const directory = createApplication();
+export function assertCompiles(blocks: readonly Omit<Block, "isRunnable">[], directory: string = createApplication()): void {
   for (const [i, { document, line, code }] of blocks.entries())
     writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${code}`);
   writeFileSync(
@@ -129,8 +133,8 @@ export async function runBlocks(
   context: TestContext,
   blocks: readonly Block[],
   environment: Readonly<Record<string, string>> = {},
+  cwd: string = createApplication(),
 ): Promise<void> {
-  const cwd = createApplication();
   const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
   const steps = blocks.map(({ line, code }) => {
     const directory = path.join(cwd, `line-${line}`);
