@@ -1,5 +1,6 @@
 /** A replica for growth.ts. Its arguments are the engine's options as JSON, and the directory of the build to run. */
 import { pathToFileURL } from "node:url";
+import { promisify } from "node:util";
 import type * as library from "d-engine";
 import type * as sessions from "d-engine/express-session";
 import { serveCommands } from "../test/support/process-cluster.ts";
@@ -36,8 +37,9 @@ const engine: library.Engine = await serveCommands<library.Engine, GrowthCommand
     switch (command.kind) {
       case "write": {
         const store = createExpressSessionStore(engine);
+        const save = promisify(store.set.bind(store));
         return await repeatInBatches(command.count, () =>
-          Promise.all([store.set(createSessionId(), createSession() as never), queue.add(createJob(), { delayMs: DAY_MS })]),
+          Promise.all([save(createSessionId(), createSession() as never), queue.add(createJob(), { delayMs: DAY_MS })]),
         );
       }
       case "startProbe": {

@@ -72,8 +72,8 @@ export function pinPosition(kv: KvMachine): StorePosition {
 
 /**
  * Loads a store's state. Rejects with CORRUPT or INCOMPATIBLE if this version cannot read it.
- * `stored` is undefined if the store holds a snapshot. `pause` yields to other work on this thread, and `onProgress` receives values
- * from 0 to 1.
+ * `stored` is undefined if the store holds a snapshot. `pause` yields to other work on this thread, and `onProgress` receives
+ * values from 0 to 1.
  */
 export async function loadStoredState(
   store: StateStore,

@@ -300,14 +300,14 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "storage/thread/disk-client.ts",
-        find: "    await this.#write(part, last && header === undefined);\n    if (header === undefined) return;",
+        find: "    await this.#write(part, last && header === undefined, isInsertOnly);\n    if (header === undefined) return;",
         replace:
           "    if (header !== undefined && !this.#isInBatch) {\n" +
           "      const early = new PartWriter();\n" +
           "      early.put(STORE_HEADER_KEY, new TextEncoder().encode(JSON.stringify(header)));\n" +
           "      await this.#write(early.take(), true);\n" +
           "    }\n" +
-          "    await this.#write(part, last && header === undefined);\n    if (header === undefined) return;",
+          "    await this.#write(part, last && header === undefined, isInsertOnly);\n    if (header === undefined) return;",
       },
     ],
     profile: STORES,
