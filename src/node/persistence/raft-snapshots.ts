@@ -38,8 +38,6 @@ import { EngineError } from "../../errors.ts";
 const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
 /** Records visited per slice of memory maintenance between entries. */
 const MAINTENANCE_SLICE_RECORDS = 1_000;
-/** A log that has not grown for this long counts as idle. The node notices at its next heartbeat. */
-const LOG_IDLE_MS = 1_000;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 
@@ -80,9 +78,6 @@ export class RaftSnapshots implements PolledComponent {
   #lackedSpaceAt: number | undefined;
   readonly #retention: LogRetention;
   #nextTransferId = 1;
-  /** The log's last index, and since when it has been that. */
-  #lastIndex = 0;
-  #lastIndexAt = 0;
   /** The latest time for polling the senders again. */
   #nextSendAt = Number.POSITIVE_INFINITY;
 
@@ -243,13 +238,11 @@ export class RaftSnapshots implements PolledComponent {
         this.#nextSendAt = Math.min(this.#nextSendAt, Math.max(now + 1, until));
       }
     }
-    if (raft.lastIndex !== this.#lastIndex) this.#lastIndexAt = now;
-    this.#lastIndex = raft.lastIndex;
-    if (this.#options.isBetweenEntries()) this.#maintain(now - this.#lastIndexAt >= LOG_IDLE_MS);
+    if (this.#options.isBetweenEntries()) this.#maintain();
   }
 
   /** Runs the state's memory maintenance and persists its changes. */
-  #maintain(isIdle: boolean): void {
+  #maintain(): void {
     assert(
       (this.#snapshotter === undefined) !== (this.#writer === undefined),
       "a node has either a snapshotter or a store writer",
@@ -257,7 +250,7 @@ export class RaftSnapshots implements PolledComponent {
     if (this.#context.state.kv?.maintain(MAINTENANCE_SLICE_RECORDS) === false) this.#context.wake();
     this.#abortStaleReceiver();
     this.#snapshotter?.poll();
-    if (this.#receiver === undefined) this.#writer?.poll(isIdle);
+    if (this.#receiver === undefined) this.#writer?.poll();
   }
 
   /** Whether the node is reclaiming files on a full disk, which uses part of the log's reserve. */
