@@ -38,6 +38,8 @@ import { EngineError } from "../../errors.ts";
 const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
 /** Records visited per slice of memory maintenance between entries. */
 const MAINTENANCE_SLICE_RECORDS = 1_000;
+/** Free memory is released after one to two of these intervals. Under load, the next batch of the store reuses it sooner. */
+const MEMORY_TRIM_INTERVAL_MS = 2_000;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 
@@ -78,6 +80,7 @@ export class RaftSnapshots implements PolledComponent {
   #lackedSpaceAt: number | undefined;
   readonly #retention: LogRetention;
   #nextTransferId = 1;
+  #trimAt = 0;
   /** The latest time for polling the senders again. */
   #nextSendAt = Number.POSITIVE_INFINITY;
 
@@ -239,6 +242,9 @@ export class RaftSnapshots implements PolledComponent {
       }
     }
     if (this.#options.isBetweenEntries()) this.#maintain();
+    if (now < this.#trimAt) return;
+    this.#trimAt = now + MEMORY_TRIM_INTERVAL_MS;
+    this.#context.state.kv?.trimMemory();
   }
 
   /** Runs the state's memory maintenance and persists its changes. */

@@ -481,6 +481,11 @@ export class KvMachine {
     return this.table.compact(this.#freedRevision, Math.max(1, maxRecords)) && isDone && isEvictableDone;
   }
 
+  /** Releases the tables' free memory that has not been reused since the last call. */
+  trimMemory(): void {
+    for (const table of [this.table, this.data.unversioned.table, this.data.evictable.table]) table?.trimMemory();
+  }
+
   #publish(): void {
     this.#publishedRevision = this.#context.revision;
     this.table.publish(this.#context.revision);

@@ -214,9 +214,32 @@ describe("the packed table", () => {
       assert.equal(table.historyBytes, 0);
       assert.equal(table.cursor(ALL, "descending", 0).next(), 0);
     }
+    table.trimMemory();
+    table.trimMemory();
     // An eighth of the slabs, or eight of them, stay pooled. Each of the two size classes keeps one
     // open slab.
     assert.ok(table.memoryBytes < 24 * 1_048_576, `${table.memoryBytes} bytes are retained by an empty table`);
+  });
+
+  test("reuses the memory that a large compaction frees, and releases it once it stays unused", () => {
+    const table = create();
+    const value = filledBytes(300_000, 1);
+    let revision = 0;
+    const overwriteAndCompact = (): void => {
+      for (let i = 0; i < 100; i++) table.put(testKey(1), value, ++revision);
+      table.publish(revision);
+      while (!table.compact(revision, 1000));
+      table.trimMemory();
+    };
+    overwriteAndCompact();
+    overwriteAndCompact();
+    const peakBytes = table.memoryBytes;
+    let changes = 0;
+    table.onSharedGrowth(() => changes++);
+    for (let round = 0; round < 3; round++) overwriteAndCompact();
+    assert.equal(changes, 0, "other threads would keep the freed buffers until their next collection");
+    table.trimMemory();
+    assert.ok(table.memoryBytes < peakBytes / 4, `${table.memoryBytes} of ${peakBytes} bytes are retained`);
   });
 
   test("uses constant memory for a key that is repeatedly overwritten and compacted", () => {

@@ -383,6 +383,10 @@ export class PackedTable implements Table {
     return finished;
   }
 
+  trimMemory(): void {
+    this.#slabs.trim();
+  }
+
   publish(revision: number): void {
     this.#control.publish(revision);
   }

@@ -95,7 +95,6 @@ describe("a reader of a shared table", () => {
     const growths: SharedTableGrowth[] = [];
     table.onSharedGrowth((growth) => growths.push(growth));
     const isLarge = ({ buffer }: SharedTableGrowth): boolean => buffer !== undefined && buffer.byteLength > 1_048_576;
-    // These values are too large for the pool of freed memory.
     put(table, 1, 2, 17_000_000);
     table.publish(2);
     const reader = new SharedTableReader(table.share());
@@ -104,14 +103,15 @@ describe("a reader of a shared table", () => {
     put(table, 1, 3, 1);
     table.publish(3);
     assert.equal(table.compact(3, 10), true);
-    put(table, 2, 4, 18_000_000);
+    // Too large to reuse the first value's buffer.
+    put(table, 2, 4, 20_000_000);
     table.publish(4);
     assert.ok(growths.some((growth) => growth.number === number && growth.buffer === undefined));
     assert.equal(growths.find(isLarge)?.number, number);
     assert.equal(reader.get(testKey(2)), "retry");
     for (const growth of growths) reader.add(growth);
     const hit = reader.get(testKey(2));
-    assert.ok(typeof hit === "object" && hit.value.length === 18_000_000);
+    assert.ok(typeof hit === "object" && hit.value.length === 20_000_000);
   });
 
   test("reads the shared numbers set by the table's writer", () => {

@@ -2,13 +2,14 @@
  * The slab allocator for keys and records. Each 1 MiB slab is divided into slots of one size class,
  * and adjacent classes differ by about 12%. The first slab of a class is smaller.
  *
- * A freed slot returns to its slab. An empty slab goes to a pool shared by all size classes, which
- * frees its oldest slabs when it grows too large. An allocation larger than a quarter of a slab
- * gets a dedicated slab with a buffer of matching size. Nothing is ever moved.
+ * A freed slot returns to its slab. An empty slab goes to a pool shared by all size classes. An
+ * allocation larger than a quarter of a slab gets a dedicated slab with a buffer of matching size.
+ * Nothing is ever moved.
  *
- * Large slabs are pooled too, because a buffer takes a long time to be freed: V8 does not account
- * for shared memory, and every thread that has seen a buffer retains it until its next garbage
- * collection.
+ * A buffer takes a long time to be freed: V8 does not account for shared memory, and every thread
+ * that has seen a buffer retains it until its next full garbage collection. Freeing the slabs of one
+ * compaction and allocating others before the next would therefore leak. The pool frees a slab only
+ * if it stays unused, or to make up for a slab of another size.
  *
  * The cost is fragmentation. If the workload shifts from many small values to many large ones, the
  * few remaining small values keep their slabs alive.
@@ -42,7 +43,7 @@ const FIRST_SLAB_BYTES = 64 << 10;
 /** Pseudo size classes for a slab that holds one large allocation, and for a pooled slab. */
 const LARGE = 254;
 const POOLED = 255;
-/** The pool may hold an eighth of all memory, or this much if that is larger. */
+/** The pool keeps an eighth of all memory indefinitely, or this much if that is larger. */
 const POOL_BYTES_MIN: number = 4 * SLAB_BYTES;
 
 const NO_WORDS = new Uint32Array(0);
@@ -94,6 +95,8 @@ export class SlabAllocator {
   /** Empty slabs, most recently emptied last. */
   readonly #pool: number[] = [];
   #pooledBytes = 0;
+  /** The number of slabs at the start of the pool that have been there since the last trim(). */
+  #idleSlabs = 0;
   readonly #freeSlabNumbers: number[] = [];
 
   constructor(control: Uint32Array, maxSlabs: number, onGrowth: (growth: SharedTableGrowth) => void) {
@@ -168,6 +171,16 @@ export class SlabAllocator {
     }
   }
 
+  /** Frees the excess slabs that have been in the pool since the last call. */
+  trim(): void {
+    while (this.#idleSlabs > 0 && this.#hasExcess) this.#dropOldest();
+    this.#idleSlabs = this.#pool.length;
+  }
+
+  get #hasExcess(): boolean {
+    return this.#pooledBytes > Math.max(POOL_BYTES_MIN, this.memoryBytes / 8);
+  }
+
   #isFull(slab: number, slotUnits: number): boolean {
     return this.#freeListHead[slab] === 0 && this.#firstUnusedUnit[slab]! + slotUnits > this.words[slab]!.length >>> 1;
   }
@@ -201,8 +214,11 @@ export class SlabAllocator {
       if (length < bytes || length > bytes * (1 + SLAB_REUSE_SLACK)) continue;
       this.#pool.splice(at, 1);
       this.#pooledBytes -= length;
+      if (at < this.#idleSlabs) this.#idleSlabs--;
       return slab;
     }
+    const keptBytes = this.#pooledBytes - bytes;
+    while (this.#pooledBytes > keptBytes && this.#hasExcess) this.#dropOldest();
     if (this.#freeSlabNumbers.length === 0 && this.words.length === this.#maxSlabs) this.#dropOldest();
     return this.#add(bytes);
   }
@@ -211,12 +227,12 @@ export class SlabAllocator {
     this.#sizeClass[slab] = POOLED;
     this.#pool.push(slab);
     this.#pooledBytes += this.bytes[slab]!.length;
-    while (this.#pooledBytes > Math.max(POOL_BYTES_MIN, this.memoryBytes / 8)) this.#dropOldest();
   }
 
   #dropOldest(): void {
     const slab = this.#pool.shift();
     if (slab === undefined) return;
+    this.#idleSlabs = Math.max(0, this.#idleSlabs - 1);
     this.#pooledBytes -= this.bytes[slab]!.length;
     this.#drop(slab);
   }

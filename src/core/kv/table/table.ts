@@ -128,6 +128,9 @@ export interface Table {
    */
   compact(revision: number, maxRecords: number): boolean;
 
+  /** Releases free memory that has not been reused since the last call. */
+  trimMemory(): void;
+
   /** Makes everything up to this revision visible to readers in other threads. */
   publish(revision: number): void;
 }

@@ -212,6 +212,8 @@ export class SimpleTable implements Table {
     return position < 0 ? this.endEvent : this.firstEvent + position;
   }
 
+  trimMemory(): void {}
+
   compact(revision: number, maxRecords: number): boolean {
     for (let count = 0; ; count++) {
       const event = this.eventLog[0];

@@ -168,7 +168,7 @@ const SCENARIOS: Record<string, (writer: Writer) => void> = {
     assert.equal(writer.table.memoryBytes, memoryBytes);
   },
   "a slab is dropped, and its number reused": (writer) => {
-    // Too large for the pool of empty slabs.
+    // The pool gives up this slab for one of another size.
     writer
       .put(1, 5 * SLAB_BYTES)
       .put(0)
