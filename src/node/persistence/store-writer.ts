@@ -33,7 +33,7 @@ import { NUMBER_KEY_BYTES, numberKey, writeNumberKey } from "../../storage/recor
 import { PAGE_TAG } from "../../storage/snapshot-stream.ts";
 import { PartWriter } from "../../storage/records/store-format.ts";
 import type { StateStore } from "../../storage/storage.ts";
-import { STORE_PAGE_BYTES, RECORD_TAG, pinPosition, type StoreProgress, type StorePosition } from "./stored-state.ts";
+import { STORE_PAGE_BYTES, RECORD_TAG, countRecords, pinPosition, type StoreProgress, type StorePosition } from "./stored-state.ts";
 import { SubRevisions } from "./sub-revisions.ts";
 import { RECORD_TABLES, writeUnversioned } from "./unversioned-batch.ts";
 import type { CheckpointOptions } from "./snapshotter.ts";
@@ -64,6 +64,8 @@ const STORE_PREAMBLE_SLICE_BYTES = 256 << 10;
 const STORE_ITERATION_RECORDS_MAX = 4_096;
 /** Preamble pages compared per iteration, whether or not they are written. */
 const STORE_ITERATION_PAGES_MAX = 64;
+/** The space that deleting a record takes in a store. */
+const TOMBSTONE_BYTES = 22;
 
 export interface StoreWriterOptions extends CheckpointOptions {
   readonly kv: KvMachine;
@@ -82,6 +84,8 @@ interface StoreTarget {
   readonly preamble: { read(maxBytes: number): Uint8Array | undefined; cancel(): void };
   readonly position: StorePosition;
   readonly logBytes: number;
+  /** The store that the batch is added to. If undefined, the entire state is written to a new one. */
+  readonly base: StoreProgress | undefined;
 }
 
 export class StoreWriter {
@@ -140,7 +144,8 @@ export class StoreWriter {
     if (this.#stopped || isBusy || stored === undefined) return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
     const hasGarbage = kv.compactRevision > stored.compactRevision || supersededSince(stored, kv) > 0;
-    if (!hasGarbage || 2 * kv.storedBytes > fileBytes) return false;
+    // A regular batch may have taken the deletions already, without a checkpoint.
+    if (!(hasGarbage || this.#logBytesAtLastBatch > 0) || 2 * kv.storedBytes > fileBytes) return false;
     this.#reclaimIndex = Number.POSITIVE_INFINITY;
     storage.releaseReserveAndRoll().then(
       () => {
@@ -191,16 +196,22 @@ export class StoreWriter {
   #createTarget(): StoreTarget | undefined {
     const { kv, storage } = this.#options;
     const meta = this.#options.meta();
-    if (meta === undefined || meta.lastIncludedIndex === this.stored?.appliedIndex) return undefined;
+    if (meta === undefined || (meta.lastIncludedIndex === this.stored?.appliedIndex && !this.isReclaiming)) return undefined;
     this.#options.lag?.begin();
-    return { meta, preamble: readSnapshot(kv).onlyPreamble(), position: pinPosition(kv), logBytes: storage.logBytes };
+    const base = this.isReclaiming && this.#isNewStoreSmaller() ? undefined : this.stored;
+    return { meta, preamble: readSnapshot(kv).onlyPreamble(), position: pinPosition(kv), logBytes: storage.logBytes, base };
+  }
+
+  /** After a backlog has been drained, its tombstones may not fit on a full disk, although what remains of the state does. */
+  #isNewStoreSmaller(): boolean {
+    const { kv } = this.#options;
+    return this.stored !== undefined && TOMBSTONE_BYTES * (this.stored.records - countRecords(kv)) > kv.storedBytes;
   }
 
   #run(target: StoreTarget): void {
     assert(this.#runningBatch === undefined, "one batch is written at a time");
-    const wasNew = this.stored === undefined;
     this.#runningBatch = this.#write(target)
-      .then((store) => this.#checkpoint(store, target.meta, wasNew))
+      .then((store) => this.#checkpoint(store, target.meta, target.base === undefined))
       .catch((error: unknown) => this.#onError(asEngineError(error)))
       .finally(() => {
         this.#runningBatch = undefined;
@@ -249,9 +260,8 @@ export class StoreWriter {
 
   async #write(target: StoreTarget): Promise<StateStore> {
     const { kv, storage } = this.#options;
-    const { meta, position } = target;
+    const { meta, position, base: previous } = target;
     const { endEvent, revision, compactRevision } = position;
-    const previous = this.stored;
     assert(compactRevision <= revision, "history is not compacted beyond the current revision");
     assert(revision >= (previous?.revision ?? 0), "a store's revision never decreases");
     assert(endEvent >= (previous?.endEvent ?? 0), "a batch continues after the events that are already stored");
@@ -272,7 +282,7 @@ export class StoreWriter {
       const header = { meta, pageBytes: preamble.length, isSnapshot: false, recordBytes: kv.storedBytes };
       await store.write(this.#parts.take(), { last: true, header });
       batch.commit();
-      previous?.pin.release();
+      this.stored?.pin.release();
       this.stored = { store, subRevisions: batch.subRevisions, preamble, ...position };
       return store;
     } catch (error) {

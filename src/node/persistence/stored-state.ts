@@ -50,6 +50,8 @@ export interface StorePosition {
   readonly evictable: UnversionedPosition;
   /** Index of the last entry in the batch that completes the state. */
   readonly appliedIndex: number;
+  /** About the number of records in the store. */
+  readonly records: number;
   /** Pins the history after the compact revision in memory. */
   readonly pin: Pin;
 }
@@ -67,7 +69,15 @@ export function pinPosition(kv: KvMachine): StorePosition {
   const { table, revision, compactRevision, appliedIndex } = kv;
   const unversioned = unversionedPositionOf(kv.unversioned);
   const evictable = unversionedPositionOf(kv.data.evictable);
-  return { endEvent: table.endEvent, revision, compactRevision, unversioned, evictable, appliedIndex, pin: kv.holdHistory() };
+  const { endEvent } = table;
+  const records = countRecords(kv);
+  return { endEvent, revision, compactRevision, unversioned, evictable, appliedIndex, records, pin: kv.holdHistory() };
+}
+
+/** Returns about how many records a store needs for the current state. A key's newest event counts twice. */
+export function countRecords({ table, compactRevision, data }: KvMachine): number {
+  const events = table.endEvent - table.seekEvent(compactRevision + 1);
+  return table.keys + events + (data.unversioned.table?.keys ?? 0) + (data.evictable.table?.keys ?? 0);
 }
 
 /**
