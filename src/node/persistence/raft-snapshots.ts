@@ -40,6 +40,8 @@ const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
 const MAINTENANCE_SLICE_RECORDS = 1_000;
 /** Free memory is released after one to two of these intervals. Under load, the next batch of the store reuses it sooner. */
 const MEMORY_TRIM_INTERVAL_MS = 2_000;
+/** A log that has not grown for this long counts as idle. The node notices at its next heartbeat. */
+const LOG_IDLE_MS = 1_000;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 
@@ -81,6 +83,9 @@ export class RaftSnapshots implements PolledComponent {
   readonly #retention: LogRetention;
   #nextTransferId = 1;
   #trimAt = 0;
+  /** The log's last index, and since when it has been that. */
+  #lastIndex = 0;
+  #lastIndexAt = 0;
   /** The latest time for polling the senders again. */
   #nextSendAt = Number.POSITIVE_INFINITY;
 
@@ -241,14 +246,17 @@ export class RaftSnapshots implements PolledComponent {
         this.#nextSendAt = Math.min(this.#nextSendAt, Math.max(now + 1, until));
       }
     }
-    if (this.#options.isBetweenEntries()) this.#maintain();
-    if (now < this.#trimAt) return;
-    this.#trimAt = now + MEMORY_TRIM_INTERVAL_MS;
-    this.#context.state.kv?.trimMemory();
+    if (now >= this.#trimAt) {
+      this.#trimAt = now + MEMORY_TRIM_INTERVAL_MS;
+      this.#context.state.kv?.trimMemory();
+    }
+    if (raft.lastIndex !== this.#lastIndex) this.#lastIndexAt = now;
+    this.#lastIndex = raft.lastIndex;
+    if (this.#options.isBetweenEntries()) this.#maintain(now - this.#lastIndexAt >= LOG_IDLE_MS);
   }
 
   /** Runs the state's memory maintenance and persists its changes. */
-  #maintain(): void {
+  #maintain(isIdle: boolean): void {
     assert(
       (this.#snapshotter === undefined) !== (this.#writer === undefined),
       "a node has either a snapshotter or a store writer",
@@ -256,7 +264,7 @@ export class RaftSnapshots implements PolledComponent {
     if (this.#context.state.kv?.maintain(MAINTENANCE_SLICE_RECORDS) === false) this.#context.wake();
     this.#abortStaleReceiver();
     this.#snapshotter?.poll();
-    if (this.#receiver === undefined) this.#writer?.poll();
+    if (this.#receiver === undefined) this.#writer?.poll(isIdle && !this.#context.storage.full);
   }
 
   /** Whether the node is reclaiming files on a full disk, which uses part of the log's reserve. */

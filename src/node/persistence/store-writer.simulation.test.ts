@@ -234,6 +234,24 @@ test("after a power failure, the store holds the complete state as of some entry
   assert.ok(batches > 400 && referencedRuns > 100, `${batches} batches, ${referencedRuns} runs with a referenced store`);
 });
 
+test("an idle node stores a tail of its log that is too short for a batch under load, unless it is trivial", async () => {
+  const node = await createNode(createSimFileSystem(4), 4, { maxRevisions: 20, maxBytes: 1 << 20 });
+  node.writer = createWriter(node, undefined, 64 << 20);
+  const storedAfter = async (entryBytes: number, isIdle: boolean): Promise<number> => {
+    const index = node.machine.kv.appliedIndex + 1;
+    await node.storage.append({ vote: undefined, entries: [entry(index, 1, entryBytes)] });
+    node.machine.kv.begin({ index, term: 1, clockMs: 0, featureLevel: 2, commands: undefined, count: 0 }, false);
+    while (!node.machine.kv.step(100));
+    node.writer.poll(isIdle);
+    await node.writer.settled();
+    return node.writer.stored!.appliedIndex;
+  };
+  assert.equal(await storedAfter(200, false), 2, "the first batch creates the store");
+  assert.equal(await storedAfter(200, true), 2);
+  assert.equal(await storedAfter(300 << 10, false), 2);
+  assert.equal(await storedAfter(200, true), 5);
+});
+
 test("loading many scattered keys yields while it builds their index", async () => {
   const node = await createNode(createSimFileSystem(4), 4, { maxRevisions: 1 << 20, maxBytes: 1 << 30 });
   const [batch, random, count] = [new CommandBatch(), seededRandom(4), 20_000];

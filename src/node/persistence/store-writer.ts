@@ -46,6 +46,8 @@ import type { CheckpointOptions } from "./snapshotter.ts";
 const CHECKPOINT_LOG_BYTES_MIN = 4 << 20;
 /** A batch is written to the record store once the log has grown by this much since the last one. */
 const STORE_BATCH_LOG_BYTES = 4 << 20;
+/** While the log is not growing, this much is enough for a batch, so that a restart has little to replay. */
+const STORE_IDLE_BATCH_LOG_BYTES = 256 << 10;
 /** If the checkpoint threshold is small, batches start sooner, so that about this many are written per checkpoint. */
 const STORE_BATCHES_PER_CHECKPOINT = 16;
 /**
@@ -157,10 +159,10 @@ export class StoreWriter {
     return true;
   }
 
-  /** Called once per iteration, between entries. */
-  poll(): void {
+  /** Called once per iteration, between entries. `isIdle` means that the log has not grown for a while. */
+  poll(isIdle = false): void {
     if (this.#stopped || this.#runningBatch !== undefined) return;
-    this.#target ??= this.#isDue() ? this.#createTarget() : undefined;
+    this.#target ??= this.#isDue(isIdle) ? this.#createTarget() : undefined;
     const target = this.#target;
     if (target === undefined || !this.#options.isPersisted(target.meta.lastIncludedIndex)) return;
     this.#run(target);
@@ -178,14 +180,14 @@ export class StoreWriter {
     }
   }
 
-  #isDue(): boolean {
+  #isDue(isIdle: boolean): boolean {
     const { storage, minLogBytes, kv } = this.#options;
     if (this.#reclaimIndex !== undefined) return kv.appliedIndex >= this.#reclaimIndex;
     if (this.stored === undefined) return storage.logBytes >= this.#retryAtLogBytes;
     const { logBytes } = storage;
     if (logBytes < this.#retryAtLogBytes) return false;
     const thresholdBytes = Math.max(
-      Math.min(STORE_BATCH_LOG_BYTES, minLogBytes / STORE_BATCHES_PER_CHECKPOINT),
+      Math.min(isIdle ? STORE_IDLE_BATCH_LOG_BYTES : STORE_BATCH_LOG_BYTES, minLogBytes / STORE_BATCHES_PER_CHECKPOINT),
       STORE_PREAMBLE_COST_FACTOR * this.stored.preamble.length,
     );
     // A short command can supersede many records, which stay in memory until the next batch.
