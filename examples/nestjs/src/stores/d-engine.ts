@@ -1,0 +1,19 @@
+import { setDefaultBackendFactory } from "bullmq";
+import { Engine } from "d-engine";
+import { createBackendFactory } from "d-engine/bullmq";
+import { createKeyvStore } from "d-engine/keyv";
+import { DEngineModule } from "d-engine/nestjs";
+import { createThrottlerStorage } from "d-engine/nestjs-throttler";
+import { createAdapter } from "d-engine/socket.io";
+
+const opening = Engine.open({ handleSignals: true });
+setDefaultBackendFactory(createBackendFactory(opening));
+
+export const stores = {
+  /** Closes the engine with the application. */
+  module: DEngineModule.forRoot({ open: () => opening }),
+  queues: { connection: {} },
+  cache: async () => createKeyvStore(await opening),
+  throttler: async () => createThrottlerStorage(await opening),
+  sockets: async () => createAdapter(await opening),
+};
