@@ -130,17 +130,23 @@ const createParts = (profile: SizeProfile): readonly Part[] => [
     name: "soak",
     title: "Soak",
     description: `Three replicas of an application run, each in a cgroup of 512 MiB, with default settings. They find each other through an S3 server in
-memory that takes 30 ms per request, and keep an encrypted backup there. Together they start about 100 jobs, locks, rate-limit hits and broadcasts
-of each kind per second. Every three minutes, replica 2 or 3 is killed and replaced after five seconds: as leader or follower, with or without its disk.
+memory that takes 30 ms per request, and keep an encrypted backup there. Together they start about 100 calls of each kind per second:
+jobs, locks, rate-limit hits, broadcasts, BullMQ jobs, and reads and writes through Keyv, which overfill the cache. Every three minutes, replica 2 or 3 is killed and replaced after five seconds: as leader or follower, with or without its disk.
 Replica 1 is spared, because a restart would hide a leak.
 
 Every acknowledged job must run, and a kill can make it run again. Every tenth job increments a counter as it completes, and the total must be exact, also in
 the restored backup. Holds of a lock must not overlap, and a contended key must stay within ${CONTENDED_LIMIT.max} hits per ${CONTENDED_LIMIT.windowMs / 1_000} s. A subscriber may miss messages only if it is
-notified of a gap. Only a soak of two hours checks that memory, disk use and latency level off. Other parts of the campaign share the two cores.`,
+notified of a gap. BullMQ must complete each acknowledged job once, and the cache must never return a replaced value. Only a soak of two hours checks
+that memory, disk use and latency level off.
+
+After a kill, workers report the jobs that they take over. Any other error fails the soak, unless a probe outside the replicas shows that the machine, its
+disk or the bucket stalled for at least half of the call's wait. \`docs/evidence.json\` has a timeline of each incident.`,
     units: `runs of ${SOAK_MINUTES[profile]} minutes`,
     size: 1,
     shortSeconds: 760,
     roots: ["test/chaos/soak/main.ts"],
+    runsAlone: true,
+    peers: ["keyv"],
     command: () => `npm run soak -- --minutes ${SOAK_MINUTES[profile]}`,
     run: (_, options) => runSoak(SOAK_MINUTES[profile], options),
   },

@@ -1,5 +1,6 @@
 /** The contents of docs/evidence.json, in which a campaign accumulates over several runs. */
 import type { Sample } from "../chaos/soak/soak-checks.ts";
+import type { Incident } from "../chaos/soak/soak-incidents.ts";
 
 export type Counts = Readonly<Record<string, number>>;
 
@@ -17,6 +18,7 @@ export interface Outcome {
   readonly skipped: readonly string[];
   /** The soak's measurements. */
   readonly samples?: readonly Sample[];
+  readonly incidents?: readonly Incident[];
 }
 
 export interface Row extends Span, Outcome {

@@ -1,7 +1,7 @@
 /** Charts the samples of the soak. */
 import { dot, line, ruleY, text, type PlotOptions } from "@observablehq/plot";
-import { CALL_KINDS, type CallKind } from "../chaos/soak/replica-load.ts";
-import type { Sample } from "../chaos/soak/soak-checks.ts";
+import type { CallKind } from "../chaos/soak/replica-load.ts";
+import { callKindsOf, type Sample } from "../chaos/soak/soak-checks.ts";
 import { COLORS, renderChart } from "../support/chart.ts";
 
 export const SOAK_CHARTS = {
@@ -15,6 +15,9 @@ const CALL_LABELS: Readonly<Record<CallKind, string>> = {
   lock: "acquiring and releasing a lock",
   limit: "a rate-limit hit",
   broadcast: "delivering a broadcast",
+  "BullMQ job": "adding a job with BullMQ",
+  "cache write": "a write through Keyv",
+  "cache read": "a read through Keyv",
 };
 
 interface Point {
@@ -59,7 +62,7 @@ export function renderSoakCharts(samples: readonly Sample[]): Readonly<Record<ke
       values.map((value, at) => ({ minute, value, series: `replica ${at + 1}${at === 0 ? ", never killed" : ""}` })),
     );
   const latencies = samples.flatMap(({ minute, p99Ms, kills }) =>
-    CALL_KINDS.map((call) => ({ minute, value: p99Ms[call], series: CALL_LABELS[call], hasKill: kills > 0 })),
+    callKindsOf(samples).map((call) => ({ minute, value: p99Ms[call]!, series: CALL_LABELS[call], hasKill: kills > 0 })),
   );
   return {
     memory: renderPanels("memory", byReplica("memory"), { label: "resident memory, MiB", domain: [0, 512] }),

@@ -1,7 +1,6 @@
-/** Entry point of `npm run soak`. Prints a sample per minute, and then the result as one line of JSON. */
+/** Entry point of `npm run soak`. Prints a timeline and a sample per minute, and then the result as one line of JSON. */
 import { parseArgs } from "node:util";
-import { MemoryCgroup } from "../../support/memory-cgroup.ts";
-import { runSoak } from "./replica-soak.ts";
+import { runSoak, soakUnavailableReason } from "./replica-soak.ts";
 import { checkLevels } from "./soak-checks.ts";
 
 /** A shorter soak is still filling its history when it ends. */
@@ -9,8 +8,7 @@ const LEVEL_MINUTES_MIN = 120;
 
 const { values } = parseArgs({ options: { minutes: { type: "string", default: String(LEVEL_MINUTES_MIN) } } });
 const minutes = Number(values.minutes);
-const problem =
-  Number.isInteger(minutes) && minutes > 0 ? MemoryCgroup.unavailableReason() : "--minutes must be a positive integer";
+const problem = Number.isInteger(minutes) && minutes > 0 ? soakUnavailableReason() : "--minutes must be a positive integer";
 if (problem !== false) {
   process.stderr.write(`npm run soak: ${problem}\n`);
   process.exit(2);
@@ -26,8 +24,13 @@ const result = await runSoak({
     const figures = `memory ${memory.join(", ")} MiB; disk ${disk.join(", ")} MiB; p99 of a ${latencies.join(", ")} ms`;
     process.stderr.write(`minute ${minute}: ${figures}${kills > 0 ? "; a replica was killed" : ""}\n`);
   },
-  onLog: (replica, text) => process.stderr.write(`  ${replica}: ${text}\n`),
+  onLog: (line) => process.stderr.write(`  ${line}\n`),
 });
+for (const { cause, isExcused, errors, timeline } of result.incidents) {
+  const counts = Object.entries(errors).map(([name, count]) => `${count} × ${name}`);
+  const lines = [`${isExcused ? "Explained" : "Not excused"}: ${cause}`, ...counts, ...timeline];
+  process.stderr.write(`${lines.join("\n  ")}\n`);
+}
 const failures = [...result.failures, ...(minutes < LEVEL_MINUTES_MIN ? [] : checkLevels(result.samples))];
 process.stdout.write(`${JSON.stringify({ ...result, failures })}\n`);
 process.exitCode = failures.length === 0 ? 0 : 1;

@@ -1,8 +1,12 @@
 /** What the replicas of the soak do, and how they report it. */
+import type { Disturbance, Period, SoakError } from "./soak-incidents.ts";
+
+/** Reads the monotonic clock, which all processes of a machine share. */
+export const now = (): number => Number(process.hrtime.bigint()) / 1e6;
 
 /** Each replica starts one call of each kind at this interval, whether or not the last one has finished. */
 export const CALL_INTERVAL_MS = 30;
-export const CALL_KINDS = ["job", "lock", "limit", "broadcast"] as const;
+export const CALL_KINDS = ["job", "lock", "limit", "broadcast", "BullMQ job", "cache write", "cache read"] as const;
 export type CallKind = (typeof CALL_KINDS)[number];
 
 /** One key of this limiter is hit far more often than it allows. */
@@ -11,14 +15,19 @@ export const CONTENDED_LIMIT = { max: 20, windowMs: 10_000 } as const;
 export const COMPLETIONS_KEY = "completions";
 export const isCounted = (jobId: string): boolean => jobId.endsWith("0");
 
-export type SoakCommand = { readonly kind: "lead" | "stopLoad" | "isDrained" | "readCompletions" };
+export type SoakCommand = {
+  readonly kind: "lead" | "stopLoad" | "isDrained" | "readCompletions" | "readEvictions" | "countFailedBullmqJobs";
+};
 
-export interface Hold {
+export interface Hold extends Period {
   readonly name: string;
   readonly token: number;
-  /** On the monotonic clock, which all processes of a machine share. */
-  readonly fromMs: number;
-  readonly toMs: number;
+}
+
+/** A set or a deletion, or a read that has returned the value of that set. */
+export interface CacheAccess extends Period {
+  readonly key: string;
+  readonly writeId: string;
 }
 
 export type SoakEvent =
@@ -34,4 +43,9 @@ export type SoakEvent =
       readonly atMs: number;
     }
   | { readonly kind: "gap" }
-  | { readonly kind: "rejected" | "logged"; readonly text: string };
+  | { readonly kind: "bullmqAdded" | "bullmqRan" | "bullmqCompleted"; readonly id: string; readonly atMs: number }
+  | ({ readonly kind: "cacheWritten" | "cacheHit" } & CacheAccess)
+  | { readonly kind: "cacheMiss" }
+  | { readonly kind: "violation"; readonly text: string }
+  | ({ readonly kind: "error" } & SoakError)
+  | ({ readonly kind: "disturbance" } & Disturbance);

@@ -1,6 +1,7 @@
 /** Runs three replicas in containers of 512 MiB under steady load, kills them, and samples their memory, disk use and latency. */
 import { randomBytes } from "node:crypto";
-import { readdirSync, rmSync, statSync } from "node:fs";
+import { readdirSync, statSync } from "node:fs";
+import { rm } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine } from "d-engine";
@@ -8,10 +9,13 @@ import { freePorts } from "../../../src/host/node-free-ports.ts";
 import { until } from "../../../src/host/test/until.ts";
 import { MemoryCgroup } from "../../support/memory-cgroup.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../../support/memory-s3.ts";
+import { findPeer } from "../../support/postgres.ts";
 import { NodeProcess, type Leadership } from "../../support/process-cluster.ts";
 import { temporaryDirectory } from "../../support/temporary-directory.ts";
-import { CALL_KINDS, COMPLETIONS_KEY, type CallKind, type SoakCommand, type SoakEvent } from "./replica-load.ts";
+import { CALL_KINDS, COMPLETIONS_KEY, now, type CallKind, type SoakCommand, type SoakEvent } from "./replica-load.ts";
 import { quantile, SoakHistory, type Sample } from "./soak-checks.ts";
+import { checkIncidents, countErrors, IncidentLog, type Disturbance, type Incident } from "./soak-incidents.ts";
+import { probeEventLoop, probeMachine } from "./stall-probes.ts";
 
 const CONTAINER_MIB = 512;
 /** About what an orchestrator takes to start a replacement. */
@@ -19,13 +23,22 @@ const DOWNTIME_MS = 5_000;
 const POLL_MS = 500;
 const WAIT_MS_MAX = 120_000;
 const FAILURES_MAX = 20;
+const INCIDENTS_MAX = 100;
+/** A shorter soak may not fill the cache. */
+const EVICTION_MS_MIN = 180_000;
+const KEYV_LIBRARIES = findPeer("KEYV_LIBRARIES", "keyv");
+
+/** Returns why the soak cannot run here, or false. */
+export const soakUnavailableReason = (): string | false =>
+  KEYV_LIBRARIES === undefined ? "run scripts/install-peers.sh keyv" : MemoryCgroup.unavailableReason();
 
 export interface SoakOptions {
   readonly sampleCount: number;
   readonly sampleMs: number;
   readonly killEveryMs: number;
   onSample?(sample: Sample): void;
-  onLog?(replica: string, text: string): void;
+  /** Receives every error, stall, kill and log record, with its time. */
+  onLog?(line: string): void;
 }
 
 export interface SoakResult {
@@ -33,6 +46,8 @@ export interface SoakResult {
   readonly counts: Readonly<Record<string, number>>;
   readonly faults: Readonly<Record<string, number>>;
   readonly failures: readonly string[];
+  /** The errors and their causes, the unexcused ones first. */
+  readonly incidents: readonly Incident[];
 }
 
 interface Replica {
@@ -62,13 +77,17 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
   const backup = { url: s3.url, encryptionKey: randomBytes(16).toString("hex") };
   const joinKey = randomBytes(16).toString("hex");
   const history = new SoakHistory();
+  const incidentLog = new IncidentLog(now());
+  const { onLog = () => {} } = options;
+  const disturb = (source: string, disturbance: Disturbance): void => onLog(incidentLog.addDisturbance(source, disturbance));
   const faults: Record<string, number> = {};
   const latencies = new Map<CallKind, number[]>(CALL_KINDS.map((call) => [call, []]));
   const onNotification = (name: string, notification: unknown): void => {
     const event = notification as SoakEvent;
     if (event.kind === "latency") latencies.get(event.call)!.push(event.ms);
     if (event.kind === "message") latencies.get("broadcast")!.push(event.atMs - event.sentAtMs);
-    if (event.kind === "logged" || event.kind === "rejected") options.onLog?.(name, event.text);
+    if (event.kind === "error") onLog(incidentLog.addError(name, event));
+    if (event.kind === "disturbance") disturb(name, event);
     history.record(name, event);
   };
   const replicas = (await freePorts(3)).map((port, at): Replica => {
@@ -79,7 +98,7 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
     const process = new NodeProcess<SoakCommand>(name, {
       program,
       args,
-      env: S3_ENVIRONMENT,
+      env: { ...S3_ENVIRONMENT, KEYV_LIBRARIES: KEYV_LIBRARIES! },
       launcher: group.launcher,
       onNotification,
     });
@@ -105,13 +124,15 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
     }, WAIT_MS_MAX);
     await sleep(2 * POLL_MS);
     victim.isExpectedUp = false;
+    const fromMs = now();
     await victim.process.kill();
     kills++;
     const fault = `kill -9 of ${isLeader ? "the leader" : "a follower"}${isWiped ? ", which loses its disk" : ""}`;
     faults[fault] = (faults[fault] ?? 0) + 1;
-    if (isWiped) rmSync(victim.dataDir, { recursive: true });
+    if (isWiped) await rm(victim.dataDir, { recursive: true });
     await sleep(DOWNTIME_MS);
     await start(victim);
+    disturb(victim.process.name, { cause: "a killed replica", text: fault, fromMs, toMs: now() });
   };
   const sample = async (endsAt: number, minute: number): Promise<Sample> => {
     const [memory, disk] = [replicas.map(() => 0), replicas.map(() => 0)];
@@ -129,6 +150,9 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
   };
 
   const stop = new AbortController();
+  const machineProbe = probeMachine(path.join(root, "probe"), (disturbance) => disturb("probe", disturbance));
+  // This thread serves the bucket.
+  const bucketProbe = probeEventLoop("the bucket stalled", (disturbance) => disturb("probe", disturbance));
   try {
     const loadStartedAt = performance.now();
     await Promise.all(replicas.map(start));
@@ -153,8 +177,12 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
     const elapsedMs = performance.now() - loadStartedAt;
     await until(() => survivor.request<boolean>({ kind: "isDrained" }), WAIT_MS_MAX);
     const completions = { "the cluster": await survivor.request<number>({ kind: "readCompletions" }), "the backup": 0 };
+    const evictions = await survivor.request<number>({ kind: "readEvictions" });
+    const failedJobs = await survivor.request<number>({ kind: "countFailedBullmqJobs" });
     // The backup promises to be at most five seconds behind, without the help of close().
     await sleep(5_000);
+    // An error from here on is due to this kill.
+    const incidents = incidentLog.classify().toSorted((a, b) => Number(a.isExcused) - Number(b.isExcused));
     await Promise.all(processes.map((process) => process.kill()));
     const credentials = {
       accessKeyId: S3_ENVIRONMENT["AWS_ACCESS_KEY_ID"]!,
@@ -164,9 +192,23 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
     await Engine.restore({ from: { ...backup, credentials: () => credentials }, dataDir });
     await using restored = await Engine.open({ dataDir });
     completions["the backup"] = Number((await restored.get(COMPLETIONS_KEY))?.text());
-    return { samples, counts: history.counts, faults, failures: history.check(elapsedMs, completions).slice(0, FAILURES_MAX) };
+    const counts: Record<string, number> = { ...history.counts, "cache evictions": evictions };
+    for (const incident of incidents) {
+      const name = `errors (${incident.cause})`;
+      counts[name] = (counts[name] ?? 0) + countErrors(incident);
+    }
+    const isCacheExercised = counts["cache hits"]! > 0 && (evictions > 0 || elapsedMs < EVICTION_MS_MIN);
+    const failures = [
+      ...history.check(elapsedMs, completions),
+      ...(failedJobs === 0 ? [] : [`${failedJobs} BullMQ jobs have failed for good`]),
+      ...(isCacheExercised ? [] : ["the cache had no hits or no evictions"]),
+      ...checkIncidents(incidents),
+    ];
+    return { samples, counts, faults, failures: failures.slice(0, FAILURES_MAX), incidents: incidents.slice(0, INCIDENTS_MAX) };
   } finally {
     stop.abort();
+    clearInterval(bucketProbe);
+    await machineProbe.close();
     await Promise.all(processes.map((process) => process.kill()));
     for (const { group } of replicas) group.remove();
     s3.close();

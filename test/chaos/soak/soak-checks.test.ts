@@ -37,6 +37,29 @@ test("the soak accepts a correct history, and rejects each doctored one", () => 
   assert.match(check([...CORRECT, { kind: "gap" }, message(3)]), /message 3 of p after 3/);
 });
 
+test("the soak rejects a BullMQ job that is lost, is completed twice, or runs after its completion", () => {
+  const job = (kind: `bullmq${"Added" | "Ran" | "Completed"}`, atMs: number): SoakEvent => ({ kind, id: "b", atMs });
+  const running = [...CORRECT, job("bullmqAdded", 0), job("bullmqRan", 1)];
+  assert.equal(check([...running, job("bullmqRan", 2), job("bullmqCompleted", 3)]), "");
+  assert.match(check(running), /b was acknowledged, but never completed/);
+  assert.match(check([...running, job("bullmqCompleted", 2), job("bullmqCompleted", 3)]), /completed twice/);
+  assert.match(check([...running, job("bullmqCompleted", 2), job("bullmqRan", 3)]), /ran after its completion/);
+  assert.match(check([...running, job("bullmqRan", 3), job("bullmqCompleted", 2)]), /ran after its completion/);
+});
+
+test("the soak rejects a cached value that was replaced before its read began", () => {
+  const access = (kind: "cacheWritten" | "cacheHit", writeId: string, fromMs: number, key = "k"): SoakEvent => {
+    return { kind, key, writeId, fromMs, toMs: fromMs + 2 };
+  };
+  const written = [...CORRECT, access("cacheWritten", "old", 0), access("cacheWritten", "other", 3, "other key")];
+  const replaced = [...written, access("cacheWritten", "new", 5)];
+  assert.match(check([...replaced, access("cacheHit", "old", 8)]), /write old of k after write new/);
+  assert.equal(check([...replaced, access("cacheHit", "old", 6), access("cacheHit", "new", 8)]), "");
+  assert.equal(check([...replaced, access("cacheHit", "unacknowledged", 8)]), "");
+  assert.equal(check([...written, access("cacheWritten", "concurrent", 1), access("cacheHit", "old", 8)]), "");
+  assert.match(check([...CORRECT, { kind: "violation", text: "a wrong digest" }]), /r: a wrong digest/);
+});
+
 test("the soak accepts figures that level off after an hour, but not ones that keep growing", () => {
   const series = (growsUntil: number): Sample[] =>
     Array.from({ length: 120 }, (_, minute) => {

@@ -1,12 +1,22 @@
 /** The soak's checkers. Each returns a description of every violation. */
-import { CALL_KINDS, CONTENDED_LIMIT, isCounted, type CallKind, type Hold, type SoakEvent } from "./replica-load.ts";
+import { BullmqHistory, checkCacheReads } from "./library-checks.ts";
+import {
+  CALL_KINDS,
+  CONTENDED_LIMIT,
+  isCounted,
+  type CacheAccess,
+  type CallKind,
+  type Hold,
+  type SoakEvent,
+} from "./replica-load.ts";
 
 /** One interval of the soak. The figures of replicas are their peaks, in MiB. */
 export interface Sample {
   readonly minute: number;
   readonly memory: readonly number[];
   readonly disk: readonly number[];
-  readonly p99Ms: Readonly<Record<CallKind, number>>;
+  /** The runs of earlier releases lack some kinds. */
+  readonly p99Ms: Readonly<Partial<Record<CallKind, number>>>;
   readonly kills: number;
 }
 
@@ -15,6 +25,9 @@ export interface Sample {
  * Disk use is a sawtooth, and latency depends on what else the machine does.
  */
 const GROWTH_MAX = { memory: 1.05, disk: 1.15, latency: 1.5 } as const;
+
+export const callKindsOf = (samples: readonly Sample[]): readonly CallKind[] =>
+  CALL_KINDS.filter((call) => samples.every(({ p99Ms }) => call in p99Ms));
 
 export const quantile = (values: readonly number[], fraction: number): number =>
   values.toSorted((a, b) => a - b)[Math.floor(fraction * (values.length - 1))] ?? 0;
@@ -37,7 +50,9 @@ export function measureGrowth(samples: readonly Sample[]): readonly { name: stri
     growth("median memory of replica 1", GROWTH_MAX.memory, 0.5, ({ memory }) => memory[0]!),
     growth("peak memory", GROWTH_MAX.disk, 1, ({ memory }) => Math.max(...memory)),
     growth("peak disk use", GROWTH_MAX.disk, 1, ({ disk }) => Math.max(...disk)),
-    ...CALL_KINDS.map((call) => growth(`median p99 of a ${call}`, GROWTH_MAX.latency, 0.5, ({ p99Ms }) => p99Ms[call])),
+    ...callKindsOf(samples).map((call) =>
+      growth(`median p99 of a ${call}`, GROWTH_MAX.latency, 0.5, ({ p99Ms }) => p99Ms[call]!),
+    ),
   ];
 }
 
@@ -54,7 +69,10 @@ export class SoakHistory {
   readonly #holds: Hold[] = [];
   /** For each subscriber, the last serial of each publisher, and whether a gap has been reported since. */
   readonly #positions = new Map<string, Map<string, { serial: number; hadGap: boolean }>>();
-  readonly #misdeliveries: string[] = [];
+  readonly #bullmq = new BullmqHistory();
+  readonly #cacheWrites: CacheAccess[] = [];
+  readonly #cacheHits: CacheAccess[] = [];
+  readonly #violations: string[] = [];
 
   count(name: string): void {
     this.counts[name] = (this.counts[name] ?? 0) + 1;
@@ -63,6 +81,7 @@ export class SoakHistory {
   /** Call before a replica starts, because its subscription is new. */
   onStart(replica: string): void {
     this.#positions.set(replica, new Map());
+    this.#bullmq.onKilled(replica);
   }
 
   record(replica: string, event: SoakEvent): void {
@@ -88,13 +107,29 @@ export class SoakHistory {
         const { publisher, serial } = event;
         const last = positions.get(publisher);
         if (last !== undefined && (last.hadGap ? serial <= last.serial : serial !== last.serial + 1))
-          this.#misdeliveries.push(`${replica} received message ${serial} of ${publisher} after ${last.serial}`);
+          this.#violations.push(`${replica} received message ${serial} of ${publisher} after ${last.serial}`);
         positions.set(publisher, { serial, hadGap: false });
         return this.count("messages delivered");
       }
-      case "rejected":
-        return this.count(`rejected (${event.text})`);
-      case "logged":
+      case "bullmqAdded":
+        this.#bullmq.onAdded(event.id);
+        return this.count("BullMQ jobs");
+      case "bullmqRan":
+        return this.#bullmq.onRan(replica, event.id, event.atMs);
+      case "bullmqCompleted":
+        return this.#bullmq.onCompleted(event.id, event.atMs);
+      case "cacheWritten":
+        this.#cacheWrites.push(event);
+        return this.count("cache writes");
+      case "cacheHit":
+        this.#cacheHits.push(event);
+        return this.count("cache hits");
+      case "cacheMiss":
+        return this.count("cache misses");
+      case "violation":
+        return void this.#violations.push(`${replica}: ${event.text}`);
+      case "error":
+      case "disturbance":
         return;
     }
   }
@@ -112,7 +147,9 @@ export class SoakHistory {
       ),
       ...checkHolds(this.#holds),
       ...(isLimited ? [] : [`the limiter allowed ${allowed} hits in ${windows.toFixed(1)} windows`]),
-      ...this.#misdeliveries,
+      ...this.#bullmq.check(),
+      ...checkCacheReads(this.#cacheWrites, this.#cacheHits),
+      ...this.#violations,
     ];
   }
 }
