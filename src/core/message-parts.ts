@@ -4,6 +4,8 @@
 const PART_BYTES = 64 << 10;
 /** Charged for the objects around each part, and for its header. */
 const PART_OVERHEAD_BYTES = 1_024;
+/** Number of evicted messages whose IDs are remembered. Beyond it, only the reason for a rejection is less precise. */
+const EVICTED_IDS_MAX = 256;
 
 export interface MessagePart {
   /** Identifies the message among those that are incomplete. */
@@ -35,6 +37,8 @@ export class MessageAssembler {
   readonly #maxMessageBytes: number;
   /** In the order of their first parts. */
   readonly #messages = new Map<string, IncompleteMessage>();
+  /** Oldest first. */
+  readonly #evictedIds = new Set<string>();
   #bytes = 0;
 
   /** `maxBytes` limits all incomplete messages together. */
@@ -53,6 +57,7 @@ export class MessageAssembler {
    */
   add({ id, index, count, bytes }: MessagePart): Uint8Array[] | "incomplete" | "missing" | "tooLarge" | "full" {
     if (index === 0) {
+      this.#evictedIds.delete(id);
       this.#drop(id);
       this.#messages.set(id, { parts: [], count, bytes: 0, isIdle: false });
     }
@@ -71,8 +76,13 @@ export class MessageAssembler {
       return isTooLarge ? "tooLarge" : message.parts;
     }
     if (this.#bytes <= this.#maxBytes) return "incomplete";
-    while (this.#bytes > this.#maxBytes) this.#drop(this.#messages.keys().next().value!);
+    while (this.#bytes > this.#maxBytes) this.#evict(this.#messages.keys().next().value!);
     return "full";
+  }
+
+  /** Returns whether the message was dropped for lack of space. */
+  wasEvicted(id: string): boolean {
+    return this.#evictedIds.has(id);
   }
 
   /** Drops the messages that have not grown since the last call. */
@@ -85,7 +95,13 @@ export class MessageAssembler {
 
   clear(): void {
     this.#messages.clear();
+    this.#evictedIds.clear();
     this.#bytes = 0;
+  }
+
+  #evict(id: string): void {
+    this.#drop(id);
+    if (this.#evictedIds.add(id).size > EVICTED_IDS_MAX) this.#evictedIds.delete(this.#evictedIds.values().next().value!);
   }
 
   #drop(id: string): void {

@@ -131,6 +131,11 @@ export class ChannelHub implements FeatureService {
     const parts = this.#assembler.add(part);
     // The publisher of a message that has been dropped finds out with its next part.
     if (parts === "incomplete" || parts === "full") return this.#context.post({ kind: "publish", call, subscribers: 0 });
+    if (parts === "missing" && this.#assembler.wasEvicted(part.id)) {
+      const message =
+        "too many large messages are arriving at this member, so this one was not published; publish it again later";
+      return this.#fail(call, overLimitError(message, "incompleteBytes", CHANNEL_INCOMPLETE_BYTES_MAX, RETRY_AFTER_RESOURCE_MS));
+    }
     if (parts === "missing") {
       const message = "this member has missed or dropped a part of the message, so nothing was published; publish it again";
       return this.#fail(call, new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" }));

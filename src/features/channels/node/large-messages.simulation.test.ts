@@ -96,7 +96,7 @@ test("messages that never complete hold up no other, because the oldest is dropp
   // The oldest is also the one that has grown last.
   assert.deepEqual(await sendParts(cluster, "n1", [a![0]!, ...b!.slice(0, -1), ...c!.slice(0, -1), ...a!.slice(1, -1)]), []);
   await cluster.engine("n1").channel("pages", { codec }).publish(largest);
-  assert.deepEqual(await sendParts(cluster, "n1", a!.slice(-1)), ["UNAVAILABLE"]);
+  assert.deepEqual(await sendParts(cluster, "n1", a!.slice(-2)), ["OVERLOADED"]);
   assert.deepEqual(await sendParts(cluster, "n1", [b!.at(-1)!, c!.at(-1)!]), []);
 });
 
