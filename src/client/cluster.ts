@@ -139,6 +139,8 @@ export interface Status {
   /** Logical size of keys, values and history, as limited by `limits.maxDataBytes`. */
   readonly dataBytes: number;
   readonly maxDataBytes: number;
+  /** Logical size of all caches, which `dataBytes` does not include. */
+  readonly cacheBytes: number;
   /** Size of this node's files: WAL, record store and snapshots. 0 if it has no files. */
   readonly diskBytes: number;
   /** False if a power failure can lose acknowledged writes, as with `unsafeNoFsync` or "memory:". */

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Client } from "../client/client.ts";
+import { KEY_INDEX_BYTES } from "../core/kv/state/mvcc-store.ts";
 import { diagnose } from "../doctor/diagnose.ts";
 import { EngineError } from "../errors.ts";
 import { FaultyCluster } from "../testing/test/faulty-cluster.ts";
@@ -107,6 +108,14 @@ test("jobs take no other kind's minimum once the indexes of small keys have fill
     await floodQueuesThenLogIn(engine, engine);
   };
   await Promise.all([run(), cluster.scheduler.advance(60_000)]);
+});
+
+test("with an explicit quota, the metrics show what the indexes of keys take from the pool", async (context) => {
+  const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB } } })).engine("n1");
+  await engine.queue("first").add(1);
+  assert.match(await engine.metrics(), /^d_engine_pool_index_bytes 0$/m);
+  await Promise.all(Array.from({ length: 4_000 }, (_, at) => engine.put(String(at), "")));
+  assert.match(await engine.metrics(), new RegExp(`^d_engine_pool_index_bytes ${4_000 * KEY_INDEX_BYTES - MIB / 4}$`, "m"));
 });
 
 test("a user's flood of many queues takes no other kind's minimum, and with a limit leaves space for jobs", async (context) => {

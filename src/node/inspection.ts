@@ -39,6 +39,8 @@ export function inspect(
     keys: state.keys,
     dataBytes: state.usedBytes,
     maxDataBytes: options.maxDataBytes,
+    cacheBytes: state.kv?.data.evictable.bytes,
+    poolIndexBytes: state.kv?.data.budget.poolIndexBytes,
     diskBytes: storage.diskBytes,
     isFull: quota.rejection !== undefined,
     leaderChanges: status.leaderChanges,

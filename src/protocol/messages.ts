@@ -361,6 +361,9 @@ export interface NodeInspection {
   /** Logical bytes including history, which is what the quota counts. */
   readonly dataBytes: number;
   readonly maxDataBytes: number;
+  /** The size of all caches, and SpaceBudget.poolIndexBytes. Neither etcd nor 1.0.0-rc.2 reports them. */
+  readonly cacheBytes?: number | undefined;
+  readonly poolIndexBytes?: number | undefined;
   /** Total size of the log and state files. */
   readonly diskBytes: number;
   readonly isFull: boolean;

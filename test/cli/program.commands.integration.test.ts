@@ -63,9 +63,10 @@ test("status reports a cluster as new and empty until the first write", async ()
   await expectOutput(["status"], /^cluster +[0-9a-f]{16}\n/);
 });
 
-test("status does not report a cluster that has only jobs or only sessions as new and empty", async (context) => {
+test("status does not report a cluster that has only jobs, sessions or cache entries as new and empty", async (context) => {
   const writes: readonly ((client: Client) => Promise<unknown>)[] = [
     (client) => client.queue("emails").add({}),
+    (client) => client.cache("pages").set("home", 1),
     (client) => {
       const store = createExpressSessionStore(client);
       return promisify(store.set.bind(store))("id", { cookie: new session.Cookie() } as session.SessionData);

@@ -59,8 +59,8 @@ export const status: CliCommand = remoteCommand("status")
       limits: limits.length === 0 ? undefined : limitsJson(limits),
     };
     const quota = response.dbSizeQuota > 0 ? ` of ${formatSize(response.dbSizeQuota)}` : "";
-    // The first write to a key has revision 2. Jobs, sessions and rate limits create no revisions, but count as data.
-    const isNew = revision === 1 && (details?.dataBytes ?? 0) === 0;
+    // The first write to a key has revision 2. Jobs, sessions, rate limits and caches create no revisions.
+    const isNew = revision === 1 && (details === undefined || details.dataBytes + details.cacheBytes === 0);
     const text = formatTable([
       ["cluster", `${response.header?.cluster_id ?? ""}${isNew ? ", new and empty" : ""}`],
       ["leader", leader === undefined ? "none" : `${leader.name} (${leader.ID}), term ${response.raftTerm}`],

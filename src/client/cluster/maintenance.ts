@@ -58,6 +58,7 @@ export class LocalMaintenance implements Maintenance {
       keys,
       dataBytes,
       maxDataBytes,
+      cacheBytes: inspection.cacheBytes ?? 0,
       diskBytes,
       durable,
       alarms: collectAlarms(this.#status.node, inspection),

@@ -118,6 +118,11 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
       "Size of the data in use in bytes. Equal to the total size, because there is no fragmentation.",
       node?.dataBytes,
     ),
+    gauge(
+      "d_engine_pool_index_bytes",
+      "The space that the indexes of keys take from jobs, sessions, rate limits and caches.",
+      node?.poolIndexBytes,
+    ),
     gauge("etcd_debugging_mvcc_keys_total", "The number of keys.", node?.keys),
     gauge("etcd_debugging_mvcc_compact_revision", "The oldest revision that has not been compacted.", node?.compactRevision),
     gauge(

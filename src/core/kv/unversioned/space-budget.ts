@@ -92,10 +92,14 @@ export class SpaceBudget {
     return this.#store.quotaBytes - this.#keys.liveBytes - this.#store.bytes;
   }
 
+  /** What the indexes of keys take from the pool. */
+  get poolIndexBytes(): number {
+    return this.hasFixedShares ? 0 : Math.max(0, this.#keys.indexBytes - this.share(FREE_INDEX_QUOTA_SHARE));
+  }
+
   /** How much the records may still grow before they reach the space that is left to keys. It can be negative. */
   get headroomBytes(): number {
-    const indexBytes = this.hasFixedShares ? 0 : Math.max(0, this.#keys.indexBytes - this.share(FREE_INDEX_QUOTA_SHARE));
-    return this.share(RECORDS_QUOTA_SHARE) - this.#keys.liveBytes - indexBytes - this.#store.bytes;
+    return this.share(RECORDS_QUOTA_SHARE) - this.#keys.liveBytes - this.poolIndexBytes - this.#store.bytes;
   }
 
   /** Returns this fraction of the quota, in bytes. */
