@@ -130,8 +130,9 @@ const createParts = (profile: SizeProfile): readonly Part[] => [
     name: "soak",
     title: "Soak",
     description: `Three replicas of an application run, each in a cgroup of 512 MiB, with default settings. They find each other through an S3 server in
-memory that takes 30 ms per request, and keep an encrypted backup there. Together they start about 100 calls of each kind per second:
-jobs, locks, rate-limit hits, broadcasts, BullMQ jobs, and reads and writes through Keyv, which overfill the cache. Every three minutes, replica 2 or 3 is killed and replaced after five seconds: as leader or follower, with or without its disk.
+memory that takes 30 ms per request, and keep an encrypted backup there. Together they start about 100 jobs, locks, rate-limit hits, broadcasts
+and Keyv reads of each kind per second, and 33 BullMQ jobs and Keyv writes, which overfill the cache.
+Every three minutes, replica 2 or 3 is killed and replaced after five seconds: as leader or follower, with or without its disk.
 Replica 1 is spared, because a restart would hide a leak.
 
 Every acknowledged job must run, and a kill can make it run again. Every tenth job increments a counter as it completes, and the total must be exact, also in
@@ -140,7 +141,8 @@ notified of a gap. BullMQ must complete each acknowledged job once, and the cach
 that memory, disk use and latency level off.
 
 After a kill, workers report the jobs that they take over. Any other error fails the soak, unless a probe outside the replicas shows that the machine, its
-disk or the bucket stalled for at least half of the call's wait. \`docs/evidence.json\` has a timeline of each incident.`,
+disk or the bucket stalled, or that other processes took the CPUs, for at least half of the call's wait.
+\`docs/evidence.json\` has a timeline of each incident.`,
     units: `runs of ${SOAK_MINUTES[profile]} minutes`,
     size: 1,
     shortSeconds: 760,

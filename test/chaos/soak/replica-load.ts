@@ -8,6 +8,8 @@ export const now = (): number => Number(process.hrtime.bigint()) / 1e6;
 export const CALL_INTERVAL_MS = 30;
 export const CALL_KINDS = ["job", "lock", "limit", "broadcast", "BullMQ job", "cache write", "cache read"] as const;
 export type CallKind = (typeof CALL_KINDS)[number];
+/** These start only at every so many intervals, which leaves two cores the capacity to replace a replica. */
+export const INTERVALS_PER_CALL: Readonly<Partial<Record<CallKind, number>>> = { "BullMQ job": 3, "cache write": 3 };
 
 /** One key of this limiter is hit far more often than it allows. */
 export const CONTENDED_LIMIT = { max: 20, windowMs: 10_000 } as const;

@@ -17,6 +17,7 @@ import {
   CALL_INTERVAL_MS,
   COMPLETIONS_KEY,
   CONTENDED_LIMIT,
+  INTERVALS_PER_CALL,
   isCounted,
   now,
   type CallKind,
@@ -42,8 +43,8 @@ const LOCK_NAMES = 1_000;
 /** All replicas overwrite these several times a second, which would expose a stale read. */
 const HOT_CACHE_KEYS = 5;
 /** These take about four times the capacity of the caches, which they fill within a minute or two. */
-const COLD_CACHE_KEYS = 10_000;
-const COLD_VALUE_BYTES_MAX = 16_384;
+const COLD_CACHE_KEYS = 4_000;
+const COLD_VALUE_BYTES_MAX = 40_000;
 const PLANNED_FAILURE = new Error("the first attempt fails");
 
 const report = (event: SoakEvent): void => tell(event);
@@ -211,8 +212,10 @@ let lastSerial = 0;
 const timer = setInterval(() => {
   lastSerial++;
   for (const [call, run] of Object.entries(calls) as [CallKind, (typeof calls)[CallKind]][]) {
+    const serial = lastSerial / (INTERVALS_PER_CALL[call] ?? 1);
+    if (!Number.isInteger(serial)) continue;
     const startedAt = now();
-    const running = run(lastSerial)
+    const running = run(serial)
       .catch((error: unknown) => {
         if (!EngineError.is(error)) throw error;
         reportError(call, error, startedAt);

@@ -15,7 +15,7 @@ import { temporaryDirectory } from "../../support/temporary-directory.ts";
 import { CALL_KINDS, COMPLETIONS_KEY, now, type CallKind, type SoakCommand, type SoakEvent } from "./replica-load.ts";
 import { quantile, SoakHistory, type Sample } from "./soak-checks.ts";
 import { checkIncidents, countErrors, IncidentLog, type Disturbance, type Incident } from "./soak-incidents.ts";
-import { probeEventLoop, probeMachine } from "./stall-probes.ts";
+import { probeCpus, probeEventLoop, probeMachine } from "./stall-probes.ts";
 
 const CONTAINER_MIB = 512;
 /** About what an orchestrator takes to start a replacement. */
@@ -150,9 +150,11 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
   };
 
   const stop = new AbortController();
-  const machineProbe = probeMachine(path.join(root, "probe"), (disturbance) => disturb("probe", disturbance));
+  const onProbed = (disturbance: Disturbance): void => disturb("probe", disturbance);
+  const machineProbe = probeMachine(path.join(root, "probe"), onProbed);
+  const cpuProbe = probeCpus(() => [process.pid, ...processes.map(({ pid }) => pid)], onProbed);
   // This thread serves the bucket.
-  const bucketProbe = probeEventLoop("the bucket stalled", (disturbance) => disturb("probe", disturbance));
+  const bucketProbe = probeEventLoop("the bucket stalled", onProbed);
   try {
     const loadStartedAt = performance.now();
     await Promise.all(replicas.map(start));
@@ -208,6 +210,7 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
   } finally {
     stop.abort();
     clearInterval(bucketProbe);
+    clearInterval(cpuProbe);
     await machineProbe.close();
     await Promise.all(processes.map((process) => process.kill()));
     for (const { group } of replicas) group.remove();

@@ -21,7 +21,7 @@ const disk = (from: number, to: number): Stall => ["the disk stalled", from, to]
 test("a stall of the machine excuses an error only if it covers half of the call's wait", () => {
   assert.equal(check(disk(9, 13)), "");
   assert.equal(check(disk(10, 11.5), disk(13, 14.5)), "");
-  assert.match(check(), /1 errors with no known cause \(replica 1, job: TIMEOUT\)/);
+  assert.match(check(), /1 errors with no known cause \(first: replica 1, job: TIMEOUT\)/);
   assert.match(check(disk(0, 12), disk(14.9, 30)), /no known cause/);
   assert.match(check(disk(10, 12), disk(10, 12), disk(11, 11.5)), /no known cause/);
 });

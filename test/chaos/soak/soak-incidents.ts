@@ -19,6 +19,7 @@ const CAUSES = [
   "the machine stalled",
   "the disk stalled",
   "the bucket stalled",
+  "other processes took the CPUs",
   "a slow log sync",
   "a GC pause",
   "a blocked event loop",
@@ -34,6 +35,7 @@ const EXCUSES: readonly string[] = [
   "the machine stalled",
   "the disk stalled",
   "the bucket stalled",
+  "other processes took the CPUs",
 ] satisfies Disturbance["cause"][];
 
 /** The code with which a worker reports that it has claimed a job of a dead one. Only this error is expected after a kill. */
@@ -160,7 +162,7 @@ export const countErrors = ({ errors }: Incident): number => Object.values(error
 export function* checkIncidents(incidents: readonly Incident[]): Generator<string> {
   for (const incident of incidents) {
     if (incident.isExcused) continue;
-    const kinds = Object.keys(incident.errors).join("; ");
-    yield `no stall of the machine explains ${countErrors(incident)} errors with ${incident.cause} (${kinds})`;
+    const [first] = Object.keys(incident.errors);
+    yield `no stall of the machine explains ${countErrors(incident)} errors with ${incident.cause} (first: ${first})`;
   }
 }
