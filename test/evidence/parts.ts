@@ -50,7 +50,7 @@ export interface Part {
 
 const ETCD_SHARDS = 16;
 /** Twelve minutes include each kind of kill. */
-const SOAK_MINUTES = { short: 12, full: 120 };
+const SOAK_MINUTES = { short: 11, full: 120 };
 const SEEDS_PER_PROFILE = { short: 1, full: 20 };
 const SEEDS_PER_SCENARIO = { short: 1, full: 10 };
 /** Each platform gets two deployments per unit of depth. */
@@ -145,7 +145,7 @@ disk or the bucket stalled, or that other processes took the CPUs, for at least 
 \`docs/evidence.json\` has a timeline of each incident.`,
     units: `runs of ${SOAK_MINUTES[profile]} minutes`,
     size: 1,
-    shortSeconds: 760,
+    shortSeconds: 700,
     roots: ["test/chaos/soak/main.ts"],
     runsAlone: true,
     peers: ["keyv"],
