@@ -120,6 +120,7 @@ export class Node {
         this.#components.reads.failAll(divergedError);
       },
       isReceivingSnapshot: () => this.#components.snapshots.isReceiving,
+      sendSnapshot: (to, raft, now) => this.#components.snapshots.send(to, raft, now),
       awaitsBackupBase: () => this.#components.backup.awaitsBase,
       isBackupLagging: () => this.#components.backup.lagsSnapshot,
       hasFullDisk: (peer) => this.#components.spaceAlarms.hasFullDisk(peer),

@@ -67,6 +67,7 @@ export interface MembershipOptions {
   onDiverged(): void;
   /** Returns whether a snapshot is arriving from the leader. */
   isReceivingSnapshot(): boolean;
+  readonly sendSnapshot: (to: MemberId, raft: Raft, now: number) => void;
   /** Returns whether the backup needs entries that a snapshot has replaced on another member. */
   isBackupLagging(): boolean;
   /** As in BackupFeed. */
@@ -148,7 +149,8 @@ export class Membership {
       repair: (raft) => this.#corruptionCheck.repair(raft),
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),
     });
-    this.#joinRequests = new JoinRequests(context, { lostDisks, liveness, ledger, awaitsBackupBase: options.awaitsBackupBase });
+    const { awaitsBackupBase, sendSnapshot } = options;
+    this.#joinRequests = new JoinRequests(context, { lostDisks, liveness, ledger, awaitsBackupBase, sendSnapshot });
     this.laggingLearners = new LaggingLearners(context);
     this.addresses = new ClientAddressAnnouncer(context);
     this.timeoutRecord = new ElectionTimeoutRecord(context, (identity) => this.#persist(identity));

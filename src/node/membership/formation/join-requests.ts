@@ -61,18 +61,23 @@ interface JoinRequestsOptions {
   readonly ledger: LedgerLink;
   /** Until a synchronous backup has its base, the only member is not open yet, and no other may accept writes. */
   readonly awaitsBackupBase: () => boolean;
+  readonly sendSnapshot: (to: MemberId, raft: Raft, now: number) => void;
 }
 
 export class JoinRequests implements PolledComponent {
   readonly #context: NodeContext;
   /** Nodes that the leader is to add to the configuration, each with a deadline. */
   readonly #requests = new Map<MemberId, JoinRequest & { readonly deadline: number }>();
+  /** Members that have just joined, and lack entries that the log no longer has, each with a deadline. */
+  readonly #needSnapshot = new Map<MemberId, number>();
   readonly #lostDisks: LostDisks;
   readonly #liveness: PeerLiveness;
   readonly #ledger: LedgerLink;
   readonly #awaitsBackupBase: () => boolean;
+  readonly #sendSnapshot: JoinRequestsOptions["sendSnapshot"];
 
-  constructor(context: NodeContext, { lostDisks, liveness, ledger, awaitsBackupBase }: JoinRequestsOptions) {
+  constructor(context: NodeContext, { lostDisks, liveness, ledger, awaitsBackupBase, sendSnapshot }: JoinRequestsOptions) {
+    this.#sendSnapshot = sendSnapshot;
     this.#context = context;
     this.#ledger = ledger;
     this.#awaitsBackupBase = awaitsBackupBase;
@@ -108,7 +113,7 @@ export class JoinRequests implements PolledComponent {
 
   #decide(request: JoinRequest, isTrusted: boolean): JoinResponse {
     const { record, state, clusterId } = request;
-    const { raft, identity, phase, environment, storage, transport, wake } = this.#context;
+    const { raft, identity, phase, environment, storage, wake } = this.#context;
     if (raft === undefined || phase !== "open") return { kind: "wait" };
     const { members } = raft.configuration;
     const existing = members.find(({ id, incarnation }) => id === record.id || incarnation === record.incarnation);
@@ -126,7 +131,7 @@ export class JoinRequests implements PolledComponent {
         return reject(`${existing.name} has already joined with a different data directory`);
       if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };
       // The new member's log starts at index 2.
-      if (raft.role === "leader" && storage.firstIndex > 2) transport?.preconnectSnapshot?.(existing.id);
+      if (raft.role === "leader" && storage.firstIndex > 2) this.#prepareSnapshot(existing.id);
       return {
         kind: "joined",
         clusterId: identity.clusterId,
@@ -192,11 +197,30 @@ export class JoinRequests implements PolledComponent {
     return raft.configuration.members.some(({ id, name }) => name === record.name && this.#liveness.isResponding(raft, id));
   }
 
+  #prepareSnapshot(id: MemberId): void {
+    const { transport, environment, wake } = this.#context;
+    transport?.preconnectSnapshot?.(id);
+    this.#needSnapshot.set(id, environment.clock.now() + JOIN_REQUEST_TTL_MS);
+    wake();
+  }
+
+  /** Raft would first probe the member's log, which takes a heartbeat interval and a round trip. */
+  #sendSnapshots(raft: Raft, now: number): void {
+    for (const [id, deadline] of this.#needSnapshot) {
+      const isEmpty = raft.role === "leader" && raft.progress().some((member) => member.id === id && member.matchIndex === 0);
+      // The member accepts a connection only once it has its log, so it is then ready for the snapshot.
+      const isConnected = this.#liveness.isConnected(id);
+      if (isEmpty && isConnected) this.#sendSnapshot(id, raft, now);
+      if (!isEmpty || isConnected || now > deadline) this.#needSnapshot.delete(id);
+    }
+  }
+
   isIdle(): boolean {
-    return this.#requests.size === 0;
+    return this.#requests.size === 0 && this.#needSnapshot.size === 0;
   }
 
   poll(raft: Raft, now: number): void {
+    this.#sendSnapshots(raft, now);
     for (const [id, request] of this.#requests) {
       const { record, deadline } = request;
       const { members } = raft.configuration;
