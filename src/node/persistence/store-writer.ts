@@ -33,7 +33,14 @@ import { NUMBER_KEY_BYTES, numberKey, writeNumberKey } from "../../storage/recor
 import { PAGE_TAG } from "../../storage/snapshot-stream.ts";
 import { PartWriter } from "../../storage/records/store-format.ts";
 import type { StateStore } from "../../storage/storage.ts";
-import { STORE_PAGE_BYTES, RECORD_TAG, countRecords, pinPosition, type StoreProgress, type StorePosition } from "./stored-state.ts";
+import {
+  STORE_PAGE_BYTES,
+  RECORD_TAG,
+  countRecords,
+  pinPosition,
+  type StoreProgress,
+  type StorePosition,
+} from "./stored-state.ts";
 import { SubRevisions } from "./sub-revisions.ts";
 import { RECORD_TABLES, writeUnversioned } from "./unversioned-batch.ts";
 import type { CheckpointOptions } from "./snapshotter.ts";

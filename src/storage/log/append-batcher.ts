@@ -7,6 +7,7 @@
  * Memory ordering: one thread owns a buffer at a time. The request transfers it to the disk thread
  * (storage/thread/request-ring.ts), and the reply, a message, transfers it back.
  */
+import { copyToShared } from "../../host/node-shared-memory.ts";
 import { GROUP_HEADER_BYTES, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES } from "./log-format.ts";
 import { voteRecordBytes, writeVoteRecord } from "./log-state.ts";
 import type { LogWrite } from "../storage.ts";
@@ -106,7 +107,7 @@ export class AppendBatcher {
       if (record !== undefined) {
         view.setUint32(offset, record.byteLength, true);
         view.setUint32(offset + 4, RECORD_ENTRY, true);
-        buffer.set(record, offset + LOG_RECORD_HEADER_BYTES);
+        copyToShared(record, buffer, offset + LOG_RECORD_HEADER_BYTES);
       }
       offset += queued.bytes;
       if (queued.waiters !== undefined) waiters.push(...queued.waiters);

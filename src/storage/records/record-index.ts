@@ -297,6 +297,19 @@ export class RecordIndex {
     return previous;
   }
 
+  /** Visits all records. A key is valid only during the call. */
+  forEach(visit: (key: Uint8Array, entry: IndexEntry) => void): void {
+    const key = new Uint8Array(NUMBER_KEY_BYTES);
+    const view = new DataView(key.buffer);
+    for (const [tag, keys] of this.#numbers.entries())
+      for (const chunk of keys?.chunks ?? [])
+        for (let slot = 0; slot < chunk.count; slot++) {
+          writeNumberKey(view, 0, { tag, high: chunk.high(slot), low: chunk.low(slot) });
+          visit(key, chunk.entry(slot));
+        }
+    for (const entry of this.#others.values()) visit(entry.key, entry);
+  }
+
   /** Returns a point-in-time view of a range, unaffected by later changes until release() is called. */
   freeze(range: RecordRange): FrozenIndex {
     this.#epoch++;

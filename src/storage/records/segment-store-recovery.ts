@@ -23,6 +23,7 @@
 import { GROUP_HEADER_BYTES, SECTOR_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, rewriteRange, type SegmentReader } from "../log/segment.ts";
 import { corruptFileError, isNoSpace } from "../storage-errors.ts";
+import { takeIndexHint, type IndexedSegments } from "./index-hint.ts";
 import { PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex } from "./record-index.ts";
 import { SegmentStore } from "./segment-store.ts";
@@ -66,13 +67,12 @@ export function openSegmentStore(options: SegmentOptions): SegmentStore {
     }
     prepareActiveSegment(options, opened, window);
     const totalBytes = opened.reduce((sum, { reader }) => sum + reader.fileBytes, 0);
-    const scan = new SegmentScan();
+    const scan = new SegmentScan(takeIndexHint(options, opened));
     let scannedBytes = 0;
     for (const [i, segment] of opened.entries()) {
       // Cap the progress at the total. Group sizes are rounded up to a sector, but a file may end right after its last group.
-      scan.read(segment, opened[i + 1]?.head.previousBytes, (bytes) =>
-        options.onProgress?.(Math.min(scannedBytes + bytes, totalBytes), totalBytes),
-      );
+      const onProgress = (bytes: number): void => options.onProgress?.(Math.min(scannedBytes + bytes, totalBytes), totalBytes);
+      if (i === scan.segments.length) scan.read(segment, opened[i + 1]?.head.previousBytes, onProgress);
       scannedBytes += segment.reader.fileBytes;
     }
     if (scan.index.count !== scan.records) {
@@ -178,12 +178,20 @@ function readPartAt(reader: SegmentReader, offset: number, number?: number): (Pa
 }
 
 /** Builds the index and the segment list as the segments are read in order. */
-class SegmentScan {
-  readonly index = new RecordIndex();
-  readonly segments: StoreSegment[] = [];
-  groupNumber = 0;
+class SegmentScan implements IndexedSegments {
+  readonly index: RecordIndex;
+  readonly segments: StoreSegment[];
+  groupNumber: number;
   /** The record count according to the last complete batch. */
-  records = 0;
+  records: number;
+
+  /** Continues after the segments of a hint. */
+  constructor(hint: IndexedSegments = { index: new RecordIndex(), segments: [], groupNumber: 0 }) {
+    this.index = hint.index;
+    this.segments = hint.segments;
+    this.groupNumber = hint.groupNumber;
+    this.records = hint.index.count;
+  }
 
   /** `recordedBytes` is the valid length according to the next segment, if there is one. */
   read(source: OpenedStoreSegment, recordedBytes: number | undefined, onProgress: (bytes: number) => void): void {

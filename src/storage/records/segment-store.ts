@@ -18,6 +18,7 @@ import { LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-
 import { ReadWindow, type SegmentReader } from "../log/segment.ts";
 import type { StoreRange } from "../storage.ts";
 import { corruptFileError } from "../storage-errors.ts";
+import { writeIndexHint, type IndexedSegments } from "./index-hint.ts";
 import { countLive, PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, RecordIndex, type FrozenIndex } from "./record-index.ts";
 import { BATCH_PART_BYTES_MAX } from "../limits.ts";
@@ -98,10 +99,7 @@ export class SegmentStore {
   readonly #windows = new Map<StoreSegment, { from: number; buffer: Uint8Array; bytes: Uint8Array; lastEnd: number }>();
 
   /** `initial` comes from recovery or create(). The last segment is synced and open for writing. */
-  constructor(
-    options: SegmentOptions,
-    initial: { readonly index: RecordIndex; readonly segments: StoreSegment[]; readonly groupNumber: number },
-  ) {
+  constructor(options: SegmentOptions, initial: IndexedSegments) {
     this.#options = options;
     this.#index = initial.index;
     this.#segments = initial.segments;
@@ -251,7 +249,7 @@ export class SegmentStore {
     return true;
   }
 
-  /** Syncs, and records the sync in the file so that the next open has nothing to copy. */
+  /** Syncs, and records the sync in the file so that the next open has nothing to copy or scan. */
   close(): void {
     const current = this.#activeSegment;
     try {
@@ -262,8 +260,8 @@ export class SegmentStore {
         this.sync();
         const marker = new Uint8Array(PART_HEADER_BYTES);
         this.#append(marker, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: current.usedBytes });
-        current.usedBytes += roundUpToSector(marker.byteLength);
       } else this.sync();
+      writeIndexHint(this.#options, { index: this.#index, segments: this.#segments, groupNumber: this.#groupNumber });
     } finally {
       this.closeUnclean();
     }

@@ -9,6 +9,7 @@
  *   delete   u8 length of the key | key
  */
 import { zlibCrc32 } from "../../host/node-builtins.ts";
+import { copyToShared } from "../../host/node-shared-memory.ts";
 import { crc32Between } from "../../core/checksum.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, writeRecordHeader } from "../log/log-format.ts";
 import type { RecordBatch } from "./record-store.ts";
@@ -25,6 +26,7 @@ export const RECORD_STORE_HEAD = 32;
 export const RECORD_PART = 33;
 export const RECORD_PUT = 34;
 export const RECORD_DELETE = 35;
+export const RECORD_HINT_HEAD = 36;
 
 export const PART_LAST = 1;
 /** Flags a part whose records were moved from an older segment. They do not change the store's contents. */
@@ -147,8 +149,7 @@ export class PartWriter {
   put(key: Uint8Array, value: Uint8Array): void {
     const offset = this.beginPut(key.length, value.length);
     this.#bytes.set(key, offset);
-    // Unless both sides are aligned, set() copies into shared memory byte by byte.
-    Buffer.prototype.copy.call(value, this.#bytes, offset + key.length);
+    copyToShared(value, this.#bytes, offset + key.length);
   }
 
   /**

@@ -1,0 +1,10 @@
+/** Copies bytes into a SharedArrayBuffer at the speed of memcpy(). */
+
+/** Below this length, the call to fill() costs more than it saves. */
+const FILL_BYTES_MIN = 256;
+
+/** Like `to.set(from, offset)`, which copies byte by byte unless both sides are aligned, as Buffer's copy() does too. */
+export function copyToShared(from: Uint8Array, to: Uint8Array, offset: number): void {
+  if (from.length < FILL_BYTES_MIN) to.set(from, offset);
+  else Buffer.from(to.buffer, to.byteOffset + offset, from.length).fill(from);
+}
