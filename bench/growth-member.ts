@@ -1,8 +1,8 @@
 /** A replica for growth.ts. Its arguments are the engine's options as JSON, and the directory of the build to run. */
 import { pathToFileURL } from "node:url";
-import { promisify } from "node:util";
 import type * as library from "d-engine";
 import type * as sessions from "d-engine/express-session";
+import type { SessionData } from "express-session";
 import { serveCommands } from "../test/support/process-cluster.ts";
 import { createJob, createSession, createSessionId, DAY_MS, repeatInBatches } from "./growth-data.ts";
 
@@ -37,9 +37,13 @@ const engine: library.Engine = await serveCommands<library.Engine, GrowthCommand
     switch (command.kind) {
       case "write": {
         const store = createExpressSessionStore(engine);
-        const save = promisify(store.set.bind(store));
+        const save = (id: string, session: SessionData) =>
+          new Promise<void>((resolve, reject) => store.set(id, session, (error) => (error ? reject(error as Error) : resolve())));
         return await repeatInBatches(command.count, () =>
-          Promise.all([save(createSessionId(), createSession() as never), queue.add(createJob(), { delayMs: DAY_MS })]),
+          Promise.all([
+            save(createSessionId(), createSession() as unknown as SessionData),
+            queue.add(createJob(), { delayMs: DAY_MS }),
+          ]),
         );
       }
       case "startProbe": {

@@ -202,7 +202,8 @@ export async function compareDistantJoin(context: BenchContext): Promise<void> {
     const request = encodeProto("etcdserverpb.MemberAddRequest", { peerURLs: [member.peerUrl], isLearner: true });
     const added = decodeProto("etcdserverpb.MemberAddResponse", await leader.unary(MEMBER_ADD, request, options));
     const startedAt = performance.now();
-    await cluster.launch(member, "existing").waitForOutput(/"applied snapshot"|ready to serve client requests/);
+    // Both are timed until the snapshot is their state. Becoming ready takes either of them at least one more round trip.
+    await cluster.launch(member, "existing").waitForOutput(/"(?:applied|installed) snapshot"/);
     const durationMs = performance.now() - startedAt;
     await cluster.kill(cluster.members.pop()!);
     await leader.unary(MEMBER_REMOVE, encodeProto("etcdserverpb.MemberRemoveRequest", { ID: added.member!.ID }), options);
