@@ -19,6 +19,8 @@ const BBOLT_FILE_BYTES_MAX = 2 ** 35;
 
 export interface RandomAccessFile {
   readonly size: number;
+  /** Set if it is an open file, which another thread can read too. */
+  readonly descriptor?: number;
   /** Returns exactly these bytes, which are valid until the next call. */
   read(offset: number, length: number): Uint8Array;
 }

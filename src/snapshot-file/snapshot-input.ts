@@ -48,7 +48,7 @@ export async function loadSnapshotInput(from: SnapshotInput, options: SnapshotIn
 
 export class OpenFile implements RandomAccessFile {
   readonly size: number;
-  readonly #descriptor: number;
+  readonly descriptor: number;
   #buffer = new Uint8Array(0);
   /** The part of the file that the buffer holds. */
   #start = 0;
@@ -57,7 +57,7 @@ export class OpenFile implements RandomAccessFile {
   #usedBytes = 0;
 
   constructor(descriptor: number) {
-    this.#descriptor = descriptor;
+    this.descriptor = descriptor;
     this.size = fstatSync(descriptor).size;
   }
 
@@ -77,7 +77,7 @@ export class OpenFile implements RandomAccessFile {
     this.#start = start;
     this.#usedBytes = 0;
     for (this.#end = start; this.#end < end;) {
-      const count = readSync(this.#descriptor, this.#buffer, this.#end - start, end - this.#end, this.#end);
+      const count = readSync(this.descriptor, this.#buffer, this.#end - start, end - this.#end, this.#end);
       if (count === 0) throw corruptSnapshotError(this.#end, "more data", "end of file");
       this.#end += count;
     }

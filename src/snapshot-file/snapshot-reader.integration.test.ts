@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { Readable } from "node:stream";
+import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
 import { loadSnapshotInput } from "./snapshot-input.ts";
@@ -119,6 +121,21 @@ test("a sample of truncated, corrupted and forged snapshots is rejected", async 
   await checkTruncations(251);
   await checkBitFlips(127);
   await checkForgeries(120);
+});
+
+test("a file that is large enough to be hashed on another thread is verified all the same", async () => {
+  await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  for (let i = 0; i < 70; i++) await engine.put(`k/${i}`, new Uint8Array(1_000_000).fill(i));
+  const bytes = await buffer(engine.maintenance.snapshot());
+  const file = path.join(temporaryDirectory(), "large.db");
+  writeFileSync(file, bytes);
+  let threads = 0;
+  process.once("worker", () => threads++);
+  assert.equal((await loadSnapshot(file)).fileDigest, bytes.subarray(-32).toString("hex"));
+  assert.equal(threads, 1);
+  bytes[bytes.indexOf(new Uint8Array(100).fill(69))]! ^= 1;
+  writeFileSync(file, bytes);
+  await assert.rejects(loadSnapshot(file), { code: "CORRUPT", message: /SHA-256/ });
 });
 
 test("a raised compaction revision alone is not mistaken for a revision bump", async () => {

@@ -21,6 +21,7 @@ import { headerOf } from "../core/kv/unversioned/record-format.ts";
 import { AUTH_STORE_BYTES_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX } from "../core/limits.ts";
 import { EngineError, incompatibleError } from "../errors.ts";
 import { createHash } from "../host/node-builtins.ts";
+import { startFileDigest } from "../host/node-file-digest.ts";
 import type { Random } from "../host/random.ts";
 import { decodeJson } from "../host/text.ts";
 import { checkFeatureLevel, formatVersionError } from "../storage/storage-errors.ts";
@@ -54,6 +55,7 @@ export interface SnapshotFileOptions {
 }
 
 export interface LoadedSnapshotFile {
+  /** Its ordered indexes have not been built, because most readers do not need them. */
   readonly kv: KvMachine;
   /** `clusterId` is empty unless the extra bucket is trusted. */
   readonly description: SnapshotDescription;
@@ -99,6 +101,8 @@ class SnapshotLoader {
   #lastChange = 1;
   readonly #compaction = { scheduledCompactRev: 0, finishedCompactRev: 0 };
   #leaseCount = 0;
+  /** The entries of the key bucket, which are at least as many as the keys. */
+  #versionCount = 0;
   #hasEtcdRun = false;
   #storedDigest: string | undefined;
   #storedDescription: StoredDescription | undefined;
@@ -125,12 +129,18 @@ class SnapshotLoader {
   }
 
   async load(): Promise<LoadedSnapshotFile> {
+    const { skipHashCheck } = this.#options;
+    const { descriptor } = this.#file;
+    const background = skipHashCheck || descriptor === undefined ? undefined : startFileDigest(descriptor, this.#databaseBytes);
     try {
       await this.#indexFile();
-      const fileDigest = this.#options.skipHashCheck ? undefined : await this.#verifyFileDigest();
+      const fileDigest = skipHashCheck ? undefined : ((await background?.result) ?? (await this.#hashFile()));
+      if (fileDigest !== undefined) this.#verifyFileDigest(fileDigest);
       return { ...(await this.#build()), fileDigest, bytes: this.#file.size, warnings: this.#warnings };
     } catch (error) {
       throw error instanceof MalformedMessage ? this.#corrupt("a valid protobuf message", error.message) : error;
+    } finally {
+      await background?.close();
     }
   }
 
@@ -161,21 +171,24 @@ class SnapshotLoader {
     return true;
   }
 
-  async #verifyFileDigest(): Promise<string> {
+  async #hashFile(): Promise<string> {
     const hash = createHash("sha256");
     const end = this.#databaseBytes;
     for (let offset = 0; offset < end; offset += SNAPSHOT_READ_STEP_BYTES) {
       hash.update(this.#file.read(offset, Math.min(SNAPSHOT_READ_STEP_BYTES, end - offset)));
       await this.#options.pause();
     }
-    const digest = hash.digest();
-    if (!digest.equals(this.#file.read(end, format.FILE_DIGEST_BYTES)))
+    return hash.digest("hex");
+  }
+
+  #verifyFileDigest(digest: string): void {
+    const end = this.#databaseBytes;
+    if (!Buffer.from(digest, "hex").equals(this.#file.read(end, format.FILE_DIGEST_BYTES)))
       throw corruptSnapshotError(
         end,
         "a matching SHA-256 digest",
         "another; if a tool such as etcdutl hashkv has written to the file, skip the hash check",
       );
-    return digest.toString("hex");
   }
 
   async #indexFile(): Promise<void> {
@@ -244,6 +257,7 @@ class SnapshotLoader {
       // A revision bump is an entry without a value.
       if (leaf.valueEnd(index) === leaf.valueStart(index)) return false;
       this.#lastChange = this.#lastRevision;
+      this.#versionCount++;
       return true;
     }
     if (bucket === "lease" && ++this.#leaseCount > LEASES_MAX) throw this.#unsupported("too many leases", `up to ${LEASES_MAX}`);
@@ -359,6 +373,7 @@ class SnapshotLoader {
     scalars: object | undefined,
   ): Promise<KvMachine | undefined> {
     const table = createSeededTable(this.#options.random);
+    table.reserve(this.#versionCount);
     const restorer = new SnapshotRestorer({ table, isStored: true });
     const causes = new ByteWriter();
     if (isTrusted) await this.#loadExtraBucket(restorer, causes);
@@ -381,7 +396,6 @@ class SnapshotLoader {
     });
     if (!isComplete) return undefined;
     await this.#loadUnversioned(restorer);
-    while (!restorer.buildIndexes()) await this.#options.pause();
     const kv = restorer.finish({ index: description.index, term: 1 });
     return kv instanceof SnapshotFault ? undefined : kv;
   }

@@ -55,15 +55,15 @@ export class SnapshotStreamWriter {
 
   /**
    * Finishes the snapshot and makes it the starting point of recovery. See StateStore.activate() for
-   * `resetLog`.
+   * `resetLog`, and StoreHeader for `keys`.
    */
-  async commit(options: { readonly resetLog: boolean }): Promise<void> {
+  async commit({ resetLog, keys }: { readonly resetLog: boolean; readonly keys?: number }): Promise<void> {
     const store = await this.#store.settle();
     await store.write(this.#store.parts.take(), {
       last: true,
-      header: { meta: this.#meta, pageBytes: this.bytes, isSnapshot: true },
+      header: { meta: this.#meta, pageBytes: this.bytes, isSnapshot: true, keys },
     });
-    await store.activate(options);
+    await store.activate({ resetLog });
   }
 
   /** Removes what was written. A no-op after commit(). Never rejects. */

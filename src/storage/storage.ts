@@ -59,6 +59,8 @@ export interface StoreHeader {
   readonly isSnapshot: boolean;
   /** The approximate size of the records, for progress reports. 1.0.0-rc.2 does not write it. */
   readonly recordBytes?: number;
+  /** The number of keys, for sizing their index, if it is known. */
+  readonly keys?: number | undefined;
 }
 
 /** The number keys from `start` (inclusive) to `end` (exclusive). */

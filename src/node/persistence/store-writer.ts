@@ -288,7 +288,7 @@ export class StoreWriter {
         await this.#options.pause();
       }
       this.#throwIfStopped();
-      const header = { meta, pageBytes: preamble.length, isSnapshot: false, recordBytes: kv.storedBytes };
+      const header = { meta, pageBytes: preamble.length, isSnapshot: false, recordBytes: kv.storedBytes, keys: kv.table.keys };
       await store.write(this.#parts.take(), { last: true, header });
       batch.commit();
       this.stored?.pin.release();

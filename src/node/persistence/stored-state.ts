@@ -97,6 +97,7 @@ export async function loadStoredState(
   const { header } = store;
   assert(header !== undefined, "a store that the log references must have a header");
   const table = createSeededTable(random);
+  table.reserve(header.keys ?? 0);
   const loader = new StoreLoader(store, table, onProgress);
   await loader.loadPages();
   if (!header.isSnapshot) await loader.loadRecords();

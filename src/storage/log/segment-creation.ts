@@ -17,6 +17,8 @@ export interface SegmentOptions {
   /** Largest size at which the next write starts a new segment. */
   readonly segmentBytes: number;
   readonly random: Random;
+  /** Returns false while no append can wait behind a store's sync, because the directory has no log yet. */
+  hasLog?(): boolean;
   /** Reports how much recovery has read. */
   onProgress?(bytes: number, maxBytes: number): void;
   onDiscarded?(tail: DiscardedTail): void;

@@ -290,7 +290,7 @@ export class SegmentStore {
   }
 
   #syncIfDue(bytes: number): void {
-    if (bytes - this.#durableBytes >= STORE_UNSYNCED_BYTES_MAX) this.#syncTo(bytes);
+    if (bytes - this.#durableBytes >= STORE_UNSYNCED_BYTES_MAX && this.#options.hasLog?.() !== false) this.#syncTo(bytes);
   }
 
   #syncTo(bytes: number): void {

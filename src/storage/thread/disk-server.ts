@@ -92,6 +92,7 @@ export class DiskServer {
       random: options.random,
       now: options.now ?? ((): number => 0),
       stateBytes: () => this.#stores.liveBytes,
+      hasLog: () => this.#log !== undefined,
       onProgress: (bytes, maxBytes) => this.#reportProgress(bytes, maxBytes),
       onDiscarded: (tail) => this.#discarded.push(tail),
     };

@@ -61,7 +61,7 @@ export class SnapshotFault {
 const RECORD_BYTES_MAX: number = COMMAND_BYTES_MAX + KV_HEADER_BYTES + 1;
 
 /** Keys that one call of buildIndexes() visits, which takes about a millisecond. */
-const INDEX_SLICE_KEYS = 8_192;
+export const INDEX_SLICE_KEYS = 8_192;
 
 export interface SnapshotRestorerOptions {
   /** An empty table, which will belong to the restored state machine. */
@@ -149,8 +149,8 @@ export class SnapshotRestorer {
   }
 
   /**
-   * Does a short step of the work that follows the last record, and returns true when it is done. Otherwise finish() does all
-   * of it, which takes a third of a second per million keys that arrived in scattered order.
+   * Does a short step of the work that follows the last record, and returns true when it is done. Otherwise the first use
+   * of a table's key order does all of it, which takes a third of a second per million scattered keys.
    */
   buildIndexes(): boolean {
     if (this.#fault !== undefined) return true;
@@ -172,7 +172,6 @@ export class SnapshotRestorer {
     if (this.#fault === undefined && !data!.times.isConsistent(this.#revision, this.#clockMs)) this.#fail("malformed");
     if (this.#fault !== undefined) return this.#fault;
     this.#syncUsageCounters();
-    while (!this.buildIndexes());
     return new KvMachine({
       table: this.#table,
       state: { data: data!, revision: this.#revision },
@@ -378,15 +377,15 @@ export class SnapshotRestorer {
     if (!isValidKv(kv)) return "malformed";
     const data = this.#data!;
     const { table } = data;
-    const newest = table.find(kv.key);
-    if (!this.#acceptRevision(kv.modRevision, newest)) return "order";
-    const isLive = newest !== 0 && table.version(newest) > 0;
-    const version = isLive ? table.version(newest) + 1 : 1;
-    const createRevision = isLive ? table.createRevision(newest) : kv.modRevision;
-    if (kv.version !== version || kv.createRevision !== createRevision) return "malformed";
+    if (!this.#acceptRevision(kv.modRevision)) return "order";
+    // Checking the result saves a lookup. An invalid state is discarded anyway.
     data.put(kv.key, kv.value, kv.modRevision, kv.lease);
+    const ref = table.event(table.endEvent - 1);
+    const previous = table.previous(ref);
+    if (previous !== 0 && table.revision(previous) >= kv.modRevision) return "order";
+    if (kv.version !== table.version(ref) || kv.createRevision !== table.createRevision(ref)) return "malformed";
     this.#events++;
-    this.onRecord?.(format.TAG_PUT, table, table.event(table.endEvent - 1));
+    this.onRecord?.(format.TAG_PUT, table, ref);
     return undefined;
   }
 
@@ -425,7 +424,7 @@ export class SnapshotRestorer {
     const { table } = data;
     if (cause === undefined || key.length === 0 || key.length > KEY_BYTES_MAX) return "malformed";
     const newest = table.find(key);
-    if (!this.#acceptRevision(revision, newest)) return "order";
+    if (!this.#acceptRevision(revision) || (newest !== 0 && table.revision(newest) >= revision)) return "order";
     if (newest === 0 || table.version(newest) === 0) return "malformed";
     data.delete(newest, revision, cause);
     this.#events++;
@@ -433,16 +432,12 @@ export class SnapshotRestorer {
     return undefined;
   }
 
-  /**
-   * Returns whether the next event may have this revision. Revisions have no gaps, and a key has at
-   * most one event per revision.
-   */
-  #acceptRevision(revision: number, newest: number): boolean {
+  /** Returns whether the next event may have this revision, without a gap. A key may have only one event per revision. */
+  #acceptRevision(revision: number): boolean {
     if (this.#lacksPreamble() || revision > this.#revision || revision <= this.#compactRevision) return false;
     // The oldest readable revision has no events if etcd compacted them before an import.
     const skipsOldest = this.#events === 0 && this.#compactRevision > 0 && revision === this.#compactRevision + 2;
     if (!skipsOldest && revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
-    if (newest !== 0 && this.#table.revision(newest) >= revision) return false;
     this.#lastRevision = revision;
     return true;
   }

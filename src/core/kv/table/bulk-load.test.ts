@@ -80,3 +80,14 @@ test("a bulk load ends in short steps, or at once if the ordered index is needed
   assert.equal(counted.count({ start: new TextEncoder().encode("key/"), end: new TextEncoder().encode("key0") }), KEYS);
   assert.equal(counted.isBulkLoading, false);
 });
+
+test("a table that has reserved space finds all of its keys, even if they are more than expected", () => {
+  const keyOf = (number: number): Uint8Array => Uint8Array.of(number >> 8, number & 0xff);
+  for (const expected of [0, 4_000, 100_000]) {
+    const table = createEmptyTable();
+    table.reserve(expected);
+    const refs = Array.from({ length: 20_000 }, (_, number) => table.put(keyOf(number), EMPTY_BYTES, 2));
+    assert.ok(refs.every((ref, number) => table.find(keyOf(number)) === ref));
+    assert.equal(table.find(keyOf(refs.length)), 0);
+  }
+});

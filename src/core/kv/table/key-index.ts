@@ -80,6 +80,15 @@ export class KeyIndex {
     return this.#buffers.map((words, number) => ({ kind: "index", number, epoch: 0, buffer: words.buffer as SharedArrayBuffer }));
   }
 
+  /** Gives an unused index the segments for this many keys, which saves splitting them. */
+  reserve(keys: number): void {
+    assert(this.#localDepths.length === 1 && this.#usedSlots[0] === 0, "only an unused index is resized at once");
+    while (keys > SEGMENT_USED_MAX * 2 ** this.#globalDepth && this.#globalDepth < DIRECTORY_DEPTH_MAX) this.#doubleDirectory();
+    this.#localDepths[0] = this.#globalDepth;
+    for (let entry = 1; entry < 1 << this.#globalDepth; entry++)
+      Atomics.store(this.#control, CONTROL_DIRECTORY + entry, this.#allocateSegment(this.#globalDepth));
+  }
+
   /** Returns the key's reference, or 0 if the key is not in the index. */
   find(key: Uint8Array, hash: number): number {
     const segment = this.#segment(hash);

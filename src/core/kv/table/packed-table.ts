@@ -234,6 +234,11 @@ export class PackedTable implements Table {
     return ref;
   }
 
+  /** Prepares a new table for about this many keys. */
+  reserve(keys: number): void {
+    this.#index.reserve(keys);
+  }
+
   beginBulkLoad(): void {
     assert(this.#indexedKeys === 0, "a bulk load starts with an empty table");
     this.#bulkLoad = new BulkLoad(this.#slabs, this.#tree);

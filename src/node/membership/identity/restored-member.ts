@@ -9,6 +9,7 @@
  */
 import { SnapshotStreamWriter } from "../../../storage/snapshot-stream.ts";
 import { readBootstrapSnapshot } from "../../../core/kv/snapshots/snapshot-serializer.ts";
+import { INDEX_SLICE_KEYS } from "../../../core/kv/snapshots/snapshot-restorer.ts";
 import { isStartRevision, type StateOrigin } from "../../../core/kv/snapshots/bootstrap-state.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../../core/raft/message.ts";
@@ -88,11 +89,16 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
 const NO_MEMBERS = { incoming: [], outgoing: [], learners: [], learnersNext: [], members: [] };
 
 async function writeSnapshot({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {
-  const reader = readBootstrapSnapshot(backup.kv, bumpRevision, backup, zlibCrc32);
+  const { kv } = backup;
+  // The history is written in the order of its revisions, and everything else in key order.
+  const hasBase = bumpRevision > 0 || kv.compactRevision > 0;
+  for (const table of [hasBase ? kv.table : undefined, kv.unversioned.table])
+    while (table?.endBulkLoad(INDEX_SLICE_KEYS) === false) await pause();
+  const reader = readBootstrapSnapshot(kv, bumpRevision, backup, zlibCrc32);
   const writer = new SnapshotStreamWriter(storage, meta);
   try {
-    await writer.writeAll(reader, pause);
-    await writer.commit({ resetLog: true });
+    await writer.writeAll({ read: (maxBytes) => reader.readView(maxBytes, maxBytes) }, pause);
+    await writer.commit({ resetLog: true, keys: kv.table.keys });
   } finally {
     reader.cancel();
     await writer.abandon();
