@@ -109,6 +109,24 @@ export const SCENARIOS: Scenarios = {
     }
   },
 
+  "neither a first start nor a series of replacements is taken for a deployment": async (seed) => {
+    const deployment = await createDeployment(seed);
+    const [founder] = await startRelease(deployment, 1);
+    await startRelease(deployment, 2);
+    for (let round = 0; round < 3; round++) {
+      await deployment.scheduler.advance(15_000);
+      assert.deepEqual(
+        deployment.replicas.flatMap(({ logs }) => logs.filter((line) => line.startsWith("two releases overlap"))),
+        [],
+      );
+      await expectVoters(deployment, 3, 0);
+      if (round === 2) break;
+      await kill(deployment, [deployment.running.find((replica) => replica !== founder)!]);
+      await expectVoters(deployment, 2, 10_000);
+      await startRelease(deployment, 1);
+    }
+  },
+
   "the pair of two releases spans two zones": async (seed) => {
     const deployment = await createDeployment(seed);
     const zones = ["a", "b", "c"];

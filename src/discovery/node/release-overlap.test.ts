@@ -9,6 +9,7 @@ function find(nowSeconds: number, ...members: readonly (readonly [string, number
     release,
     startedAt: 1_000 * seconds,
     isNewcomer: id === id.toUpperCase(),
+    isEstablished: false,
   });
   const overlap = findOverlap(members.map(toMember), 1_000 * nowSeconds, 1_000);
   return overlap && `${overlap.older.join("")} ${overlap.newer.join("")}`;
@@ -32,4 +33,9 @@ test("without names, a newcomer is a release of its own for 20 seconds plus its 
   );
   assert.equal(find(101, ["a", 0], ["b", 100]), undefined);
   assert.equal(find(1, ["A", 0], ["b", 1]), undefined);
+});
+
+test("replicas that start less than an election timeout after one another are one release with the oldest", () => {
+  assert.equal(find(12, ["a", 0], ["B", 0.9], ["C", 1.8]), undefined);
+  assert.equal(find(12, ["a", 0], ["B", 0.5], ["C", 1.5]), "aB C");
 });

@@ -18,6 +18,8 @@ export interface ReleaseMember {
   readonly startedAt: number;
   /** Whether its start may be that of a new release, rather than a restart or the replacement of a lost voter. */
   readonly isNewcomer: boolean;
+  /** Whether it has been one of three or more voters. Its own start then no longer suggests a deployment. */
+  readonly isEstablished: boolean;
 }
 
 export interface Overlap {
@@ -35,7 +37,9 @@ export function findOverlap(members: readonly ReleaseMember[], now: number, elec
       older: select(({ release }) => release === releases[0]),
       newer: select(({ release }) => release === releases.at(-1)),
     };
-  const newest = byAge.findLast(({ isNewcomer }) => isNewcomer);
+  const newest = withoutFirstGroup(byAge, electionTimeoutMs).findLast(
+    ({ isNewcomer, isEstablished }) => isNewcomer && !isEstablished,
+  );
   if (releases[0] !== undefined || newest === undefined) return undefined;
   // The longer the others have run without the newcomer, the less likely it is that they were all started together.
   const gapMs = newest.startedAt - byAge[0]!.startedAt;
@@ -43,9 +47,15 @@ export function findOverlap(members: readonly ReleaseMember[], now: number, elec
     RELEASE_OVERLAP_TIMEOUTS_MIN * electionTimeoutMs + gapMs,
     RELEASE_OVERLAP_TIMEOUTS_MAX * electionTimeoutMs,
   );
-  if (gapMs === 0 || now >= newest.startedAt + overlapMs) return undefined;
+  if (now >= newest.startedAt + overlapMs) return undefined;
   const since = newest.startedAt - Math.min(RELEASE_START_SPREAD * gapMs, overlapMs);
   const newer = select(({ startedAt, isNewcomer }) => startedAt >= since && isNewcomer);
   assert(newer.includes(newest.id), "the newest replica belongs to the newer release");
   return { older: select(({ id }) => !newer.includes(id)), newer };
+}
+
+/** Leaves out the replicas that were started together with the oldest, each less than `gapMs` after the previous one. */
+function withoutFirstGroup(byAge: readonly ReleaseMember[], gapMs: number): readonly ReleaseMember[] {
+  const end = byAge.findIndex(({ startedAt }, at) => at > 0 && startedAt >= byAge[at - 1]!.startedAt + gapMs);
+  return end === -1 ? [] : byAge.slice(end);
 }

@@ -27,10 +27,19 @@ interface Dependencies {
 export class ReleasePairing {
   readonly #context: NodeContext;
   readonly #dependencies: Dependencies;
+  /** See ReleaseMember.isEstablished. */
+  #established: readonly MemberId[] = [];
 
   constructor(context: NodeContext, dependencies: Dependencies) {
     this.#context = context;
     this.#dependencies = dependencies;
+  }
+
+  /** Call it in every role, so that a new leader decides alike. */
+  onConfiguration({ configuration: { incoming, members } }: Raft): void {
+    const isEstablished = (id: MemberId): boolean =>
+      this.#established.includes(id) || (incoming.length > 2 && incoming.includes(id));
+    this.#established = members.map(({ id }) => id).filter(isEstablished);
   }
 
   /** Returns whether the leader must keep to a pair of voters. */
@@ -66,7 +75,9 @@ export class ReleasePairing {
       if (placement === undefined) return [];
       // Starting times are weak evidence, so they neither cut a probation short nor undo the replacement of a voter.
       const mayStartRelease = incoming.includes(id) ? incoming.length <= 2 : probation.remainingMs(id, now) === 0;
-      return [{ ...placement, id, isNewcomer: placement.isNew && mayStartRelease }];
+      return [
+        { ...placement, id, isNewcomer: placement.isNew && mayStartRelease, isEstablished: this.#established.includes(id) },
+      ];
     });
     return findOverlap(members, now, this.#context.options.electionTimeoutMs);
   }

@@ -70,6 +70,7 @@ export class FailureDomains implements PolledComponent {
 
   poll(raft: Raft, now: number): void {
     const { options, phase } = this.#context;
+    if (raft.configurationIndex !== this.#reportedIndex) this.releases.onConfiguration(raft);
     if (now >= this.#reportAt || raft.configurationIndex !== this.#reportedIndex) this.#report(raft, now);
     if (raft.role !== "leader" || now < this.#checkAt) return;
     // A new replica is not ready until its release has a vote.
