@@ -12,7 +12,7 @@ import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
-import { IS_FEATURE_LEASE } from "../internal-calls.ts";
+import { IS_FEATURE_LEASE, RESUMES_LEASE } from "../internal-calls.ts";
 import type { FeatureLease } from "./feature-leases.ts";
 
 /** Maximum number of leases that one engine keeps alive. Each has a timer and a slot in shared memory. */
@@ -28,6 +28,16 @@ const LINEARIZABLE = { consistency: "linearizable", minRevision: 0 } as const;
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
 const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "maxAppLagMs"]);
 
+interface Grant {
+  readonly id: LeaseId;
+  readonly sentAt: ClockReading;
+}
+
+interface InternalLeaseOptions {
+  readonly [IS_FEATURE_LEASE]?: true;
+  readonly [RESUMES_LEASE]?: true;
+}
+
 /** One per engine and one per user client. */
 export class LocalLeases implements Leases {
   readonly #context: SenderContext;
@@ -42,7 +52,7 @@ export class LocalLeases implements Leases {
     this.#random = random;
   }
 
-  async lease(options: Partial<LeaseOptions> & { readonly [IS_FEATURE_LEASE]?: true } = {}): Promise<Lease> {
+  async lease(options: Partial<LeaseOptions> & InternalLeaseOptions = {}): Promise<Lease> {
     checkOptions(options, KNOWN_LEASE, "options");
     const { ttlMs, keepAlive = true, maxAppLagMs = APP_LAG_MS_DEFAULT, signal } = options;
     const isFeatureLease = options[IS_FEATURE_LEASE] === true;
@@ -63,7 +73,9 @@ export class LocalLeases implements Leases {
     const onEnded = entry === undefined ? () => {} : this.#heldLeases.ofFeatures.add(entry);
     try {
       // Pass the full timeout rather than the remaining time, because writes share a batch only if their timeouts are equal.
-      const granted = await this.#grant(requestedId, ttlMs, timeoutMs, signal);
+      const granted = await (options[RESUMES_LEASE] === true
+        ? this.#resume(requestedId!, timeoutMs, signal)
+        : this.#grant(requestedId, ttlMs, timeoutMs, signal));
       slot.extend(granted.sentAt, ttlMs);
       let { sentAt } = granted;
       if (slot.remainingMs(readClocks(clock)) < ttlMs / 3) {
@@ -92,7 +104,7 @@ export class LocalLeases implements Leases {
     ttlMs: number,
     timeoutMs: number,
     signal: AbortSignal | undefined,
-  ): Promise<{ readonly id: LeaseId; readonly sentAt: ClockReading }> {
+  ): Promise<Grant> {
     const { clock } = this.#context;
     for (let attempt = 1; ; attempt++) {
       const id = requestedId ?? randomLeaseId(this.#random);
@@ -105,6 +117,12 @@ export class LocalLeases implements Leases {
           throw error;
       }
     }
+  }
+
+  async #resume(id: LeaseId, timeoutMs: number, signal: AbortSignal | undefined): Promise<Grant> {
+    const sentAt = readClocks(this.#context.clock);
+    await this.#renew(id, timeoutMs, signal);
+    return { id, sentAt };
   }
 
   async list(options: CallOptions = {}): Promise<readonly LeaseId[]> {

@@ -12,6 +12,12 @@ import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
 import type { RunCounts, StoredQueue } from "./queue-store.ts";
 
+/**
+ * A worker gets no job in this last fraction of its lease's TTL. It has stopped claiming by then, so its pull was delayed by an
+ * outage, and the expiry would stall a job that never ran (decision 190). Replicated.
+ */
+const OVERDUE_TTL_FRACTION = 1 / 10;
+
 export interface Pulled {
   readonly status: OutcomeStatus;
   /** For how long the rate limit allows no claim. */
@@ -84,7 +90,7 @@ export class PulledRuns {
     const machine = this.#machine;
     const { store, jobs } = machine;
     const worker = store.findLiveWorker(queue.prefix, pull.lease);
-    if (worker === undefined || worker.isClosing) return undefined;
+    if (worker === undefined || worker.isClosing || this.#isOverdue(pull.lease)) return undefined;
     const hasPoisonJobs = store.count(queue, records.POISON) + store.count(queue, records.POISON_GROUPS) > 0;
     let id: Uint8Array | undefined;
     machine.claimEach(queue, hasPoisonJobs ? records.POISON : records.READY, 1, (ref, group) => {
@@ -99,6 +105,11 @@ export class PulledRuns {
       return true;
     });
     return id;
+  }
+
+  #isOverdue(lease: string): boolean {
+    const { data, clockMs } = this.#machine.store.context;
+    return !data.leases.isLive(lease, clockMs + OVERDUE_TTL_FRACTION * (data.leases.ttlOf(lease) ?? 0));
   }
 
   #end(queue: StoredQueue, end: RunEnd, activity: RunCounts): OutcomeStatus {

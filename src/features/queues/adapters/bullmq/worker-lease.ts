@@ -1,6 +1,10 @@
-/** Keeps one of BullMQ's workers registered under a lease, whose end requeues its jobs long before their locks expire. */
-import type { Lease } from "../../../../client/lease.ts";
-import { closedError } from "../../../../client/scope/feature-errors.ts";
+/**
+ * Keeps one of BullMQ's workers registered under a lease, whose end requeues its jobs long before their locks expire. The lease
+ * only detects the worker's death. Locks fence its runs, so it is held until the cluster has expired it (decision 190).
+ */
+import { RESUMES_LEASE } from "../../../../client/internal-calls.ts";
+import type { Lease, LeaseOptions } from "../../../../client/lease.ts";
+import { closedError, isLeaseMissing, isOutage } from "../../../../client/scope/feature-errors.ts";
 import { toFeatureLease } from "../../../../client/scope/scope.ts";
 import { Supervisor } from "../../../../client/supervision/supervisor.ts";
 import { EngineError } from "../../../../errors.ts";
@@ -13,6 +17,8 @@ import type { QueueContext } from "../../client/queue-context.ts";
 const APP_LAG_MS_MIN = 30_000;
 /** Interval at which a closing worker checks whether the locks of its remaining jobs have expired. */
 const DRAIN_POLL_MS = 250;
+/** Timeout of an attempt to resume a lease, as a fraction of its TTL. The next attempt must start well within the TTL. */
+const RESUME_TIMEOUT_TTL_FRACTION = 1 / 2;
 
 export interface WorkerLeaseOptions {
   /** JSON that describes the worker to operators. */
@@ -33,6 +39,8 @@ export class WorkerLease extends Supervisor {
   readonly #queue: QueueContext;
   readonly #options: WorkerLeaseOptions;
   readonly #wakeup: Wakeup;
+  /** The last lease, if it was lost and may still be alive in the cluster. */
+  #lost: Lease | undefined;
   #ended = new Cancellation();
   /** Canceled when BullMQ has closed the worker, but not its jobs. */
   readonly #retired = new Cancellation();
@@ -88,17 +96,23 @@ export class WorkerLease extends Supervisor {
       // The end of its lease then counts as no stall.
       await this.shutdown.aborting.race(this.#register(lease, true)).catch(() => {});
     await ended.wait();
+    if (lease.signal.aborted && !stopping.isCancelled() && !this.#retired.isCancelled()) {
+      this.#lost = lease;
+      return;
+    }
     // We cannot abort a processor, but its outcome could no longer be recorded, so waiting for the lease to expire gains nothing.
     if (stopping.isCancelled() && !(await this.#drain(lease))) this.#options.onAbandoned();
     await lease.close();
   }
 
+  protected override async cleanUp(): Promise<void> {
+    await this.#lost?.close();
+  }
+
   async #acquire(): Promise<Lease> {
-    const { host, client } = this.scope;
-    const { signal } = this.shutdown.stopping;
+    if (this.#lost !== undefined) return await this.#resume(this.#lost);
     await this.#queue.calls.requireExtendedCommands();
-    const maxAppLagMs = Math.max(APP_LAG_MS_MIN, this.#options.lockMs);
-    const lease = await client.lease(toFeatureLease(host, { ttlMs: host.ttlMs, maxAppLagMs, signal }));
+    const lease = await this.#hold({});
     try {
       await this.#register(lease, false);
       return lease;
@@ -106,6 +120,25 @@ export class WorkerLease extends Supervisor {
       void lease.close();
       throw error;
     }
+  }
+
+  /** A renewal counts from when the leader logs it, so the attempts keep the lease alive even if they time out. */
+  async #resume({ id, ttlMs }: Lease): Promise<Lease> {
+    try {
+      const lease = await this.#hold({ id, timeoutMs: ttlMs * RESUME_TIMEOUT_TTL_FRACTION, [RESUMES_LEASE]: true });
+      this.#lost = undefined;
+      return lease;
+    } catch (error) {
+      if (isLeaseMissing(error) || !isOutage(error)) this.#lost = undefined;
+      throw error;
+    }
+  }
+
+  #hold(options: Partial<LeaseOptions> & { readonly [RESUMES_LEASE]?: true }): Promise<Lease> {
+    const { host, client } = this.scope;
+    const { signal } = this.shutdown.stopping;
+    const maxAppLagMs = Math.max(APP_LAG_MS_MIN, this.#options.lockMs);
+    return client.lease(toFeatureLease(host, { ...options, ttlMs: host.ttlMs, maxAppLagMs, signal }));
   }
 
   async #register(lease: Lease, isClosing: boolean): Promise<void> {

@@ -1,0 +1,153 @@
+/** Outages during which every worker stays alive (decision 190). BullMQ runs in the cluster's virtual time. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Queue, Worker, type Job } from "bullmq";
+import { createBackendFactory } from "../../src/features/queues/adapters/bullmq/backend-factory.ts";
+import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
+import type { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts";
+import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { deployVoters } from "../simulation/availability-scenarios.ts";
+import { withBucket } from "../simulation/discovery-scenarios.ts";
+import { seeds } from "../support/depth.ts";
+
+const JOBS = 150;
+const ADD_INTERVAL_MS = 100;
+const WORKERS = 3;
+const CONCURRENCY = 10;
+/** Every tenth job outlasts the outage. */
+const LONG_JOB_MS = 50_000;
+const OPTIONS = { connection: {} };
+
+type Cluster = Pick<FaultyCluster, "scheduler" | "random" | "network"> & {
+  readonly nodes: readonly Pick<FaultyNode, "name" | "engine" | "disk">[];
+};
+/** Starts an outage, and returns the function that ends it. */
+type Outage = (cluster: Cluster) => () => void;
+
+async function startCluster(seed: number, nodes: number): Promise<FaultyCluster> {
+  const cluster = new FaultyCluster({ seed, nodes });
+  for (const node of cluster.nodes) cluster.start(node);
+  await cluster.scheduler.run(() => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
+  return cluster;
+}
+
+async function startPair(seed: number): Promise<Cluster> {
+  const deployment = await deployVoters(2, withBucket(seed, false));
+  deployment.isIdle = true;
+  const { scheduler, random, network, running } = deployment;
+  return { scheduler, random, network, nodes: running };
+}
+
+const CLUSTERS: Readonly<Record<string, (seed: number) => Promise<Cluster>>> = {
+  "one member": (seed) => startCluster(seed, 1),
+  "a pair with a bucket": startPair,
+  "three members": (seed) => startCluster(seed, 3),
+};
+
+const freezeDisks: Outage = ({ nodes }) => {
+  for (const { disk } of nodes) disk.hang();
+  return () => nodes.forEach(({ disk }) => disk.release());
+};
+
+/** Commits take longer than a call may, as they do on starved CPUs. */
+const slowDownDisks: Outage = ({ nodes }) => {
+  for (const { disk } of nodes) disk.speed = { ...HEALTHY_DISK, syncMs: 3_000 };
+  return () => nodes.forEach(({ disk }) => (disk.speed = HEALTHY_DISK));
+};
+
+const isolateMembers: Outage = ({ nodes, network }) => {
+  const names = nodes.map(({ name }) => name);
+  network.partition(names, []);
+  return () => network.heal();
+};
+
+/** Replaces the clocks and timers that BullMQ and our backend use, until the result is disposed of. */
+function useVirtualTime(scheduler: SimScheduler): Disposable {
+  const epochMs = Date.now();
+  const setTimer = (callback: () => void, delayMs = 0): object => ({
+    ...scheduler.after(Math.max(1, delayMs), callback),
+    unref: () => {},
+  });
+  const replacements: readonly (readonly [owner: object, name: string, value: unknown])[] = [
+    [globalThis, "setTimeout", setTimer],
+    [globalThis, "clearTimeout", (timer?: { cancel?(): void }) => timer?.cancel?.()],
+    [Date, "now", () => epochMs + Math.floor(scheduler.now)],
+    [process, "hrtime", () => [0, scheduler.now * 1e6]],
+  ];
+  const originals = replacements.map(([owner, name]) => [owner, name, Reflect.get(owner, name)] as const);
+  for (const replacement of replacements) Reflect.set(...replacement);
+  return { [Symbol.dispose]: () => originals.forEach((original) => Reflect.set(...original)) };
+}
+
+/** Runs all jobs through the outage, and counts those that have failed for good, and the stalls. */
+async function runJobs(cluster: Cluster, outage: Outage, outageMs: number): Promise<{ failed: number; stalls: number }> {
+  const { scheduler, nodes } = cluster;
+  const random = cluster.random.split("load");
+  using _ = useVirtualTime(scheduler);
+  const result = { failed: 0, stalls: 0 };
+  const processor = ({ data }: Job<number>): Promise<void> => new Promise((resolve) => scheduler.after(data, resolve));
+  for (let at = 0; at < WORKERS; at++) {
+    new Worker("q", processor, { ...OPTIONS, concurrency: CONCURRENCY }, createBackendFactory(nodes[at % nodes.length]!.engine!))
+      .on("stalled", () => result.stalls++)
+      // A job that has stalled is reported as an error too.
+      .on("error", () => {});
+    // The leases are then due at different times.
+    await scheduler.advance(random.between(700, 1_500));
+  }
+  const queue = new Queue("q", OPTIONS, createBackendFactory(nodes[0]!.engine!));
+  for (let job = 0; job < JOBS; job++)
+    void queue.add("job", job % 10 === 0 ? LONG_JOB_MS : random.between(0, 2_000), { delay: job * ADD_INTERVAL_MS });
+  await scheduler.advance(random.between(4_000, 8_000));
+  const endOutage = outage(cluster);
+  await scheduler.advance(outageMs);
+  endOutage();
+  let completed = 0;
+  for (const deadline = scheduler.now + 300_000; completed + result.failed < JOBS; await scheduler.advance(2_000)) {
+    assert.ok(scheduler.now < deadline, `only ${completed} jobs have completed`);
+    void queue.getJobCounts("completed", "failed").then(
+      (counts) => ([completed, result.failed] = [counts["completed"]!, counts["failed"]!]),
+      () => {},
+    );
+  }
+  return result;
+}
+
+for (const [name, start] of Object.entries(CLUSTERS))
+  for (const [state, outage] of Object.entries({ frozen: freezeDisks, slow: slowDownDisks }))
+    test(`with ${name}, disks that are ${state} for 15 seconds stall no job, and for 30 fail none`, async () => {
+      for (const seed of seeds(1)) {
+        assert.deepEqual(await runJobs(await start(seed), outage, 15_000), { failed: 0, stalls: 0 }, `seed ${seed}`);
+        // BullMQ's locks can expire in that time.
+        assert.equal((await runJobs(await start(seed), outage, 30_000)).failed, 0, `seed ${seed}`);
+      }
+    });
+
+test("no job fails when there is no leader until some of the workers' leases have expired, or all", async () => {
+  for (const seed of seeds(1))
+    for (const outageMs of [8_000, 30_000]) {
+      const { failed } = await runJobs(await startCluster(seed, 3), isolateMembers, outageMs);
+      assert.equal(failed, 0, `${outageMs} ms, seed ${seed}`);
+    }
+});
+
+test("a worker that has resumed its lease still loses its job within the TTL when its machine crashes", async () => {
+  const cluster = await startCluster(1, 3);
+  const { scheduler, nodes } = cluster;
+  using _ = useVirtualTime(scheduler);
+  const stallsAtStart: number[] = [];
+  const processor = (job: Job): Promise<void> => new Promise(() => stallsAtStart.push(job.stalledCounter));
+  const work = ({ engine }: FaultyNode): unknown =>
+    new Worker("q", processor, OPTIONS, createBackendFactory(engine!)).on("error", () => {});
+  work(nodes[0]!);
+  void new Queue("q", OPTIONS, createBackendFactory(nodes[1]!.engine!)).add("job", {});
+  await scheduler.advance(1_000);
+  work(nodes[1]!);
+  const endOutage = freezeDisks(cluster);
+  await scheduler.advance(15_000);
+  endOutage();
+  await scheduler.advance(15_000);
+  assert.deepEqual(stallsAtStart, [0]);
+  cluster.crash(nodes[0]!);
+  await scheduler.advance(10_100);
+  assert.deepEqual(stallsAtStart, [0, 1]);
+});
