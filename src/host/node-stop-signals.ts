@@ -177,7 +177,8 @@ class ProcessStopSignals implements StopSignals {
     await Promise.all([drained, ...stoppables.map((each) => each.close(drained, hurry).catch(onError))]);
     if (!others.isFinished && !hurry.aborted) {
       printStopProblem(
-        `closed while another handler of ${signal} had not ended the process; it should call process.exit() when done`,
+        `closed while another handler of ${signal} had not ended the process. ` +
+          "If it is still waiting for a job or request, raise the grace period. If it is done, it should call process.exit()",
       );
       const hurried = new Promise((resolve) => hurry.addEventListener("abort", resolve));
       const remainingMs = Math.max(0, ...stoppables.map((each) => each.remainingMs?.() ?? 0));

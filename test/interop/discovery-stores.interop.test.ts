@@ -115,7 +115,7 @@ for (const name of ["MinIO", "SeaweedFS 4.18"] as const) {
       const [victim, survivor] = start(withPrefix("new"), 0, 1);
       assert.equal(await expectPair([victim!, survivor!], acknowledged), cluster);
       await kill([victim!]);
-      await survivor!.program.waitForOutput(/the bucket has broken the tie/);
+      await survivor!.program.waitForOutput(/the store has broken the tie/);
       const count = Number(/\/(\d+) /.exec(linesOf([survivor!], "put").at(-1)!)![1]);
       await survivor!.program.waitForOutput(new RegExp(`^put \\S+/${count + 10} `, "m"));
       acknowledged = linesOf(all, "put");

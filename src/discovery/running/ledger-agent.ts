@@ -248,7 +248,7 @@ export class LedgerAgent {
     if ((await ledger.readTiebreaker(this.generation.clusterId, tiebreaker)) !== winner) return;
     if (this.#store?.isFlawed === true) return;
     this.#report({ kind: "tiebreak", tiebreaker, winner });
-    const message = "the bucket has broken the tie between two voters; only the winner can continue alone";
+    const message = "the store has broken the tie between two voters; only the winner can continue alone";
     if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0) this.#log("warn", message, { winner });
   }
 
