@@ -149,6 +149,19 @@ test("a running cluster adopts discovery, and a foreign one takes over only if t
   assert.equal((await open(1, { abandonCluster: clusters[0] })).clusterId, clusters[1]);
 });
 
+test("an empty replica that precedes a cluster's move to discovery asks for its directory, and then joins", async (context) => {
+  const { root, url, logs, open } = await createDeployment(context);
+  const single = await Engine.open({ dataDir: path.join(root, "data-0"), backup: { url } });
+  await single.queue("mail").add("later", { delayMs: 3_600_000 });
+  await single.close();
+  const joining = open(1);
+  joining.catch(() => {});
+  await until(() => logs.some((line) => line.includes("has no reachable leader")));
+  await open(0);
+  assert.equal((await (await joining).queue("mail").counts()).delayed, 1);
+  assert.match(logs.join(), /ran without discovery, start a replica on its data directory/);
+});
+
 test("a used disk waits at a bucket that lacks its cluster, unless that cluster is abandoned", async (context) => {
   const { root, logs, open } = await createDeployment(context);
   const sealed = await open(0);

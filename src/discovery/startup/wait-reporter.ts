@@ -28,6 +28,8 @@ const DISCOVERY_DIAGNOSIS_INTERVAL_MS = 250;
 /** Maximum number of causes that it remembers, so as not to repeat them. */
 const DISCOVERY_CAUSES_MAX = 32;
 const MISSING_KEY_ADVICE = "This replica has no join key; if the others have one, set it (peer.joinKey, D_ENGINE_JOIN_KEY)";
+/** An empty replica that finds only a backup records that cluster under its own address, since no member has published one. */
+const ADOPTION_ADVICE = "If that cluster ran without discovery, start a replica on its data directory with these settings";
 
 export interface WaitReporterHost {
   readonly clock: Clock;
@@ -261,7 +263,10 @@ export class WaitReporter {
       `${name} is to be abandoned (D_ENGINE_ABANDON_CLUSTER), ` +
       `but must first show no leader for ${LEADER_SILENCE_MS / 1_000} seconds, so this start takes about 40`;
     if (cluster.isAbandoned === true && !hasLeader) return { reason: abandoning };
-    const silenceAdvice = history.hasMetLeader ? "This replica has reached its leader before, so that may have stopped" : advice;
+    const firstAdvice = isOwn ? `${ADOPTION_ADVICE}. ${advice}` : advice;
+    const silenceAdvice = history.hasMetLeader
+      ? "This replica has reached its leader before, so that may have stopped"
+      : firstAdvice;
     const reason = hasLeader
       ? `${name} is running with a quorum, so nothing may replace it, ` +
         `but this replica has no connection to its leader${details}. ${advice}`
