@@ -3,12 +3,17 @@
  * The README's code runs in the quick tier, the outbox's needs PostgreSQL, and replacing-redis.interop.test.ts has that guide's.
  */
 import { test } from "node:test";
-import { DOCUMENTS, assertCompiles, extractBlocks, runBlocks } from "./documents.ts";
+import { DOCUMENTS, assertCompiles, createApplication, extractBlocks, runBlocks } from "./documents.ts";
 
 const PAGES = DOCUMENTS.filter((name) => name !== "docs/guides/replacing-redis.md");
 
 test("every TypeScript block in the documentation compiles", () => {
   assertCompiles(PAGES.flatMap(extractBlocks));
+});
+
+// Many NestJS applications turn the option off. Then `!result.succeeded` does not narrow a union.
+test("every TypeScript block in the documentation compiles without strictNullChecks", () => {
+  assertCompiles(PAGES.flatMap(extractBlocks), createApplication(), { strictNullChecks: false });
 });
 
 for (const document of PAGES.filter((name) => name !== "README.md" && name !== "docs/guides/outbox.md")) {

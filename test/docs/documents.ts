@@ -103,7 +103,11 @@ export function createApplication(): string {
 }
 
 /** Type-checks each block as a module of a strict application. */
-export function assertCompiles(blocks: readonly Omit<Block, "isRunnable">[], directory: string = createApplication()): void {
+export function assertCompiles(
+  blocks: readonly Omit<Block, "isRunnable">[],
+  directory: string = createApplication(),
+  { strictNullChecks = true }: { readonly strictNullChecks?: boolean } = {},
+): void {
   for (const [i, { document, line, code }] of blocks.entries())
     writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${code}`);
   writeFileSync(
@@ -113,6 +117,9 @@ export function assertCompiles(blocks: readonly Omit<Block, "isRunnable">[], dir
         target: "es2023",
         module: "nodenext",
         strict: true,
+        strictNullChecks,
+        // Without strictNullChecks, `null` widens to `any`.
+        noImplicitAny: strictNullChecks,
         experimentalDecorators: true,
         noEmit: true,
         skipLibCheck: true,
