@@ -39,6 +39,7 @@ export interface Subscription<T = unknown> extends AsyncIterable<ChannelEvent<T>
 
 /**
  * Broadcasts messages to the current subscribers on all replicas, at most once and in order per publishing client.
+ * Two subscriptions are read independently, so to keep the order across channels, subscribe once to a common prefix.
  * Nothing is stored, and no leader is needed.
  *
  * @example
