@@ -29,11 +29,11 @@ function contentsOf(store: SegmentStore) {
   return { records: reader.puts, liveBytes: used - free };
 }
 
-function createClosedStore() {
+function createClosedStore(rounds = 150) {
   const fileSystem = createSimFileSystem();
   const options = { fileSystem, directory: DIRECTORY, segmentBytes: 32_768, random: seededRandom(1) };
   const store = SegmentStore.create(options);
-  churn(store, 0, 150);
+  churn(store, 0, rounds);
   const contents = contentsOf(store);
   store.close();
   const scanned = new Set<number>();
@@ -97,5 +97,28 @@ test("a hint does not hide a missing, truncated or damaged segment", () => {
       while (scan.read(4_096) !== undefined);
     };
     assert.throws(load, { code: "CORRUPT" });
+  }
+});
+
+test("a store continues correctly on a full disk if a power loss has kept the hint but not the record of the close", () => {
+  // The last segment has space for another batch only after some of these.
+  for (const rounds of [150, 151, 152, 153]) {
+    const { fileSystem, open } = createClosedStore(rounds);
+    fileSystem.crash({ sector: () => "old" });
+    fileSystem.fail({ operation: "create", errno: "ENOSPC" });
+    const store = open();
+    const key = numberKey(118, 0, 0);
+    for (const { part, last } of packBatch({ puts: [[key, Uint8Array.of(1)]], deletes: [] })) store.write(part, last);
+    store.sync();
+    store.closeUnclean();
+    assert.deepEqual(open().get(key), Uint8Array.of(1));
+  }
+});
+
+test("a hint that cannot be read or removed does not keep the store from opening", () => {
+  for (const fault of [{ operation: "read" }, { operation: "read", after: 1 }, { operation: "remove" }] as const) {
+    const { fileSystem, contents, open } = createClosedStore();
+    fileSystem.fail({ ...fault, errno: "EIO", pathPart: HINT_NAME });
+    assert.deepEqual(contentsOf(open()), contents);
   }
 });

@@ -1,7 +1,7 @@
 /**
  * A copy of a store's index, which a clean close writes so that the next open need not scan the segments. Bitcask calls it a
- * hint file. It is only an optimization: one that is damaged, or that describes other segments, is ignored. The records are
- * still verified when they are read.
+ * hint file. It is only an optimization: one that is unreadable or damaged, or that describes other segments, is ignored. The
+ * records are still verified when they are read.
  *
  * The file has the form of a segment (store-format.ts):
  *
@@ -82,8 +82,15 @@ function entryWriter({ index, segments }: IndexedSegments): NonNullable<NewSegme
 export function takeIndexHint(options: SegmentOptions, opened: readonly OpenedStoreSegment[]): IndexedSegments | undefined {
   const { fileSystem, directory } = options;
   const path = `${directory}/${HINT_NAME}`;
-  if (!fileSystem.exists(path)) return undefined;
-  const reader = new SegmentReader(fileSystem, path, 0);
+  if (ignoreFileError(() => fileSystem.exists(path)) !== true) return undefined;
+  const hint = ignoreFileError(() => readHintFile(options, path, opened));
+  // A hint that stays is harmless, like one that an older version has left in place.
+  ignoreFileError(() => fileSystem.remove(path));
+  return hint;
+}
+
+function readHintFile(options: SegmentOptions, path: string, opened: readonly OpenedStoreSegment[]): IndexedSegments | undefined {
+  const reader = new SegmentReader(options.fileSystem, path, 0);
   reader.version = STORE_FORMAT_VERSION;
   try {
     return readHint(reader, opened);
@@ -92,7 +99,6 @@ export function takeIndexHint(options: SegmentOptions, opened: readonly OpenedSt
     throw error;
   } finally {
     reader.close();
-    fileSystem.remove(path);
   }
 }
 

@@ -251,17 +251,19 @@ export class SegmentStore {
 
   /** Syncs, and records the sync in the file so that the next open has nothing to copy or scan. */
   close(): void {
-    const current = this.#activeSegment;
     try {
       if (this.#batchEndOffset > 0) this.abort();
       // The next open would take the parts of an aborted batch at the end of the store for a torn write.
       if (this.#mustRoll) this.#roll();
-      else if (current.usedBytes > current.headBytes) {
-        this.sync();
+      this.sync();
+      // The marker is not synced, so the hint must not count it.
+      const groupNumber = this.#groupNumber;
+      const current = this.#activeSegment;
+      if (current.usedBytes > current.headBytes) {
         const marker = new Uint8Array(PART_HEADER_BYTES);
         this.#append(marker, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: current.usedBytes });
-      } else this.sync();
-      writeIndexHint(this.#options, { index: this.#index, segments: this.#segments, groupNumber: this.#groupNumber });
+      }
+      writeIndexHint(this.#options, { index: this.#index, segments: this.#segments, groupNumber });
     } finally {
       this.closeUnclean();
     }
