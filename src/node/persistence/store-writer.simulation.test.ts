@@ -298,6 +298,60 @@ test("a batch that hits a full disk is abandoned, and the next succeeds once the
   await reopen(node, 6, "after a full disk");
 });
 
+/** Applies an entry with these commands, and lets the writer finish whatever is due. */
+async function applyAndStore(node: SimulatedNode, entryBytes: number, batch = new CommandBatch()): Promise<void> {
+  const index = node.machine.kv.appliedIndex + 1;
+  const { count } = batch;
+  const commands = batch.finish().subarray(ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES);
+  await node.storage.append({ vote: undefined, entries: [entry(index, 1, entryBytes)] });
+  node.machine.kv.begin({ index, term: 1, clockMs: 0, featureLevel: 2, commands, count }, false);
+  while (!node.machine.kv.step(1_000));
+  node.writer.poll();
+  await node.writer.settled();
+}
+
+test("once a full disk has space again, batches are as frequent as before", async () => {
+  const node = await createNode(createSimFileSystem(5), 5, { maxRevisions: 20, maxBytes: 1 << 20 });
+  await applyAndStore(node, 200);
+  node.fileSystem.fail({ operation: "write", errno: "ENOSPC", pathPart: "store-" });
+  await applyAndStore(node, 100_000);
+  assert.equal(node.writer.stored!.appliedIndex, 2);
+  await applyAndStore(node, 10_000);
+  assert.equal(node.referencedIndex, 4);
+  await applyAndStore(node, 10_000);
+  assert.equal(node.writer.stored!.appliedIndex, 5);
+});
+
+test("reclaiming is tried again if the store that was to replace the old one could not be synced", async () => {
+  const node = await createNode(createSimFileSystem(5), 5, { maxRevisions: 1, maxBytes: 1 << 20 });
+  const [puts, deletion, lastPut] = [new CommandBatch(), new CommandBatch(), new CommandBatch()];
+  for (let at = 0; at < 1_000; at++) puts.put(text(`key ${at}`), text("value"));
+  deletion.deleteRange({ start: text("key"), end: undefined });
+  lastPut.put(text("last"), text("value"));
+  await applyAndStore(node, 200, puts);
+  node.writer = createWriter(node, node.writer.stored, 64 << 20);
+  await applyAndStore(node, 200, deletion);
+  await applyAndStore(node, 200, lastPut);
+  const reclaim = async (): Promise<void> => {
+    assert.ok(node.writer.reclaim());
+    while (node.writer.isReclaiming) {
+      node.writer.poll();
+      await nextIteration();
+    }
+  };
+  const old = node.storage.store!.file;
+  // The first sync is that of the new store's head.
+  node.fileSystem.fail({ operation: "dataSync", errno: "ENOSPC", pathPart: "store-", after: 1 });
+  await reclaim();
+  assert.equal(node.storage.store!.file, old);
+  await reclaim();
+  assert.notEqual(node.storage.store!.file, old);
+  assert.equal(node.failure, undefined);
+  node.hashes.set(4, describeState(node.machine.kv));
+  node.fileSystem.crash();
+  await reopen(node, 6, "after the store was replaced");
+});
+
 test("a state streamed from one store is restored into another, which replaces the old store once the log references it", async () => {
   const random = seededRandom(9);
   const draw: Draw = (below) => random.uint32() % below;

@@ -150,9 +150,9 @@ export class StoreWriter {
     const { kv, storage, onDone } = this.#options;
     const stored = this.stored;
     const isBusy = this.isReclaiming || this.#runningBatch !== undefined || this.#target !== undefined;
-    if (this.#stopped || isBusy || stored === undefined) return false;
+    if (this.#stopped || isBusy) return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
-    const hasGarbage = kv.compactRevision > stored.compactRevision || supersededSince(stored, kv) > 0;
+    const hasGarbage = stored === undefined || kv.compactRevision > stored.compactRevision || supersededSince(stored, kv) > 0;
     // A regular batch may have taken the deletions already, without a checkpoint.
     if (!(hasGarbage || this.#logBytesAtLastBatch > 0) || 2 * kv.storedBytes > fileBytes) return false;
     this.#reclaimIndex = Number.POSITIVE_INFINITY;
@@ -291,6 +291,7 @@ export class StoreWriter {
       const header = { meta, pageBytes: preamble.length, isSnapshot: false, recordBytes: kv.storedBytes, keys: kv.table.keys };
       await store.write(this.#parts.take(), { last: true, header });
       batch.commit();
+      this.#retryAtLogBytes = 0;
       this.stored?.pin.release();
       this.stored = { store, subRevisions: batch.subRevisions, preamble, ...position };
       return store;
