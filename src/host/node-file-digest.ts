@@ -1,7 +1,7 @@
 /** Hashes a large file on another thread, while the caller does other work. */
-import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { bestEffort } from "./best-effort.ts";
+import { onAbort } from "./cancellation.ts";
 import { RUNTIME } from "./node-runtime.ts";
 
 /** A smaller file is hashed sooner than a thread starts. */
@@ -19,22 +19,31 @@ for (let offset = 0; offset < bytes; offset += stepBytes)
 parentPort.postMessage(hash.digest("hex"));`;
 
 export interface BackgroundDigest {
-  /** The SHA-256 in hex, or undefined if the thread has failed. */
+  /** The SHA-256 in hex, or undefined if the thread has failed or was aborted. */
   readonly result: Promise<string | undefined>;
   /** Resolves once the file may be closed. */
   close(): Promise<unknown>;
 }
 
 /** Starts hashing the first `bytes` of a file. Returns undefined if the caller should do that itself. */
-export function startFileDigest(descriptor: number, bytes: number): BackgroundDigest | undefined {
+export function startFileDigest(
+  descriptor: number,
+  bytes: number,
+  signal: AbortSignal | undefined,
+): BackgroundDigest | undefined {
   if (bytes < DIGEST_THREAD_BYTES_MIN || RUNTIME !== "Node.js") return undefined;
   const url = new URL(`data:text/javascript,${encodeURIComponent(PROGRAM)}`);
   const workerData = { descriptor, bytes, stepBytes: 512 << 10 };
   const worker = bestEffort(() => new Worker(url, { workerData, execArgv: [], env: {}, name: "digest" }));
   if (worker === undefined) return undefined;
-  const result = once(worker, "message").then(
-    ([digest]) => digest as string,
-    () => undefined,
+  const result = new Promise<string | undefined>((resolve) => {
+    worker.once("message", resolve);
+    worker.on("error", () => resolve(undefined));
+    worker.once("exit", () => resolve(undefined));
+  });
+  worker.once(
+    "exit",
+    onAbort(signal, () => void worker.terminate()),
   );
   return { result, close: () => worker.terminate() };
 }

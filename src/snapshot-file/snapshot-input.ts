@@ -22,8 +22,6 @@ export type SnapshotInput = AsyncIterable<Uint8Array> | string | URL;
 interface SnapshotInputOptions extends SnapshotFileOptions {
   /** An existing directory in which a long stream may be spooled. */
   readonly spoolDirectory: string;
-  /** Aborts a read of the stream. */
-  readonly signal: AbortSignal | undefined;
 }
 
 /** Rejects with CORRUPT, INCOMPATIBLE, or the error of reading the input. */

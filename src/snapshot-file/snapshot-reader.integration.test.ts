@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { truncateSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
@@ -11,6 +11,7 @@ import { createNodeRandom } from "../host/node-random.ts";
 import { Engine, type RestoreOptions } from "../index.ts";
 import { encodeProto } from "../wire/codec/message-codec.ts";
 import { BboltWriter, listBucket, type BucketEntry } from "./bbolt-writer.ts";
+import { FILE_DIGEST_BYTES, metaChecksum } from "./format.ts";
 import { SnapshotFileWriter } from "./snapshot-writer.ts";
 import {
   checkBitFlips,
@@ -136,6 +137,20 @@ test("a file that is large enough to be hashed on another thread is verified all
   bytes[bytes.indexOf(new Uint8Array(100).fill(69))]! ^= 1;
   writeFileSync(file, bytes);
   await assert.rejects(loadSnapshot(file), { code: "CORRUPT", message: /SHA-256/ });
+});
+
+test("loading can be aborted while it waits for the thread that hashes the file", async () => {
+  // A sparse file, which takes long to hash although it has little content.
+  const [bytes, databaseBytes] = [Buffer.from(await createSnapshot()), 2 ** 31];
+  const pageBytes = bytes.readUInt32LE(24);
+  for (const page of [0, pageBytes]) {
+    bytes.writeBigUInt64LE(BigInt(databaseBytes / pageBytes), page + 56);
+    bytes.writeBigUInt64LE(metaChecksum(bytes, page), page + 72);
+  }
+  const file = path.join(temporaryDirectory(), "sparse.db");
+  writeFileSync(file, bytes);
+  truncateSync(file, databaseBytes + FILE_DIGEST_BYTES);
+  await assert.rejects(loadSnapshot(file, AbortSignal.timeout(200)), { code: "ABORTED" });
 });
 
 test("a raised compaction revision alone is not mistaken for a revision bump", async () => {

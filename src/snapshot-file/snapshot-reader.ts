@@ -52,6 +52,8 @@ export interface SnapshotFileOptions {
   readonly skipHashCheck: boolean;
   /** Yields to other work on this thread. Rejects to abort. */
   pause(): Promise<void>;
+  /** Ends a wait that does not call pause(). Once it has aborted, pause() must reject. */
+  readonly signal: AbortSignal | undefined;
 }
 
 export interface LoadedSnapshotFile {
@@ -129,9 +131,10 @@ class SnapshotLoader {
   }
 
   async load(): Promise<LoadedSnapshotFile> {
-    const { skipHashCheck } = this.#options;
+    const { skipHashCheck, signal } = this.#options;
     const { descriptor } = this.#file;
-    const background = skipHashCheck || descriptor === undefined ? undefined : startFileDigest(descriptor, this.#databaseBytes);
+    const background =
+      skipHashCheck || descriptor === undefined ? undefined : startFileDigest(descriptor, this.#databaseBytes, signal);
     try {
       await this.#indexFile();
       const fileDigest = skipHashCheck ? undefined : ((await background?.result) ?? (await this.#hashFile()));
