@@ -91,6 +91,8 @@ export function openSegmentStore(options: SegmentOptions): SegmentStore {
 function prepareActiveSegment(options: SegmentOptions, opened: OpenedStoreSegment[], window: ReadWindow): void {
   const last = opened[opened.length - 1]!;
   const { reader, segment } = last;
+  // The process that created the last segment may have ended before its name was durable.
+  options.fileSystem.syncDirectory(options.directory);
   // The last segment has only a head, which was synced before the rename, so it can be used as is.
   if (reader.fileBytes <= segment.headBytes) return;
   const tail = readTail(last);

@@ -86,3 +86,26 @@ test("a store that has shrunk its buffers after a huge batch writes the next one
   store.close();
   assert.equal(openSegmentStore(options).records, keys.length - 5);
 });
+
+test("a segment whose creation was interrupted by the end of the process keeps later writes through a power loss", () => {
+  for (const isDiskFull of [false, true]) {
+    const fileSystem = createSimFileSystem();
+    const options = { fileSystem, directory: "/data/store", segmentBytes: 32_768, random: seededRandom(1) };
+    const put = (store: SegmentStore, key: number): void => {
+      for (const { part, last } of packBatch({ puts: [[Uint8Array.of(key), Uint8Array.of(key)]], deletes: [] }))
+        store.write(part, last);
+      store.sync();
+    };
+    const first = SegmentStore.create(options);
+    put(first, 1);
+    // The new segment has been renamed, but its directory is not synced. It has only a head, unless an open copies a batch to it.
+    fileSystem.fail({ operation: "syncDirectory", errno: "EIO" });
+    first.abort();
+    assert.throws(() => (isDiskFull ? openSegmentStore(options) : put(first, 9)), { operation: "syncDirectory" });
+    fileSystem.endProcess();
+    if (isDiskFull) fileSystem.fail({ operation: "create", errno: "ENOSPC" });
+    put(openSegmentStore(options), 2);
+    fileSystem.crash({ entry: () => false });
+    assert.deepEqual(openSegmentStore(options).get(Uint8Array.of(2)), Uint8Array.of(2));
+  }
+});
