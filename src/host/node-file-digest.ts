@@ -14,8 +14,12 @@ import { readSync } from "node:fs";
 import { parentPort, workerData } from "node:worker_threads";
 const { descriptor, bytes, stepBytes } = workerData;
 const [hash, buffer] = [createHash("sha256"), new Uint8Array(stepBytes)];
-for (let offset = 0; offset < bytes; offset += stepBytes)
-  hash.update(buffer.subarray(0, readSync(descriptor, buffer, 0, Math.min(stepBytes, bytes - offset), offset)));
+for (let offset = 0; offset < bytes;) {
+  const count = readSync(descriptor, buffer, 0, Math.min(stepBytes, bytes - offset), offset);
+  if (count === 0) throw new Error("the file has shrunk");
+  hash.update(buffer.subarray(0, count));
+  offset += count;
+}
 parentPort.postMessage(hash.digest("hex"));`;
 
 export interface BackgroundDigest {
