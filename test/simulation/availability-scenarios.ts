@@ -115,6 +115,19 @@ const QUORUM: Scenarios = {
     assert.ok(!(await expectRoles(deployment, 3, 1)).includes(silent.name));
   },
 
+  "a voter that returns after replaceAfterMs gets its vote back, and keeps it": async (seed) => {
+    const deployment = await deployVoters(3, { ...withBucket(seed, false), maxRequestGapMs: 600 });
+    const { leader } = deployment;
+    const lost = followerOf(deployment);
+    deployment.crash(lost);
+    await deployment.scheduler.advance(deployment.random.between(7_000, 8_000));
+    const loggedBefore = leader.logs.length;
+    await startReady(deployment, { disk: lost.disk, name: lost.name });
+    await deployment.scheduler.advance(2_000);
+    assert.doesNotMatch(leader.logs.slice(loggedBefore).join("\n"), /demoting/, "it was demoted again");
+    assert.equal(leader.raft()!.configuration.incoming.length, 3);
+  },
+
   "newcomers of a bad version do not take down the healthy replica": async (seed) => {
     // Within one release, only the probation protects the old replica.
     const deployment = await deploy(1, { ...withBucket(seed), ...(seed % 2 === 1 && { release: "only" }) });

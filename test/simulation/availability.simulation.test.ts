@@ -33,6 +33,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     /no progress/,
     [AUTOPILOT, "Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id)", "false"],
   ],
+  ["a stale measurement counts", "a voter that returns", /demoted again/, [LIVENESS, " && !this.isActive(raft, peer)", ""]],
   ["a slow disk votes again at once", "a replica whose disk stays slow", /writes stalled/, [LIVENESS, " || isBackingOff", ""]],
   [
     "every loser of a tiebreak counts as a slow disk",

@@ -82,7 +82,7 @@ export class Autopilot implements PolledComponent {
     if (id === raft.id) return false;
     if (this.#blocksPair(raft, id)) return true;
     const hasLostTiebreak = !raft.voters.incoming.includes(id);
-    if (hasLostTiebreak || this.#liveness.unreachableMs(id) >= replaceAfterMs) return true;
+    if (hasLostTiebreak || this.#liveness.isUnreachableFor(raft, id, replaceAfterMs)) return true;
     return discovered !== undefined && Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id);
   }
 
@@ -100,7 +100,7 @@ export class Autopilot implements PolledComponent {
     if (this.#renewTiebreaker(raft)) return;
     const { replaceAfterMs, removeAfterMs, discovered } = this.#context.options;
     const { incoming, learners, members } = raft.configuration;
-    const isUnreachableFor = (ms: number) => (id: MemberId) => this.#liveness.unreachableMs(id) >= ms;
+    const isUnreachableFor = (ms: number) => (id: MemberId) => this.#liveness.isUnreachableFor(raft, id, ms);
     const voters = incoming.filter((id) => this.#isGone(raft, id));
     if (voters.length > 0 && (this.#replaceVoter(raft, voters[0]!) || this.#demoteVoters(raft, voters))) return;
     const left = members.find(

@@ -245,6 +245,11 @@ export class PeerLiveness {
     return this.#peers.get(peer)?.unreachableMs ?? 0;
   }
 
+  /** The last measurement may be an election timeout old, and the peer may have returned since. */
+  isUnreachableFor(raft: Raft, peer: MemberId, durationMs: number): boolean {
+    return this.unreachableMs(peer) >= durationMs && !this.isActive(raft, peer);
+  }
+
   /**
    * Returns whether a majority of these voters has acknowledged a heartbeat since the first such call, in the last two election
    * timeouts. Before the cluster is made to depend on them, being active is not enough:
