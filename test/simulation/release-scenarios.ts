@@ -159,6 +159,20 @@ export const SCENARIOS: Scenarios = {
     await kill(deployment, [...stuck, ...newest]);
   },
 
+  "a pair that loses a zone does not promote the learner that was lost with it": async (seed) => {
+    const deployment = await createDeployment(seed);
+    const [, learner] = await startRelease(deployment, 2, { release: "old", zones: ["a", "b"] });
+    const [partner] = await startRelease(deployment, 1, { release: "new", zones: ["b"] });
+    // The learner passes its probation.
+    await deployment.scheduler.advance(12_000);
+    assert.ok(deployment.leader.raft()!.configuration.learners.includes(learner!.engine!.memberId));
+    // The leader learns of the partner's death first.
+    learner!.process.pause();
+    deployment.crash(partner!);
+    await deployment.scheduler.advance(100);
+    await kill(deployment, [learner!]);
+  },
+
   "a learner that leaves gives neither release a second vote": async (seed) => {
     const deployment = await createDeployment(seed);
     const old = await startRelease(deployment, 2, { release: "old" });

@@ -26,7 +26,7 @@ testMutants("test/simulation/release-scenarios.ts", [
   ["an overlap never ends", "scaling up", /3 voters/, [RELEASES, "now >= newest.startedAt + overlapMs", "false"]],
   ["starting times count within a named release", "scaling up", /3 voters/, [RELEASES, "releases[0] !== undefined || ", ""]],
   ["the pair ignores zones", "the pair of two releases", /no progress/, [PAIRING, "4 * zones.size", "0"]],
-  ["a pair grows while its other voter is disconnected", "a leader makes way", /no progress/, [PAIRING, "hasLostPartner ||", ""]],
+  ["a pair grows while its other voter is disconnected", "a pair that loses", /no progress/, [PAIRING, "hasLostPartner ||", ""]],
   ["the leader never makes way", "a leader makes way", /no progress/, [PAIRING, "nextLeader !== undefined", "false"]],
   [
     "a learner leaves a successor",
