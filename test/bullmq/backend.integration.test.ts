@@ -9,11 +9,13 @@ import { connect, Engine, type Client, type EngineOptions } from "d-engine";
 import { createBackendFactory } from "d-engine/bullmq";
 import { serve } from "d-engine/server";
 import { createTestCluster } from "d-engine/testing";
+import { RESUMES_LEASE } from "../../src/client/internal-calls.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { waitUntil } from "./applications.ts";
 
 const OPTIONS = { connection: {} };
 const MIB = 1 << 20;
+const RESUMED_TTL_MS = 2_000;
 
 /** Creates BullMQ's objects on one client, and closes everything in reverse order. */
 class Fixture {
@@ -81,6 +83,24 @@ for (const [name, open] of Object.entries(CLIENTS)) {
     const { job } = await bullmq.flows().add({ name: "parent of ", queueName: "q", children });
     assert.equal(await job.waitUntilFinished(events), "parent of child");
     assert.deepEqual(fixture.errors, []);
+  });
+}
+
+for (const name of ["a namespace", "an attached process", "connect()"]) {
+  test(`${name} resumes a lease that it has lost, unless the cluster has ended it`, async (context) => {
+    const client = await CLIENTS[name]!(new Fixture(context));
+    const lost = await client.lease({ ttlMs: RESUMED_TTL_MS });
+    const resumption = { id: lost.id, ttlMs: RESUMED_TTL_MS, [RESUMES_LEASE]: true };
+    // The cluster sees renewals that the holder does not, as in an outage (decision 190).
+    lost.abandon();
+    await waitUntil("the holder has given up", () => client.leases.renew(lost.id).then(() => lost.signal.aborted));
+    const resumed = await client.lease(resumption);
+    const unrenewed = await client.lease({ ttlMs: RESUMED_TTL_MS + 100, keepAlive: false });
+    await waitUntil("a TTL has passed", async () => (await client.leases.get(unrenewed.id)) === undefined);
+    resumed.throwIfLost();
+    assert.deepEqual(await client.leases.list(), [lost.id]);
+    await resumed.revoke();
+    await assert.rejects(client.lease(resumption), { code: "NOT_FOUND", details: { resource: "lease", id: lost.id } });
   });
 }
 
