@@ -523,7 +523,8 @@ const PAIRS: Scenarios = {
       await deployment.scheduler.advance(1_000);
       if (healthy.wroteAt < deployment.scheduler.now - 1_000) stalledSeconds++;
     }
-    assert.ok(stalledSeconds <= 22, `writes stalled for ${stalledSeconds} of 240 seconds`);
+    // Each demotion costs five seconds. The backoff allows three of them.
+    assert.ok(stalledSeconds <= 17, `writes stalled for ${stalledSeconds} of 240 seconds`);
     slow.disk.speed = speed;
     await deployment.until(
       "it votes again",
