@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, readdirSync } from "node:fs";
+import { existsSync, mkdtempSync, readdirSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import type { EngineOptions } from "d-engine";
@@ -65,6 +65,26 @@ test("in 512 MiB, a busy application with a full cache saves 100,000 sessions of
   const replica = await startContainer(t, 512, SHAPES["small values"]!, { dataDir: temporaryDirectory(), timeoutMs: 900_000 });
   assert.deepEqual(await replica.run("logIn"), [100_000, 104 * 2 ** 20]);
   t.diagnostic(`peak: ${replica.peakMib()} MiB`);
+});
+
+test("a start from the backup frees the state that it has replayed", { skip }, async (t) => {
+  const root = temporaryDirectory();
+  const url = pathToFileURL(mkdtempSync(`${root}/bucket-`)).href;
+  const peer = { listen: (await freeAddresses(["replica"]))["replica"]!, joinKey: "0f".repeat(32) };
+  const options = { discovery: url, backup: { url, synchronousForMs: 0 }, peer, timeoutMs: 900_000 };
+  const start = (name: string) => startContainer(t, 512, SHAPES["large values"]!, { ...options, dataDir: `${root}/${name}` });
+  const first = await start("first");
+  const quotaMib = Number(await first.run("fill")) / 2 ** 20;
+  await first.run("close");
+  await first.kill();
+  const restored = await start("second");
+  await restored.run("catchUp");
+  const restoredMib = restored.peakMib();
+  await restored.kill();
+  const restarted = await start("second");
+  await restarted.run("catchUp");
+  t.diagnostic(`peak: from the backup ${restoredMib} MiB, from the disk ${restarted.peakMib()} MiB`);
+  assert.ok(restoredMib - restarted.peakMib() < 1.6 * quotaMib, "with a copy, the difference is twice the quota");
 });
 
 for (const mib of SIZES_MIB) {

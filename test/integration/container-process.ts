@@ -58,6 +58,7 @@ const steps = {
       await Promise.all(Array.from({ length: 250 }, (_, at) => set(String(saved + at).padStart(32, "0"), session)));
     return [(await promisify(store.length.bind(store))())!, (await engine.maintenance.status()).maxDataBytes];
   },
+  close: (): Promise<void> => engine.close(),
   async overwrite(): Promise<void> {
     for (let written = 0; written < 150 << 20;) {
       try {

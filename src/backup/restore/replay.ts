@@ -95,7 +95,8 @@ export class Replay {
   constructor(reader: BackupReader, target: BackupTarget) {
     this.#reader = reader;
     this.#target = target;
-    this.#restorer = new SnapshotRestorer({ table: createSeededTable(reader.options.random), crc32: zlibCrc32 });
+    const table = createSeededTable(reader.options.random, { isTemporary: true });
+    this.#restorer = new SnapshotRestorer({ table, crc32: zlibCrc32 });
   }
 
   async add(part: DownloadedPart): Promise<void> {

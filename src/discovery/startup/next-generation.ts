@@ -61,6 +61,8 @@ export class NextGeneration {
     }
     await directory.saveLedgerCluster(undefined, newest.clusterId);
     await directory.prepare(self, { generation: newest.number + 1, epoch: this.#monitor.epoch }, state);
+    // The node is about to load a copy of its own.
+    state.kv.dispose();
   }
 
   async #prepareFirst(): Promise<void> {

@@ -483,7 +483,16 @@ export class KvMachine {
 
   /** Releases the tables' free memory that has not been reused since the last call. */
   trimMemory(): void {
-    for (const table of [this.table, this.data.unversioned.table, this.data.evictable.table]) table?.trimMemory();
+    for (const table of this.#tables) table?.trimMemory();
+  }
+
+  /** Frees the records of a temporary table at once. The machine must not be used afterward. */
+  dispose(): void {
+    for (const table of this.#tables) table?.dispose();
+  }
+
+  get #tables(): readonly (Table | undefined)[] {
+    return [this.table, this.data.unversioned.table, this.data.evictable.table];
   }
 
   #publish(): void {

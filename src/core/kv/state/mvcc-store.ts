@@ -51,8 +51,9 @@ export class MvccStore {
   constructor(table: Table, limits: HistoryLimits, compactRevision: number) {
     this.table = table;
     this.usageCounters = new UsageCounters(this.authStore, () => [table, this.unversioned.table]);
-    this.unversioned = new UnversionedStore({ hashSeed: table.hashSeed }, this.usageCounters);
-    this.evictable = new UnversionedStore({ hashSeed: table.hashSeed });
+    const { hashSeed, isTemporary } = table;
+    this.unversioned = new UnversionedStore({ hashSeed, isTemporary }, this.usageCounters);
+    this.evictable = new UnversionedStore({ hashSeed, isTemporary });
     this.budget = new SpaceBudget(this.unversioned, this);
     this.reservedPrefixes = new ReservedPrefixes(table);
     this.history = new HistoryTracker(limits, compactRevision);

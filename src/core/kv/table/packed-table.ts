@@ -89,6 +89,8 @@ export interface TableOptions {
    * holds one large value.
    */
   readonly maxSlabs?: number;
+  /** See Table. Such a table cannot be shared with other threads. */
+  readonly isTemporary?: boolean;
 }
 
 /** Creates an empty table with no published revision. */
@@ -97,13 +99,14 @@ export function createTable(options: TableOptions): PackedTable {
 }
 
 /** Creates an empty table with a random hash seed, so that clients cannot choose keys that collide. */
-export function createSeededTable(random: { uint32(): number }): PackedTable {
-  return createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
+export function createSeededTable(random: { uint32(): number }, options: Pick<TableOptions, "isTemporary"> = {}): PackedTable {
+  return createTable({ hashSeed: { low: random.uint32(), high: random.uint32() }, ...options });
 }
 
 /** Methods without a comment are documented in the Table interface. */
 export class PackedTable implements Table {
   historyBytes = 0;
+  readonly isTemporary: boolean;
   readonly #control: SharedControl = new SharedControl();
   readonly #slabs: SlabAllocator;
   readonly #index: KeyIndex;
@@ -128,7 +131,8 @@ export class PackedTable implements Table {
       for (const listener of this.#listeners) listener(growth);
     };
     const control = this.#control.words;
-    this.#slabs = new SlabAllocator(control, options.maxSlabs ?? SLABS_MAX, onGrowth);
+    this.isTemporary = options.isTemporary === true;
+    this.#slabs = new SlabAllocator(control, options.maxSlabs ?? SLABS_MAX, this.isTemporary ? undefined : onGrowth);
     this.#index = new KeyIndex(control, this.#slabs, onGrowth);
     this.#tree = new KeyTree(this.#slabs);
   }
@@ -392,6 +396,10 @@ export class PackedTable implements Table {
     this.#slabs.trim();
   }
 
+  dispose(): void {
+    if (this.isTemporary) this.#slabs.dispose();
+  }
+
   publish(revision: number): void {
     this.#control.publish(revision);
   }
@@ -401,6 +409,7 @@ export class PackedTable implements Table {
    * receive every later growth notification, in order: see onSharedGrowth().
    */
   share(): SharedTableHandle {
+    assert(!this.isTemporary, "a temporary table is not in shared memory");
     return {
       hashSeedLow: this.#seedLow,
       hashSeedHigh: this.#seedHigh,

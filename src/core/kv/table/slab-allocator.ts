@@ -63,6 +63,10 @@ export function sizeClassUnits(sizeClass: number): number {
   return ((((sizeClass - 16) & 7) + 9) << ((sizeClass - 16) >> 3)) << 1;
 }
 
+/** The types of ES2023 lack resizable buffers, which Node.js 20 has. */
+const ResizableBuffer = ArrayBuffer as new (bytes: number, options: { maxByteLength: number }) => ArrayBuffer;
+type ResizableBuffer = ArrayBuffer & { resize(bytes: number): void };
+
 export class SlabAllocator {
   /**
    * Buffers by slab number, empty if there is none. A slot's first word is at (ref &
@@ -76,7 +80,8 @@ export class SlabAllocator {
 
   readonly #control: Uint32Array;
   readonly #maxSlabs: number;
-  readonly #onGrowth: (growth: SharedTableGrowth) => void;
+  /** Undefined if the slabs are temporary. */
+  readonly #onGrowth: ((growth: SharedTableGrowth) => void) | undefined;
   #epoch = 0;
 
   /**
@@ -99,7 +104,8 @@ export class SlabAllocator {
   #idleSlabs = 0;
   readonly #freeSlabNumbers: number[] = [];
 
-  constructor(control: Uint32Array, maxSlabs: number, onGrowth: (growth: SharedTableGrowth) => void) {
+  /** Without `onGrowth`, the slabs are temporary: they are not shared, and dispose() can free them. */
+  constructor(control: Uint32Array, maxSlabs: number, onGrowth: ((growth: SharedTableGrowth) => void) | undefined) {
     assert(maxSlabs <= SLABS_MAX, "slab numbers must fit in 15 bits");
     this.#control = control;
     this.#maxSlabs = maxSlabs;
@@ -177,6 +183,15 @@ export class SlabAllocator {
     this.#idleSlabs = this.#pool.length;
   }
 
+  /** Returns temporary slabs to the operating system at once, which neither a collection nor free() would do. */
+  dispose(): void {
+    assert(this.#onGrowth === undefined, "other threads may be reading shared slabs");
+    for (const { buffer, length } of this.bytes) if (length > 0) (buffer as ResizableBuffer).resize(0);
+    // Any further use now throws.
+    for (const views of [this.words, this.bytes, this.views]) views.length = 0;
+    this.memoryBytes = 0;
+  }
+
   get #hasExcess(): boolean {
     return this.#pooledBytes > Math.max(POOL_BYTES_MIN, this.memoryBytes / 8);
   }
@@ -240,10 +255,11 @@ export class SlabAllocator {
   #add(bytes: number): number {
     const slab = this.#freeSlabNumbers.pop() ?? this.words.length;
     assert(slab < this.#maxSlabs, "the table's address space must not be exhausted");
-    const buffer = new SharedArrayBuffer(bytes);
-    this.words[slab] = new Uint32Array(buffer);
-    this.bytes[slab] = new Uint8Array(buffer);
-    this.views[slab] = new DataView(buffer);
+    const shared = this.#onGrowth === undefined ? undefined : new SharedArrayBuffer(bytes);
+    const buffer = shared ?? new ResizableBuffer(bytes, { maxByteLength: bytes });
+    this.words[slab] = new Uint32Array(buffer, 0, bytes / 4);
+    this.bytes[slab] = new Uint8Array(buffer, 0, bytes);
+    this.views[slab] = new DataView(buffer, 0, bytes);
     if (slab === this.#sizeClass.length) {
       for (const column of [
         this.#sizeClass,
@@ -256,7 +272,7 @@ export class SlabAllocator {
         column.push(0);
     }
     this.memoryBytes += bytes;
-    this.#notify(slab, buffer);
+    this.#notify(slab, shared);
     return slab;
   }
 
@@ -274,7 +290,7 @@ export class SlabAllocator {
     // is stale.
     this.#epoch = (this.#epoch + 1) >>> 0;
     Atomics.store(this.#control, CONTROL_EPOCHS + slab, this.#epoch);
-    this.#onGrowth({ kind: "records", number: slab, epoch: this.#epoch, buffer });
+    this.#onGrowth?.({ kind: "records", number: slab, epoch: this.#epoch, buffer });
   }
 
   #link(slab: number, sizeClass: number): void {

@@ -43,6 +43,8 @@ export interface TableCursor {
  */
 export interface Table {
   readonly hashSeed: HashSeed;
+  /** Whether dispose() frees its records at once. That suits a copy of the state that is needed only briefly. */
+  readonly isTemporary: boolean;
   /** The number of live keys. */
   readonly keys: number;
   readonly memoryBytes: number;
@@ -130,6 +132,9 @@ export interface Table {
 
   /** Releases free memory that has not been reused since the last call. */
   trimMemory(): void;
+
+  /** The table must not be used afterward. */
+  dispose(): void;
 
   /** Makes everything up to this revision visible to readers in other threads. */
   publish(revision: number): void;

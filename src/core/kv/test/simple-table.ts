@@ -63,6 +63,7 @@ export class SimpleTable implements Table {
   protected lastRevision = 0;
   protected published = 0;
   readonly isBulkLoading = false;
+  readonly isTemporary = false;
   firstEvent = 0;
 
   get endEvent(): number {
@@ -213,6 +214,8 @@ export class SimpleTable implements Table {
   }
 
   trimMemory(): void {}
+
+  dispose(): void {}
 
   compact(revision: number, maxRecords: number): boolean {
     for (let count = 0; ; count++) {
