@@ -232,7 +232,7 @@ const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration
     limit: "storeBytes",
     describe: (queue, max) =>
       `the backlog of ${queue} is full: its jobs may take only ${max} bytes, because other data takes most of the ` +
-      "storage quota, counting the indexes of keys; delete some, or raise limits.maxDataBytes",
+      "storage quota: sessions, other queues, or keys and their indexes; delete some, or raise limits.maxDataBytes",
   },
   claimLost: { number: 56, reason: "claimLost", describe: (queue) => `this attempt no longer owns its job of ${queue}` },
   jobActive: {
