@@ -60,7 +60,9 @@ for (const [name, program, honorsConditions] of [
             [await bucket.has("pages/0"), await bucket.has("pages/1"), await bucket.get("pages/1")],
             [true, false, undefined],
           );
-          assert.equal(new Set((await reader.list("pages/")).map((object) => object.name)).size, 1_049);
+          const listed = new Set((await reader.list("pages/")).map((object) => object.name));
+          const expected = Array.from({ length: 1_050 }, (_, i) => `pages/${i}`).filter((each) => each !== "pages/1");
+          assert.deepEqual(listed, new Set(expected));
         });
         const warnings: string[] = [];
         const engine = await Engine.open({
