@@ -432,7 +432,7 @@ export class SnapshotRestorer {
     return undefined;
   }
 
-  /** Returns whether the next event may have this revision, without a gap. A key may have only one event per revision. */
+  /** Returns whether the next event may have this revision. Revisions have no gaps. */
   #acceptRevision(revision: number): boolean {
     if (this.#lacksPreamble() || revision > this.#revision || revision <= this.#compactRevision) return false;
     // The oldest readable revision has no events if etcd compacted them before an import.
