@@ -217,5 +217,9 @@ test("Bull Board shows queues and jobs, and retries and removes them", { skip: s
   await waitUntil("the delayed job is removed", async () => (await monthly.getState()) === "unknown");
   await page.goto(`${origin}/queue/emails`);
   await tab("waiting", 2).waitFor();
-  assert.deepEqual(problems, []);
+  // The removed job's page may poll for it once more.
+  assert.deepEqual(
+    problems.filter((problem) => problem !== `404 ${origin}/api/queues/reports/${monthly.id}`),
+    [],
+  );
 });
