@@ -116,7 +116,8 @@ const CHUNKS = {
     "storage/data-directory-lock",
   ],
   "engine-open": ["sharing/open-shared-engine"],
-  engine: ["engine/embedded-engine"],
+  // A bucket needs the proxy, which would otherwise bring the whole server with it.
+  engine: ["engine/embedded-engine", "host/node-proxy"],
   "data-directory": ["engine/directory-lock", "engine/member-identity"],
   "server-core": ["server/serve"],
   "cli-core": [

@@ -5,6 +5,8 @@
  */
 import type * as crypto from "node:crypto";
 import type * as dns from "node:dns";
+import type * as http from "node:http";
+import type * as https from "node:https";
 import type * as net from "node:net";
 import type * as tls from "node:tls";
 import type * as zlib from "node:zlib";
@@ -39,6 +41,7 @@ export const createDnsResolver = (options: dns.ResolverOptions): dns.Resolver =>
 
 export const connectTcp: typeof net.connect = lazy(() => loadNet().connect);
 export const createTcpServer: typeof net.createServer = lazy(() => loadNet().createServer);
+export const createBlockList = (): net.BlockList => new (loadNet().BlockList)();
 export const isIP: typeof net.isIP = lazy(() => loadNet().isIP);
 export const isIPv4: typeof net.isIPv4 = lazy(() => loadNet().isIPv4);
 export const isIPv6: typeof net.isIPv6 = lazy(() => loadNet().isIPv6);
@@ -47,6 +50,11 @@ export const checkServerIdentity: typeof tls.checkServerIdentity = lazy(() => lo
 export const connectTls: typeof tls.connect = lazy(() => loadTls().connect);
 export const createSecureContext: typeof tls.createSecureContext = lazy(() => loadTls().createSecureContext);
 export const createTlsServer: typeof tls.createServer = lazy(() => loadTls().createServer);
+
+export const createHttpAgent = (options: http.AgentOptions): http.Agent =>
+  new (process.getBuiltinModule("node:http").Agent)(options);
+export const createHttpsAgent = (options: https.AgentOptions): https.Agent =>
+  new (process.getBuiltinModule("node:https").Agent)(options);
 
 /** Webpack would try to evaluate a createRequire() that is imported from Node.js. */
 export const createNodeRequire = (from: string): NodeJS.Require => process.getBuiltinModule("node:module").createRequire(from);

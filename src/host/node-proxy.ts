@@ -2,10 +2,9 @@
 import { once } from "node:events";
 import type { ClientRequest, IncomingMessage, OutgoingHttpHeaders } from "node:http";
 import type { RequestOptions } from "node:https";
-import { BlockList, isIP, type Socket } from "node:net";
-import { connect as connectTls } from "node:tls";
+import type { Socket } from "node:net";
 import { isLoopback } from "./address.ts";
-import { nodeHttp } from "./node-http.ts";
+import { connectTls, createBlockList, isIP } from "./node-builtins.ts";
 
 /** The values of HTTP_PROXY, HTTPS_PROXY and NO_PROXY. */
 export interface ProxyVariables {
@@ -23,7 +22,7 @@ export function readProxyVariables(env: Readonly<Record<string, string | undefin
 /** Returns a request that the caller must end. */
 export function createRequest(url: URL, options: RequestOptions): ClientRequest {
   // An error after the response has begun also ends its body, and is reported from there.
-  return (url.protocol === "https:" ? process.getBuiltinModule("node:https") : nodeHttp)
+  return (url.protocol === "https:" ? process.getBuiltinModule("node:https") : process.getBuiltinModule("node:http"))
     .request(url, options)
     .on("error", () => {});
 }
@@ -75,7 +74,7 @@ function matchesNoProxy(url: URL, entry: string): boolean {
   if (bits !== undefined) {
     const family = isIP(network);
     if (family === 0 || family !== isIP(host) || Number(bits) > (family === 4 ? 32 : 128)) return false;
-    const [range, type] = [new BlockList(), family === 4 ? "ipv4" : "ipv6"] as const;
+    const [range, type] = [createBlockList(), family === 4 ? "ipv4" : "ipv6"] as const;
     range.addSubnet(network, Number(bits), type);
     return range.check(host, type);
   }

@@ -61,6 +61,8 @@ export interface StoreHeader {
   readonly recordBytes?: number;
   /** The number of keys, for sizing their index, if it is known. */
   readonly keys?: number | undefined;
+  /** The same for the records without history. */
+  readonly records?: { readonly unversioned: number; readonly evictable: number };
 }
 
 /** The number keys from `start` (inclusive) to `end` (exclusive). */

@@ -28,6 +28,7 @@ function listLoadedChunks(entry: string): ReadonlySet<string> {
 for (const [entry, unneeded, maxFiles] of [
   ["index", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/|features\/client)/, 5],
   ["engine/embedded-engine", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 6],
+  ["discovery/startup/open-replica", /^src\/(?:node\/node\.js|core\/kv\/machine|rpc|server|cli\/)/, 26],
   ["remote/network-client", /^src\/(?:engine\/open-engine|server\/serve\.js|cli\/)/, 10],
   ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 16],
   ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 18],
@@ -51,6 +52,13 @@ test("no large chunk that Engine.open loads calls import(), for which tsx would 
     const text = readText(`dist/${chunk}`);
     assert.ok(text.length < 40_000 || !/\bimport\("/.test(text), chunk);
   }
+});
+
+test("no chunk imports node:http, which would load all of fetch()", () => {
+  assert.deepEqual(
+    CHUNKS.filter((chunk) => /^import .*"node:http";$/m.test(readText(`dist/${chunk}`))),
+    [],
+  );
 });
 
 test("the node's worker does not contain the disk's code", () => {

@@ -1,6 +1,7 @@
 /** The keep-alive connections of an S3 client, which are direct or lead through a proxy. */
-import http from "node:http";
-import https from "node:https";
+import type http from "node:http";
+import type https from "node:https";
+import { createHttpAgent, createHttpsAgent } from "../../host/node-builtins.ts";
 import { createProxyRequest, createRequest, openTunnel, proxyFor, type ProxyVariables } from "../../host/node-proxy.ts";
 
 /** Node.js passes the options of a request on to its agent, except for `signal`. */
@@ -13,9 +14,9 @@ const POOLING = { keepAlive: true, timeout: 15_000 };
 
 export class S3Connections {
   readonly #variables: ProxyVariables;
-  readonly #plain = new http.Agent(POOLING);
-  readonly #secure = new https.Agent(POOLING);
-  readonly #tunnels = Object.assign(new https.Agent(POOLING), {
+  readonly #plain = createHttpAgent(POOLING);
+  readonly #secure = createHttpsAgent(POOLING);
+  readonly #tunnels = Object.assign(createHttpsAgent(POOLING), {
     createConnection(
       { tunnel: { proxy, url, signal } }: TunnelOptions,
       callback: (error: unknown, socket?: unknown) => void,

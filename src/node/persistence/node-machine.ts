@@ -62,9 +62,9 @@ export class MachineRestorer implements StateRestorer {
     this.#restorer = new SnapshotRestorer({ table: this.#table, crc32: zlibCrc32 });
   }
 
-  /** See SnapshotRestorer.onRecord. */
-  onRecord(listener: RecordListener): void {
-    this.#restorer.onRecord = listener;
+  /** See SnapshotRestorer.listener. */
+  listen(listener: RecordListener): void {
+    this.#restorer.listener = listener;
   }
 
   write(bytes: Uint8Array): string | undefined {

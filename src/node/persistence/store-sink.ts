@@ -16,7 +16,7 @@ import type { SnapshotSink } from "./snapshot-transfer.ts";
 import { putVersion, StoreWriter } from "./store-writer.ts";
 import { pinPosition, type StoreProgress } from "./stored-state.ts";
 import { SubRevisions } from "./sub-revisions.ts";
-import { putUnversioned, RECORD_TABLES } from "./unversioned-batch.ts";
+import { putEncoded } from "./unversioned-batch.ts";
 
 export interface StoreSinkOptions {
   readonly storage: Storage;
@@ -42,7 +42,10 @@ export class StoreSink implements SnapshotSink {
     this.#options = options;
     this.#store = new NewStore(options.storage);
     this.#restorer = options.restorer;
-    this.#restorer.onRecord((tag, table, ref) => this.#put(tag, table, ref));
+    this.#restorer.listen({
+      onVersion: (tag, table, ref) => this.#putVersion(tag, table, ref),
+      onUnversioned: (bytes, sequence) => putEncoded(this.#store.parts, bytes, sequence),
+    });
   }
 
   /** What the new store holds. Undefined before prepare(). */
@@ -50,9 +53,7 @@ export class StoreSink implements SnapshotSink {
     return this.#writer?.stored;
   }
 
-  #put(tag: number, table: Table, ref: RecordRef): void {
-    const tags = RECORD_TABLES.find(({ streamTag }) => streamTag === tag);
-    if (tags !== undefined) return putUnversioned(this.#store.parts, tags, table, ref);
+  #putVersion(tag: number, table: Table, ref: RecordRef): void {
     // The base is in key order, so its records are numbered throughout, which makes each unique within its revision.
     const revision = tag === TAG_BASE ? 0 : table.revision(ref);
     this.#subRevision = revision === this.#revision ? this.#subRevision + 1 : 0;

@@ -32,7 +32,7 @@ import { EngineError, asEngineError } from "../../errors.ts";
 import { NUMBER_KEY_BYTES, numberKey, writeNumberKey } from "../../storage/records/record-index.ts";
 import { PAGE_TAG } from "../../storage/snapshot-stream.ts";
 import { PartWriter } from "../../storage/records/store-format.ts";
-import type { StateStore } from "../../storage/storage.ts";
+import type { StateStore, StoreHeader } from "../../storage/storage.ts";
 import {
   STORE_PAGE_BYTES,
   RECORD_TAG,
@@ -288,7 +288,7 @@ export class StoreWriter {
         await this.#options.pause();
       }
       this.#throwIfStopped();
-      const header = { meta, pageBytes: preamble.length, isSnapshot: false, recordBytes: kv.storedBytes, keys: kv.table.keys };
+      const header = { meta, pageBytes: preamble.length, isSnapshot: false, ...sizeHintsOf(kv) };
       await store.write(this.#parts.take(), { last: true, header });
       batch.commit();
       this.#retryAtLogBytes = 0;
@@ -315,6 +315,11 @@ export class StoreWriter {
   #throwIfStopped(): void {
     if (this.#stopped) throw new EngineError("CLOSED", "the node is stopping", {});
   }
+}
+
+function sizeHintsOf({ storedBytes, table, data }: KvMachine): Pick<StoreHeader, "recordBytes" | "keys" | "records"> {
+  const records = { unversioned: data.unversioned.table?.keys ?? 0, evictable: data.evictable.table?.keys ?? 0 };
+  return { recordBytes: storedBytes, keys: table.keys, records };
 }
 
 /** Collects one batch's records. Its generators yield after each slice. */

@@ -125,7 +125,8 @@ class StoreLoader {
   constructor(store: StateStore, table: PackedTable, onProgress: (progress: number) => void) {
     this.#store = store;
     this.#onProgress = onProgress;
-    this.restorer = new SnapshotRestorer({ table, isStored: !store.header!.isSnapshot, crc32: zlibCrc32 });
+    const { isSnapshot, records } = store.header!;
+    this.restorer = new SnapshotRestorer({ table, isStored: !isSnapshot, crc32: zlibCrc32, expectedRecords: records });
   }
 
   async loadPages(): Promise<void> {
@@ -144,8 +145,10 @@ class StoreLoader {
   }
 
   async loadRecords(): Promise<void> {
-    this.restorer.onRecord = (_tag, _table, ref) => {
-      if (this.#subRevision !== 0) this.subRevisions.set(ref, this.#subRevision);
+    this.restorer.listener = {
+      onVersion: (_tag, _table, ref) => {
+        if (this.#subRevision !== 0) this.subRevisions.set(ref, this.#subRevision);
+      },
     };
     const firstEvent = numberKey(RECORD_TAG, this.#compactRevision + 1, 0);
     await this.#loadRange({ start: numberKey(RECORD_TAG, 0, 0), end: firstEvent, isUnordered: true });

@@ -69,7 +69,15 @@ export function* writeUnversioned(
   }
 }
 
-export function putUnversioned(parts: PartWriter, tags: RecordTable, table: Table, ref: RecordRef): void {
+/** Writes a record of the portable stream, which has the same encoding. */
+export function putEncoded(parts: PartWriter, record: Uint8Array, sequence: number): void {
+  const tags = RECORD_TABLES.find(({ streamTag }) => streamTag === record[0])!;
+  const offset = parts.beginPut(NUMBER_KEY_BYTES, record.length);
+  writeKey(parts, tags, offset, sequence);
+  parts.bytes.set(record, offset + NUMBER_KEY_BYTES);
+}
+
+function putUnversioned(parts: PartWriter, tags: RecordTable, table: Table, ref: RecordRef): void {
   const offset = parts.beginPut(NUMBER_KEY_BYTES, 1 + KV_HEADER_BYTES + table.keyBytes(ref) + table.valueBytes(ref));
   writeKey(parts, tags, offset, table.revision(ref));
   parts.bytes[offset + NUMBER_KEY_BYTES] = tags.streamTag;

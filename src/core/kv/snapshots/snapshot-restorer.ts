@@ -72,18 +72,26 @@ export interface SnapshotRestorerOptions {
    */
   readonly isStored?: boolean;
   readonly crc32?: Crc32;
+  /** About how many records each of these tables will get, for sizing its index. */
+  readonly expectedRecords?: { readonly unversioned: number; readonly evictable: number } | undefined;
 }
 
-/** `tag` is the record's in the stream (format.ts), and `table` the one that it has been added to. */
-export type RecordListener = (tag: number, table: Table, ref: RecordRef) => void;
+/** Is called for each record that has been added to a table, with its tag in the stream (format.ts). */
+export interface RecordListener {
+  /** A key's put or deletion. */
+  onVersion(tag: number, table: Table, ref: RecordRef): void;
+  /** An unversioned or evictable record as it is in the stream, including its tag. The bytes are valid only during the call. */
+  onUnversioned?(bytes: Uint8Array, sequence: number): void;
+}
 
 /** Call write() for each slice, optionally buildIndexes() until it is done, and then finish(). */
 export class SnapshotRestorer {
-  /** Is called for each record that has been added to a table. The stream may still turn out to be invalid. */
-  onRecord: RecordListener | undefined;
+  /** The stream may still turn out to be invalid after the listener has seen its records. */
+  listener: RecordListener | undefined;
   readonly #crc32: Crc32;
   readonly #table: Table;
   readonly #isFromRecordStore: boolean;
+  readonly #expectedRecords: SnapshotRestorerOptions["expectedRecords"];
   readonly #validators = createRecordValidators();
   #data: MvccStore | undefined = undefined;
   #fault: SnapshotFault | undefined = undefined;
@@ -112,6 +120,7 @@ export class SnapshotRestorer {
   constructor(options: SnapshotRestorerOptions) {
     this.#table = options.table;
     this.#isFromRecordStore = options.isStored ?? false;
+    this.#expectedRecords = options.expectedRecords;
     this.#crc32 = options.crc32 ?? crc32;
   }
 
@@ -303,7 +312,7 @@ export class SnapshotRestorer {
         return this.#readDelete(at);
       case format.TAG_UNVERSIONED:
       case format.TAG_EVICTABLE:
-        return this.#addRecord(this.#bytes[at]!, decodeKv(this.#bytes, at + 1, this.#view), this.#view);
+        return this.#readUnversioned(at);
       default:
         return this.#readEnd(at);
     }
@@ -368,7 +377,7 @@ export class SnapshotRestorer {
     this.#lastKey.length = 0;
     if (!this.#isFromRecordStore) this.#lastKey.raw(key);
     this.#baseCount++;
-    this.onRecord?.(format.TAG_BASE, table, ref);
+    this.listener?.onVersion(format.TAG_BASE, table, ref);
     return undefined;
   }
 
@@ -385,13 +394,20 @@ export class SnapshotRestorer {
     if (previous !== 0 && table.revision(previous) >= kv.modRevision) return "order";
     if (kv.version !== table.version(ref) || kv.createRevision !== table.createRevision(ref)) return "malformed";
     this.#events++;
-    this.onRecord?.(format.TAG_PUT, table, ref);
+    this.listener?.onVersion(format.TAG_PUT, table, ref);
     return undefined;
   }
 
   /** The value must end at `kv.next` in `view`. */
   addUnversioned(kv: UnpackedKv, view: DataView): SnapshotFaultReason | undefined {
     return this.#addRecord(format.TAG_UNVERSIONED, kv, view);
+  }
+
+  #readUnversioned(at: number): SnapshotFaultReason | undefined {
+    const kv = decodeKv(this.#bytes, at + 1, this.#view);
+    const reason = this.#addRecord(this.#bytes[at]!, kv, this.#view);
+    if (reason === undefined) this.listener?.onUnversioned?.(this.#bytes.subarray(at, kv.next), kv.modRevision);
+    return reason;
   }
 
   #addRecord(tag: number, kv: UnpackedKv, view: DataView): SnapshotFaultReason | undefined {
@@ -404,10 +420,9 @@ export class SnapshotRestorer {
     const validator = findValidator(record, isEvictable ? EVICTABLE_RECORD_VALIDATORS : this.#validators);
     if (validator === undefined) return "malformed";
     const store = isEvictable ? this.#data!.evictable : this.#data!.unversioned;
-    const ref = validator.accepts?.(record) === false ? 0 : store.restore(record);
-    if (ref === 0) return "order";
-    this.onRecord?.(tag, store.table!, ref);
-    return undefined;
+    const expectedRecords = isEvictable ? this.#expectedRecords?.evictable : this.#expectedRecords?.unversioned;
+    const ref = validator.accepts?.(record) === false ? 0 : store.restore(record, expectedRecords);
+    return ref === 0 ? "order" : undefined;
   }
 
   #readDelete(at: number): SnapshotFaultReason | undefined {
@@ -428,7 +443,7 @@ export class SnapshotRestorer {
     if (newest === 0 || table.version(newest) === 0) return "malformed";
     data.delete(newest, revision, cause);
     this.#events++;
-    this.onRecord?.(format.TAG_DELETE, table, table.event(table.endEvent - 1));
+    this.listener?.onVersion(format.TAG_DELETE, table, table.event(table.endEvent - 1));
     return undefined;
   }
 

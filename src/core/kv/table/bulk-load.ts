@@ -12,6 +12,8 @@ import type { SlabAllocator } from "./slab-allocator.ts";
 export const BULK_LOAD_SLICE_KEYS = 1_024;
 /** Up to this many keys, an insertion sort is faster than another pass over all digits. */
 const INSERTION_SORT_KEYS_MAX = 16;
+/** Sorted keys are added to the tree once there are this many. */
+const SORTED_RUN_KEYS = 512;
 /** A digit is 0 at the end of a key, and otherwise its byte plus 1. */
 const DIGITS = 257;
 
@@ -22,6 +24,8 @@ export class BulkLoad {
   #keys = new Uint32Array(BULK_LOAD_SLICE_KEYS);
   #count = 0;
   #isSorted = true;
+  /** How many of them finish() has added so far. */
+  #inserted = 0;
 
   constructor(slabs: SlabAllocator, tree: KeyTree) {
     this.#slabs = slabs;
@@ -43,9 +47,15 @@ export class BulkLoad {
   /** Adds the remaining keys to the tree, as live. Yields the number of keys that each step has visited. */
   *finish(): Generator<number, void> {
     if (!this.#isSorted) yield* this.#sort();
-    yield* inSlices(0, this.#count, (from, to) => this.#tree.insertSorted(this.#keys.subarray(from, to)));
+    yield* this.#insertBefore(this.#count);
   }
 
+  *#insertBefore(end: number): Generator<number, void> {
+    yield* inSlices(this.#inserted, end, (from, to) => this.#tree.insertSorted(this.#keys.subarray(from, to)));
+    this.#inserted = end;
+  }
+
+  /** Sorts the lowest keys first, and adds them to the tree while they are still in the CPU's cache. */
   *#sort(): Generator<number, void> {
     const keys = this.#keys;
     const distributed = new Uint32Array(this.#count);
@@ -55,9 +65,9 @@ export class BulkLoad {
     const ranges = [{ start: 0, end: this.#count, sharedBytes: 0 }];
     for (let range = ranges.pop(); range !== undefined; range = ranges.pop()) {
       const { start, end, sharedBytes } = range;
+      if (start - this.#inserted >= SORTED_RUN_KEYS) yield* this.#insertBefore(start);
       if (end - start <= INSERTION_SORT_KEYS_MAX) {
         this.#sortByInsertion(start, end, sharedBytes);
-        yield end - start;
         continue;
       }
       // The keys are distinct, so they have at least two different digits after their common prefix.
@@ -70,11 +80,11 @@ export class BulkLoad {
       yield* inSlices(start, end, (from, to) => {
         for (let at = from; at < to; at++) offsets[(digits[at] = this.#digitAt(keys[at]!, position))]!++;
       });
-      for (let digit = 0, offset = start; digit < DIGITS; digit++) {
+      for (let digit = DIGITS - 1, offset = end; digit >= 0; digit--) {
         const count = offsets[digit]!;
+        offset -= count;
         if (count > 1) ranges.push({ start: offset, end: offset + count, sharedBytes: position + 1 });
         offsets[digit] = offset;
-        offset += count;
       }
       yield* inSlices(start, end, (from, to) => {
         for (let at = from; at < to; at++) distributed[offsets[digits[at]!]!++] = keys[at]!;

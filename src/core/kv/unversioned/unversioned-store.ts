@@ -220,13 +220,14 @@ export class UnversionedStore implements UnversionedScalars {
 
   /**
    * Inserts a record of a snapshot, which the caller has validated by itself. Returns 0 if it conflicts with the state. The
-   * first one begins a bulk load of the table.
+   * first one begins a bulk load of the table, which is sized for `expectedRecords`.
    */
-  restore({ kv, header }: SnapshotRecord): RecordRef {
+  restore({ kv, header }: SnapshotRecord, expectedRecords = 0): RecordRef {
     const { key, value, modRevision: revision, createRevision, version } = kv;
     const { list, tiebreak } = header;
     if (this.table === undefined) {
       this.table = createTable(this.#options);
+      this.table.reserve(expectedRecords);
       this.table.beginBulkLoad();
     }
     if (revision > this.sequence) return 0;
