@@ -18,6 +18,7 @@ import type { ExpressSessionStoreOptions, SessionStoreOptions } from "../api.ts"
 import { encodeKey } from "../../../client/scope/record-names.ts";
 import { equalBytes } from "../../../core/bytes.ts";
 import type { WebSessionBody } from "../commands/web-session-command.ts";
+import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { checkedLater, integerIn, choiceOf, readOptions, type OptionRules } from "../../../client/option-rules.ts";
 
@@ -76,12 +77,13 @@ export class SessionBackend extends WebSessionStore {
     super(scope, name, { timeoutMs }, { userOf, serializer, consistency });
     this.touches = !disableTouch && !disableTTL;
     this.#options = defined;
-    this.#onUnreportedError = (error) =>
-      scope.host.log?.({
-        level: "warn",
-        message: `a call to the session store failed: ${String(error)}`,
-        fields: { store: name },
-      });
+    // While the store is full or unavailable, every request fails in the same way.
+    const warnings = new LogRateLimiter();
+    this.#onUnreportedError = (error) => {
+      const times = warnings.record(EngineError.is(error) ? error.code : "other", scope.host.clock.now());
+      const message = `a call to the session store failed: ${String(error)}`;
+      if (times > 0) scope.host.log?.({ level: "warn", message, fields: { store: name, times } });
+    };
   }
 
   /** Throws INVALID_ARGUMENT, or what the option `ttlMs` throws. */

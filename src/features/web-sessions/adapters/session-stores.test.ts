@@ -224,9 +224,10 @@ test("any string is an ID, and errors reach the callback or the log", async (con
   await assert.rejects(store.set("a", session({ count: 1n })), TypeError);
   for (const options of [{ name: "" }, { defaultTtlMs: 0 }, { ttl: 1 }])
     assert.throws(() => createExpressSessionStore(engine, options), invalid);
-  createExpressSessionStore(engine).set("a", large as unknown as SessionData);
+  const careless = createExpressSessionStore(engine);
+  for (const id of ["a", "b", "c"]) careless.set(id, large as unknown as SessionData);
   await cluster.clock.advance(1);
-  assert.ok(warnings.some((message) => message.includes("session store failed")));
+  assert.equal(warnings.filter((message) => message.includes("session store failed")).length, 1, "repeats are not logged");
 });
 
 const userOf = (data: object): string | undefined => (data as { user?: string }).user;
