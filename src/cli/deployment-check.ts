@@ -41,7 +41,10 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }:
   const random = createNodeRandom();
   const { listen, advertise } = node.peer!;
   const sources = [...new Set([discovery.storeSource, backup?.location.url ?? discovery.storeSource])];
-  const buckets = await Promise.all(sources.map(async (source) => (await prepareBucket(source, "env", undefined))(clock)));
+  const variables = ["D_ENGINE_DISCOVERY", "D_ENGINE_BACKUP_URL"];
+  const buckets = await Promise.all(
+    sources.map(async (source, at) => (await prepareBucket(source, variables[at]!, undefined))(clock)),
+  );
   const servers: Server[] = [];
   try {
     for (const bucket of buckets) {

@@ -4,6 +4,7 @@ import { Module } from "@nestjs/common";
 import { ThrottlerModule } from "@nestjs/throttler";
 import { Keyv } from "keyv";
 import { stores } from "#stores";
+import { HealthController } from "./health.controller.js";
 import { ReportsModule } from "./reports/reports.module.js";
 
 @Module({
@@ -27,5 +28,6 @@ import { ReportsModule } from "./reports/reports.module.js";
     }),
     ReportsModule,
   ],
+  controllers: [HealthController],
 })
 export class AppModule {}

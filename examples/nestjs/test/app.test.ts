@@ -63,6 +63,7 @@ const [sales, costs] = [newTopic(), newTopic()];
 
 test("a job that one process adds waits for a worker in another", async () => {
   web = await start({ WORKER: "false" });
+  assert.equal((await fetch(`${web.url}/readyz`)).status, 200);
   assert.equal((await web.request("POST", sales)).status, 202);
   assert.equal((await web.request("GET", sales)).status, 404);
   worker = await start();

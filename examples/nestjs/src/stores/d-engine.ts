@@ -16,4 +16,5 @@ export const stores = {
   cache: async () => createKeyvStore(await opening),
   throttler: async () => createThrottlerStorage(await opening),
   sockets: async () => createAdapter(await opening),
+  isReady: async () => (await opening).health().ready,
 };
