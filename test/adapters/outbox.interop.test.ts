@@ -11,6 +11,7 @@ import { serve } from "d-engine/server";
 import { createTestCluster } from "d-engine/testing";
 import pg from "pg";
 import { z } from "zod";
+import { createUnfinishedUpgrade } from "../fixtures/unfinished-upgrade.ts";
 import { copyPackage } from "../support/edited-package.ts";
 import {
   createOutboxSuite,
@@ -54,6 +55,21 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     const { state, priority, maxAttempts } = (await queue.get(id))!;
     assert.deepEqual([state, priority, maxAttempts, await payloadsOf(queue)], ["delayed", 3, 7, [{ to: "ann" }]]);
     assert.equal((await queue.getSettings()).maxBacklog, 10);
+  });
+
+  test("holds BullMQ's rows until an upgrade is finished, and relays the others meanwhile", async (context) => {
+    const { pool, engine, outbox, errors, closers, commit } = await setUp(context, { dataDir: createUnfinishedUpgrade() });
+    setDefaultBackendFactory(createBackendFactory(engine));
+    const queue = new Queue("bull", { connection: {} });
+    closers.push(() => queue.close());
+    await transact(pool, (tx) => outbox.add(tx, queue, "early", 1));
+    await untilBacklog(outbox, 1);
+    assert.match(errors[0]!.message, /is held.*finishUpgrade/);
+    await commit(engine.queue("native"), 2);
+    await until(async () => (await payloadsOf(engine.queue("native"))).length === 1);
+    await engine.cluster.finishUpgrade();
+    await untilBacklog(outbox);
+    assert.deepEqual([await queue.getWaitingCount(), errors.length], [1, 1]);
   });
 
   test("adds BullMQ's jobs with their queue's defaults, if the transaction commits", async (context) => {
@@ -444,7 +460,9 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   });
 
   test("gives a role without privileges the SQL to run, and rejects bad options", async (context) => {
-    const { database, pool, engine, open } = await setUp(context);
+    const { database, pool, engine, outbox: privileged, open } = await setUp(context);
+    // It would create the table again.
+    await privileged.close();
     await pool.query(`CREATE ROLE limited LOGIN PASSWORD '${POSTGRES_PASSWORD}'; DROP TABLE d_engine.d_engine_outbox`);
     const limited = openPool(postgresUrl(suite.server.port, { user: "limited", database }));
     const options = { database: limited, name: "limited" };

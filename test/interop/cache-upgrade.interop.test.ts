@@ -47,12 +47,8 @@ test(
         ),
       );
       assert.deepEqual([await cache.get("a"), (await cache.list()).entries], [undefined, []]);
-      for (const write of [
-        () => cache.set("a", 1),
-        () => cache.getOrLoad("a", () => 1),
-        () => cache.delete("a"),
-        () => cache.clear(),
-      ])
+      assert.deepEqual([await cache.getOrLoad("a", () => 1), await cache.getOrLoad("a", () => 2)], [1, 2]);
+      for (const write of [() => cache.set("a", 1), () => cache.delete("a"), () => cache.clear()])
         await assert.rejects(write, UNSUPPORTED);
     }
 

@@ -17,6 +17,11 @@ export function isLeaseMissing(error: unknown): boolean {
   return EngineError.is(error, "NOT_FOUND") && error.details.resource === "lease";
 }
 
+/** Returns whether the call will succeed once the cluster's upgrade has been finished. */
+export function isAwaitingUpgrade(error: unknown): boolean {
+  return EngineError.is(error, "UNSUPPORTED") && error.details.feature === "unsupported";
+}
+
 export function rejectIfEtcd({ isEtcd }: { readonly isEtcd?: boolean }, feature: string, message: string): void {
   if (isEtcd === true) throw new EngineError("UNSUPPORTED", message, { feature, server: "etcd" });
 }

@@ -11,7 +11,7 @@ import { hasCrashed, isInExitHandler } from "../../host/node-exit.ts";
 import { isDevelopment } from "../../host/node-process.ts";
 import { nextBackoff } from "../../host/backoff.ts";
 import { ABORT_WAIT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../limits.ts";
-import { closedError, invokeCallback, isOutage } from "../scope/feature-errors.ts";
+import { closedError, invokeCallback, isAwaitingUpgrade, isOutage } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { describeSubject, FailureLog } from "./failure-log.ts";
 import { checkCloseOptions, Shutdown } from "../shutdown.ts";
@@ -175,7 +175,8 @@ export abstract class Supervisor implements BackgroundWork {
     if (held !== undefined) await stopping.race(held).catch(() => {});
     await this.repeat(stopping, () =>
       this.runTenure().catch((error: unknown) => {
-        if (!EngineError.is(error, "INVALID_ARGUMENT") && !EngineError.is(error, "UNSUPPORTED")) throw error;
+        const isPermanent = EngineError.is(error, "INVALID_ARGUMENT") || EngineError.is(error, "UNSUPPORTED");
+        if (!isPermanent || isAwaitingUpgrade(error)) throw error;
         // Retrying cannot help.
         this.report(error);
         void this.close();

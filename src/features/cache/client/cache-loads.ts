@@ -13,7 +13,8 @@ import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { blameArgument } from "../../../errors.ts";
 import { nextBackoff } from "../../../host/backoff.ts";
 import { Cancellation } from "../../../host/cancellation.ts";
-import { closedError } from "../../../client/scope/feature-errors.ts";
+import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
+import { closedError, isAwaitingUpgrade } from "../../../client/scope/feature-errors.ts";
 import type { CacheLoader } from "../api.ts";
 import { CACHE_CLAIM_MS } from "../limits.ts";
 import type { CacheItem } from "../state/cache-records.ts";
@@ -42,6 +43,7 @@ interface Flight {
 
 /** By prefix and name. Bounded by the limit on a client's resources. */
 const flightsByClient = new WeakMap<SenderContext, Map<string, Flight>>();
+const upgradeWarnings = new LogRateLimiter();
 let lastCall = 0;
 
 export class CacheLoads {
@@ -100,13 +102,27 @@ export class CacheLoads {
       const item = await this.#calls.records.read(load.name);
       if (item !== undefined && item.format !== "claim") return item;
       if (item === undefined) {
-        const { outcome, number } = await this.#calls.run({ kind: "claim", key, claim: 0 }, undefined, (result) => result);
-        // Without space for a claim, there is none for the value either.
-        if (outcome !== "exists") return await this.#loadWithClaim(load, number, ended, cover);
+        const claim = await this.#claim(key);
+        if (claim !== undefined) return await this.#loadWithClaim(load, claim, ended, cover);
       }
       if (clock.now() >= waitsUntil) return await this.#loadWithClaim(load, 0, ended, cover);
       delayMs = nextBackoff(delayMs, POLL_MS.min, POLL_MS.max);
       await ended.sleep(clock, delayMs);
+    }
+  }
+
+  /** Resolves with undefined if the key has a value or a claim, and with 0 if the cache cannot store either. */
+  async #claim(key: Uint8Array): Promise<number | undefined> {
+    try {
+      const { outcome, number } = await this.#calls.run({ kind: "claim", key, claim: 0 }, undefined, (result) => result);
+      return outcome === "exists" ? undefined : number;
+    } catch (error) {
+      if (!isAwaitingUpgrade(error)) throw error;
+      const { clock, log } = this.#scope.host;
+      const message = "getOrLoad caches nothing until the cluster's upgrade is finished: call cluster.finishUpgrade";
+      const times = upgradeWarnings.record(this.#prefix, clock.now());
+      if (times > 0) log?.({ level: "warn", message, fields: { times } });
+      return 0;
     }
   }
 

@@ -82,15 +82,15 @@ export class QueueCalls {
   /** Rejects with UNSUPPORTED until an upgrade from 1.0.0-rc.2 has been finished. */
   async requireExtendedCommands(options?: CallOptions): Promise<void> {
     const { context } = this.#calls;
-    if (!this.#hasExtendedCommands) await context.withFeatureLevel(EXTENDED_LEVEL, context.checkCall(options), async () => {});
+    if (!this.hasExtendedCommands) await context.withFeatureLevel(EXTENDED_LEVEL, context.checkCall(options), async () => {});
   }
 
-  get #hasExtendedCommands(): boolean {
+  get hasExtendedCommands(): boolean {
     return this.#calls.context.calls.featureLevel >= EXTENDED_LEVEL;
   }
 
   runExtended(command: ExtendedCommand, options?: CallOptions): Promise<Outcome> {
-    if (this.#hasExtendedCommands) return this.#send(command, options, (outcome) => outcome);
+    if (this.hasExtendedCommands) return this.#send(command, options, (outcome) => outcome);
     return this.requireExtendedCommands(options).then(() => this.runExtended(command, options));
   }
 

@@ -11,6 +11,7 @@
  */
 import type { Supervisor } from "../../../../client/supervision/supervisor.ts";
 import type { JobOp, Op } from "../../../../client/transaction.ts";
+import { isAwaitingUpgrade } from "../../../../client/scope/feature-errors.ts";
 import { toRecordPrefix } from "../../../../client/scope/record-names.ts";
 import { EngineError, invalidArgument } from "../../../../errors.ts";
 import { randomId } from "../../../../host/random.ts";
@@ -163,11 +164,15 @@ export class OutboxRelay {
     const ids = rows.map(({ id }) => id);
     try {
       const ops = rows.map((row) => toJobOp(row, this.#outbox.scope.namespace));
+      const calls = new QueueCalls(this.#outbox.scope.internalCalls, toRecordPrefix(rows[0]!.queue));
+      if (!calls.hasExtendedCommands && rows.some(({ job }) => QUEUE_COMMAND_SET.read(job)?.kind === "addJob"))
+        await calls.requireExtendedCommands();
       const added = this.#commit([{ put: key, value: ids.join(",") }, ...ops]);
-      new QueueCalls(this.#outbox.scope.internalCalls, toRecordPrefix(rows[0]!.queue)).claimIfIdle();
+      calls.claimIfIdle();
       await added;
     } catch (error) {
-      if (!EngineError.is(error) || error.mayHaveApplied || !ROW_REJECTIONS.has(error.code)) throw error;
+      if (!EngineError.is(error) || error.mayHaveApplied) throw error;
+      if (!ROW_REJECTIONS.has(error.code) && !isAwaitingUpgrade(error)) throw error;
       this.#spareKeys.unshift(key);
       return error;
     }
