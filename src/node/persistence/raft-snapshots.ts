@@ -81,6 +81,7 @@ export class RaftSnapshots implements PolledComponent {
   /** The commit index when a snapshot last did not fit on the disk. */
   #lackedSpaceAt: number | undefined;
   readonly #retention: LogRetention;
+  readonly #logLimiter = new LogRateLimiter();
   #nextTransferId = 1;
   #trimAt = 0;
   /** The log's last index, and since when it has been that. */
@@ -113,7 +114,6 @@ export class RaftSnapshots implements PolledComponent {
       this.#writer = this.#createWriter(kv, this.#options.stored);
       return;
     }
-    const logLimiter = new LogRateLimiter();
     this.#snapshotter = new Snapshotter({
       ...this.#checkpointOptions(),
       minLogBytes: options.minSnapshotLogBytes,
@@ -135,7 +135,7 @@ export class RaftSnapshots implements PolledComponent {
       },
       onFailed: (error) => {
         const message = "failed to store a snapshot, so the log keeps growing";
-        const times = logLimiter.record(message, environment.clock.now());
+        const times = this.#logLimiter.record(message, environment.clock.now());
         const reason = EngineError.is(error) ? error.message : "the state machine failed";
         if (times > 0) this.#context.log("warn", message, { reason, times });
       },
@@ -399,14 +399,22 @@ export class RaftSnapshots implements PolledComponent {
           log("installed snapshot");
         });
       },
-      onAborted: (_reason, error) => {
-        log("aborted snapshot transfer");
+      onAborted: (reason, error) => {
+        this.#context.log("info", "aborted snapshot transfer", { ...fields, reason });
+        if (EngineError.is(error, "CORRUPT")) this.#reportInvalid(from, reason);
         if (EngineError.is(error, "NO_SPACE")) this.#lackedSpaceAt = raft.commitIndex;
         this.#context.raft?.abortSnapshotInstall();
         if (this.#receiver === receiver) this.#receiver = undefined;
       },
     });
     this.#receiver = receiver;
+  }
+
+  /** The leader keeps offering its snapshot, so nothing else would show why this member does not catch up. */
+  #reportInvalid(from: MemberId, reason: string): void {
+    const message = "rejected the leader's snapshot; if this repeats, check the leader with `d-engine doctor`, or restart it";
+    const times = this.#logLimiter.record(message, this.#context.environment.clock.now());
+    if (times > 0) this.#context.log("error", message, { from, reason, times });
   }
 
   #createSink(meta: SnapshotMeta, restorer: StateRestorer): StoreSink | SnapshotStreamWriter {

@@ -10,6 +10,7 @@
  * state replaces the old one once the log references that store.
  */
 import { assert } from "../../core/assert.ts";
+import { corruptDataError } from "../../storage/storage-errors.ts";
 import type { StateRestorer } from "../context/replicated-state.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -187,7 +188,7 @@ export interface SnapshotReceiverOptions {
    */
   onComplete(): { readonly resetLog: boolean } | undefined;
   onInstalled(meta: SnapshotMeta, resetLog: boolean): void;
-  /** `error` is what a write failed with, if that is the reason. */
+  /** `error` is CORRUPT if the snapshot is invalid, or what a write failed with. */
   onAborted(reason: string, error: unknown): void;
 }
 
@@ -244,7 +245,7 @@ export class SnapshotReceiver {
     this.#isDraining = true;
     for (let bytes = this.#queue.shift(); bytes !== undefined; bytes = this.#queue.shift()) {
       const problem = restorer.write(bytes);
-      if (problem !== undefined) return this.abort(problem);
+      if (problem !== undefined) return this.#reject(problem);
       await sink.write(bytes);
       if (this.#done) return;
       this.#queuedBytes -= bytes.byteLength;
@@ -264,7 +265,7 @@ export class SnapshotReceiver {
       if (this.#done) return;
     }
     const problem = restorer.finish(begin.meta);
-    if (problem !== undefined) return this.abort(problem);
+    if (problem !== undefined) return this.#reject(problem);
     await sink.prepare?.(pause);
     if (this.#done) return;
     const installOptions = this.#options.onComplete();
@@ -285,6 +286,10 @@ export class SnapshotReceiver {
     this.#acknowledge("rejected");
     this.#options.sink.abandon().catch(() => {}); // A leftover file is removed the next time storage is opened.
     this.#options.onAborted(reason, error);
+  }
+
+  #reject(problem: string): void {
+    this.abort(problem, corruptDataError(problem, "the leader's snapshot", "a valid state", problem));
   }
 
   #acknowledge(outcome: SnapshotAckFrame["outcome"]): void {
