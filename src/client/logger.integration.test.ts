@@ -108,9 +108,14 @@ test("a function receives records, and a logger that is a plain object keeps its
   assert.ok(logger.lines.length > 1);
 });
 
-test("a logger that throws or rejects does not disturb the engine", async () => {
+test("a logger that throws or rejects does not disturb the engine, and is reported once", async (context) => {
+  const warnings: string[] = [];
+  const onWarning = ({ message }: Error): void => void warnings.push(message);
+  process.on("warning", onWarning);
+  context.after(() => process.off("warning", onWarning));
   for (const method of [() => assert.fail("thrown"), () => Promise.reject(new Error("rejected"))])
     await openAndClose({ info: method, warn: method, error: method });
+  assert.equal(warnings.filter((message) => message.startsWith("log: has thrown")).length, 1);
 });
 
 test("an object that lacks a logger's methods is rejected", async () => {

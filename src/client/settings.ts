@@ -12,9 +12,16 @@ const SAFE_TTL_ELECTION_TIMEOUTS = 4;
 
 export type { LogRecord };
 
-/** Calls the application's logger, which must not stop the engine by throwing or rejecting. */
+let hasLoggerFailed = false;
+
+/** Calls the application's logger, which must not stop the engine by throwing or rejecting. Only the first failure is reported. */
 export function callLogger(log: LogOption | undefined, record: LogRecord): void {
-  if (log !== undefined) (async () => toLogFunction(log)(record))().catch(() => {});
+  if (log === undefined) return;
+  (async () => toLogFunction(log)(record))().catch(() => {
+    if (hasLoggerFailed) return;
+    hasLoggerFailed = true;
+    emitProcessWarning(invalidArgument("log", "has thrown, so records are being lost; pass the logger, not one of its methods"));
+  });
 }
 
 /** Such a TTL works until the first failover, so it is reported even without a logger. */
