@@ -1,6 +1,6 @@
 /** Tests a server that starts without data-dir where etcd, also without one, has kept its data. */
 import assert from "node:assert/strict";
-import { mkdirSync, readdirSync } from "node:fs";
+import { mkdirSync, readdirSync, symlinkSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { Engine } from "../../index.ts";
@@ -36,6 +36,15 @@ for (const [name, args] of [
     assert.deepEqual(readdirSync(cwd), [name]);
   });
 }
+
+test("a server does not start empty beside a link to a volume that is not mounted", { timeout: 60_000 }, async (context) => {
+  const cwd = temporaryDirectory();
+  symlinkSync(path.join(cwd, "volume", "etcd"), path.join(cwd, "default.etcd"), "junction");
+  const server = new CliProcess(context, ["serve", "--listen-client-urls", "http://127.0.0.1:0"], { cwd });
+  assert.notEqual(await server.exited, EXIT.ok);
+  assert.match(server.stderr, /default\.etcd/);
+  assert.deepEqual(readdirSync(cwd), ["default.etcd"]);
+});
 
 test("a member in etcd's default directory, as after an import, is used again", async (context) => {
   const cwd = temporaryDirectory();

@@ -5,7 +5,7 @@
  * Nothing is opened and no port is bound. The only network access is DNS, if discovery-srv is set.
  * Port availability is not checked, because it can change at any moment.
  */
-import { existsSync, readdirSync } from "node:fs";
+import { existsSync, lstatSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { readMemberIdentity, hasJoined, isRemoved } from "../../engine/member-identity.ts";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
@@ -116,8 +116,8 @@ function hasData(directory: string): boolean {
   try {
     return readdirSync(directory).some((name) => name !== SELF_SIGNED_DIRECTORY && name !== GITIGNORE_FILE);
   } catch (error) {
-    // An unreadable directory is not an empty one, and opening it reports why.
-    return (error as NodeJS.ErrnoException).code !== "ENOENT";
+    // An unreadable directory is not an empty one, nor is a link to a volume that is not mounted. Opening it reports why.
+    return (error as NodeJS.ErrnoException).code !== "ENOENT" || lstatSync(directory, { throwIfNoEntry: false }) !== undefined;
   }
 }
 
