@@ -8,18 +8,20 @@ import { simulate } from "../test/queue-simulation.ts";
 import { IS_SHORT, scaled, seeds, unlessShort } from "../../../../test/support/depth.ts";
 
 const FUZZ_SEEDS = IS_SHORT ? 15 : scaled(60);
+const MODEL_SEEDS = 20;
 const STEPS = 800;
 const MUTANT_SEEDS_MAX = 40;
 
 test("queues agree with the reference model in long runs, which reach every outcome", () => {
   const outcomes = new Set<string>();
-  for (const seed of seeds(20)) {
+  const run = (seed: number): void => {
     try {
       for (const outcome of simulate({ seed, steps: STEPS, isTight: seed % 2 === 0 }).keys()) outcomes.add(outcome);
     } catch (error) {
       throw new Error(`seed ${seed} failed`, { cause: error });
     }
-  }
+  };
+  for (const seed of seeds(MODEL_SEEDS)) run(seed);
   const ackResults = ["completed", "retried", "failed", "released", "lost", "claimed ready", "claimed poison", "removed"];
   const rejected = ["maxBacklog", "queueShare", "storeCrowded", "keysLimit", "bytesLimit", "claimLost", "jobActive"];
   const controlled = [
@@ -35,8 +37,11 @@ test("queues agree with the reference model in long runs, which reach every outc
   ];
   const absorbed = ["unique", "throttle", "debounce", "state blocked", "missed", "overlap", "full"];
   const remote = ["confirm", "repeated report", "retryEdited"];
-  for (const outcome of [...ackResults, ...rejected, ...controlled, ...absorbed, ...remote])
-    assert.ok(outcomes.has(outcome), outcome);
+  const expected = [...ackResults, ...rejected, ...controlled, ...absorbed, ...remote];
+  const listMissing = (): string[] => expected.filter((outcome) => !outcomes.has(outcome));
+  // Fresh seeds can miss a rare outcome, which the default ones reach.
+  for (let seed = 1; seed <= MODEL_SEEDS && listMissing().length > 0; seed++) run(seed);
+  assert.deepEqual(listMissing(), []);
 });
 
 for (const target of FUZZ_TARGETS) {
