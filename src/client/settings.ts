@@ -14,7 +14,7 @@ export type { LogRecord };
 
 let hasLoggerFailed = false;
 
-/** Calls the application's logger, which must not stop the engine by throwing or rejecting. Only the first failure is reported. */
+/** Calls the application's logger, which must not stop the engine by throwing or rejecting. Reports the first failure. */
 export function callLogger(log: LogOption | undefined, record: LogRecord): void {
   if (log === undefined) return;
   (async () => toLogFunction(log)(record))().catch(() => {

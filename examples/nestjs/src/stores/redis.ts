@@ -22,5 +22,5 @@ export const stores = {
   cache: async () => new KeyvRedis(url),
   throttler: async () => new ThrottlerStorageRedisService(redis),
   sockets: async () => createAdapter(redis, subscriber),
-  isReady: async () => redis.status === "ready",
+  isReady: async () => (await redis.ping()) === "PONG",
 };
