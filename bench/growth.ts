@@ -35,6 +35,8 @@ const SETTLE_MS = 5_000;
 const COLUMNS = { memoryMib: "memory, MiB", restartMs: "restart, ms", joinMs: "new replica, ms", joinPeakMib: "its peak, MiB" };
 /** At the largest size, relative to Redis. */
 const REQUIRED = { memoryMib: 1.7, restartMs: 1.3, joinMs: 1.1 };
+/** Either side's times vary by a tenth between runs. */
+const GOAL_TURNS = 5;
 
 export async function measureGrowth({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
   if (redisVersion() === undefined || PREVIOUS_DIST === undefined || process.platform !== "linux")
@@ -45,8 +47,12 @@ export async function measureGrowth({ directoryPrefix, quick, print, goals }: Be
   const rows: string[][] = [];
   let smallest: Costs | undefined;
   for (const count of sizes) {
-    const ours = await measureEngine(directoryPrefix, DIST, count);
-    const redis = await measureRedis(directoryPrefix, count);
+    const hasGoals = count === sizes.at(-1) && !quick;
+    const turns: { readonly ours: Costs; readonly redis: Costs }[] = [];
+    while (turns.length < (hasGoals ? GOAL_TURNS : 1))
+      turns.push({ ours: await measureEngine(directoryPrefix, DIST, count), redis: await measureRedis(directoryPrefix, count) });
+    const ours = medianCosts(turns.map((turn) => turn.ours));
+    const redis = medianCosts(turns.map((turn) => turn.redis));
     const addRow = (name: string, figure: (column: keyof Costs) => number): number =>
       rows.push([`${round(count)}: ${name}`, ...columns.map((column) => round(figure(column)))]);
     addRow("d-engine", (column) => ours[column]);
@@ -55,9 +61,11 @@ export async function measureGrowth({ directoryPrefix, quick, print, goals }: Be
     if (smallest !== undefined)
       addRow("per further 10,000", (column) => (10_000 * (ours[column] - smallest![column])) / (count - sizes[0]!));
     smallest ??= ours;
-    if (count !== sizes.at(-1) || quick) continue;
-    for (const [column, required] of Object.entries(REQUIRED) as [keyof Costs, number][])
-      goals.push(summarize(`growth: ${COLUMNS[column]} vs. Redis`, [ours[column] / redis[column]], atMost(required)));
+    if (!hasGoals) continue;
+    for (const [column, required] of Object.entries(REQUIRED) as [keyof Costs, number][]) {
+      const ratios = turns.map((turn) => turn.ours[column] / turn.redis[column]);
+      goals.push(summarize(`growth: ${COLUMNS[column]} vs. Redis`, ratios, atMost(required)));
+    }
   }
   const previous = await measureEngine(directoryPrefix, PREVIOUS_DIST, sizes[0]!);
   goals.push(
@@ -65,6 +73,11 @@ export async function measureGrowth({ directoryPrefix, quick, print, goals }: Be
   );
   print(`\nN login sessions of 400 bytes and N delayed jobs of 200, beside Redis ${redisVersion()} with its append-only file`);
   print(table(["N", ...Object.values(COLUMNS)], rows));
+}
+
+function medianCosts(costs: readonly Costs[]): Costs {
+  const of = (column: keyof Costs): number => median(costs.map((each) => each[column]));
+  return { memoryMib: of("memoryMib"), restartMs: of("restartMs"), joinMs: of("joinMs"), joinPeakMib: of("joinPeakMib") };
 }
 
 /** Measures the latency of puts on the replica that serves a transfer, beside 1.0.0-rc.2. */

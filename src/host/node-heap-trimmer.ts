@@ -10,6 +10,8 @@ import { RUNTIME } from "./node-runtime.ts";
 /** A collection blocks the thread, so it waits until that has been busy for less than 1% of this long. */
 const TRIM_IDLE_MS = 2_000;
 const TRIM_BUSY_MS_MAX = TRIM_IDLE_MS / 100;
+/** The wait starts over within this long after the thread was last busy. */
+const TRIM_POLL_MS = 500;
 /** Regular bursts would only grow the heap again. */
 const TRIM_INTERVAL_MS_MIN = 60_000;
 /** A smaller young generation is not worth a collection. */
@@ -35,11 +37,11 @@ export class HeapTrimmer {
     this.#timer?.cancel();
   }
 
-  #waitUntilIdle(): void {
+  #waitUntilIdle(since = { at: this.#clock.now(), busyMs: this.#clock.busyMs!() }): void {
     const clock = this.#clock;
-    const busyMs = clock.busyMs!();
-    this.#timer = clock.setTimer(TRIM_IDLE_MS, () => {
-      if (clock.busyMs!() - busyMs > TRIM_BUSY_MS_MAX || clock.now() < this.#notBefore) return this.#waitUntilIdle();
+    this.#timer = clock.setTimer(TRIM_POLL_MS, () => {
+      if (clock.busyMs!() - since.busyMs > TRIM_BUSY_MS_MAX || clock.now() < this.#notBefore) return this.#waitUntilIdle();
+      if (clock.now() - since.at < TRIM_IDLE_MS) return this.#waitUntilIdle(since);
       this.#timer = undefined;
       if (!isWorthTrimming()) return;
       this.#notBefore = clock.now() + TRIM_INTERVAL_MS_MIN;
