@@ -39,6 +39,7 @@ import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/identity/member-recovery.ts";
 import { checkForTwin } from "../discovery/node/twins.ts";
 import { openState } from "./open-state.ts";
+import { prefaultSlabs, releasePrefaultedSlabs } from "../core/kv/table/slab-buffers.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { raceTimer } from "../host/clock.ts";
 import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
@@ -200,7 +201,8 @@ export class Node {
       })
       .catch((error: unknown) => {
         throw withRepairAdvice(error, options);
-      });
+      })
+      .finally(releasePrefaultedSlabs);
   }
 
   /** Given `corruption`, the error from a first attempt, the node replaces the directory's member. */
@@ -211,8 +213,10 @@ export class Node {
     corruption: Corruption | undefined,
   ): Promise<Node> {
     const reportProgress = createOpenProgressLogger(environment.clock, deliver);
-    const onProgress = ({ bytes, maxBytes }: DiskProgress): void =>
+    const onProgress = ({ bytes, maxBytes, expectedBytes }: DiskProgress): void => {
       reportProgress("replaying", maxBytes === 0 ? 1 : bytes / maxBytes);
+      if (expectedBytes !== undefined && options.stateMachine === undefined) prefaultSlabs(expectedBytes);
+    };
     const isCorrupt = corruption !== undefined;
     const storage = await environment.openStorage({ unsafeNoFsync: options.unsafeNoFsync, isCorrupt, onProgress });
     let opened: ReplicatedState | undefined;

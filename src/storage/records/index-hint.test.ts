@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { flipSimBit, truncateSimFile } from "../../testing/test/sim-files.ts";
 import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
-import { HINT_NAME } from "./index-hint.ts";
+import { HINT_NAME, peekSmallRecordBytes } from "./index-hint.ts";
 import { numberKey } from "./record-index.ts";
 import { listStoreSegments, storeSegmentPath } from "./segment-store-file.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
@@ -56,6 +56,18 @@ test("after a clean close, a store opens without scanning its segments, and cont
   store.closeUnclean();
   assert.deepEqual(contentsOf(open()), later);
   assert.ok(scannedGroups() > 20);
+});
+
+test("a hint gives the size of the small records without opening the store", () => {
+  const { fileSystem, open, contents } = createClosedStore();
+  const store = open();
+  assert.equal(peekSmallRecordBytes(fileSystem, DIRECTORY), 0);
+  for (const { part, last } of packBatch({ puts: [[numberKey(118, 1, 0), new Uint8Array(20_000)]], deletes: [] }))
+    store.write(part, last);
+  store.close();
+  assert.equal(peekSmallRecordBytes(fileSystem, DIRECTORY), contents.liveBytes);
+  flipSimBit(fileSystem, HINT, 100, 0);
+  assert.equal(peekSmallRecordBytes(fileSystem, DIRECTORY), 0);
 });
 
 test("a damaged or truncated hint is ignored", () => {

@@ -10,6 +10,7 @@
  */
 import { ByteWriter } from "../../core/bytes.ts";
 import { EngineError } from "../../errors.ts";
+import type { FileSystem } from "../../host/file-system.ts";
 import { BATCH_PART_BYTES_MAX } from "../limits.ts";
 import { GROUP_HEADER_BYTES, roundUpToSector, sealGroup, STORE_FORMAT_VERSION } from "../log/log-format.ts";
 import { createSegmentFile, type NewSegment, type SegmentOptions } from "../log/segment-creation.ts";
@@ -23,6 +24,8 @@ import { RECORD_HINT_HEAD } from "./store-format.ts";
 export const HINT_NAME = "index.hint";
 /** Fewer segments take only a few milliseconds to scan. */
 const HINT_SEGMENTS_MIN = 4;
+/** Such records fill the slabs of a table well, so their size predicts the memory that loading them takes. */
+const SMALL_RECORD_BYTES_MAX = 16 << 10;
 /** The size of an entry after its key. */
 const ENTRY_BYTES = 12;
 
@@ -39,6 +42,8 @@ interface HintHead {
   readonly segments: readonly Pick<StoreSegment, "number" | "nonce" | "usedBytes">[];
   readonly groupNumber: number;
   readonly records: number;
+  /** The total size of the records of up to SMALL_RECORD_BYTES_MAX. */
+  readonly smallRecordBytes?: number;
 }
 
 /** The segments must be synced. Writes nothing if the store is small, or if that fails. */
@@ -46,7 +51,9 @@ export function writeIndexHint(options: SegmentOptions, store: IndexedSegments):
   const { index, segments, groupNumber } = store;
   if (segments.length < HINT_SEGMENTS_MIN) return;
   const described = segments.map(({ number, nonce, usedBytes }) => ({ number, nonce, usedBytes }));
-  const head: HintHead = { segment: 0, segments: described, groupNumber, records: index.count };
+  let smallRecordBytes = 0;
+  index.forEach((_key, { bytes }) => void (smallRecordBytes += bytes <= SMALL_RECORD_BYTES_MAX ? bytes : 0));
+  const head: HintHead = { segment: 0, segments: described, groupNumber, records: index.count, smallRecordBytes };
   const format = { path: `${options.directory}/${HINT_NAME}`, kind: RECORD_HINT_HEAD, version: STORE_FORMAT_VERSION };
   ignoreFileError(() => createSegmentFile(options, { head, groupNumber: 1, fill: entryWriter(store) }, format).file?.close());
 }
@@ -83,27 +90,37 @@ export function takeIndexHint(options: SegmentOptions, opened: readonly OpenedSt
   const { fileSystem, directory } = options;
   const path = `${directory}/${HINT_NAME}`;
   if (ignoreFileError(() => fileSystem.exists(path)) !== true) return undefined;
-  const hint = ignoreFileError(() => readHintFile(options, path, opened));
+  const hint = tryReading(fileSystem, path, (reader) => readHint(reader, opened));
   // A hint that stays is harmless, like one that an older version has left in place.
   ignoreFileError(() => fileSystem.remove(path));
   return hint;
 }
 
-function readHintFile(options: SegmentOptions, path: string, opened: readonly OpenedStoreSegment[]): IndexedSegments | undefined {
-  const reader = new SegmentReader(options.fileSystem, path, 0);
-  reader.version = STORE_FORMAT_VERSION;
-  try {
-    return readHint(reader, opened);
-  } catch (error) {
-    if (EngineError.is(error, "CORRUPT") || EngineError.is(error, "INCOMPATIBLE")) return undefined;
-    throw error;
-  } finally {
-    reader.close();
-  }
+/** Returns the size of the small records of a store that is not open, or 0 if it has no hint. */
+export function peekSmallRecordBytes(fileSystem: FileSystem, directory: string): number {
+  return tryReading(fileSystem, `${directory}/${HINT_NAME}`, (reader) => readHead(reader).head.smallRecordBytes) ?? 0;
 }
 
+function tryReading<T>(fileSystem: FileSystem, path: string, read: (reader: SegmentReader) => T): T | undefined {
+  return ignoreFileError(() => {
+    if (!fileSystem.exists(path)) return undefined;
+    const reader = new SegmentReader(fileSystem, path, 0);
+    reader.version = STORE_FORMAT_VERSION;
+    try {
+      return read(reader);
+    } catch (error) {
+      if (EngineError.is(error, "CORRUPT") || EngineError.is(error, "INCOMPATIBLE")) return undefined;
+      throw error;
+    } finally {
+      reader.close();
+    }
+  });
+}
+
+const readHead = (reader: SegmentReader) => reader.readHead(RECORD_HINT_HEAD, (value) => value as HintHead | undefined);
+
 function readHint(reader: SegmentReader, opened: readonly OpenedStoreSegment[]): IndexedSegments | undefined {
-  const { head, segment: file } = reader.readHead(RECORD_HINT_HEAD, (value) => value as HintHead | undefined);
+  const { head, segment: file } = readHead(reader);
   const segments: StoreSegment[] = [];
   for (const [slot, { number, nonce, usedBytes }] of head.segments.entries()) {
     const segment = opened[slot]?.segment;

@@ -15,6 +15,7 @@ import { isNoSpace } from "../storage-errors.ts";
 import type { ModuleRef, OpenRecordStore, RecordStore, RecordRange } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN } from "../limits.ts";
 import { SegmentStore } from "./segment-store.ts";
+import { peekSmallRecordBytes } from "./index-hint.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, PartWriter } from "./store-format.ts";
 import type { SegmentOptions } from "../log/segment-creation.ts";
@@ -106,6 +107,13 @@ export class StoreManager {
     }
     // A custom store may report nonsense.
     return bytes > 0 ? bytes : 0;
+  }
+
+  /** See DiskProgress.expectedBytes. It is 0 unless there is exactly one store, which was closed cleanly. */
+  peekExpectedBytes(): number {
+    const { fileSystem, directory } = this.#options;
+    const names = fileSystem.list(directory).filter((name) => STORE_NAME.test(name));
+    return names.length === 1 ? peekSmallRecordBytes(fileSystem, `${directory}/${names[0]!}`) : 0;
   }
 
   /** Removes every store except `keep`, and all temporary files. No store may be open. */

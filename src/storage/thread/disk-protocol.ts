@@ -101,6 +101,8 @@ export interface DiskReply {
 export interface DiskProgress {
   readonly bytes: number;
   readonly maxBytes: number;
+  /** The size of the store's small records, if it is known before recovery. Only the first report has it. */
+  readonly expectedBytes?: number;
 }
 
 /** Connects a storage to its disk server, in whichever thread that runs. */

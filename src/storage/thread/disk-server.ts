@@ -276,6 +276,8 @@ export class DiskServer {
     this.#fileSystem.makeDirectory(this.#directory);
     const identity = loadIdentity(this.#fileSystem, this.#directory);
     this.#identityBytes = identityFileBytes(identity);
+    const expectedBytes = this.#stores.peekExpectedBytes();
+    if (expectedBytes > 0) this.#options.onProgress?.({ bytes: 0, maxBytes: expectedBytes, expectedBytes });
     const { log, spareBytes, tailFrom, configurationEntries } = recoverLog(this.#logOptions, maxTailBytes);
     this.#log = log;
     this.#spareBytes = spareBytes;

@@ -28,6 +28,7 @@ import {
   VALUE_BYTES_MAX,
   type SharedTableGrowth,
 } from "./layout.ts";
+import { createSlabBuffer } from "./slab-buffers.ts";
 import { EMPTY_BYTES, EMPTY_VIEW } from "../../bytes.ts";
 
 /**
@@ -255,7 +256,7 @@ export class SlabAllocator {
   #add(bytes: number): number {
     const slab = this.#freeSlabNumbers.pop() ?? this.words.length;
     assert(slab < this.#maxSlabs, "the table's address space must not be exhausted");
-    const shared = this.#onGrowth === undefined ? undefined : new SharedArrayBuffer(bytes);
+    const shared = this.#onGrowth === undefined ? undefined : createSlabBuffer(bytes);
     const buffer = shared ?? new ResizableBuffer(bytes, { maxByteLength: bytes });
     this.words[slab] = new Uint32Array(buffer, 0, bytes / 4);
     this.bytes[slab] = new Uint8Array(buffer, 0, bytes);
