@@ -68,7 +68,7 @@ async function run(
   address: string,
 ): Promise<readonly [code: unknown, out: string]> {
   const child = spawn(program, [...args, address], {
-    stdio: ["ignore", "pipe", "ignore"],
+    stdio: ["ignore", "pipe", "inherit"],
     env: { ...process.env, ...environment },
   });
   let out = "";

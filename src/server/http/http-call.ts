@@ -222,7 +222,19 @@ class Http1Call extends Http1Head implements HttpCall {
     if (this.#response.destroyed) return true;
     const bytes = toChunkBytes(chunk);
     this.#backlog.add(bytes.length);
+    this.#corkSocket();
     return this.#response.write(bytes, () => this.#backlog.release(bytes.length)) && !this.#isQueued;
+  }
+
+  /**
+   * Clients of etcd's gateway parse each HTTP chunk as one message. Unless the socket is already corked, recent versions of Node.js
+   * cork the response instead, and join all writes of a tick into one chunk.
+   */
+  #corkSocket(): void {
+    const { socket } = this.#response;
+    if (socket === null || socket.writableCorked > 0) return;
+    socket.cork();
+    process.nextTick(() => socket.uncork());
   }
 
   /**
