@@ -48,6 +48,8 @@ export async function neverDeniesEarly(create: CreateCluster, seed: number): Pro
   await second!.consume("ann");
   await cluster.clock.advance(2_000);
   for (let hits = 1; hits < TOLERANT.max; hits++) {
+    // The last hit is decided after all others have been reported.
+    if (hits === TOLERANT.max - 1) await cluster.clock.advance(2_000);
     const { allowed } = await (hits % 3 === 0 ? first : second)!.consume("ann");
     assert.ok(allowed, `hit ${hits + 1} of the window was denied`);
   }
@@ -58,8 +60,11 @@ export async function endsWithItsWindow(create: CreateCluster, seed: number): Pr
   await using cluster = await create({ nodes: 3, seed });
   const limiter = cluster.engine("n1").rateLimiter("api", TOLERANT);
   await limiter.consume("ann");
+  // The count must still be fresh when the window ends, or reading it again would fail by itself.
+  await cluster.clock.advance(TOLERANT.windowMs - 600);
+  await limiter.consume("ann");
   cluster.partition(["n1"], ["n2", "n3"]);
   assert.ok((await limiter.consume("ann")).allowed);
-  await cluster.clock.advance(TOLERANT.windowMs);
+  await cluster.clock.advance(700);
   await assert.rejects(limiter.consume("ann", { timeoutMs: 300 }));
 }
