@@ -227,8 +227,8 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 
   /**
-   * Clients of etcd's gateway parse each HTTP chunk as one message. Unless the socket is already corked, recent versions of Node.js
-   * cork the response instead, and join all writes of a tick into one chunk.
+   * Clients of etcd's gateway parse each HTTP chunk as one message. Unless the socket is already corked, Node.js 24.24
+   * corks the response instead, and joins all writes of a tick into one chunk.
    */
   #corkSocket(): void {
     const { socket } = this.#response;
