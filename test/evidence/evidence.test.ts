@@ -153,6 +153,11 @@ test("the page gives the commit and the size of each result, and counts no older
   assert.match(page, /\*\*Older:\*\* 1, commit `old`.*passed: 3,000/);
 });
 
+test("the totals do not count a short run beside the full one that repeats it", () => {
+  const page = pageOf({ simulator: [run([row(0, 2)], { profile: "short", size: 2 }), run([row(0, 10)])] });
+  assert.match(page, /Complete: 2 of 2 seeds<br>.*Complete: 10 of 10 seeds \| passed: 10 \|/);
+});
+
 test("every part names files that exist, and each word of its command selects one test file", () => {
   for (const { name, roots, size, command } of PARTS.full) {
     if (size > 0) assert.ok(roots.length > 0 && roots.every((root) => existsSync(repoPath(root))), name);

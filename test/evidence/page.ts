@@ -94,10 +94,12 @@ export function renderPage({ version, commit, parts: results }: Results): string
     const anchor = title.toLowerCase().replaceAll(/[',]/g, "").replaceAll(" ", "-");
     const latest = runs.filter(({ isOlder }) => !isOlder);
     const older = runs.filter(({ isOlder }) => isOlder);
+    // A full run repeats the units of a short one, so their sum would count those twice.
+    const counted = latest.find(({ profile }) => profile === "full") ?? latest[0];
     return [
       `[${title}](#${anchor})`,
       latest.map((run) => `${commitsOf(run)}. ${describeStatus(run)}`).join("<br>") || "**Not run**",
-      list(sumCounts(latest.map(totalsOf)), "<br>"),
+      counted === undefined ? "" : list(totalsOf(counted), "<br>"),
       older.map((run) => `${run.version}, ${commitsOf(run)}. ${describeStatus(run)}`).join("<br>"),
     ];
   });
