@@ -83,11 +83,13 @@ export function fixedCosts(context: BenchContext, checkouts: readonly string[]):
   return Object.fromEntries(costs.map(([name, cost]) => [name, () => Promise.resolve(compare(context, checkouts, cost))]));
 }
 
-function compare({ directoryPrefix, quick, print, goals }: BenchContext, checkouts: readonly string[], cost: FixedCost): void {
+function compare(context: BenchContext, checkouts: readonly string[], cost: FixedCost): void {
+  const { directoryPrefix, quick, print, goals, series } = context;
   const homes = [import.meta.url, ...checkouts.map((checkout) => createCheckoutHome(checkout, directoryPrefix))];
   const rounds = Array.from({ length: quick ? cost.rounds.quick : cost.rounds.full }, () =>
     homes.map((home) => cost.measure(createRun(home, directoryPrefix))),
   );
+  series[cost.title] = { [cost.unit]: rounds.map(([own]) => own!.value) };
   print(`\n${cost.title} (median of ${rounds.length})`);
   for (const [index, build] of ["this build", ...checkouts].entries()) {
     const value = median(rounds.map((results) => results[index]!.value));

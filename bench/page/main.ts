@@ -19,6 +19,7 @@ import { renderPage } from "./performance-page.ts";
 import { PARTS, type Recording } from "./recording.ts";
 
 const FILE = repoPath("docs/performance.json");
+const PEERS = ["tools", "redis", "postgres", "libraries", "keyv", "etcd-3.7", "etcdutl"];
 const { values: flags } = parseArgs({ options: { reset: { type: "boolean" }, render: { type: "boolean" } } });
 
 function startRecording(): Recording {
@@ -41,10 +42,7 @@ function startRecording(): Recording {
 }
 
 async function record(previous: Recording | undefined): Promise<Recording> {
-  execFileSync("bash", ["scripts/install-peers.sh", "tools", "redis", "libraries", "etcd-3.7", "etcdutl"], {
-    cwd: ROOT,
-    stdio: "inherit",
-  });
+  execFileSync("bash", ["scripts/install-peers.sh", ...PEERS], { cwd: ROOT, stdio: "inherit" });
   const tiers = (await import(pathToFileURL(repoPath("scripts/tiers.mjs")).href)) as { peerEnvironment(): NodeJS.ProcessEnv };
   Object.assign(process.env, tiers.peerEnvironment());
   let recording = previous ?? startRecording();

@@ -20,6 +20,9 @@ export interface Recording {
 export const PARTS: readonly string[] = [
   ...[
     "application,follower",
+    "bullmq",
+    "cache",
+    "open,footprint",
     "redis,signal,waits",
     "queues",
     "groups",
