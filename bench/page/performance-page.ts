@@ -95,6 +95,27 @@ Here one caller runs on a follower of three, with round trips of 1 ms and syncs 
 ${figures.tabulate(calls, { "d-engine": "d-engine", Redis: "Redis" })}`;
 }
 
+function renderLibraries(figures: Figures): string {
+  const jobs: readonly Workload[] = [
+    ["adds, 100 callers", "bullmq: add", "/s"],
+    ["jobs, concurrency 100", "bullmq: jobs, concurrency 100", "/s"],
+    ["jobs, concurrency 1", "bullmq: jobs, concurrency 1", "/s"],
+  ];
+  const backends = { "one process": "one replica", "a pair's follower": "two replicas, follower" };
+  const cache: readonly Workload[] = [
+    ["gets, 100 callers", "cache: get, 100 callers", "/s"],
+    ["sets, 100 callers", "cache: set, 100 callers", "/s"],
+    ["95% gets, one caller", "cache: 95% gets, one caller", "/s"],
+  ];
+  return `## BullMQ and Keyv
+
+One program runs on each backend. Only Redis, with \`everysec\`, acknowledges before it syncs.
+
+${figures.tabulate(jobs, { ...backends, Redis: "Redis", PostgreSQL: "PostgreSQL" })}
+
+${figures.tabulate(cache, { "one process": "d-engine", Redis: "Redis" })}`;
+}
+
 function renderLocks(figures: Figures): string {
   const waits = ["embedded", "connect()", "redis-semaphore", "redlock", "Postgres"].map((side) => [
     side === "Postgres" ? "Postgres advisory locks, which are not durable" : side,
@@ -259,6 +280,8 @@ function renderEtcd(figures: Figures): string {
     ["first logins of 1,000 users at once", "logins of distinct users", "s"],
   ];
   const duringLogins = (side: string): string => figure(figures.median("writes during logins of distinct users", side));
+  const addedMib = figure(figures.median("private memory 2 s after the first put", "MiB"));
+  const addedMs = figure(figures.median("time until the first put", "ms"));
   return `## Compared with etcd
 
 Both run as servers, with one member unless noted, and get the same gRPC requests. The Kubernetes workload replays recorded calls, in which 16 clients
@@ -266,7 +289,7 @@ create, list, update and delete 6,000 objects of 2 KiB under one watch.
 
 ${figures.compare("etcd-serving", "A warm server relative to etcd", serving, ...OURS_AND_ETCD)}
 
-Embedded, an engine adds 34 MiB of private memory to a process, and 0.4 s until its first put. etcd starts faster and smaller, and has no JIT
+Embedded, an engine adds ${addedMib} MiB of private memory to a process, and ${addedMs} ms until its first put. etcd starts faster and smaller, and has no JIT
 compiler to warm up. It sends its database as a file, whereas d-engine encodes and rebuilds its state:
 
 ${figures.compare("etcd-starting", "Startup, snapshots and logins relative to etcd", starting, ...OURS_AND_ETCD)}
@@ -275,10 +298,11 @@ Passwords are hashed at low priority. During those logins, another client's p99 
 }
 
 export function renderPage(recording: Recording): Page {
-  const { version, commit, date, machine, peers, remark } = recording;
+  const { version, commit, date, machine, peers } = recording;
   const figures = new Figures(recording);
   const renderers = [
     renderReplicas,
+    renderLibraries,
     renderLocks,
     renderQueues,
     renderWebWorkloads,
@@ -302,7 +326,7 @@ In the charts, a bar to the right means that d-engine is that many times as fast
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.
 
 \`npm run bench -- page\` measured everything here on ${date}, with version ${version} as of commit \`${commit}\`. It ran on ${machine},
-beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.${remark === undefined ? "" : `\n${remark}`}
+beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.
 
 ${sections.join("\n\n")}
 `;

@@ -8,8 +8,6 @@ export interface Recording {
   readonly commit: string;
   readonly date: string;
   readonly machine: string;
-  /** Written by hand if a part was added from a separate run. */
-  readonly remark?: string;
   /** The versions of the software that d-engine is compared with. */
   readonly peers: Readonly<Record<"Redis" | "etcd" | "BullMQ", string>>;
   /** Keyed by the arguments in PARTS. */
