@@ -109,7 +109,7 @@ function renderLibraries(figures: Figures): string {
   ];
   return `## BullMQ and Keyv
 
-One program runs on each backend. Only Redis, with \`everysec\`, acknowledges before it syncs.
+The same program runs on each backend. Only Redis, with \`everysec\`, acknowledges before it syncs.
 
 ${figures.tabulate(jobs, { ...backends, Redis: "Redis", PostgreSQL: "PostgreSQL" })}
 
@@ -133,7 +133,7 @@ like any [write to three nodes](#keys).
 
 ${figures.compare("locks", "Lock throughput relative to Redis", workloads, EMBEDDED_AND_REMOTE, { "Redis, always": "always", "Redis, everysec": "everysec" })}
 
-A function that uses its \`signal\` gets ${formatRatio(figures.ratio("locks with a signal", "signal", "without"))} of that throughput, because the \`AbortController\` of Node.js 20 is slow.
+A function that uses its \`signal\` gets ${formatRatio(figures.ratio("locks with a signal", "signal", "without"))} of that throughput.
 With [auth](auth.md) enabled, locks are slower than shown, because each one also grants and revokes a lease.
 
 When 100 callers want the same lock, and each holds it for a millisecond, d-engine serves them in order. The Redis libraries poll, so most
@@ -289,8 +289,8 @@ create, list, update and delete 6,000 objects of 2 KiB under one watch.
 
 ${figures.compare("etcd-serving", "A warm server relative to etcd", serving, ...OURS_AND_ETCD)}
 
-Embedded, an engine adds ${addedMib} MiB of private memory to a process, and ${addedMs} ms until its first put. etcd starts faster and smaller, and has no JIT
-compiler to warm up. It sends its database as a file, whereas d-engine encodes and rebuilds its state:
+Embedded, an engine adds ${addedMib} MiB of private memory to a process, and ${addedMs} ms until its first put. etcd starts faster and smaller, has no JIT
+compiler to warm up, and sends its database without encoding it:
 
 ${figures.compare("etcd-starting", "Startup, snapshots and logins relative to etcd", starting, ...OURS_AND_ETCD)}
 
@@ -314,8 +314,8 @@ export function renderPage(recording: Recording): Page {
   const sections = renderers.map((render) => render(figures));
   const markdown = `# Performance
 
-**A web application on two replicas responds as fast as on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU time
-either way.** Sessions are read from memory, whereas every write is synced on a quorum. Concurrent writes share that cost.
+**A web application on two replicas responds about as fast as on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU
+time either way.** Sessions are read from memory, whereas every write is synced on a quorum. Concurrent writes share that cost.
 
 In the charts, a bar to the right means that d-engine is that many times as fast, or as frugal. A bar to the left is a comparison that it loses.
 
