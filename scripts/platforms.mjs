@@ -62,20 +62,23 @@ function checkOutWithCrlf() {
   return checkout;
 }
 
-/** Prints a command's output with the platform as a prefix. Resolves to its exit status and last line. */
-async function run(platform, [command, ...args], cwd = root) {
+/**
+ * Prints a command's output with the platform as a prefix. Resolves to its exit status, and the match of its last
+ * "N passed, N failed". That need not be the last line, because Wine's server can report leaked objects as it exits.
+ */
+export async function run(platform, [command, ...args], cwd = root) {
   const child = spawn(command, args, { cwd, stdio: ["ignore", "pipe", "inherit"] });
   // unshare(1) ignores SIGTERM.
   const stop = () => child.kill(platform === "host" ? "SIGTERM" : "SIGHUP");
   process.on("exit", stop);
-  let lastLine = "";
+  let result;
   createInterface({ input: child.stdout }).on("line", (line) => {
-    lastLine = line;
+    result = /^(\d+) passed, (\d+) failed$/.exec(line) ?? result;
     process.stdout.write(`[${platform}] ${line}\n`);
   });
   const [status] = await once(child, "close");
   process.off("exit", stop);
-  return { status, lastLine };
+  return { status, result };
 }
 
 async function runTests(platform, args) {
@@ -108,8 +111,8 @@ export async function testOnPlatforms(args) {
   for (const platform of platforms) {
     const defaults = platform === "arm64" ? CORE_TESTS : [...CORE_TESTS, ...PROCESS_TESTS];
     const selection = args.includes("--quick") ? ["quick"] : ["quick,integration", ...(hasWords ? [] : defaults)];
-    const { status, lastLine } = await runTests(platform, [...selection, ...rest]);
-    const [counts = "did not finish", passed = 0, failed = 1] = /^(\d+) passed, (\d+) failed$/.exec(lastLine) ?? [];
+    const { status, result } = await runTests(platform, [...selection, ...rest]);
+    const [counts = "did not finish", passed = 0, failed = 1] = result ?? [];
     total.passed += Number(passed);
     total.failed += Math.max(Number(failed), status === 0 ? 0 : 1);
     summary += `${platform}: ${counts}${status === 0 ? "" : `. To rerun a file: npm test -- --platforms ${platform} FILE`}\n`;

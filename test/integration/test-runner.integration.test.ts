@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { cpSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
+import { pathToFileURL } from "node:url";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { write } from "../support/toolchain.ts";
@@ -204,4 +205,14 @@ test("a process that is still writing to a temporary directory fails neither its
   write(cwd, { stop: "" });
   assert.match(output, /\n1 passed, 0 failed\n$/);
   assert.equal(status, 0);
+});
+
+test("a platform's result is found even if its emulator prints more afterward", async () => {
+  const { run } = (await import(pathToFileURL(repoPath("scripts/platforms.mjs")).href)) as {
+    readonly run: (platform: string, command: readonly string[]) => Promise<{ readonly result?: readonly string[] }>;
+  };
+  const resultOf = async (output: string): Promise<string | undefined> =>
+    (await run("host", [process.execPath, "-p", JSON.stringify(output)])).result?.[0];
+  assert.equal(await resultOf("2 passed, 1 failed\n0x1:1: Event manual=1"), "2 passed, 1 failed");
+  assert.equal(await resultOf("a.test.ts (2 passed, 0 failed)"), undefined);
 });
