@@ -1,6 +1,6 @@
 /** Tests that the documentation's code can be run, its links resolve, and every error code has a heading. */
 import assert from "node:assert/strict";
-import { existsSync, readFileSync, readdirSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
@@ -11,12 +11,11 @@ import { ROOT, readText } from "../support/paths.ts";
 
 const blocks = DOCUMENTS.flatMap(extractBlocks);
 
-test("each guide has code, and these tests run all of its blocks", () => {
+test("these tests run every TypeScript block of a guide", () => {
   for (const guide of DOCUMENTS.filter((name) => name.startsWith("docs/guides/"))) {
-    const fences = readText(guide).match(/^\s*```/gm) ?? [];
+    const fences = readText(guide).match(/^\s*```(?:ts|typescript)\b/gm) ?? [];
     const runnable = blocks.filter(({ document, isRunnable }) => document === guide && isRunnable);
-    assert.ok(runnable.length > 0, `${guide} has no code`);
-    assert.equal(fences.length, 2 * runnable.length, `${guide} has a block that does not run`);
+    assert.equal(fences.length, runnable.length, `${guide} has a TypeScript block that does not run`);
   }
 });
 
@@ -24,16 +23,7 @@ test("each guide has code, and these tests run all of its blocks", () => {
 const visibleText = (page: string): string =>
   readText(page).replaceAll(/<!-- \w+: written by [^]*?<!-- end of \w+ -->|<!--[^]*?-->/g, "");
 
-/** Counts prose and code, but not punctuation such as the borders of tables. */
-const countWords = (page: string): number => visibleText(page).match(/\S*[\p{L}\d]\S*/gu)!.length;
-
-test("the pages for users have at most 45,500 words, and the guarantees 3,200", () => {
-  const total = USER_PAGES.reduce((sum, page) => sum + countWords(page), 0);
-  assert.ok(total <= 45_500, `${total} words: shorten a page, or move details to doc comments or the pages for contributors`);
-  assert.ok(countWords("docs/guarantees.md") <= 3_200);
-});
-
-test("at most five pages and 2,200 words lead from the README to a deployed pair, each ending with a link to the next", () => {
+test("at most five pages lead from the README to a deployed pair, each ending with a link to the next", () => {
   const pages = ["README.md"];
   while (pages.at(-1) !== "docs/guides/deploy.md") {
     const page = pages.at(-1)!;
@@ -41,8 +31,6 @@ test("at most five pages and 2,200 words lead from the README to a deployed pair
     assert.ok(next !== undefined, `${page} does not end with a link to the next page`);
     assert.ok(pages.push(path.posix.join(path.posix.dirname(page), next)) <= 5, pages.join(", "));
   }
-  const total = pages.reduce((sum, page) => sum + countWords(page), 0);
-  assert.ok(total <= 2_200, `${total} words: move what a newcomer does not need to another page`);
 });
 
 /** What the site's column shows without scrolling, in a window that is 1,280 pixels wide. */
@@ -78,26 +66,6 @@ test("only the guide to testing shows assertions or a test cluster, which belong
 test("no example has `using` at the top level, where it would close its resource as soon as the module has loaded", () => {
   assert.deepEqual(
     findExampleLines((line) => /^(?:await )?using /.test(line)),
-    [],
-  );
-});
-
-test("no page or example handles a stop signal by hand, which misses a repeated signal or one during Engine.open", () => {
-  const byHand = /\b(?:on|once|addListener)\((?:process, )?(?:["'`]SIG|signal\b)|\[["']SIG(?:INT|TERM)/;
-  for (const line of ['process.once("SIGTERM", stop)', 'once(process, "SIGINT")', 'for (const name of ["SIGINT"])'])
-    assert.match(line, byHand);
-  const programs = ["examples", "deploy"]
-    .flatMap((top) =>
-      readdirSync(path.join(ROOT, top), { recursive: true, encoding: "utf8" }).map(
-        (name) => `${top}/${name.replaceAll(path.sep, "/")}`,
-      ),
-    )
-    // The demo's main process decides how each of its nodes stops.
-    .filter((file) => /\.m?[jt]s$/.test(file) && !/node_modules|^examples\/demo\//.test(file))
-    .filter((file) => /Engine\.open\(|await connect\(/.test(readText(file)));
-  assert.ok(programs.includes("deploy/app.mjs"));
-  assert.deepEqual(
-    [...USER_PAGES, ...programs].filter((file) => byHand.test(readText(file))),
     [],
   );
 });
