@@ -38,8 +38,8 @@ export const ENTRY_POINTS = {
   /** CommonJS modules that load a dependency lazily. */
   loaders: {
     "load-aws-credentials": "src/backup/buckets/load-aws-credentials.cts",
-    "load-croner": "src/host/load-croner.cts",
-    "load-opentelemetry": "src/host/load-opentelemetry.cts",
+    "load-croner": "src/host/time/load-croner.cts",
+    "load-opentelemetry": "src/host/telemetry/load-opentelemetry.cts",
     "load-package": "src/cli/load-package.cts",
     "load-postgres-driver": "src/postgres/load-postgres-driver.cts",
     "load-ws": "src/server/http/load-ws.cts",
@@ -63,7 +63,7 @@ export const BUNDLED_PACKAGES = ["cross-spawn", "yaml"];
  * The only user of the ASN.1 packages. It is bundled with them into one file for both module formats. As a chunk, it would also
  * move the bundler's helpers into a file of their own, which every start would load.
  */
-const X509_MODULE = "src/host/node-x509.ts";
+const X509_MODULE = "src/host/tls/node-x509.ts";
 
 /**
  * Node spends a millisecond or two on each file that it loads, so the code that runs at startup is
@@ -77,10 +77,15 @@ const CHUNKS = {
       (name) => `client/${name}`,
     ),
     ...["latency-histogram", "raft/configuration-codec", "raft/entry"].map((name) => `core/${name}`),
-    ...["clock", "compile-cache", "file-system", "pem", "private-pipe", "random", "runtime"].map((name) => `host/node-${name}`),
-    ...["address", "backoff", "certificate-rules", "der", "log-rate-limiter", "time-text", "time-units"].map(
-      (name) => `host/${name}`,
-    ),
+    ...["backoff", "node-clock", "time-text", "time-units"].map((name) => `host/time/${name}`),
+    ...["certificate-rules", "der", "node-pem"].map((name) => `host/tls/${name}`),
+    "host/files/node-file-system",
+    "host/ipc/node-private-pipe",
+    "host/network/address",
+    "host/node-random",
+    "host/node-runtime",
+    "host/telemetry/log-rate-limiter",
+    "host/threads/node-compile-cache",
     "protocol/call-table",
     "protocol/limits",
     "thread-files",
@@ -93,7 +98,7 @@ const CHUNKS = {
     "client/traced-operations",
     "core/key-spans",
     "features/client",
-    "host/node-tracing",
+    "host/telemetry/node-tracing",
   ],
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them. It is small enough for import().
@@ -109,7 +114,7 @@ const CHUNKS = {
   // Most of what Engine.open needs at first. The modules that call import() are in the next chunk, for tsx's sake.
   "engine-base": [
     ...["engine-internals", "factory", "options/resolve-options", "urgent-log"].map((name) => `engine/${name}`),
-    "host/node-line-output",
+    "host/files/node-line-output",
     "node/threads/thread-port",
     "sharing/node-options",
     "sharing/process-leases",
@@ -117,7 +122,7 @@ const CHUNKS = {
   ],
   "engine-open": ["sharing/open-shared-engine"],
   // A bucket needs the proxy, which would otherwise bring the whole server with it.
-  engine: ["engine/embedded-engine", "host/node-proxy"],
+  engine: ["engine/embedded-engine", "host/network/node-proxy"],
   "data-directory": ["engine/directory-lock", "engine/member-identity"],
   "server-core": ["server/serve"],
   "cli-core": [

@@ -6,7 +6,7 @@ import { chmodSync, mkdtempSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { freePorts } from "../src/host/node-free-ports.ts";
+import { freePorts } from "../src/host/network/node-free-ports.ts";
 
 const { MIGRATION_LIBRARIES, POSTGRES_BIN = "" } = process.env;
 

@@ -3,7 +3,7 @@ import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { freePorts } from "../src/host/node-free-ports.ts";
+import { freePorts } from "../src/host/network/node-free-ports.ts";
 import { findPeer } from "../test/support/postgres.ts";
 
 const PROGRAM = findPeer("REDIS_SERVER", "redis") ?? "redis-server";

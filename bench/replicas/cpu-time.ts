@@ -1,5 +1,5 @@
 import { readdirSync } from "node:fs";
-import { readSystemFile } from "../../src/host/node-clock.ts";
+import { readSystemFile } from "../../src/host/time/node-clock.ts";
 
 /** Returns the CPU time that all threads of these processes have used, in milliseconds. Linux only. */
 export function cpuTimeMs(pids: readonly number[]): number {

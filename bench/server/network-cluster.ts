@@ -8,7 +8,7 @@ import { connect, createServer, type Socket } from "node:net";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { RpcClient } from "../../src/rpc/index.ts";
 import type { CleanupScope } from "../../src/server/test/wire.ts";
 import type { Side } from "./bench-cluster.ts";

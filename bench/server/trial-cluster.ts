@@ -1,7 +1,7 @@
 /** A cluster of three member processes, read and written through d-engine's own protocol. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { bytes, text, WireClient, type CleanupScope } from "../../src/server/test/wire.ts";
 
 const MEMBERS = 3;

@@ -4,9 +4,9 @@ import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
 import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";
 import { workControlOf } from "../client/work-control.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { checkClientHealth } from "./client-health.ts";
-import { raceTimer } from "../host/clock.ts";
+import { raceTimer } from "../host/time/clock.ts";
 
 /** The part of Fastify's `pluginTimeout` for which the preClose hook waits for background work. */
 const PRE_CLOSE_TIMEOUT_SHARE = 0.9;

@@ -7,7 +7,7 @@ import type { ScheduleOptions, SingletonOptions } from "../features/tasks/api.ts
 import type { Queue, QueueOptions, WorkOptions } from "../features/queues/api.ts";
 import type { BackgroundOptions } from "../client/background-work.ts";
 import { checkOptions } from "../client/validation.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { FailureLog } from "../client/supervision/failure-log.ts";
 import { workControlOf } from "../client/work-control.ts";
 import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";

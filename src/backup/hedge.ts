@@ -1,5 +1,5 @@
 /** Hedged requests, for when there is no time to wait for a stalled one to fail. */
-import type { Clock, Timer } from "../host/clock.ts";
+import type { Clock, Timer } from "../host/time/clock.ts";
 import { BACKUP_HEDGE_MS } from "./limits.ts";
 import type { Bucket } from "./buckets/bucket.ts";
 

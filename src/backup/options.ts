@@ -2,7 +2,7 @@
 import type { BackupLocation, ObjectStore, S3Credentials } from "../client/backup-access.ts";
 import { checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
-import { DAY_MS } from "../host/time-units.ts";
+import { DAY_MS } from "../host/time/time-units.ts";
 import { isPostgresConnection, isPostgresUrl, POSTGRES_URL_PROBLEM, redactPostgresUrl } from "../postgres/connection.ts";
 
 /** Default time between increments. With up to three seconds for the upload, a disaster loses at most five. */

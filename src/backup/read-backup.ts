@@ -5,7 +5,7 @@ import type { BackupState, BackupTarget } from "../client/backup-access.ts";
 import { ByteWriter, type KeyInterval } from "../core/bytes.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import { decodeKv, writeKv, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { ObjectCodec } from "./object-codec.ts";
 import { checkBackupLocation, type BackupLocation } from "./options.ts";

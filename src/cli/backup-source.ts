@@ -2,7 +2,7 @@
 import { Option } from "commander";
 import type { BackupLocation } from "../backup/options.ts";
 import { ExitError, EXIT, errnoOf, blameUsage } from "./exit.ts";
-import { readFileSync } from "../host/node-files.ts";
+import { readFileSync } from "../host/files/node-files.ts";
 import type { CommandLine, ProcessIo } from "./command.ts";
 
 export const BACKUP_LOCATION_OPTIONS: readonly Option[] = [

@@ -5,7 +5,7 @@ import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePorts } from "../host/node-free-ports.ts";
+import { freePorts } from "../host/network/node-free-ports.ts";
 import { until } from "../host/test/until.ts";
 import { Engine } from "../index.ts";
 import { ListeningServer } from "../rpc/test/listening-server.ts";

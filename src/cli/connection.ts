@@ -1,6 +1,6 @@
 /** The options that say how to reach the servers and how to authenticate, with their environment variables and prompts. */
 import { isSharedDirectory } from "../sharing/shared-directory.ts";
-import { readFileSync } from "../host/node-files.ts";
+import { readFileSync } from "../host/files/node-files.ts";
 import { Option } from "commander";
 import { OUTPUT_OPTION, defineCommand, type CommandLine, type ProcessIo, type CliCommand, type Run } from "./command.ts";
 import { usageError, errnoOf, blameUsage } from "./exit.ts";

@@ -4,12 +4,12 @@
  */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
-import { privatePipePath } from "../host/node-private-pipe.ts";
-import { createSocketDirectory } from "../host/node-socket-directory.ts";
+import { privatePipePath } from "../host/ipc/node-private-pipe.ts";
+import { createSocketDirectory } from "../host/ipc/node-socket-directory.ts";
 import { serve } from "../server/serve.ts";
 import { openGuestEngine } from "../sharing/open-guest.ts";
 import { EXIT, ExitError, usageError } from "./exit.ts";
-import { rmSync } from "../host/node-files.ts";
+import { rmSync } from "../host/files/node-files.ts";
 import type { CommandLine } from "./command.ts";
 import { parseTimeoutMs } from "./connection.ts";
 

@@ -1,7 +1,7 @@
 /** Formats bytes, key-values, tables, sizes and progress for output. command.ts selects the output format. */
 import type { KeyMeta } from "../client/kv.ts";
 import { decodeText } from "../host/text.ts";
-import { DAY_MS, HOUR_MS } from "../host/time-units.ts";
+import { DAY_MS, HOUR_MS } from "../host/time/time-units.ts";
 import type { ProcessIo } from "./command.ts";
 
 const PROGRESS_BAR_WIDTH = 30;

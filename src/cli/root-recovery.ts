@@ -12,7 +12,7 @@ import { stat } from "node:fs/promises";
 import path from "node:path";
 import { isPasswordHash } from "../core/kv/auth/auth-change.ts";
 import { parsedFields, parseAsciiJson } from "../core/ascii-json.ts";
-import { open, readFile, rename, rm, unlink, syncFile } from "../host/node-files.ts";
+import { open, readFile, rename, rm, unlink, syncFile } from "../host/files/node-files.ts";
 import { unlessMissing } from "../host/best-effort.ts";
 
 /** Maximum size of a recovery request file, which holds only a password hash and an ID. */

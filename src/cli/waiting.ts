@@ -1,6 +1,6 @@
 /** Waits that a signal ends early. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { TIMER_MS_MAX } from "../host/clock.ts";
+import { TIMER_MS_MAX } from "../host/time/clock.ts";
 
 /** Resolves after `ms`, or as soon as the signal aborts. Never rejects. */
 export function abortableSleep(ms: number, signal: AbortSignal): Promise<void> {

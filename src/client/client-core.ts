@@ -4,7 +4,7 @@
  * embedded engine) or to a router (connect()), so both validate, batch and decode calls alike.
  */
 import { EngineError } from "../errors.ts";
-import type { Clock } from "../host/clock.ts";
+import type { Clock } from "../host/time/clock.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import { ClientContext } from "./calls/client-context.ts";
 import { Calls } from "./calls/calls.ts";

@@ -4,7 +4,7 @@
  *   | grace period | aborted functions settle | hand over the vote, or seal | stop the node |
  *   0                                         half                                 closeTimeoutMs
  */
-import type { Clock } from "../host/clock.ts";
+import type { Clock } from "../host/time/clock.ts";
 import { detectHostingPlatform } from "../discovery/platform/hosting-platform.ts";
 import type { CloseOptions } from "./background-work.ts";
 import { ABORT_WAIT_MS, CLOSE_TIMEOUT_MS_MAX, GRACE_MS_DEFAULT } from "./limits.ts";

@@ -11,10 +11,10 @@ import { countingPutPermissions } from "../core/kv/commands/command-permissions.
 import type { RecordCommand, ResultsOf, CommandSet } from "../core/kv/declarations/command-set.ts";
 import type { ResultReader } from "../core/kv/results/result.ts";
 import { EngineError } from "../errors.ts";
-import { Cancellation } from "../host/cancellation.ts";
-import { withUnrefTimers } from "../host/clock.ts";
+import { Cancellation } from "../host/async/cancellation.ts";
+import { withUnrefTimers } from "../host/time/clock.ts";
 import { encodeJson, decodeJson } from "../host/text.ts";
-import type { Tracing } from "../host/tracing.ts";
+import type { Tracing } from "../host/telemetry/tracing.ts";
 import { ANY_STALENESS } from "../protocol/messages.ts";
 import type { LocalReads } from "./data/reads.ts";
 

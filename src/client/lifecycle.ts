@@ -3,7 +3,7 @@ import { EngineError } from "../errors.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { ClientContext } from "./calls/client-context.ts";
 import type { StatusTracker } from "./cluster/status-tracker.ts";
-import { raceTimer } from "../host/clock.ts";
+import { raceTimer } from "../host/time/clock.ts";
 
 /**
  * Portion of closeTimeoutMs, at most a quarter, that is reserved for terminating a node thread that

@@ -1,6 +1,6 @@
 /** The validated settings that embedded and remote clients have in common. */
 import { invalidArgument } from "../errors.ts";
-import { emitProcessWarning } from "../host/node-process.ts";
+import { emitProcessWarning } from "../host/process/node-process.ts";
 import type { Consistency } from "../protocol/public-types.ts";
 import { toLogFunction, type LogOption, type LogRecord } from "./logger.ts";
 

@@ -1,9 +1,9 @@
 /** The phases of close({ graceMs, signal }), which clients and background work share. */
 import type { CloseOptions } from "./background-work.ts";
-import { Cancellation } from "../host/cancellation.ts";
+import { Cancellation } from "../host/async/cancellation.ts";
 import { checkNumber, checkOptions, checkSignal } from "./validation.ts";
 import type { EngineError } from "../errors.ts";
-import type { Clock } from "../host/clock.ts";
+import type { Clock } from "../host/time/clock.ts";
 import { ABORT_WAIT_MS, GRACE_MS_DEFAULT } from "./limits.ts";
 
 export const CLOSE_OPTIONS: ReadonlySet<string> = new Set(["graceMs", "signal"]);

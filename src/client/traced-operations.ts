@@ -1,5 +1,5 @@
 /** Gives each call of a client a span, if it is made within a sampled trace. Keys and values are not recorded. */
-import { inSpan, type Tracing } from "../host/tracing.ts";
+import { inSpan, type Tracing } from "../host/telemetry/tracing.ts";
 
 const TRACED = ["get", "getMany", "range", "count", "put", "delete", "compareAndSwap", "increment", "txn", "lease"] as const;
 

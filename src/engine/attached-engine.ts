@@ -9,7 +9,7 @@
 // oxlint-disable-next-line no-restricted-imports -- type-only import
 import type { MessagePort } from "node:worker_threads";
 import { EngineError } from "../errors.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { openAttachedPort } from "../node/threads/attached-port.ts";
 import { attachAuditLog } from "./audit/audit-writer.ts";
 import type { Engine } from "./engine.ts";

@@ -2,7 +2,7 @@
 import { EngineError, asEngineError } from "../errors.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "../storage/data-directory-lock.ts";
-import { FileError } from "../host/file-system.ts";
+import { FileError } from "../host/files/file-system.ts";
 import { diskError } from "../storage/storage-errors.ts";
 
 /**

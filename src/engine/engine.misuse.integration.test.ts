@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test, type TestContext } from "node:test";
 import { runInNewContext } from "node:vm";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { Engine, EngineError, type EngineOptions, type Watch } from "../index.ts";
 import { openInlineNode } from "../node/threads/inline-port.ts";
 import { createInlineEnvironment } from "../node/real-environment.ts";

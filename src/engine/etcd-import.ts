@@ -10,14 +10,14 @@
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { invalidArgument } from "../errors.ts";
-import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "../storage/data-directory-lock.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
 import { parseSegmentNumber } from "../storage/log/segment.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { restoreEngine } from "./restore.ts";
-import { renameSync, rmSync } from "../host/node-files.ts";
+import { renameSync, rmSync } from "../host/files/node-files.ts";
 import { GITIGNORE_FILE } from "./gitignore.ts";
 
 export { readRestoredMembers } from "../snapshot-file/restored-directory.ts";

@@ -2,7 +2,7 @@
 // oxlint-disable-next-line no-restricted-imports -- runs once, around the start of the disk thread
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
-import { writeFileSync } from "../host/node-files.ts";
+import { writeFileSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
 

@@ -1,5 +1,5 @@
 /** Finds out which member a data directory belongs to, before the engine is opened. */
-import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { decodeIdentity } from "../node/membership/identity/identity.ts";
 import type { Identity } from "../node/context/node-context.ts";
 import { loadIdentity } from "../storage/identity-file.ts";

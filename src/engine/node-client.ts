@@ -8,7 +8,7 @@ import type { CallOptions, ClusterId } from "../client/kv.ts";
 import { type ClientContext, throwIfCallAborted } from "../client/calls/client-context.ts";
 import { EngineError, fromWire } from "../errors.ts";
 import { withPeerProblems } from "../protocol/peer-problems.ts";
-import { onAbort } from "../host/cancellation.ts";
+import { onAbort } from "../host/async/cancellation.ts";
 import type { ClientSettings } from "../client/settings.ts";
 import { logOrWarn } from "./urgent-log.ts";
 import { WARNING_PHRASES } from "../protocol/warning-kinds.ts";

@@ -1,10 +1,10 @@
 /** Starts a node, on its own thread or inline, and returns an engine backed by it. */
 import { warnIfTtlIsShort } from "../client/settings.ts";
 import { EngineError, asEngineError, invalidArgument, blameArgument } from "../errors.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
 import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
-import { checkLineDestination } from "../host/node-line-output.ts";
+import { checkLineDestination } from "../host/files/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import { openNodeThread, preloadNodeThread } from "../node/threads/thread-port.ts";

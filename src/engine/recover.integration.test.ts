@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { describe, test } from "node:test";
 import { Engine, EngineError, type EngineOptions } from "../index.ts";
 import { until } from "../host/test/until.ts";
-import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { encodeIdentity } from "../node/membership/identity/identity.ts";
 import { saveIdentity } from "../storage/identity-file.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";

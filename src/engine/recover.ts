@@ -10,8 +10,8 @@ import { join } from "node:path";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import { tallyVotes } from "../core/raft/quorum.ts";
 import { invalidArgument } from "../errors.ts";
-import { createNodeClock } from "../host/node-clock.ts";
-import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
+import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Identity } from "../node/context/node-context.ts";
 import { readSurvivingMember, type SurvivingMember } from "../node/disaster-recovery.ts";
@@ -26,7 +26,7 @@ import type { Revision } from "../client/kv.ts";
 import { readMemberIdentity } from "./member-identity.ts";
 import type { RecoverOptions, RecoverResult } from "./restore-options.ts";
 import { checkEmptyDirectory, yieldUnlessAborted, createMemberDirectory } from "./restore.ts";
-import { rmSync } from "../host/node-files.ts";
+import { rmSync } from "../host/files/node-files.ts";
 import { withDirectoryLock } from "./directory-lock.ts";
 
 /** Describes a survivor's state, to help an operator choose between survivors. */

@@ -3,7 +3,7 @@
  * member recorded its removal and whom to contact (node.ts). Its files are preserved.
  */
 import { join } from "node:path";
-import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { NodeOptions } from "../node/context/node-options.ts";
 import { encodeIdentity, joiningIdentity } from "../node/membership/identity/identity.ts";

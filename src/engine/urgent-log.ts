@@ -1,7 +1,7 @@
 /** Reports what an operator must see, also in an application that has no `log`. */
 import type { LogOption } from "../client/logger.ts";
 import { callLogger, type LogRecord } from "../client/settings.ts";
-import { emitProcessWarning } from "../host/node-process.ts";
+import { emitProcessWarning } from "../host/process/node-process.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 
 /** Maximum number of distinct errors that an engine without a logger emits as process warnings. */

@@ -9,7 +9,7 @@ import type { Client } from "../client/client.ts";
 import { LocalReads } from "../client/data/reads.ts";
 import type { CloseOptions } from "../client/background-work.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
-import { Cancellation } from "../host/cancellation.ts";
+import { Cancellation } from "../host/async/cancellation.ts";
 import { LeasePool } from "../client/scope/lease-pool.ts";
 import { closedError } from "../client/scope/feature-errors.ts";
 import { addFeatures } from "../features/client.ts";

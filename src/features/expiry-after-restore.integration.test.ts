@@ -6,7 +6,7 @@ import { Engine } from "../index.ts";
 import { until } from "../host/test/until.ts";
 import { scopeOf } from "../client/scope/scope.ts";
 import { WebSessionStore } from "./web-sessions/client/web-session-store.ts";
-import { freePorts } from "../host/node-free-ports.ts";
+import { freePorts } from "../host/network/node-free-ports.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const SHORT_MS = 3_000;

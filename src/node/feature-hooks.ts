@@ -1,7 +1,7 @@
 /** What a node asks of the features besides applying their commands. features/node.ts lists those that provide any of it. */
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { Clock } from "../host/clock.ts";
+import type { Clock } from "../host/time/clock.ts";
 import type { NodeComponent } from "./context/node-component.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { StateBatch } from "./context/replicated-state.ts";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import { clientSuite } from "../client/test/client-suite.ts";
-import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { until } from "../host/test/until.ts";
 import { Engine, EngineError, type EngineOptions, type LogRecord } from "../index.ts";
 import { loadIdentity, saveIdentity } from "../storage/identity-file.ts";

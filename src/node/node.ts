@@ -41,7 +41,7 @@ import { checkForTwin } from "../discovery/node/twins.ts";
 import { openState } from "./open-state.ts";
 import { prefaultSlabs, releasePrefaultedSlabs } from "../core/kv/table/slab-buffers.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import { raceTimer } from "../host/clock.ts";
+import { raceTimer } from "../host/time/clock.ts";
 import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
 
 /**

@@ -1,13 +1,13 @@
 /** The production environment: the process's clock, randomness, disk and sockets. */
 // oxlint-disable-next-line no-restricted-imports -- this is where the hostname is injected
 import { hostname } from "node:os";
-import { createBufferCollector } from "../host/buffer-collector.ts";
-import { createNodeClock, kernelBootId, monotonicOrigin } from "../host/node-clock.ts";
-import { readHostsFile } from "../host/node-hosts-file.ts";
-import { machineAddresses } from "../host/node-listener.ts";
-import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
+import { createBufferCollector } from "../host/memory/buffer-collector.ts";
+import { createNodeClock, kernelBootId, monotonicOrigin } from "../host/time/node-clock.ts";
+import { readHostsFile } from "../host/network/node-hosts-file.ts";
+import { machineAddresses } from "../host/network/node-listener.ts";
+import { countOpenFiles, maxOpenFiles } from "../host/files/node-open-files.ts";
 import { createNodeRandom } from "../host/node-random.ts";
-import type { StandbyThread } from "../host/node-standby-thread.ts";
+import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { createMemoryStorage } from "../storage/memory-storage.ts";
 import type { DiskPort } from "../storage/thread/disk-protocol.ts";
 import { openStorageOn } from "../storage/thread/disk-storage.ts";

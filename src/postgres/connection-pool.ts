@@ -5,10 +5,10 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { overLimitError } from "../errors.ts";
-import { nextBackoff } from "../host/backoff.ts";
-import type { Timer } from "../host/clock.ts";
+import { nextBackoff } from "../host/time/backoff.ts";
+import type { Timer } from "../host/time/clock.ts";
 import { randomUuid } from "../host/node-builtins.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { codeOf, isStatementError, SQL_STATES } from "./database-errors.ts";
 import type { Connector, DriverConnection, SqlRow, SqlValue } from "./drivers.ts";
 

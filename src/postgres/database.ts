@@ -3,8 +3,8 @@
  * poolers work. Errors contain no password.
  */
 import { EngineError, invalidArgument, messageOf } from "../errors.ts";
-import { Cancellation } from "../host/cancellation.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { Cancellation } from "../host/async/cancellation.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import {
   ConnectionPool,
   POSTGRES_STATEMENT_TIMEOUT_MS,

@@ -1,7 +1,7 @@
 /** Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
 import { Socket } from "node:net";
 import { invalidArgument } from "../errors.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { POSTGRES_URL_PROBLEM, redactPostgresUrl, isPostgresConnection, type PostgresConnection } from "./connection.ts";
 import { isUntrustedCertificate } from "./database-errors.ts";
 import loadPostgresDriver from "./load-postgres-driver.cts";

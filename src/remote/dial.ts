@@ -1,7 +1,7 @@
 /** Opens network connections to members. The first server to respond fixes the protocol permanently. */
 import { clientMethod } from "../wire/codec/client-methods.ts";
 import { EngineError, messageOf } from "../errors.ts";
-import type { Clock } from "../host/clock.ts";
+import type { Clock } from "../host/time/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
 import { openEtcdConnection } from "./etcd/etcd-connection.ts";

@@ -10,7 +10,7 @@
 // oxlint-disable-next-line no-restricted-imports -- see above
 import { ADDRCONFIG, promises as dns } from "node:dns";
 import { isIP } from "node:net";
-import { raceTimer, type Clock } from "../host/clock.ts";
+import { raceTimer, type Clock } from "../host/time/clock.ts";
 
 /** With earlier addresses to fall back on, a connection attempt waits only this long for a lookup. */
 const DNS_FRESH_WAIT_MS = 100;

@@ -4,7 +4,7 @@
  * it exits. Overlap is harmless, because a renewal only ever extends a deadline.
  */
 import type { LogRecord } from "../client/settings.ts";
-import type { Clock, Timer } from "../host/clock.ts";
+import type { Clock, Timer } from "../host/time/clock.ts";
 import type { CallId, ToNode } from "../protocol/messages.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import { revokeAtExit } from "../protocol/leases/exit-revocation.ts";

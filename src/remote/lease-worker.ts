@@ -5,7 +5,7 @@
 // oxlint-disable-next-line no-restricted-imports -- this file is the thread
 import { parentPort, workerData } from "node:worker_threads";
 import type { LogRecord } from "../client/settings.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { CallId, ToNode } from "../protocol/messages.ts";
 import { checkThreadVersion } from "../thread-files.ts";

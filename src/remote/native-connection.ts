@@ -11,7 +11,7 @@ import { ByteWriter } from "../core/bytes.ts";
 import { writeTxn } from "../core/kv/commands/txn-codec.ts";
 import { truncateBounds } from "../core/kv/limit-checks.ts";
 import { invalidArgument, messageOf, toWire, type EngineError } from "../errors.ts";
-import { TIMER_MS_MAX } from "../host/clock.ts";
+import { TIMER_MS_MAX } from "../host/time/clock.ts";
 import type { NodeStatus, ToNode } from "../protocol/messages.ts";
 import type { Call } from "../protocol/call-table.ts";
 import { ConnectionEmitter, noEndpointError, type DialOptions, type MemberConnection } from "./routing/member-connection.ts";

@@ -1,7 +1,7 @@
 /** Wires a remote client to the real clock, real sockets and a lease renewal thread. */
-import { withUnrefTimers, type Timer } from "../host/clock.ts";
-import { createNodeClock } from "../host/node-clock.ts";
-import { isDevelopment } from "../host/node-process.ts";
+import { withUnrefTimers, type Timer } from "../host/time/clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
+import { isDevelopment } from "../host/process/node-process.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { Credentials } from "./grpc/credentials.ts";
@@ -11,7 +11,7 @@ import { startLeaseThread } from "./lease-thread.ts";
 import { resolveConnectOptions, type ConnectOptions, type ConnectSettings, type RemoteClient } from "./options.ts";
 import { openRemoteClient, type RemoteHost } from "./remote-client.ts";
 import { sharedDeclarations, type Declarations } from "../client/scope/declarations.ts";
-import { findTracing } from "../host/node-tracing.ts";
+import { findTracing } from "../host/telemetry/node-tracing.ts";
 import { ON_CONNECTION_EVENT, type ConnectionEventOptions } from "./connection-events.ts";
 
 /** Implements connect(). `lookup` replaces the system resolver. */

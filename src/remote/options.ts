@@ -8,7 +8,7 @@ import type { LogOption } from "../client/logger.ts";
 import { warnIfTtlIsShort, callLogger, type LogRecord } from "../client/settings.ts";
 import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, FEATURE_TTL_MS_DEFAULT } from "../client/limits.ts";
 import { invalidArgument, blameArgument } from "../errors.ts";
-import { TIMER_MS_MAX } from "../host/clock.ts";
+import { TIMER_MS_MAX } from "../host/time/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 import {
   checkedLater,

@@ -4,7 +4,7 @@
  */
 import { CLIENT_SESSION, type MemberLimits } from "../wire/remote-protocol.ts";
 import { validatePassword } from "../client/auth/passwords.ts";
-import { rejectWithCallerStack } from "../host/caller-stack.ts";
+import { rejectWithCallerStack } from "../host/async/caller-stack.ts";
 import { abortedError } from "../client/calls/client-context.ts";
 import {
   CALL_BATCH_BYTES_MAX,
@@ -18,7 +18,7 @@ import { CloseDeadline } from "../client/close-deadline.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
 import { addFeatures } from "../features/client.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
-import type { Clock, Timer } from "../host/clock.ts";
+import type { Clock, Timer } from "../host/time/clock.ts";
 import type { Random } from "../host/random.ts";
 import type { FromNode, ToNode } from "../protocol/messages.ts";
 import type { ConnectSettings, RemoteClient } from "./options.ts";
@@ -34,7 +34,7 @@ import { REMOTE_CLOSE_DRAIN_MS } from "./limits.ts";
 import type { FeatureHost } from "../client/scope/scope.ts";
 import type { Calls } from "../client/calls/calls.ts";
 import { traceOperations, type Propagate } from "../client/traced-operations.ts";
-import type { Tracing } from "../host/tracing.ts";
+import type { Tracing } from "../host/telemetry/tracing.ts";
 import { InternalCalls } from "../client/internal-calls.ts";
 import type { Primitives } from "../client/primitives.ts";
 import type { ConnectionEvent } from "./connection-events.ts";

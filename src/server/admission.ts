@@ -15,7 +15,7 @@ import type { Backend } from "./grpc/backend.ts";
 import type { CallCredentials, Authenticator } from "./auth/authenticator.ts";
 import { FairQueue } from "../client/auth/fair-queue.ts";
 import { EngineError } from "../errors.ts";
-import { FairShare, networkSource } from "../host/fair-share.ts";
+import { FairShare, networkSource } from "../host/memory/fair-share.ts";
 import { GrpcStatus, RpcError, type AdmissionControl, type RequestHeaders, type Ticket, type Verdict } from "../rpc/index.ts";
 import { HttpCredentials } from "./http/credentials.ts";
 import { ANONYMOUS } from "../core/kv/auth/caller.ts";

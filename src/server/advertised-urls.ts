@@ -5,7 +5,7 @@
 import { CLIENT_ADDRESS_BYTES_MAX, CLIENT_ADDRESSES_MAX, isClientAddress } from "../engine/client-addresses.ts";
 import { describeValue } from "../client/validation.ts";
 import { invalidArgument, blameArgument } from "../errors.ts";
-import { formatAddress, isWildcard, parseAddress, parseMemberEndpoints } from "../host/address.ts";
+import { formatAddress, isWildcard, parseAddress, parseMemberEndpoints } from "../host/network/address.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
 
 /** Throws INVALID_ARGUMENT. */

@@ -8,7 +8,7 @@
  */
 import { closeSync, openSync } from "node:fs";
 import type { Socket } from "node:net";
-import { maxOpenFiles } from "../host/node-open-files.ts";
+import { maxOpenFiles } from "../host/files/node-open-files.ts";
 import { getSocketDescriptor } from "./node-internals.ts";
 
 /**

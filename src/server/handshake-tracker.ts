@@ -4,7 +4,7 @@
  */
 import type { Socket } from "node:net";
 import type { Server } from "node:tls";
-import { FairShare, type Share } from "../host/fair-share.ts";
+import { FairShare, type Share } from "../host/memory/fair-share.ts";
 import { getSocketDescriptor } from "./node-internals.ts";
 
 /** Returns what a raw socket shares with its TLS socket. A Unix domain socket has no address, but only a descriptor. */

@@ -1,5 +1,5 @@
 /** Listen addresses: a TCP address or a Unix domain socket. */
-import { formatAddress, isLoopback, isSocketPath, parseAddress } from "../host/address.ts";
+import { formatAddress, isLoopback, isSocketPath, parseAddress } from "../host/network/address.ts";
 
 /** A listen address, and whether it uses TLS. */
 export type ListenAddress =

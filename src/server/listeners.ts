@@ -4,19 +4,19 @@
  */
 import { createServer, type Server as NetServer, type Socket } from "node:net";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
-import { checkCertificateRules } from "../host/certificate-rules.ts";
-import { FairShare } from "../host/fair-share.ts";
-import { listenAt } from "../host/node-listener.ts";
-import { isPrivatePipe, PipeAuthenticator } from "../host/node-private-pipe.ts";
-import { LogRateLimiter } from "../host/log-rate-limiter.ts";
-import { sniffTls } from "../host/tls-sniffer.ts";
+import { checkCertificateRules } from "../host/tls/certificate-rules.ts";
+import { FairShare } from "../host/memory/fair-share.ts";
+import { listenAt } from "../host/network/node-listener.ts";
+import { isPrivatePipe, PipeAuthenticator } from "../host/ipc/node-private-pipe.ts";
+import { LogRateLimiter } from "../host/telemetry/log-rate-limiter.ts";
+import { sniffTls } from "../host/tls/tls-sniffer.ts";
 import type { RpcServer } from "../rpc/index.ts";
 import { HandshakeTracker } from "./handshake-tracker.ts";
 import { sharePort, type ListenAddress } from "./listen-addresses.ts";
 import { reserveDescriptors } from "./descriptor-reserve.ts";
 import type { ListenerTls, ResolvedServeOptions } from "./serve-options.ts";
 import type { UnauthenticatedConnections } from "./unauthenticated-connections.ts";
-import { maxOpenFiles } from "../host/node-open-files.ts";
+import { maxOpenFiles } from "../host/files/node-open-files.ts";
 import type { ServerThreadLog } from "./server-thread-log.ts";
 
 /** Timeout for a client's TLS handshake, and for its first bytes on a port that serves both plaintext and TLS. */

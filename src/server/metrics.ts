@@ -9,7 +9,7 @@ import { counter, gauge, histogram, infoGauge, metric } from "../engine/metrics/
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "./grpc/versions.ts";
 import { Total, type CallCounters } from "./call-counters.ts";
 import { instrumentMethod } from "./instrumentation.ts";
-import { countOpenFiles, maxOpenFiles } from "../host/node-open-files.ts";
+import { countOpenFiles, maxOpenFiles } from "../host/files/node-open-files.ts";
 import { encodeText } from "../host/text.ts";
 import { GrpcStatus } from "../rpc/grpc/status.ts";
 

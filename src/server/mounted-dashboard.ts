@@ -16,7 +16,7 @@ import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { createUserClient } from "../engine/user-client.ts";
 import { EngineError, invalidArgument, messageOf } from "../errors.ts";
-import { LogRateLimiter } from "../host/log-rate-limiter.ts";
+import { LogRateLimiter } from "../host/telemetry/log-rate-limiter.ts";
 import { checkDashboardOrigin } from "./http/dashboard-routes.ts";
 import { parseRequestTarget, type HttpCall } from "./http/http-call.ts";
 import { respondError } from "./http/http-errors.ts";

@@ -1,5 +1,5 @@
 /** Spans for calls that carry a `traceparent`. As in etcd, other calls are not traced. */
-import type { TraceSpan, Tracing } from "../host/tracing.ts";
+import type { TraceSpan, Tracing } from "../host/telemetry/tracing.ts";
 import { DeferredResponse, RpcError, GrpcStatus, type CallContext } from "../rpc/index.ts";
 import type { ServedMethod } from "./grpc/handlers.ts";
 

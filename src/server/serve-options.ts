@@ -7,14 +7,14 @@ import { readCertificate, type Certificate, type CertificateSource } from "../en
 import { checkCertNames, checkCertUris } from "../engine/certificates/peer-certificate.ts";
 import { computeMemoryLimits } from "../engine/options/memory-budget.ts";
 import { invalidArgument, blameArgument } from "../errors.ts";
-import { certificateRules, type CertificateRules } from "../host/certificate-rules.ts";
-import { TIMER_MS_MAX } from "../host/clock.ts";
-import { usableMemory } from "../host/node-memory.ts";
+import { certificateRules, type CertificateRules } from "../host/tls/certificate-rules.ts";
+import { TIMER_MS_MAX } from "../host/time/clock.ts";
+import { usableMemory } from "../host/memory/node-memory.ts";
 import { HTTP2_LIMITS } from "../rpc/index.ts";
 import { validateAdvertisedUrls } from "./advertised-urls.ts";
 import { isLocalListenAddress, parseListenAddress, type ListenAddress } from "./listen-addresses.ts";
 import { CONCURRENT_STREAMS_CEILING, SERVER_THREADS_MAX } from "./limits.ts";
-import { findTracing } from "../host/node-tracing.ts";
+import { findTracing } from "../host/telemetry/node-tracing.ts";
 
 /** Maximum number of listen addresses, the same as the number of client URLs that a member can advertise. */
 const LISTEN_ADDRESSES_MAX = 16;

@@ -8,7 +8,7 @@ import type { CertificateHandle } from "../engine/certificates/certificate-manag
 import type { Engine } from "../engine/engine.ts";
 import { canAttach } from "../engine/attached-engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
-import { TIMER_MS_MAX } from "../host/clock.ts";
+import { TIMER_MS_MAX } from "../host/time/clock.ts";
 import { EngineError } from "../errors.ts";
 import { filterPublishableUrls, toReachableAddress } from "./advertised-urls.ts";
 import { serverThreadFile, hasThreadFile } from "../thread-files.ts";
@@ -25,7 +25,7 @@ import {
 } from "./serve-options.ts";
 import type { CloseOptions } from "../client/background-work.ts";
 import { checkCloseOptions } from "../client/shutdown.ts";
-import { onAbort } from "../host/cancellation.ts";
+import { onAbort } from "../host/async/cancellation.ts";
 import { GRACE_MS_DEFAULT } from "../client/limits.ts";
 import type { ServerThreadLog } from "./server-thread-log.ts";
 import { SERVER_INTERNALS, type PresentedCertificate } from "./server-internals.ts";

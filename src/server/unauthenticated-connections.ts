@@ -9,7 +9,7 @@
  * client always has a chance to authenticate.
  */
 import type { Socket } from "node:net";
-import { FairShare, type Share } from "../host/fair-share.ts";
+import { FairShare, type Share } from "../host/memory/fair-share.ts";
 import { getCallPeer, type CallPeer } from "../rpc/index.ts";
 
 /** Deadlines, measured from when a connection was opened. An idle HTTP/1.1 connection times out between the two. */

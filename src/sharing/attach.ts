@@ -5,13 +5,13 @@ import { EmbeddedEngine, openEmbeddedEngine } from "../engine/embedded-engine.ts
 import type { EngineCloseOptions } from "../engine/engine.ts";
 import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
 import type { EngineSettings } from "../engine/options/resolve-options.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { digestOption } from "../protocol/processes/option-digest.ts";
 import { openProcessConnection, type ProcessConnectionOptions } from "../remote/local/process-connection.ts";
 import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
 import { ProcessPort, type Successor } from "./process-port.ts";
-import { onAbort } from "../host/cancellation.ts";
+import { onAbort } from "../host/async/cancellation.ts";
 
 export interface AttachOptions extends Pick<ProcessConnectionOptions, "directory" | "onDenied"> {
   readonly settings: EngineSettings;

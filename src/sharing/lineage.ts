@@ -3,7 +3,7 @@
  * from before a node started lacks that node, whatever has been written to the copy since.
  */
 import { join } from "node:path";
-import { readFileSync, renameSync, writeFileSync } from "../host/node-files.ts";
+import { readFileSync, renameSync, writeFileSync } from "../host/files/node-files.ts";
 import { ignoreSystemError } from "../host/best-effort.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { randomId } from "../host/random.ts";

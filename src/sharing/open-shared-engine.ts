@@ -11,12 +11,12 @@ import type { EngineOptions, OpenOptions } from "../engine/options/engine-option
 import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { EngineError, messageOf } from "../errors.ts";
-import { createNodeClock } from "../host/node-clock.ts";
-import { createNodeFileSystem } from "../host/node-file-system.ts";
-import { restartsOnWrite } from "../host/node-file-watchers.ts";
-import { isBuildStep } from "../host/node-process.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
+import { createNodeFileSystem } from "../host/files/node-file-system.ts";
+import { restartsOnWrite } from "../host/process/node-file-watchers.ts";
+import { isBuildStep } from "../host/process/node-process.ts";
 import { createNodeRandom } from "../host/node-random.ts";
-import type { StandbyThread } from "../host/node-standby-thread.ts";
+import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";

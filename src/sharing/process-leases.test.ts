@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { openCluster, until } from "../features/queues/test/queue-fixture.ts";
 import { LeaseReaper } from "./process-leases.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";

@@ -14,14 +14,19 @@ import { SpeckCipher } from "../core/kv/auth/speck-cipher.ts";
 import { leaseHigh, leaseLow } from "../core/kv/table/lease-id.ts";
 import type { Engine } from "../engine/engine.ts";
 import { EngineError, messageOf } from "../errors.ts";
-import { nextBackoff } from "../host/backoff.ts";
-import type { Clock, Timer } from "../host/clock.ts";
-import { LogRateLimiter } from "../host/log-rate-limiter.ts";
-import { checkLivenessSocket, openLivenessSocket, type LivenessSocket } from "../host/node-liveness-socket.ts";
-import { checkProcess, ownProcessIdentity, type ProcessIdentity, type ProcessState } from "../host/node-process-identity.ts";
+import { nextBackoff } from "../host/time/backoff.ts";
+import type { Clock, Timer } from "../host/time/clock.ts";
+import { LogRateLimiter } from "../host/telemetry/log-rate-limiter.ts";
+import { checkLivenessSocket, openLivenessSocket, type LivenessSocket } from "../host/ipc/node-liveness-socket.ts";
+import {
+  checkProcess,
+  ownProcessIdentity,
+  type ProcessIdentity,
+  type ProcessState,
+} from "../host/process/node-process-identity.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
 import { randomSecret, type Random } from "../host/random.ts";
-import { readFileSync, rmSync, writeFileSync } from "../host/node-files.ts";
+import { readFileSync, rmSync, writeFileSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
 
 /** First interval between checks for dead processes after a connection has closed, which precedes the exit only slightly. */

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { decodeJson } from "../host/text.ts";
 import { forEachField } from "./proto-fields.ts";
 import { OpenFile } from "./snapshot-input.ts";
-import { openSync } from "../host/node-files.ts";
+import { openSync } from "../host/files/node-files.ts";
 import { MalformedMessage } from "../wire/codec/proto-reader.ts";
 
 /** Bytes read from etcd's WAL. `etcdutl snapshot restore` writes a few hundred per member. */

@@ -6,11 +6,11 @@ import { join } from "node:path";
 import { loadSnapshotFile, type SnapshotFileOptions, type LoadedSnapshotFile } from "./snapshot-reader.ts";
 import { randomId } from "../host/random.ts";
 import { invalidArgument } from "../errors.ts";
-import { Cancellation, type Undo } from "../host/cancellation.ts";
+import { Cancellation, type Undo } from "../host/async/cancellation.ts";
 import { readBboltMeta, type RandomAccessFile, corruptSnapshotError } from "./bbolt-reader.ts";
 import { FILE_DIGEST_BYTES } from "./format.ts";
 import { SNAPSHOT_READ_STEP_BYTES, BBOLT_PAGE_BYTES_MAX } from "./limits.ts";
-import { openSync, unlinkSync, writeFileSync, createReadStream } from "../host/node-files.ts";
+import { openSync, unlinkSync, writeFileSync, createReadStream } from "../host/files/node-files.ts";
 import { ByteWriter } from "../core/bytes.ts";
 
 /** A stream of up to this size is read into memory. A longer one is spooled to a temporary file. */

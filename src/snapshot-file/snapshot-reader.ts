@@ -21,7 +21,7 @@ import { headerOf } from "../core/kv/unversioned/record-format.ts";
 import { AUTH_STORE_BYTES_MAX, COMMAND_BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, LEASES_MAX } from "../core/limits.ts";
 import { EngineError, incompatibleError } from "../errors.ts";
 import { createHash } from "../host/node-builtins.ts";
-import { startFileDigest } from "../host/node-file-digest.ts";
+import { startFileDigest } from "../host/files/node-file-digest.ts";
 import type { Random } from "../host/random.ts";
 import { decodeJson } from "../host/text.ts";
 import { checkFeatureLevel, formatVersionError } from "../storage/storage-errors.ts";

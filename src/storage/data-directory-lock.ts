@@ -11,12 +11,12 @@
  *   that does not work, it listens on a named pipe, and its open file fails the exclusive open of others.
  */
 import { EngineError } from "../errors.ts";
-import { HAS_EXCLUSIVE_OPEN, openExclusively, type ExclusiveFile } from "../host/node-exclusive-open.ts";
-import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/node-process-identity.ts";
+import { HAS_EXCLUSIVE_OPEN, openExclusively, type ExclusiveFile } from "../host/files/node-exclusive-open.ts";
+import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/process/node-process-identity.ts";
 import type { Random } from "../host/random.ts";
 import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS } from "./limits.ts";
 import { findSocketHolder, inUseError, lockPipe, lockSocket, removeLockFile } from "./socket-lock.ts";
-import { readFileSync, writeFileSync } from "../host/node-files.ts";
+import { readFileSync, writeFileSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
 
 /** How often the holder is polled while waiting for the data directory to be released. */

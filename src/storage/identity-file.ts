@@ -1,5 +1,5 @@
 /** The member identity file. Its contents are opaque to storage. */
-import type { FileSystem } from "../host/file-system.ts";
+import type { FileSystem } from "../host/files/file-system.ts";
 import { SMALL_FILE_HEADER_BYTES, loadSmallFile, saveSmallFile, type SmallFile } from "./small-file.ts";
 import { IDENTITY_BYTES_MAX } from "./limits.ts";
 

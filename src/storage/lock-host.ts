@@ -6,7 +6,7 @@
 import { readFileSync, statfsSync, writeFileSync } from "node:fs";
 import { hostname, platform } from "node:os";
 import { EngineError } from "../errors.ts";
-import { monotonicOrigin } from "../host/node-clock.ts";
+import { monotonicOrigin } from "../host/time/node-clock.ts";
 
 /** NFS, SMB, CIFS, SMB2, Ceph, GFS2, OCFS2 and Lustre, as statfs(2) identifies them on Linux. */
 const NETWORK_FILE_SYSTEMS: ReadonlySet<number> = new Set([

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { loadIdentity, saveIdentity } from "./identity-file.ts";
 import { replaceMember, archiveMember } from "./member-replacement.ts";
 import { fileSystemKilledAfter, KILLED } from "./test/crashing-file-system.ts";

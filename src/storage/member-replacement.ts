@@ -10,7 +10,7 @@
  * starts, which the old log does not match. After a crash midway, the directory therefore fails to
  * open until the replacement is run again and completes.
  */
-import type { FileSystem } from "../host/file-system.ts";
+import type { FileSystem } from "../host/files/file-system.ts";
 import { IDENTITY_FILE, loadIdentity, saveIdentity } from "./identity-file.ts";
 import { STORE_NAME } from "./log/log-state.ts";
 import { parseSegmentNumber } from "./log/segment.ts";

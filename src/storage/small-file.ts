@@ -7,7 +7,7 @@
  * The CRC covers the first 12 bytes of the header and the content.
  */
 import { zlibCrc32 } from "../host/node-builtins.ts";
-import { withOpenFile, type FileSystem } from "../host/file-system.ts";
+import { withOpenFile, type FileSystem } from "../host/files/file-system.ts";
 import { corruptFileError, formatVersionError } from "./storage-errors.ts";
 
 /** The identity file is read before anything is modified, so this is also the version of the whole data directory. */

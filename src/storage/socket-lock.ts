@@ -22,7 +22,7 @@ import { EngineError } from "../errors.ts";
 import { checkLockHost, isOnNetworkFileSystem, recordLockHost } from "./lock-host.ts";
 import { randomId, type Random } from "../host/random.ts";
 import { DIRECTORY_LOCK_CANDIDATE_WAIT_MS, DIRECTORY_LOCK_CANDIDATE_POLL_MS } from "./limits.ts";
-import { openSocketAddress } from "../host/node-socket-directory.ts";
+import { openSocketAddress } from "../host/ipc/node-socket-directory.ts";
 import { parsedFields } from "../core/ascii-json.ts";
 import { bestEffort } from "../host/best-effort.ts";
 

@@ -1,7 +1,7 @@
 /** Maps file errors and corruption to the errors that callers see. */
 import { EngineError, incompatibleError } from "../errors.ts";
 import { FEATURE_LEVEL, FEATURE_LEVEL_MIN, isSupportedLevel } from "../core/feature-levels.ts";
-import { FileError } from "../host/file-system.ts";
+import { FileError } from "../host/files/file-system.ts";
 import { VERSION } from "../version.ts";
 
 /**

@@ -5,7 +5,7 @@ import { setImmediate } from "node:timers/promises";
 import type { ObjectStore } from "../client/backup-access.ts";
 import { equalBytes } from "../core/bytes.ts";
 import { StoreProbe } from "../discovery/ledger/store-probe.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { SuiteCase } from "../storage/log-store-suite.ts";
 

@@ -3,7 +3,7 @@
  * promises or streams, the time driver advances virtual time. If the machine crashes, they all
  * reject, because an application on that machine would die too.
  */
-import { rejectWithCallerStack } from "../host/caller-stack.ts";
+import { rejectWithCallerStack } from "../host/async/caller-stack.ts";
 import type { Client } from "../client/client.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";

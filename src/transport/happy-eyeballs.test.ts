@@ -3,7 +3,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { freePorts } from "../host/node-free-ports.ts";
+import { freePorts } from "../host/network/node-free-ports.ts";
 import { TestMember } from "./test/test-member.ts";
 
 test("another member at a peer's first address does not delay the dial to its second", { timeout: 30_000 }, async (context) => {

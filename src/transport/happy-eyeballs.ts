@@ -3,7 +3,7 @@
  * connections, so the peer never sees two handshakes, of which the later would replace the earlier.
  */
 import type { Socket } from "node:net";
-import type { Clock } from "../host/clock.ts";
+import type { Clock } from "../host/time/clock.ts";
 import { ADDRESS_PROBES_MAX } from "./limits.ts";
 import { dial, type DialTarget } from "./peer-tls.ts";
 

@@ -14,10 +14,10 @@
 import type { Socket } from "node:net";
 import { isIP } from "../host/node-builtins.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { Clock, Timer } from "../host/clock.ts";
+import type { Clock, Timer } from "../host/time/clock.ts";
 import type { Random } from "../host/random.ts";
-import { hostsOf, type MemberEndpoint } from "../host/address.ts";
-import { nextBackoff, withJitter } from "../host/backoff.ts";
+import { hostsOf, type MemberEndpoint } from "../host/network/address.ts";
+import { nextBackoff, withJitter } from "../host/time/backoff.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import type { FrameLane } from "./frame.ts";
 import { commonProtocol, decodeControl, encodeHello, encodeRejection, type ConnectionPurpose } from "./control-frames.ts";

@@ -4,7 +4,7 @@
  */
 import type { Socket } from "node:net";
 import { EngineError } from "../errors.ts";
-import { hostsOf, type MemberEndpoint } from "../host/address.ts";
+import { hostsOf, type MemberEndpoint } from "../host/network/address.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import { toDialTargets, type PeerContext } from "./outbound-connection.ts";

@@ -1,8 +1,8 @@
 /** Sends single requests to members without a transport: from a thread that runs no node, or before a node listens. */
 import type { Socket } from "node:net";
-import { parseMemberEndpoints, hostsOf, type MemberEndpoint } from "../host/address.ts";
-import type { Clock } from "../host/clock.ts";
-import { readHostsFile } from "../host/node-hosts-file.ts";
+import { parseMemberEndpoints, hostsOf, type MemberEndpoint } from "../host/network/address.ts";
+import type { Clock } from "../host/time/clock.ts";
+import { readHostsFile } from "../host/network/node-hosts-file.ts";
 import type { Random } from "../host/random.ts";
 import { TRANSPORT_LIMITS } from "./limits.ts";
 import { toDialTargets } from "./outbound-connection.ts";

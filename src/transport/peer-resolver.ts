@@ -8,8 +8,8 @@
  * A failed lookup keeps the previous addresses, so a cluster survives a DNS outage.
  */
 import { createDnsResolver, isIP } from "../host/node-builtins.ts";
-import type { Clock, Timer } from "../host/clock.ts";
-import { nextBackoff } from "../host/backoff.ts";
+import type { Clock, Timer } from "../host/time/clock.ts";
+import { nextBackoff } from "../host/time/backoff.ts";
 
 /** Timeout of one DNS query. A failed lookup is retried with backoff. */
 const PEER_DNS_TIMEOUT_MS = 2_000;

@@ -4,7 +4,7 @@ import { X509Certificate } from "node:crypto";
 import { connect as connectPlain } from "node:net";
 import { test, type TestContext } from "node:test";
 import { connect as connectTls } from "node:tls";
-import { createCertificate, generatePrivateKey } from "../host/node-x509.ts";
+import { createCertificate, generatePrivateKey } from "../host/tls/node-x509.ts";
 import { EngineError } from "../errors.ts";
 import { encodeHello } from "./control-frames.ts";
 import { encodeFrame } from "./frame.ts";

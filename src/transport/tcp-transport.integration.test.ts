@@ -3,7 +3,7 @@ import { createServer, type AddressInfo } from "node:net";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EngineError } from "../errors.ts";
-import { createNodeClock } from "../host/node-clock.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { encodeRejection } from "./control-frames.ts";
 import { PeerResolver } from "./peer-resolver.ts";
 import { ManualClock } from "./test/manual-clock.ts";

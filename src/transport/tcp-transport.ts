@@ -8,7 +8,7 @@
 import { isIP } from "../host/node-builtins.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { invalidArgument } from "../errors.ts";
-import { raceTimer, type Clock, type Timer } from "../host/clock.ts";
+import { raceTimer, type Clock, type Timer } from "../host/time/clock.ts";
 import type { Random } from "../host/random.ts";
 import {
   formatMemberEndpoints,
@@ -17,7 +17,7 @@ import {
   hostsOf,
   type Address,
   type MemberEndpoint,
-} from "../host/address.ts";
+} from "../host/network/address.ts";
 import { assert } from "../core/assert.ts";
 import { TRANSPORT_LIMITS, PEER_ADVERTISED_ENDPOINTS_MAX, DIAL_ONLY_BACKOFF_MS_MAX, type TransportLimits } from "./limits.ts";
 import { Listener } from "./listener.ts";

@@ -4,7 +4,7 @@ import { describe, test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { Engine } from "d-engine";
 import { run } from "../../src/cli/test/run-cli.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import {
   countRows,
   createOutboxSuite,

@@ -5,7 +5,7 @@
  */
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { createCertificate, generatePrivateKey } from "../../src/host/node-x509.ts";
+import { createCertificate, generatePrivateKey } from "../../src/host/tls/node-x509.ts";
 import { NamespaceRouter, type RoutedMachine } from "./namespaces.ts";
 import type { ChaosNetwork, TrafficDirection, PeerNetworkFault, NetworkEndpoint } from "./network.ts";
 

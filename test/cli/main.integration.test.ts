@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { test } from "node:test";
-import { freePorts, isPortFree } from "../../src/host/node-free-ports.ts";
+import { freePorts, isPortFree } from "../../src/host/network/node-free-ports.ts";
 import { EXIT } from "../../src/cli/exit.ts";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";

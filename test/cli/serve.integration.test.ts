@@ -15,7 +15,7 @@ import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { CERTIFICATE, KEY } from "../../src/rpc/test/certificate.ts";
 import { EXIT } from "../../src/cli/exit.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { run, type CliResult } from "../../src/cli/test/run-cli.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

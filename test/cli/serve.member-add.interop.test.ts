@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { etcdctl } from "../../src/server/test/etcdctl.ts";
 import { isInstalled } from "../../src/server/test/wire.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";

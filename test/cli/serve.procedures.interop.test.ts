@@ -4,10 +4,10 @@ import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { etcdctl } from "../../src/server/test/etcdctl.ts";
 import { isInstalled } from "../../src/server/test/wire.ts";
-import { createCertificate, generatePrivateKey } from "../../src/host/node-x509.ts";
+import { createCertificate, generatePrivateKey } from "../../src/host/tls/node-x509.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 

@@ -11,7 +11,7 @@ import { dashboard, type DashboardGrant } from "d-engine/dashboard";
 import { createExpressSessionStore } from "d-engine/express-session";
 import { DASHBOARD_PAGE_ROWS } from "../../src/dashboard/limits.ts";
 import { CALL_CONTENT_TYPE } from "../../src/dashboard/protocol.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { EncodedValue } from "../../src/features/queues/client/job-codec.ts";
 import { fetchAuthToken, startWithUsers } from "../../src/server/test/http-users.ts";

@@ -19,7 +19,7 @@ import type { Configuration } from "../../src/core/raft/configuration.ts";
 import { encodeConfiguration } from "../../src/core/raft/configuration-codec.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../../src/core/raft/entry.ts";
 import type { Message, SnapshotMeta } from "../../src/core/raft/message.ts";
-import { createNodeFileSystem } from "../../src/host/node-file-system.ts";
+import { createNodeFileSystem } from "../../src/host/files/node-file-system.ts";
 import {
   encodeForward,
   encodeForwardAck,

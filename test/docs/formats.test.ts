@@ -20,7 +20,7 @@ import { createTable } from "../../src/core/kv/table/packed-table.ts";
 import { decodeWatchEvent } from "../../src/core/kv/watches/event.ts";
 import { decodeConfiguration } from "../../src/core/raft/configuration-codec.ts";
 import { decodeEntry } from "../../src/core/raft/entry.ts";
-import { createNodeFileSystem } from "../../src/host/node-file-system.ts";
+import { createNodeFileSystem } from "../../src/host/files/node-file-system.ts";
 import {
   decodeBootstrapResponse,
   decodeBootstrapRequest,

@@ -9,7 +9,7 @@ import type { TestContext } from "node:test";
 import { transformSync } from "esbuild";
 import pg from "pg";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { readText } from "../support/paths.ts";
 

@@ -11,7 +11,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { isPortFree } from "../../src/host/node-free-ports.ts";
+import { isPortFree } from "../../src/host/network/node-free-ports.ts";
 import { COMMANDS, Tutorial } from "./walkthrough.ts";
 import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

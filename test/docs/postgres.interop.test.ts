@@ -4,7 +4,7 @@ import { cpSync } from "node:fs";
 import { test } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { repoPath } from "../support/paths.ts";
 import { POSTGRES_PASSWORD, PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { createApplication } from "./documents.ts";

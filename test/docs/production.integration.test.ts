@@ -10,7 +10,7 @@ import { test, type TestContext } from "node:test";
 import { parseAllDocuments } from "yaml";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

@@ -3,7 +3,7 @@ import { readFileSync, readdirSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { ROOT, repoPath } from "../support/paths.ts";
 
 /** Runs `npm run site`, and returns its URL. It rewrites site/dist, so the caller must be a serial test. */

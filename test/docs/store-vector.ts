@@ -3,7 +3,7 @@
  * split into two parts and carries a state header.
  */
 import { readFileSync } from "node:fs";
-import { createNodeFileSystem } from "../../src/host/node-file-system.ts";
+import { createNodeFileSystem } from "../../src/host/files/node-file-system.ts";
 import { numberKey } from "../../src/storage/records/record-index.ts";
 import { storeSegmentPath } from "../../src/storage/records/segment-store-file.ts";
 import { SegmentStore } from "../../src/storage/records/segment-store.ts";

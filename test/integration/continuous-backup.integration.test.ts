@@ -16,7 +16,7 @@ import { createCredentialsLoader, resolveBucketAddress } from "../../src/backup/
 import { openBucket } from "../../src/backup/buckets/open-bucket.ts";
 import { readBackupAt } from "../../src/backup/read-backup.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
-import { createNodeClock } from "../../src/host/node-clock.ts";
+import { createNodeClock } from "../../src/host/time/node-clock.ts";
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 

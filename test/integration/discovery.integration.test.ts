@@ -12,7 +12,7 @@ import { FileBucket } from "../../src/backup/buckets/file-bucket.ts";
 import type { Diagnostics } from "../../src/client/diagnostics.ts";
 import { diagnose } from "../../src/doctor/diagnose.ts";
 import { Ledger, LEDGER_ENTRY_BYTES_MAX } from "../../src/discovery/ledger/ledger.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { isOnVolume } from "../../src/discovery/platform/volume.ts";
 import { until } from "../../src/host/test/until.ts";
 import { Engine, type EngineOptions } from "d-engine";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 

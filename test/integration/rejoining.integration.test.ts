@@ -9,7 +9,7 @@ import { pathToFileURL } from "node:url";
 import { Engine, type Client } from "d-engine";
 import { connect } from "d-engine/client";
 import { serve } from "d-engine/server";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 

@@ -8,7 +8,7 @@ import { pathToFileURL } from "node:url";
 import { connect, Engine, type Client, type EngineOptions } from "d-engine";
 import { serve } from "d-engine/server";
 import { readBackupAt } from "../../src/backup/read-backup.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 

@@ -18,7 +18,7 @@ import { createServer } from "node:net";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { Engine } from "d-engine";
-import { privatePipePath } from "../../src/host/node-private-pipe.ts";
+import { privatePipePath } from "../../src/host/ipc/node-private-pipe.ts";
 import { BUSY_FILE_WAIT_MS } from "../../src/host/limits.ts";
 import { holdFile } from "../../src/host/test/busy-file.ts";
 import { until } from "../../src/host/test/until.ts";

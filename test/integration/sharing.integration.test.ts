@@ -23,7 +23,7 @@ import { connect, Engine, type EngineOptions, type LogRecord } from "d-engine";
 import { serve } from "d-engine/server";
 import { copyPackage, NEXT_VERSION, type BundleEdit } from "../support/edited-package.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
-import { connectPrivately, PrivateListener } from "../../src/host/node-private-socket.ts";
+import { connectPrivately, PrivateListener } from "../../src/host/ipc/node-private-socket.ts";
 import { until } from "../../src/host/test/until.ts";
 import { encodeProcessFrame, ProcessFrameReader } from "../../src/protocol/processes/process-frames.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

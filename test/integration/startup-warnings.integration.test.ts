@@ -10,7 +10,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { Engine, type OpenOptions } from "d-engine";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { S3_ENVIRONMENT } from "../support/memory-s3.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

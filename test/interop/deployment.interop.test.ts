@@ -14,7 +14,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "d-engine";
 import { parseAllDocuments } from "yaml";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { decodeKubernetes, isKubernetes } from "../../src/dashboard/ui/formats/kubernetes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { DashboardPage } from "../dashboard/dashboard-page.ts";

@@ -10,7 +10,7 @@ import { Engine } from "d-engine";
 import { connect } from "d-engine/client";
 import { canRun } from "../../bench/server/bench-cluster.ts";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { CLI } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

@@ -9,7 +9,7 @@ import { cpSync, rmSync, existsSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { install, run, write, runNode } from "../support/toolchain.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { LAZY_FEATURE_PEERS, LAZY_FEATURES } from "../support/lazy-features.ts";

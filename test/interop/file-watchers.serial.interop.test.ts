@@ -5,7 +5,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { install, write } from "../support/toolchain.ts";

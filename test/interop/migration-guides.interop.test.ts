@@ -14,8 +14,8 @@ import { Redis } from "ioredis";
 import { createTask } from "node-cron";
 import { hasLibraries, loadLibrary, startPostgres, type PostgresSession } from "../../bench/postgres.ts";
 import { redisVersion, startRedis } from "../../bench/redis.ts";
-import { DAY_MS, HOUR_MS } from "../../src/host/time-units.ts";
-import { parseTimetable } from "../../src/host/timetable.ts";
+import { DAY_MS, HOUR_MS } from "../../src/host/time/time-units.ts";
+import { parseTimetable } from "../../src/host/time/timetable.ts";
 import { describeAmbiguity } from "../../src/client/supervision/recurrence-parser.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 

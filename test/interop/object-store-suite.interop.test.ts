@@ -12,7 +12,7 @@ import { resolveBucketAddress } from "../../src/backup/buckets/bucket-environmen
 import { FileBucket } from "../../src/backup/buckets/file-bucket.ts";
 import { openBucket } from "../../src/backup/buckets/open-bucket.ts";
 import type { ObjectStore } from "../../src/client/backup-access.ts";
-import { createNodeClock } from "../../src/host/node-clock.ts";
+import { createNodeClock } from "../../src/host/time/node-clock.ts";
 import { createPostgresStore } from "../../src/postgres.ts";
 import { objectStoreSuite } from "../../src/testing/object-store-suite.ts";
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
 import { run as runCli } from "../../src/cli/test/run-cli.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { createPostgresStore } from "../../src/postgres.ts";
 import { unlessShort } from "../support/depth.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";

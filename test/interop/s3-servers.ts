@@ -6,7 +6,7 @@ import type { TestContext } from "node:test";
 import { AwsClient } from "aws4fetch";
 import { setTimeout as sleep } from "node:timers/promises";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { S3_KEYS, seaweedArguments } from "../support/seaweedfs.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { AwsClient } from "aws4fetch";
 import { Engine } from "d-engine";
 import { withBackupReader } from "../../src/backup/read-backup.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { unlessShort } from "../support/depth.ts";
 import { S3_KEYS as keys, seaweedArguments } from "../support/seaweedfs.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

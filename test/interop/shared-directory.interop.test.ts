@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine } from "d-engine";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { VERSION } from "../../src/version.ts";
 import { PROCESS_PROTOCOL } from "../../src/protocol/processes/process-messages.ts";

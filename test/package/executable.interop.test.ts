@@ -13,7 +13,7 @@ import { WebSocket } from "ws";
 import { EXIT } from "../../src/cli/exit.ts";
 import { program } from "../../src/cli/program.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { canSharePort } from "../../src/server/listeners.ts";
 import { startMemoryS3 } from "../support/memory-s3.ts";
 import { CLI, repoPath } from "../support/paths.ts";

@@ -9,7 +9,7 @@ import { pathToFileURL } from "node:url";
 import { bundledModules } from "../support/bundles.ts";
 import { ROOT, repoPath, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 
 const runModule = (source: string): string =>
   execFileSync(process.execPath, ["--input-type=module", "--eval", source], { cwd: ROOT, encoding: "utf8", env: {} });

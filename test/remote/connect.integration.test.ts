@@ -8,7 +8,7 @@ import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { clientMethod } from "../../src/wire/codec/client-methods.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { connect, Engine, EngineError, type ConnectOptions } from "../../src/index.ts";
 import { RpcServer } from "../../src/rpc/index.ts";

@@ -9,7 +9,7 @@ import { waitUntil } from "../adapters/replicas.ts";
 import { test, type TestContext } from "node:test";
 import { TOKEN_LENGTH_MAX } from "../../src/wire/limits.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import type { Client, ConnectOptions } from "../../src/index.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { createBatchReader, connectForTest } from "../../src/remote/test/clients.ts";

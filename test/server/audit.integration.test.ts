@@ -11,7 +11,7 @@ import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { createCaller } from "../../src/core/kv/auth/caller.ts";
 import { CommandBatch } from "../../src/core/kv/commands/command.ts";
 import { connect, Engine } from "../../src/index.ts";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { startWithUsers, fetchAuthToken } from "../../src/server/test/http-users.ts";
 import { bytes, startServed, WireClient } from "../../src/server/test/wire.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

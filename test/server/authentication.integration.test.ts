@@ -7,7 +7,7 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { describe } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createCertificate, generatePrivateKey } from "../../src/host/node-x509.ts";
+import { createCertificate, generatePrivateKey } from "../../src/host/tls/node-x509.ts";
 import { until } from "../../src/host/test/until.ts";
 import { grant, idOf, keys, READ, READ_WRITE } from "../../src/server/test/auth/auth-fixture.ts";
 import { BAD_TOKEN, DENIED, failed, inBand, invalid, NO_USER, OK } from "../../src/server/test/auth/outcomes.ts";

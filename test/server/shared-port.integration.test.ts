@@ -5,7 +5,7 @@ import { get } from "node:https";
 import { connect, type Socket } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import type { LogRecord } from "../../src/index.ts";
 import { MEMBER_TLS } from "../../src/transport/test/certificates.ts";
 import { bytes, startServed, WireClient } from "../../src/server/test/wire.ts";

@@ -23,7 +23,7 @@ import { internalsOf } from "../../src/engine/engine-internals.ts";
 import type { EngineOptions } from "../../src/engine/options/engine-options.ts";
 import { resolveOptions } from "../../src/engine/options/resolve-options.ts";
 import { EngineError } from "../../src/errors.ts";
-import { raceTimer } from "../../src/host/clock.ts";
+import { raceTimer } from "../../src/host/time/clock.ts";
 import type { LockContext } from "../../src/index.ts";
 import { decodeFields, decodeJoinRequest } from "../../src/node/frames/join-frames.ts";
 import type { LogRecord } from "../../src/client/settings.ts";

@@ -6,7 +6,7 @@ import { loadIdentity } from "../../src/storage/identity-file.ts";
 import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import { explainClosed } from "../../src/transport/socket-errors.ts";
 import { RETENTION_MS, SimDeployment, type DeploymentOptions, type SimReplica } from "./discovery-deployment.ts";
-import { formatTime } from "../../src/host/time-text.ts";
+import { formatTime } from "../../src/host/time/time-text.ts";
 
 export async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {
   const deployment = new SimDeployment(options);

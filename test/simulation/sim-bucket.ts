@@ -3,7 +3,7 @@ import type { Bucket } from "../../src/backup/buckets/bucket.ts";
 import { EngineError } from "../../src/errors.ts";
 import { WALL_EPOCH_MS } from "../../src/testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
-import { dateOf } from "../../src/host/clock.ts";
+import { dateOf } from "../../src/host/time/clock.ts";
 import type { FaultyProcess } from "../../src/testing/test/faulty-process.ts";
 
 export class SimBucket {

@@ -3,7 +3,7 @@ import path from "node:path";
 import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine, type StoreSource } from "d-engine";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { PeerProxy } from "../chaos/pair/peer-proxy.ts";
 import { POSTGRES_PASSWORD, PostgresServer, postgresUrl } from "./postgres.ts";

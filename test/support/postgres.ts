@@ -7,7 +7,7 @@ import path from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import pg from "pg";
-import { freePorts } from "../../src/host/node-free-ports.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { ROOT } from "./paths.ts";
 
 /** Only the test runner sets the variables of the peers, so the benchmarks and `npm run chaos` read them from the file. */

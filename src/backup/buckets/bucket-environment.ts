@@ -1,6 +1,6 @@
 /** Completes a backup's location from the process's environment, following the conventions of the AWS tools. */
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
-import { proxyFor, readProxyVariables } from "../../host/node-proxy.ts";
+import { proxyFor, readProxyVariables } from "../../host/network/node-proxy.ts";
 import { isS3Endpoint, type BackupLocation, type S3Credentials } from "../options.ts";
 import loadAwsCredentials from "./load-aws-credentials.cts";
 import type { BucketAddress } from "./open-bucket.ts";

@@ -1,7 +1,7 @@
 /** Opens whatever the options name as a bucket. Drivers and custom stores exist only on the application's thread. */
 import type { BackupLocation, StoreSource, ObjectStore } from "../../client/backup-access.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { isObjectStore, isPortableBucket } from "../options.ts";
 import { createCredentialsLoader, resolveBucketAddress } from "./bucket-environment.ts";
 import type { Bucket } from "./bucket.ts";

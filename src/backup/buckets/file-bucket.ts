@@ -6,8 +6,8 @@ import { fileURLToPath } from "node:url";
 import { EngineError, messageOf } from "../../errors.ts";
 import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
 import { type Bucket, type ListedObject } from "./bucket.ts";
-import { wallClockId } from "../../host/node-clock.ts";
-import { link, open, readFile, rename, rm, syncFile } from "../../host/node-files.ts";
+import { wallClockId } from "../../host/time/node-clock.ts";
+import { link, open, readFile, rename, rm, syncFile } from "../../host/files/node-files.ts";
 import { systemErrorCode, unlessMissing } from "../../host/best-effort.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";

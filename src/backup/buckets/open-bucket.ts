@@ -1,5 +1,5 @@
 /** Opens the bucket that a URL names. */
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { S3Credentials } from "../options.ts";
 import type { Bucket } from "./bucket.ts";
 import { FileBucket } from "./file-bucket.ts";

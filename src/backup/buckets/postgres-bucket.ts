@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import type { ListedObject } from "../../client/backup-access.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
-import { dateOf } from "../../host/clock.ts";
+import { dateOf } from "../../host/time/clock.ts";
 import type { PostgresConnection } from "../../postgres/connection.ts";
 import { Database, type StatementOptions } from "../../postgres/database.ts";
 import { checkTableSchema, readUrlParameter } from "../../postgres/sql-table.ts";

@@ -8,7 +8,7 @@ import type { AddressInfo, Socket } from "node:net";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { createCredentialsLoader, resolveBucketAddress, type Variables } from "./bucket-environment.ts";
 import { openBucket } from "./open-bucket.ts";
 import { S3_CONDITIONS_RECHECK_MS } from "./s3-bucket.ts";

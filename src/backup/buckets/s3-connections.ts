@@ -2,7 +2,7 @@
 import type http from "node:http";
 import type https from "node:https";
 import { createHttpAgent, createHttpsAgent } from "../../host/node-builtins.ts";
-import { createProxyRequest, createRequest, openTunnel, proxyFor, type ProxyVariables } from "../../host/node-proxy.ts";
+import { createProxyRequest, createRequest, openTunnel, proxyFor, type ProxyVariables } from "../../host/network/node-proxy.ts";
 
 /** Node.js passes the options of a request on to its agent, except for `signal`. */
 interface TunnelOptions extends https.RequestOptions {

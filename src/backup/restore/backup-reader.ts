@@ -1,7 +1,7 @@
 /** Reads a bucket on an operator's behalf: with a few retries, concurrent downloads, and an abort signal. */
 import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import { EngineError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { checkListingSize, type Bucket, type ListedObject } from "../buckets/bucket.ts";
 import { BACKUP_RETRY_MS_MIN } from "../limits.ts";

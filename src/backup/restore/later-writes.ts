@@ -3,7 +3,7 @@
  * By object names alone, the time of such a write falls in the previous timeline, which lacks the write.
  */
 import type { BackupTarget, ListedObject } from "../../client/backup-access.ts";
-import { dateOf } from "../../host/clock.ts";
+import { dateOf } from "../../host/time/clock.ts";
 import { hasSameData, readTimelines, type Timeline, type Upload } from "../timeline.ts";
 import { backupNotFoundError, type BackupReader } from "./backup-reader.ts";
 import { replayPlan } from "./replay.ts";

@@ -1,6 +1,6 @@
 /** Chooses the objects that restore a revision or a time, or explains why there are none. */
 import { invalidArgument } from "../../errors.ts";
-import { dateOf } from "../../host/clock.ts";
+import { dateOf } from "../../host/time/clock.ts";
 import { NO_KEY_ID } from "../object-codec.ts";
 import { highestBy, type Chain, type Timeline, type Upload } from "../timeline.ts";
 import { backupNotFoundError } from "./backup-reader.ts";

@@ -12,7 +12,7 @@ import { assert } from "../../core/assert.ts";
 import { isStartRevision } from "../../core/kv/snapshots/bootstrap-state.ts";
 import { SEQUENCE_BUMP_PER_REVISION } from "../../core/limits.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
-import { withJitter } from "../../host/backoff.ts";
+import { withJitter } from "../../host/time/backoff.ts";
 import { randomId } from "../../host/random.ts";
 import type { ListedObject } from "../buckets/bucket.ts";
 import { BACKUP_RETRY_MS_MIN } from "../limits.ts";

@@ -3,7 +3,7 @@ import { createNodeRandom } from "../../host/node-random.ts";
 import { ObjectCodec } from "../object-codec.ts";
 import type { BackupPolicy } from "../options.ts";
 import { Uploader, type UploaderOptions } from "./uploader.ts";
-import { usableMemory } from "../../host/node-memory.ts";
+import { usableMemory } from "../../host/memory/node-memory.ts";
 import { BACKUP_PART_BYTES } from "../limits.ts";
 import type { Bucket } from "../buckets/bucket.ts";
 

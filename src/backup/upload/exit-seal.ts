@@ -4,7 +4,7 @@
  */
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { encodeJson } from "../../host/text.ts";
 import type { Bucket } from "../buckets/bucket.ts";
 import type { Uploader } from "./uploader.ts";

@@ -3,7 +3,7 @@ import { assert } from "../../core/assert.ts";
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import { CommandReader } from "../../core/kv/commands/command.ts";
 import { decodeEntry } from "../../core/raft/entry.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
 import type { BackupReport, BackupTail, StoredTail } from "../../protocol/backup-messages.ts";
 import type { FromNode } from "../../protocol/messages.ts";

@@ -7,10 +7,10 @@
  * member with a higher priority takes the leadership back.
  */
 import { messageOf } from "../../errors.ts";
-import { nextBackoff, withJitter } from "../../host/backoff.ts";
+import { nextBackoff, withJitter } from "../../host/time/backoff.ts";
 import type { BackupReport } from "../../protocol/backup-messages.ts";
 import type { UploadContext } from "./upload-term.ts";
-import { DAY_MS } from "../../host/time-units.ts";
+import { DAY_MS } from "../../host/time/time-units.ts";
 
 /**
  * Time between a follower's probes of a bucket that the leader fails to write. It exceeds S3_STALL_MS plus BACKUP_RETRY_MS_MAX.

@@ -4,8 +4,8 @@
  * appended meanwhile share the next, as in a group commit.
  */
 import { EngineError, messageOf } from "../../errors.ts";
-import { nextBackoff } from "../../host/backoff.ts";
-import { Wakeup } from "../../host/wakeup.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
+import { Wakeup } from "../../host/async/wakeup.ts";
 import type { BackupTail, StoredTail } from "../../protocol/backup-messages.ts";
 import { VERSION } from "../../version.ts";
 import { hedge } from "../hedge.ts";

@@ -15,8 +15,8 @@ import { assert } from "../../core/assert.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { equalBytes, wordsToHex } from "../../core/bytes.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import { nextBackoff, withJitter } from "../../host/backoff.ts";
-import { dateOf, type Clock } from "../../host/clock.ts";
+import { nextBackoff, withJitter } from "../../host/time/backoff.ts";
+import { dateOf, type Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import type { BackupCursor, BackupPosition, BackupReport } from "../../protocol/backup-messages.ts";
 import { VERSION } from "../../version.ts";
@@ -34,7 +34,7 @@ import {
   type UploadHeader,
   isComplete,
 } from "../timeline.ts";
-import { Wakeup } from "../../host/wakeup.ts";
+import { Wakeup } from "../../host/async/wakeup.ts";
 import { ChainChecker, type ChainObject } from "./chain-checker.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
 import { createHedgedBucket } from "../hedge.ts";

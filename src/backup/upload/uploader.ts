@@ -4,7 +4,7 @@
  */
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import { EngineError } from "../../errors.ts";
-import { Wakeup } from "../../host/wakeup.ts";
+import { Wakeup } from "../../host/async/wakeup.ts";
 import { NodeSource } from "./node-source.ts";
 import { Standby } from "./standby.ts";
 import { TailUploader } from "./tail-uploader.ts";

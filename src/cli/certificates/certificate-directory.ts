@@ -12,12 +12,12 @@
 import { randomUUID, X509Certificate } from "node:crypto";
 import { existsSync, readdirSync } from "node:fs";
 import path from "node:path";
-import { allowsPurpose } from "../../host/der.ts";
+import { allowsPurpose } from "../../host/tls/der.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { writePem } from "./pem-file.ts";
-import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../host/node-x509.ts";
-import { readFileSync } from "../../host/node-files.ts";
-import { DAY_MS } from "../../host/time-units.ts";
+import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../host/tls/node-x509.ts";
+import { readFileSync } from "../../host/files/node-files.ts";
+import { DAY_MS } from "../../host/time/time-units.ts";
 
 /** Validity of the CA that `d-engine cert` creates: ten years, because replacing it takes a three-step rotation. */
 const CA_VALIDITY_MS = 3650 * DAY_MS;

@@ -1,10 +1,10 @@
 /** Writes certificate and key files. */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
-import { FileError } from "../../host/file-system.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { FileError } from "../../host/files/file-system.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { EXIT, ExitError, errnoOf } from "../exit.ts";
-import { renameSync, rmSync, writeFileSync } from "../../host/node-files.ts";
+import { renameSync, rmSync, writeFileSync } from "../../host/files/node-files.ts";
 
 /** Writes the file atomically. If it contains a key, it is readable only by its owner. */
 export function writePem(file: string, text: string): void {

@@ -7,11 +7,11 @@ import { X509Certificate } from "node:crypto";
 import { existsSync } from "node:fs";
 import { hostname } from "node:os";
 import path from "node:path";
-import { isWildcard } from "../../host/address.ts";
-import { machineAddresses } from "../../host/node-listener.ts";
+import { isWildcard } from "../../host/network/address.ts";
+import { machineAddresses } from "../../host/network/node-listener.ts";
 import { writePem } from "./pem-file.ts";
-import type { KeyPair } from "../../host/node-x509.ts";
-import { readFileSync } from "../../host/node-files.ts";
+import type { KeyPair } from "../../host/tls/node-x509.ts";
+import { readFileSync } from "../../host/files/node-files.ts";
 
 /**
  * A self-signed certificate is renewed at startup once only this fraction of its validity remains,
@@ -42,7 +42,7 @@ export async function ensureSelfSignedCertificate(
   const files: KeyPair = { cert: path.join(directory, "cert.pem"), key: path.join(directory, "key.pem") };
   if (dataDir !== undefined && isUsable(files)) return files;
   // Loaded lazily, since a server that already has its certificate does not need the library.
-  const { createCertificate, generatePrivateKey } = await import("../../host/node-x509.ts");
+  const { createCertificate, generatePrivateKey } = await import("../../host/tls/node-x509.ts");
   const key = dataDir !== undefined && existsSync(files.key) ? readFileSync(files.key, "utf8") : generatePrivateKey();
   const cert = createCertificate({ name: "d-engine", kind: "server", hosts: expandHosts(hosts), validityMs }, key);
   if (dataDir === undefined) return { cert, key };

@@ -6,7 +6,7 @@ import { messageOf } from "../../errors.ts";
 import { defineCommand, OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
-import { rmSync, writeFileSync } from "../../host/node-files.ts";
+import { rmSync, writeFileSync } from "../../host/files/node-files.ts";
 import { parseTimeoutMs } from "../connection.ts";
 
 /**

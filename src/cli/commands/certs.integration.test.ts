@@ -7,7 +7,7 @@ import { readFileSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { EXIT } from "../exit.ts";
-import { createCertificate, generatePrivateKey } from "../../host/node-x509.ts";
+import { createCertificate, generatePrivateKey } from "../../host/tls/node-x509.ts";
 import { startServer } from "../test/processes.ts";
 import { run, type CliResult } from "../test/run-cli.ts";
 import { NAMES, SecureCluster } from "../test/secure-cluster.ts";

@@ -4,8 +4,8 @@ import { parseInteger, OUTPUT_OPTION, defineCommand, type CommandLine, type CliC
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import type { CertificateDirectory, IssuedCertificate, CertificateSubject } from "../certificates/certificate-directory.ts";
-import { parseAddress } from "../../host/address.ts";
-import { DAY_MS } from "../../host/time-units.ts";
+import { parseAddress } from "../../host/network/address.ts";
+import { DAY_MS } from "../../host/time/time-units.ts";
 
 /** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
 const CERTIFICATE_DAYS_MAX = 3_650;

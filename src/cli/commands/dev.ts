@@ -7,10 +7,10 @@ import { createInterface } from "node:readline";
 import { parseInteger, defineCommand, type CliCommand, type ProcessIo } from "../command.ts";
 import { seedDemo, startDemoReplica } from "../demo-activity.ts";
 import { EXIT, ExitError, toExitError, usageError, type ExitCode } from "../exit.ts";
-import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
+import { freePorts, isPortFree } from "../../host/network/node-free-ports.ts";
 import { Engine, type EngineOptions } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
-import { rmSync } from "../../host/node-files.ts";
+import { rmSync } from "../../host/files/node-files.ts";
 import { promptCommands } from "./index.ts";
 import { joinLines } from "../output.ts";
 

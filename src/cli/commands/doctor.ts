@@ -1,7 +1,7 @@
 /** Commands that examine all members through one of them: findings, slow requests and events. */
 import type { MemberReport } from "../../client/diagnostics.ts";
 import { diagnose, type Finding } from "../../doctor/diagnose.ts";
-import { formatTime, parseTime } from "../../host/time-text.ts";
+import { formatTime, parseTime } from "../../host/time/time-text.ts";
 import { choiceOption, type CommandLine, type CliCommand } from "../command.ts";
 import { usageError } from "../exit.ts";
 import { escapeControlChars, formatCell, formatRows, formatCountOf } from "../output.ts";

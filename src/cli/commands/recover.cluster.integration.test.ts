@@ -7,7 +7,7 @@ import { renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { freePorts } from "../../host/node-free-ports.ts";
+import { freePorts } from "../../host/network/node-free-ports.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { EXIT } from "../exit.ts";
 import { CliProcess } from "../test/processes.ts";

@@ -12,14 +12,14 @@ import {
 } from "../command.ts";
 import { EXIT, ExitError, usageError, errnoOf, blameUsage } from "../exit.ts";
 import { formatSize, withProgressBar, formatTable } from "../output.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { messageOf } from "../../errors.ts";
-import { openSync, renameSync, rmSync } from "../../host/node-files.ts";
+import { openSync, renameSync, rmSync } from "../../host/files/node-files.ts";
 import { Option } from "commander";
 import { isBackupUrl, BACKUP_LOCATION_OPTIONS, readBackupLocation, withBackupFile } from "../backup-source.ts";
 import { parseBootstrapMembers } from "../../engine/settings/peer-settings.ts";
 import type { BucketRestoreOptions } from "../../index.ts";
-import { parsePastTime } from "../../host/time-text.ts";
+import { parsePastTime } from "../../host/time/time-text.ts";
 import { remoteCommand } from "../remote.ts";
 
 const save = remoteCommand("snapshot save <file>")

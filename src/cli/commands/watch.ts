@@ -9,7 +9,7 @@ import { parseKeyRange, RANGE_OPTIONS, clientTargetOf, isEmptyKeyRange } from ".
 import { jsonBytes, jsonKeyValue, formatBytes, formatPair } from "../output.ts";
 import { signalCommand, spawnCommand, describeSpawnError } from "../child-command.ts";
 import { serverCommand } from "../connection.ts";
-import { onAbort } from "../../host/cancellation.ts";
+import { onAbort } from "../../host/async/cancellation.ts";
 
 /**
  * Largest value passed in ETCD_WATCH_VALUE. Operating systems limit the size of the environment, so

@@ -5,7 +5,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { EXIT } from "../exit.ts";
 import { startDnsServer, type SrvRecords } from "../test/dns-server.ts";
-import { freePorts } from "../../host/node-free-ports.ts";
+import { freePorts } from "../../host/network/node-free-ports.ts";
 import { CliProcess } from "../test/processes.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 

@@ -6,7 +6,7 @@
  * name, regardless of its configured name.
  */
 import { lookup, resolveSrv } from "node:dns/promises";
-import { parseAddress, type Address } from "../../host/address.ts";
+import { parseAddress, type Address } from "../../host/network/address.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { parseListenUrl } from "../../engine/settings/listen-urls.ts";
 import type { Config, Notice } from "../../engine/settings/setting.ts";

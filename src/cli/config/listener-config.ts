@@ -13,9 +13,9 @@ import {
 } from "../../engine/settings/peer-settings.ts";
 import type { SettingsReader } from "../../engine/settings/settings-reader.ts";
 import type { PeerOptions } from "../../engine/options/engine-options.ts";
-import { parseAddress } from "../../host/address.ts";
+import { parseAddress } from "../../host/network/address.ts";
 import { getCiphers } from "node:tls";
-import { DAY_MS } from "../../host/time-units.ts";
+import { DAY_MS } from "../../host/time/time-units.ts";
 
 /** Largest accepted value of self-signed-cert-validity, which keeps the expiry date in a sensible range. */
 const SELF_SIGNED_VALIDITY_YEARS_MAX = 100;

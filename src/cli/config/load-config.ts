@@ -23,7 +23,7 @@ import { DISCOVERY_PEER_PORT } from "../../discovery/limits.ts";
 import { closestMatch } from "../../host/closest-match.ts";
 import { ExitError, usageError, errnoOf } from "../exit.ts";
 import { environmentNames, findSetting, SETTINGS, isObsoleteVariable } from "./settings.ts";
-import { readFileSync } from "../../host/node-files.ts";
+import { readFileSync } from "../../host/files/node-files.ts";
 import type { CommandLine, ProcessIo } from "../command.ts";
 
 /** Maximum size of a configuration file. A larger file is assumed to have been named by mistake. */

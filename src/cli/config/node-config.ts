@@ -11,7 +11,7 @@ import {
 import type { Config, Notice } from "../../engine/settings/setting.ts";
 import { SettingsReader } from "../../engine/settings/settings-reader.ts";
 import type { ServeOptions } from "../../server/index.ts";
-import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { TIMER_MS_MAX } from "../../host/time/clock.ts";
 import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
 import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";

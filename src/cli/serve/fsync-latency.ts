@@ -4,8 +4,8 @@
  */
 import { closeSync, fdatasyncSync, writeSync } from "node:fs";
 import path from "node:path";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
-import { openSync, rmSync } from "../../host/node-files.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
+import { openSync, rmSync } from "../../host/files/node-files.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 
 const PROBE_BYTES = 512;

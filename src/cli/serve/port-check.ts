@@ -6,9 +6,9 @@
 import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../errors.ts";
-import { listenAt } from "../../host/node-listener.ts";
+import { listenAt } from "../../host/network/node-listener.ts";
 import { parseListenAddress, sharePort, type ListenAddress } from "../../server/listen-addresses.ts";
-import { formatAddress, type Address } from "../../host/address.ts";
+import { formatAddress, type Address } from "../../host/network/address.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError, usageError, errnoOf } from "../exit.ts";
 

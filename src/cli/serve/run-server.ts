@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { flushCompileCache } from "../../host/node-compile-cache.ts";
+import { flushCompileCache } from "../../host/threads/node-compile-cache.ts";
 import { platformCloseTimeoutMs } from "../../client/close-deadline.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { checkDirectoryInUse } from "../../engine/directory-lock.ts";

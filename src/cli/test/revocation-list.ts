@@ -10,7 +10,7 @@ import {
   Time,
   Version,
 } from "@peculiar/asn1-x509";
-import type { KeyPair } from "../../host/node-x509.ts";
+import type { KeyPair } from "../../host/tls/node-x509.ts";
 
 const ECDSA_WITH_SHA256 = "1.2.840.10045.4.3.2";
 const DAY_MS = 86_400_000;

@@ -6,7 +6,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import bcryptBuild from "hash-wasm/dist/bcrypt.umd.min.js";
 import type * as HashWasm from "hash-wasm";
 import { asEngineError, toWire, type WireError } from "../../errors.ts";
-import { lowerThreadPriority } from "../../host/node-thread-priority.ts";
+import { lowerThreadPriority } from "../../host/threads/node-thread-priority.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 
 /**

@@ -5,7 +5,7 @@
  */
 import { FEATURE_LEVEL, FEATURE_LEVEL_MIN } from "../../core/feature-levels.ts";
 import { RETRY_AFTER_CALLS_MS } from "../../host/limits.ts";
-import { rejectWithCallerStack } from "../../host/caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { rejectionError } from "./rejection-errors.ts";
 import { RESULT_BYTES_MAX, COMMANDS_MAX, POINT_READS_MAX } from "../../core/limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -13,7 +13,7 @@ import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { EngineError, fromWire, overLimitError } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import { isWaitingCall, getUnreadBytes } from "../../protocol/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import {

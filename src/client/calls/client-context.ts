@@ -7,9 +7,9 @@ import { ANY_STALENESS, type FromNode, type CallId, type ToNode } from "../../pr
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
-import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
-import { rejectWithCallerStack } from "../../host/caller-stack.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../../host/async/abort-listeners.ts";
+import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, timeoutError } from "../validation.ts";
 import { packingError, rejectionError } from "./rejection-errors.ts";
 import type { Calls } from "./calls.ts";

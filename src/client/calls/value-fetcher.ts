@@ -7,7 +7,7 @@ import { PointResultReader, ReadBatch } from "../../core/kv/reads/point-reads.ts
 import { listOmittedValues, withValues, type OmittedValue } from "../../core/kv/results/omitted-values.ts";
 import { withoutKvs } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 

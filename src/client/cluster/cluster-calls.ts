@@ -1,7 +1,7 @@
 /** Implements the Cluster interface: leadership and membership calls. */
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
-import { areDialable } from "../../host/address.ts";
+import { areDialable } from "../../host/network/address.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { checkOptions, describeValue } from "../validation.ts";
 import type { SenderContext } from "../calls/client-context.ts";

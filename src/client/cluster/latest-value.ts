@@ -2,7 +2,7 @@
  * An observable value. Each subscriber sees the current value first and then the latest one,
  * possibly skipping intermediate values.
  */
-import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../../host/async/abort-listeners.ts";
 import { throwIfCallAborted } from "../calls/client-context.ts";
 import { checkSubscribeOptions } from "../validation.ts";
 

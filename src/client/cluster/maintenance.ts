@@ -11,7 +11,7 @@ import type { Diagnostics, DiagnosticsOptions } from "../diagnostics.ts";
 import type { StatusTracker } from "./status-tracker.ts";
 import { SnapshotDownload } from "../data/snapshot-download.ts";
 import { toLimitStatuses } from "../calls/limit-errors.ts";
-import { dateOf } from "../../host/clock.ts";
+import { dateOf } from "../../host/time/clock.ts";
 import type { Encoded } from "../../protocol/diagnostics-messages.ts";
 
 const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);

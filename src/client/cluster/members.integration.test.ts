@@ -10,7 +10,7 @@ import { test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { Engine, type EngineOptions, type LogRecord } from "../../index.ts";
 import { MEMBER_TLS } from "../../transport/test/certificates.ts";
-import { freePorts } from "../../host/node-free-ports.ts";
+import { freePorts } from "../../host/network/node-free-ports.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const root = temporaryDirectory();

@@ -10,7 +10,7 @@ import type { ClientContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
 import type { Members, EngineState, LeaderInfo, Member } from "../cluster.ts";
 import { type LogRecord, callLogger } from "../settings.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import { LatestValue } from "./latest-value.ts";
 
 /**

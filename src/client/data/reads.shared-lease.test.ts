@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { createTable } from "../../core/kv/table/packed-table.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import {
   SHARED_APPLIED_INDEX,
   SHARED_COMMIT_INDEX,

@@ -22,7 +22,7 @@ import {
   SHARED_SETTLED_SEQUENCE,
   type Consistency,
 } from "../../protocol/messages.ts";
-import { rejectWithCallerStack } from "../../host/caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { checkOptions } from "../validation.ts";
 import { toInterval, toKey, encodeShortKey, shortKeyBuffer } from "../calls/arguments.ts";
 import { READ_OPTIONS, type SenderContext } from "../calls/client-context.ts";

@@ -1,7 +1,7 @@
 /** Reads a range page by page at one revision, holding at most one page in memory. */
 import { type SenderContext, throwIfCallAborted } from "../calls/client-context.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
-import { rejectWithCallerStack } from "../../host/caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
 import type { CallOptions, Revision, Scan, RangeOptions, KeyValue } from "../kv.ts";
 import type { RangeReply, Freshness } from "../calls/call-sender.ts";

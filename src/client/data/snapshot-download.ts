@@ -4,7 +4,7 @@
  * stops, the node releases the snapshot's resources.
  */
 import { EngineError } from "../../errors.ts";
-import { Cancellation, type Undo } from "../../host/cancellation.ts";
+import { Cancellation, type Undo } from "../../host/async/cancellation.ts";
 import { createHash } from "../../host/node-builtins.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { InFlightCall } from "../calls/call-sender.ts";

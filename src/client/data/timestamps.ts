@@ -1,7 +1,7 @@
 /** Translates between revisions and wall-clock times. */
 import { EngineError } from "../../errors.ts";
-import { dateOf } from "../../host/clock.ts";
-import { parseTime } from "../../host/time-text.ts";
+import { dateOf } from "../../host/time/clock.ts";
+import { parseTime } from "../../host/time/time-text.ts";
 import { ReadBatch } from "../../core/kv/reads/point-reads.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import type { CallOptions, Revision, KeyVersion } from "../kv.ts";

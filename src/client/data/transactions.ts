@@ -6,7 +6,7 @@ import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
 import { txnPermissions } from "../../core/kv/commands/command-permissions.ts";
-import { rejectWithCallerStack } from "../../host/caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import { decodeText } from "../../host/text.ts";
 import type { SenderContext } from "../calls/client-context.ts";

@@ -4,7 +4,7 @@ import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { invalidArgument, type EngineError } from "../../errors.ts";
 import { writePermissions } from "../../core/kv/commands/command-permissions.ts";
-import { rejectWithCallerStack } from "../../host/caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import { CALL_OPTIONS, checkFlag, checkNumber, checkOptions, isKey } from "../validation.ts";
 import { toLeaseId, withKeyName, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";

@@ -7,8 +7,8 @@
  *   3. Only then is the thread that renews the leases asked to revoke them. This thread blocks until it has.
  */
 import type { Caller } from "../../core/kv/auth/caller.ts";
-import type { Undo } from "../../host/cancellation.ts";
-import { addExitHandler, EXIT_WAIT_MS_MAX } from "../../host/node-exit.ts";
+import type { Undo } from "../../host/async/cancellation.ts";
+import { addExitHandler, EXIT_WAIT_MS_MAX } from "../../host/process/node-exit.ts";
 import type { LeaseDeadline } from "../../protocol/leases/lease-deadline.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import type { ClientContext } from "../calls/client-context.ts";

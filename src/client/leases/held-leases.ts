@@ -2,7 +2,7 @@
  * Tracks the leases held by an engine's clients. The node sends the keep-alives; the application's
  * thread emits a liveness heartbeat and monitors the deadlines.
  */
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import { AppHeartbeat } from "../../protocol/leases/application-heartbeat.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";

@@ -1,6 +1,6 @@
 /** The holder's handle on a lease. held-leases.ts decides how it is kept alive. */
 import { EngineError } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import { type LeaseDeadline, readClocks } from "../../protocol/leases/lease-deadline.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";

@@ -34,7 +34,7 @@ import { decodeText, encodeText } from "../../host/text.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 import type { CloseOptions } from "../background-work.ts";
 import { checkCloseOptions } from "../shutdown.ts";
-import { Cancellation } from "../../host/cancellation.ts";
+import { Cancellation } from "../../host/async/cancellation.ts";
 import { closedError } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { closingIterator, derivedStream } from "../views/closing-iterator.ts";

@@ -6,7 +6,7 @@
  * An idle lease has no key to protect it. As in etcd, any user may then revoke it and grant its ID again with a
  * shorter TTL, and the next lock would expire before its holder's deadline. With auth, no lease is reused.
  */
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import type { Lease } from "../lease.ts";
 import type { Primitives } from "../primitives.ts";
 import { assert } from "../../core/assert.ts";

@@ -1,8 +1,8 @@
 /** A scope provides the features with their client and clock, and closes the resources that they create. */
 import type { ReadBackupAt } from "../backup-access.ts";
 import { invalidArgument, overLimitError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
-import { emitProcessWarning } from "../../host/node-process.ts";
+import type { Clock } from "../../host/time/clock.ts";
+import { emitProcessWarning } from "../../host/process/node-process.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { LeaseId } from "../kv.ts";
@@ -15,9 +15,9 @@ import { closedError } from "./feature-errors.ts";
 import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../shutdown.ts";
 import { workControlOf, type SignalHandling, type WorkControl } from "../work-control.ts";
-import type { Tracing } from "../../host/tracing.ts";
+import type { Tracing } from "../../host/telemetry/tracing.ts";
 import type { Primitives } from "../primitives.ts";
-import type { Cancellation } from "../../host/cancellation.ts";
+import type { Cancellation } from "../../host/async/cancellation.ts";
 import type { LeaseOptions } from "../lease.ts";
 
 /**

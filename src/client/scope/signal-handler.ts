@@ -5,10 +5,10 @@ import { CLOSE_TIMEOUT_MS_DEFAULT } from "../limits.ts";
 import { checkSignal } from "../validation.ts";
 import type { SignalHandling } from "../work-control.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import { Cancellation, onAbort } from "../../host/cancellation.ts";
-import { raceTimer, withUnrefTimers } from "../../host/clock.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
-import { getStopSignals, printStopProblem, type Stoppable } from "../../host/node-stop-signals.ts";
+import { Cancellation, onAbort } from "../../host/async/cancellation.ts";
+import { raceTimer, withUnrefTimers } from "../../host/time/clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
+import { getStopSignals, printStopProblem, type Stoppable } from "../../host/process/node-stop-signals.ts";
 import { closedError } from "./feature-errors.ts";
 import { scopeOf, type Scope } from "./scope.ts";
 

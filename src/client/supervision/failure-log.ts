@@ -2,9 +2,9 @@
 import type { ErrorContext } from "../background-work.ts";
 import type { LogRecord } from "../settings.ts";
 import { describeStoredError } from "../stored-error.ts";
-import type { Clock } from "../../host/clock.ts";
-import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
-import { emitProcessWarning } from "../../host/node-process.ts";
+import type { Clock } from "../../host/time/clock.ts";
+import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
+import { emitProcessWarning } from "../../host/process/node-process.ts";
 import { stackOf, toStoredError } from "./error-serializer.ts";
 import { EngineError } from "../../errors.ts";
 

@@ -1,6 +1,6 @@
 /** Validates the arguments that schedule() and the stored schedules of queues share. */
 import { invalidArgument } from "../../errors.ts";
-import { parseTimetable, type NextOccurrence, type StoredTimetable, type Timetable } from "../../host/timetable.ts";
+import { parseTimetable, type NextOccurrence, type StoredTimetable, type Timetable } from "../../host/time/timetable.ts";
 import { checkChoice, checkNumber } from "../validation.ts";
 import type { FeatureHost } from "../scope/scope.ts";
 import { FailureLog } from "./failure-log.ts";

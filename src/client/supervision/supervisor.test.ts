@@ -4,7 +4,7 @@ import type { BackgroundOptions, BackgroundWork, ErrorContext } from "../backgro
 import type { Client } from "../client.ts";
 import type { LogRecord } from "../settings.ts";
 import type { EngineError } from "../../errors.ts";
-import { isDevelopment } from "../../host/node-process.ts";
+import { isDevelopment } from "../../host/process/node-process.ts";
 import type { TestCluster } from "../../testing/test-cluster.ts";
 import { numberedJobs, openCluster, until, untilAborted, untilCount } from "../../features/queues/test/queue-fixture.ts";
 

@@ -3,13 +3,13 @@
  * supervisor repeats it until close(), and owns the state, the backoff and the reporting of errors.
  */
 import type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "../background-work.ts";
-import { onAbort, type Cancellation } from "../../host/cancellation.ts";
+import { onAbort, type Cancellation } from "../../host/async/cancellation.ts";
 import { checkSignal, checkCallback } from "../validation.ts";
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
-import { hasCrashed, isInExitHandler } from "../../host/node-exit.ts";
-import { isDevelopment } from "../../host/node-process.ts";
-import { nextBackoff } from "../../host/backoff.ts";
+import { hasCrashed, isInExitHandler } from "../../host/process/node-exit.ts";
+import { isDevelopment } from "../../host/process/node-process.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
 import { ABORT_WAIT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../limits.ts";
 import { closedError, invokeCallback, isAwaitingUpgrade, isOutage } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";

@@ -5,14 +5,14 @@
  */
 import { mapKey } from "../../core/bytes.ts";
 import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toLeaseId, toBytes, toKey } from "../calls/arguments.ts";
 import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue, timeoutError } from "../validation.ts";
 import type { Features } from "../client.ts";
 import { createKeyValueWithKey } from "../decoded-kv.ts";
 import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from "../kv.ts";
-import { Cancellation } from "../../host/cancellation.ts";
+import { Cancellation } from "../../host/async/cancellation.ts";
 import type { Scope } from "../scope/scope.ts";
 import { assert } from "../../core/assert.ts";
 

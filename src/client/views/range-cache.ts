@@ -7,14 +7,14 @@
  * every write that preceded the read.
  */
 import { asEngineError, EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toTargetInterval } from "../calls/arguments.ts";
 import { checkNumber, checkSubscribeOptions, isKey, checkCallOptions, timeoutError } from "../validation.ts";
 import type { CallOptions, KeyValue, Revision, Target } from "../kv.ts";
 import type { ViewChange } from "../view.ts";
 import type { Watch, WatchEvent } from "../watch.ts";
-import { Cancellation } from "../../host/cancellation.ts";
+import { Cancellation } from "../../host/async/cancellation.ts";
 import { closedError } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import { SortedKeyValues } from "./sorted-key-values.ts";

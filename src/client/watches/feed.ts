@@ -13,7 +13,7 @@
  */
 import type { EngineError } from "../../errors.ts";
 import type { WatchUpdate, ToNode } from "../../protocol/messages.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 import { WATCH_CHUNK_REVISIONS_MAX, WATCH_WHOLE_REVISION_BYTES_MAX } from "../limits.ts";

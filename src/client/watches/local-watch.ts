@@ -1,7 +1,7 @@
 /** The application's handle on a watch. It buffers nothing, pulling entries from its feed on demand. */
 import { EngineError } from "../../errors.ts";
-import { removeSharedAbortListener, addSharedAbortListener } from "../../host/abort-listeners.ts";
-import { rejectWithCallerStack } from "../../host/caller-stack.ts";
+import { removeSharedAbortListener, addSharedAbortListener } from "../../host/async/abort-listeners.ts";
+import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { cloneError } from "../calls/calls.ts";
 import type { SenderContext } from "../calls/client-context.ts";
 import { alreadyIteratedError } from "../validation.ts";

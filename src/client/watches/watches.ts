@@ -8,8 +8,8 @@
  */
 import { mapKey } from "../../core/bytes.ts";
 import { EngineError, fromWire, invalidArgument, type WireError, overLimitError } from "../../errors.ts";
-import { LimitWarning } from "../../host/limit-warning.ts";
-import type { Clock } from "../../host/clock.ts";
+import { LimitWarning } from "../../host/telemetry/limit-warning.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { ToNode, WatchUpdate } from "../../protocol/messages.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, checkSignal } from "../validation.ts";
 import { toTargetInterval } from "../calls/arguments.ts";

@@ -5,7 +5,7 @@ import { AFTER_ALL_KEYS, type Span } from "../../core/key-spans.ts";
 import type { ClusterReads } from "../protocol.ts";
 import { diagnose } from "../../doctor/diagnose.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
-import { dateOf } from "../../host/clock.ts";
+import { dateOf } from "../../host/time/clock.ts";
 import { VERSION } from "../../version.ts";
 
 /** Permitted key ranges that are sent to the page. Beyond that it offers every action, and the server denies some. */

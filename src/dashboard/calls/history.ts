@@ -1,7 +1,7 @@
 /** The calls that read the MVCC history. */
 import { mapKey } from "../../core/bytes.ts";
 import { clipSpan, prefixSpan } from "../../core/key-spans.ts";
-import { parsePastTime } from "../../host/time-text.ts";
+import { parsePastTime } from "../../host/time/time-text.ts";
 import type { KeyChange, HistoryReads } from "../protocol.ts";
 import {
   findViewerSpans,

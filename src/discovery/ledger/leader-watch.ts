@@ -5,7 +5,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { LogRecord } from "../../client/settings.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
 import type { GenerationClaim, HeartbeatRecord, Ledger } from "./ledger.ts";
 

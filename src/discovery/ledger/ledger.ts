@@ -14,7 +14,7 @@ import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { Tiebreak } from "../../core/raft/tiebreak.ts";
 import { EngineError } from "../../errors.ts";
-import { areDialable, formatMemberEndpoints, parseAddress, parseMemberEndpoints } from "../../host/address.ts";
+import { areDialable, formatMemberEndpoints, parseAddress, parseMemberEndpoints } from "../../host/network/address.ts";
 import { encodeJson } from "../../host/text.ts";
 import { decodeFields } from "../../node/frames/join-frames.ts";
 import type { Recovery } from "../ledger-messages.ts";

@@ -6,9 +6,9 @@
 import { processVariables, type Variables } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import type { ClientSettings } from "../../client/settings.ts";
-import { nextBackoff } from "../../host/backoff.ts";
-import type { Clock } from "../../host/clock.ts";
-import { Wakeup } from "../../host/wakeup.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
+import type { Clock } from "../../host/time/clock.ts";
+import { Wakeup } from "../../host/async/wakeup.ts";
 import { describeUnsafeRegions } from "../../protocol/status-warnings.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";

@@ -7,7 +7,7 @@ import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { resolveBucketAddress } from "../../backup/buckets/bucket-environment.ts";
 import { openBucket } from "../../backup/buckets/open-bucket.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { until } from "../../host/test/until.ts";
 import { DISCOVERY_PROBE_ROUNDS, StoreProbe } from "./store-probe.ts";

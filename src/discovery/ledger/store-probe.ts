@@ -5,7 +5,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { randomId, type Random } from "../../host/random.ts";
 
 /** Concurrent races in the probe of a bucket. Behind a proxy that buffers requests, each exposes a flaw only by chance. */

@@ -3,7 +3,7 @@
  * store that passed, so that a restart waits for no probe.
  */
 import { EngineError } from "../../errors.ts";
-import { FileError, type FileSystem } from "../../host/file-system.ts";
+import { FileError, type FileSystem } from "../../host/files/file-system.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import { IDENTITY_BYTES_MAX } from "../../storage/limits.ts";
 import { loadSmallFile, saveSmallFile, type SmallFile } from "../../storage/small-file.ts";

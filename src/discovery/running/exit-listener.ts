@@ -2,7 +2,7 @@
 import { EmbeddedEngine } from "../../engine/embedded-engine.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import type { ResolvedDiscovery } from "../../engine/options/discovery-options.ts";
-import { addExitHandler, EXIT_WAIT_MS_MAX, printAtExit } from "../../host/node-exit.ts";
+import { addExitHandler, EXIT_WAIT_MS_MAX, printAtExit } from "../../host/process/node-exit.ts";
 import type { Replica } from "./replica.ts";
 import { describeUnsealedExit } from "./unsealed-exit.ts";
 

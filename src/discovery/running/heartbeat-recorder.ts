@@ -4,7 +4,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { EngineInternals } from "../../engine/engine-internals.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { LedgerReport } from "../ledger-messages.ts";
 import { isLeasedElsewhere } from "../ledger/leader-watch.ts";

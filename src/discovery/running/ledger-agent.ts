@@ -7,9 +7,9 @@
  */
 import type { DatabaseState } from "../../backup/buckets/bucket.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import { type Clock, raceTimer } from "../../host/clock.ts";
-import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
-import { Wakeup } from "../../host/wakeup.ts";
+import { type Clock, raceTimer } from "../../host/time/clock.ts";
+import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
+import { Wakeup } from "../../host/async/wakeup.ts";
 import type { LedgerReport } from "../ledger-messages.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { EngineInternals } from "../../engine/engine-internals.ts";

@@ -4,7 +4,7 @@
  * of the current member, and sees a recovery as connect() sees a restore.
  */
 import { asEngineError, EngineError, toWire } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { CALL_IDS_PER_THREAD } from "../../protocol/call-ids.ts";
 import { getResponseId } from "../../protocol/call-table.ts";

@@ -4,8 +4,8 @@
  */
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
-import { nextBackoff } from "../../host/backoff.ts";
-import { Cancellation } from "../../host/cancellation.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
+import { Cancellation } from "../../host/async/cancellation.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { checkDialOnly } from "../../node/membership/identity/identity.ts";
 import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";

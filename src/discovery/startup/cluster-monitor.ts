@@ -1,6 +1,6 @@
 /** Follows the ledger's newest cluster for a starting replica: which it is, its addresses, and whether it has a leader. */
 import { assert } from "../../core/assert.ts";
-import { withoutSharedEndpoints } from "../../host/address.ts";
+import { withoutSharedEndpoints } from "../../host/network/address.ts";
 import { isDialOnly } from "../../node/context/node-options.ts";
 import { leaderQuery } from "../../node/frames/join-frames.ts";
 import { isLeasedElsewhere, LeaderWatch, type ClusterPhase, type FencePolicy } from "../ledger/leader-watch.ts";

@@ -10,7 +10,7 @@ import { checkBackupOwner } from "./backup-owner.ts";
 import { isKeyMismatch, otherDeploymentError } from "./operator-advice.ts";
 import { withJoinKeyCertificate } from "../../engine/certificates/runtime-certificate.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import { leaderQuery } from "../../node/frames/join-frames.ts";

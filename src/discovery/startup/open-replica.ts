@@ -1,9 +1,9 @@
 /** Implements Engine.open with `discovery`, on the real clock, disk and buckets. */
 import type { Storage } from "../../storage/storage.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
-import type { Clock } from "../../host/clock.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import type { Clock } from "../../host/time/clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { isOnVolume } from "../platform/volume.ts";
 import type { Random } from "../../host/random.ts";

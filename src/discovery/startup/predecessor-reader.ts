@@ -10,7 +10,7 @@ import { claimRevision } from "../../backup/restore/revision-claim.ts";
 import { highestBy, readTimelines, type Timeline } from "../../backup/timeline.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { EngineError } from "../../errors.ts";
-import { dateOf } from "../../host/clock.ts";
+import { dateOf } from "../../host/time/clock.ts";
 import { randomId } from "../../host/random.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { revisionAtTime, START_REVISION_MIN } from "../../node/membership/identity/start-revision.ts";

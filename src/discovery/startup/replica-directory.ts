@@ -2,7 +2,7 @@
 import { assert } from "../../core/assert.ts";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
 import { EngineError } from "../../errors.ts";
-import { FileError, type FileSystem } from "../../host/file-system.ts";
+import { FileError, type FileSystem } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import type { Identity } from "../../node/context/node-context.ts";

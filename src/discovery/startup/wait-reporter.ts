@@ -4,9 +4,9 @@
  */
 import type { LogRecord } from "../../client/settings.ts";
 import { EngineError } from "../../errors.ts";
-import { isSameListener } from "../../host/address.ts";
-import { onAbort } from "../../host/cancellation.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
+import { isSameListener } from "../../host/network/address.ts";
+import { onAbort } from "../../host/async/cancellation.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import { abortedError } from "../../client/calls/client-context.ts";
 import { describeMissingNetwork } from "../platform/hosting-platform.ts";
 import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";

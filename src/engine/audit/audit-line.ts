@@ -2,7 +2,7 @@
  * Defines audit events and formats them as lines. An event has no field for a value, password,
  * token or error message, so none of these can leak into the log.
  */
-import { dateOf } from "../../host/clock.ts";
+import { dateOf } from "../../host/time/clock.ts";
 import { decodeText } from "../../host/text.ts";
 import type { AuditOutcome, AuditRule } from "./audit-options.ts";
 import { AUDIT_KEY_BYTES_MAX } from "../limits.ts";

@@ -5,7 +5,7 @@ import * as fs from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import type { AuditEvent } from "./audit-line.ts";
 import type { AuditLog } from "./audit-log.ts";
 import { resolveAudit, type AuditOptions } from "./audit-options.ts";

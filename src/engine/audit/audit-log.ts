@@ -10,7 +10,7 @@
  * messages. A thread adds its bytes before it sends them, so the count is never negative. Each
  * thread can exceed the limit by the one batch that it has not added yet.
  */
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import { createOmitFilter, formatAuditPrefix, formatAuditLine, type AuditEvent } from "./audit-line.ts";
 import type { AuditSettings } from "./audit-options.ts";
 

@@ -1,7 +1,7 @@
 /** Types, validation and defaults for the `audit` option of Engine.open. */
 import { resolve } from "node:path";
 import { invalidArgument } from "../../errors.ts";
-import { STANDARD_OUTPUT } from "../../host/node-line-output.ts";
+import { STANDARD_OUTPUT } from "../../host/files/node-line-output.ts";
 import { checkChoice, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
 import {
   AUDIT_BUFFER_BYTES_DEFAULT,

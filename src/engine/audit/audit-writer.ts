@@ -5,9 +5,9 @@
 // oxlint-disable-next-line no-restricted-imports -- other threads send their lines through ports
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
 import { messageOf } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
-import { LineOutput } from "../../host/node-line-output.ts";
-import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
+import { LineOutput } from "../../host/files/node-line-output.ts";
+import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import { formatAuditPrefix } from "./audit-line.ts";
 import { AUDIT_COUNT, AuditLog, type AuditSink, type SharedAudit } from "./audit-log.ts";
 import type { AuditSettings } from "./audit-options.ts";

@@ -7,7 +7,7 @@ import { REQUIRES_ADMIN, type RequiredPermission } from "../../core/kv/auth/auth
 import { getUserQuota } from "../../core/kv/auth/user-quota.ts";
 import { withCaller, type CommandBatch } from "../../core/kv/commands/command.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
-import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
+import { TIMER_MS_MAX, type Clock } from "../../host/time/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import {
   isLongLivedCall,
@@ -17,7 +17,7 @@ import {
   permissionsForCall,
 } from "../../protocol/call-table.ts";
 import { subscriptionLostError } from "../../protocol/subscription-lost-error.ts";
-import { rejectWithCallerStack } from "../../host/caller-stack.ts";
+import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { authError } from "../../client/calls/auth-errors.ts";
 import { ClientContext } from "../../client/calls/client-context.ts";
 import {

@@ -14,7 +14,7 @@ import { authorize, type RequiredPermission } from "../../core/kv/auth/authorize
 import { USAGE_LIMITS_MAX } from "../../core/limits.ts";
 import type { RateExcess } from "../../core/kv/rejections.ts";
 import { IntervalIndex } from "../../core/kv/table/interval-index.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { LimitInspection } from "../../protocol/messages.ts";
 import { watchLimitError } from "../../client/calls/limit-errors.ts";
 import { createMeterMemory, UsageMeters } from "./usage-meters.ts";

@@ -7,7 +7,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/node-x509.ts";
+import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/tls/node-x509.ts";
 import { Engine, type LogRecord } from "../../index.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { freeAddresses } from "../../host/test/free-addresses.ts";

@@ -5,7 +5,7 @@
  * operator action is logged.
  */
 import { messageOf } from "../../errors.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import type { EncodedCertificateStatus } from "../../protocol/messages.ts";
 import { getPeerPortWarning, type PeerAdmission } from "./peer-port-warning.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";

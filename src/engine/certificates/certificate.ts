@@ -4,10 +4,10 @@
  */
 import type { X509Certificate } from "node:crypto";
 import { createPrivateKey, createSecureContext, isIP, parseX509 } from "../../host/node-builtins.ts";
-import { allowsPurpose } from "../../host/der.ts";
+import { allowsPurpose } from "../../host/tls/der.ts";
 import { invalidArgument, blameArgument } from "../../errors.ts";
 import { parseRevokedSerials } from "./crl.ts";
-import { readPem } from "../../host/node-pem.ts";
+import { readPem } from "../../host/tls/node-pem.ts";
 
 /** Maximum length of a certificate chain, so that CAs that sign each other cannot cause an endless walk. */
 const CERTIFICATE_CHAIN_LENGTH_MAX = 10;

@@ -6,7 +6,7 @@
  * was configured, and applies until the file is replaced.
  */
 import { createSecureContext } from "../../host/node-builtins.ts";
-import { parseDerValues } from "../../host/der.ts";
+import { parseDerValues } from "../../host/tls/der.ts";
 import { invalidArgument } from "../../errors.ts";
 
 const INTEGER = 0x02;

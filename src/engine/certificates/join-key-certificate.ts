@@ -4,7 +4,7 @@
  * else can. The rest is ordinary mutual TLS.
  */
 import { createECDH, createPrivateKey } from "node:crypto";
-import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/node-x509.ts";
+import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/tls/node-x509.ts";
 import type { TlsConfig } from "../../transport/peer-tls.ts";
 import { deriveFromJoinKey, type JoinKeys } from "../../transport/join-key.ts";
 

@@ -3,7 +3,7 @@
  * configuration, at startup and on every renewal.
  */
 import { invalidArgument } from "../../errors.ts";
-import { certificateRules } from "../../host/certificate-rules.ts";
+import { certificateRules } from "../../host/tls/certificate-rules.ts";
 import type { TlsConfig } from "../../transport/peer-tls.ts";
 import { checkFlag, checkOptions, describeValue } from "../../client/validation.ts";
 import { readCertificate, type CertificateSource, type LoadedCertificate, type CertificatePems } from "./certificate.ts";

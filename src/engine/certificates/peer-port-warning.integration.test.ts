@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Engine, type PeerOptions } from "../../index.ts";
-import { freePorts } from "../../host/node-free-ports.ts";
+import { freePorts } from "../../host/network/node-free-ports.ts";
 import { serve } from "../../server/index.ts";
 import { certificateFor } from "../../server/test/http-users.ts";
 import { getPeerPortWarning } from "./peer-port-warning.ts";

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/node-x509.ts";
+import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/tls/node-x509.ts";
 import { EngineError } from "../../errors.ts";
 import { readCertificate, type Certificate, type CertificateSource } from "./certificate.ts";
 import { WatchedCertificate } from "./watched-certificate.ts";

@@ -18,8 +18,8 @@ import {
   type CertificatePems,
   type LoadedCertificate,
 } from "./certificate.ts";
-import { isPem } from "../../host/node-pem.ts";
-import { DAY_MS, HOUR_MS } from "../../host/time-units.ts";
+import { isPem } from "../../host/tls/node-pem.ts";
+import { DAY_MS, HOUR_MS } from "../../host/time/time-units.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 
 /** Warnings start this long before a certificate expires. */

@@ -7,7 +7,7 @@ import { isIP } from "../../host/node-builtins.ts";
 import { isMemberName } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
 import type { PeerListener } from "../../node/context/node-options.ts";
-import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/address.ts";
+import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/network/address.ts";
 import { describeValue, isPlainRecord } from "../../client/validation.ts";
 import { mustBe } from "../../client/option-rules.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";

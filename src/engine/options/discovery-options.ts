@@ -5,15 +5,15 @@ import { describeValue } from "../../client/validation.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
-import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/address.ts";
+import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/network/address.ts";
 import type { HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
 import { DISCOVERY_PEER_PORT } from "../../discovery/limits.ts";
 import type { DefinedOptions } from "../../client/option-rules.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { isPostgresUrl } from "../../postgres/connection.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
-import { parsePastTime } from "../../host/time-text.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
+import { parsePastTime } from "../../host/time/time-text.ts";
 
 /** Maximum number of addresses that a replica advertises per IP family. The list must fit in the name of a file. */
 const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;

@@ -16,10 +16,10 @@ import {
 import { resolveBackup, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
 import { detectHostingPlatform, type HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
-import { usableMemory, usableDataMemory } from "../../host/node-memory.ts";
+import { usableMemory, usableDataMemory } from "../../host/memory/node-memory.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
-import { isLoopback, isWildcard, parseMemberEndpoints, type MemberEndpoint } from "../../host/address.ts";
+import { isLoopback, isWildcard, parseMemberEndpoints, type MemberEndpoint } from "../../host/network/address.ts";
 import type { JoinKeys } from "../../transport/join-key.ts";
 import { resolveAudit } from "../audit/audit-options.ts";
 import type { ThreadAuditSettings } from "../audit/audit-writer.ts";
@@ -39,7 +39,7 @@ import {
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
 import { resolveDiscovery, toDiscoveryLocation, type ResolvedDiscovery } from "./discovery-options.ts";
 import type { NodePort } from "../../protocol/messages.ts";
-import type { StandbyThread } from "../../host/node-standby-thread.ts";
+import type { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
 import type { FeatureHost } from "../../client/scope/scope.ts";
 import { computeMemoryLimits } from "./memory-budget.ts";
@@ -55,7 +55,7 @@ import {
   SCAN_PAGE_BYTES,
   CALL_TIMEOUT_MS_DEFAULT,
 } from "../../client/limits.ts";
-import { readFileSync } from "../../host/node-files.ts";
+import { readFileSync } from "../../host/files/node-files.ts";
 import type { EngineOptions, HistoryOptions, PeerOptions, LimitOptions } from "./engine-options.ts";
 import {
   checkedLater,
@@ -71,7 +71,7 @@ import {
 import { toLogFunction } from "../../client/logger.ts";
 import type { CertificateSettings } from "../certificates/certificate-manager.ts";
 import { bestEffort } from "../../host/best-effort.ts";
-import { HOUR_MS } from "../../host/time-units.ts";
+import { HOUR_MS } from "../../host/time/time-units.ts";
 
 /** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
 const JOIN_KEY_LENGTH_MIN = 32;

@@ -3,7 +3,7 @@ import { types } from "node:util";
 import { isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
 import { invalidArgument } from "../../errors.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import type { StateMachineModule, NodeOptions } from "../../node/context/node-options.ts";
 import type { OpenStateMachine } from "../../node/context/state-machine.ts";
 import { checkOptions, describeValue, CALL_OPTIONS } from "../../client/validation.ts";
@@ -20,7 +20,7 @@ import { Lifecycle } from "../../client/lifecycle.ts";
 import { CertificateManager } from "../certificates/certificate-manager.ts";
 import { openNodeClient, NodeClient } from "../node-client.ts";
 import { OpaqueCalls } from "./opaque-calls.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { NodePort, Opened, ToNode, FromNode } from "../../protocol/messages.ts";
 import { withGitignore } from "../gitignore.ts";
 

@@ -1,7 +1,7 @@
 /** Merges `D_ENGINE_*` variables into the options of Engine.open. Loaded only if there are any. */
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { closestMatch } from "../../host/closest-match.ts";
-import { emitProcessWarning } from "../../host/node-process.ts";
+import { emitProcessWarning } from "../../host/process/node-process.ts";
 import { resolveDirectory } from "../options/resolve-options.ts";
 import { parseMemberOptions } from "./member-options.ts";
 import { MEMBER_SETTINGS } from "./member-settings.ts";

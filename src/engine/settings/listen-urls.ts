@@ -1,5 +1,5 @@
 /** Parses the listener URLs in etcd's settings. */
-import { isLoopback, parseAddress } from "../../host/address.ts";
+import { isLoopback, parseAddress } from "../../host/network/address.ts";
 import { SettingError } from "./setting.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 

@@ -1,6 +1,6 @@
 /** Maps settings to the options of Engine.open, except for those in peer-settings.ts. */
 import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
-import { HOUR_MS } from "../../host/time-units.ts";
+import { HOUR_MS } from "../../host/time/time-units.ts";
 import { HISTORY_REVISIONS_MIN_DEFAULT, WATCHERS_CEILING, AUDIT_BUFFER_BYTES_MIN, AUDIT_BUFFER_BYTES_MAX } from "../limits.ts";
 import type { EngineOptions, HistoryOptions } from "../options/engine-options.ts";
 import { parseDurationMs, SettingError } from "./setting.ts";

@@ -1,5 +1,5 @@
 /** Maps settings to the `peer`, `bootstrap` and `join` options of Engine.open. */
-import { formatAddress, isWildcard, parseAddress } from "../../host/address.ts";
+import { formatAddress, isWildcard, parseAddress } from "../../host/network/address.ts";
 import type { PeerOptions } from "../options/engine-options.ts";
 import { parseListenUrl, type ListenUrl } from "./listen-urls.ts";
 import { SettingError } from "./setting.ts";

@@ -1,5 +1,5 @@
 /** Describes settings, and parses their values from text. This module knows their types but not their meaning. */
-import { parseDuration } from "../../host/time-text.ts";
+import { parseDuration } from "../../host/time/time-text.ts";
 
 /**
  * "milliseconds" is a bare number, like etcd's heartbeat-interval, or a value with a unit.

@@ -1,7 +1,7 @@
 /** Typed accessors for settings. Also collects notices about them. */
 import { messageOf } from "../../errors.ts";
 import { SettingError, type Config, type Notice } from "./setting.ts";
-import { readFileSync } from "../../host/node-files.ts";
+import { readFileSync } from "../../host/files/node-files.ts";
 
 export class SettingsReader {
   readonly notices: Notice[] = [];

@@ -1,4 +1,4 @@
-import { freePorts } from "../node-free-ports.ts";
+import { freePorts } from "../network/node-free-ports.ts";
 
 /** Returns a bootstrap list for a local cluster, mapping each name to a free address. */
 export async function freeAddresses(names: readonly string[]): Promise<Readonly<Record<string, string>>> {

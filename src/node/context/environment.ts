@@ -5,7 +5,7 @@
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { StateMachine } from "./state-machine.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import type { EncodedMemberReport } from "../../protocol/diagnostics-messages.ts";
 import type { DiskProgress } from "../../storage/thread/disk-protocol.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { IterationTimer } from "./iteration-timer.ts";
 
 const clock = createNodeClock();

@@ -1,5 +1,5 @@
 /** The node's only timer, which starts the next iteration unless something else does first. */
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 
 /**
  * A postponed timer still wakes the thread at its original time, so a timer due sooner than this is

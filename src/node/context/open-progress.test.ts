@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import { createOpenProgressLogger } from "./open-progress.ts";
 

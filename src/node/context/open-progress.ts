@@ -1,5 +1,5 @@
 /** Logs progress while a node is slow to open. A fast open logs nothing. */
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 
 const OPEN_PROGRESS_INTERVAL_MS = 1_000;

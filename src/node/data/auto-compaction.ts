@@ -12,7 +12,7 @@
  */
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import { HOUR_MS } from "../../host/time-units.ts";
+import { HOUR_MS } from "../../host/time/time-units.ts";
 import type { RetentionPolicy } from "../context/retention-policy.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 

@@ -15,7 +15,7 @@ import { boundBytes } from "../../core/bytes.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError, toWire, overLimitError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import {
@@ -58,7 +58,7 @@ import type {
   StateRestorer,
   ReadLease,
 } from "../context/replicated-state.ts";
-import { LimitWarning } from "../../host/limit-warning.ts";
+import { LimitWarning } from "../../host/telemetry/limit-warning.ts";
 import { NodeWatches } from "./watches.ts";
 import { AuthSubscribers } from "./auth-subscribers.ts";
 import { NODE_FEATURES } from "../../features/node.ts";

@@ -1,7 +1,7 @@
 /** Serves the calls that translate between revisions and times, and that look up authors. */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { EngineError, toWire } from "../../errors.ts";
-import { formatTime } from "../../host/time-text.ts";
+import { formatTime } from "../../host/time/time-text.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import { ByteStringReader } from "../../core/byte-reader.ts";

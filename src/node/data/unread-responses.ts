@@ -4,7 +4,7 @@
  * memory. Reads wait for capacity. Committed writes cannot, because that would block all later
  * entries, so their results omit long values and wide writes wait before they are proposed.
  */
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
 import type { CallId } from "../../protocol/messages.ts";
 

@@ -1,5 +1,5 @@
 /** Retains a member's recent events: its log messages, and the changes of its status. */
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { EncodedMemberEvent } from "../../protocol/diagnostics-messages.ts";
 import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
 import type { FromNode, NodeStatus } from "../../protocol/messages.ts";

@@ -9,8 +9,8 @@
  * attributed to the disk, and the rest to the other members. Time in which the node's thread was blocked is queueing.
  */
 import type { Raft } from "../../core/raft/raft.ts";
-import type { Clock } from "../../host/clock.ts";
-import { EventLoopProbe } from "../../host/event-loop-probe.ts";
+import type { Clock } from "../../host/time/clock.ts";
+import { EventLoopProbe } from "../../host/telemetry/event-loop-probe.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { EncodedSlowRequest, ThreadDelay } from "../../protocol/diagnostics-messages.ts";

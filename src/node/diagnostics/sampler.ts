@@ -2,7 +2,7 @@
  * Keeps the last hour of a member's activity. It has no timer: an interval is closed by the first event after its end, and
  * the intervals in which the node slept are filled in then.
  */
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { EncodedMemberReport, EncodedMemberSample, ThreadDelay } from "../../protocol/diagnostics-messages.ts";
 import type { ReplicatedState } from "../context/replicated-state.ts";
 

@@ -7,7 +7,7 @@ import { isFeatureLevel, isMemberId, isMemberName, isMemberRecord } from "../../
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isCount } from "../../core/count.ts";
-import { areDialable, parseMemberEndpoints } from "../../host/address.ts";
+import { areDialable, parseMemberEndpoints } from "../../host/network/address.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { PeerAddress } from "../../transport/transport.ts";
 import { parseSnapshotMeta, PEER_PROTOCOL } from "./peer-frames.ts";

@@ -6,7 +6,7 @@ import { isCount } from "../../core/count.ts";
 import { isFeatureLevel, isMemberId, isMemberName, isTiebreaker } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
-import { areDialable } from "../../host/address.ts";
+import { areDialable } from "../../host/network/address.ts";
 
 /** Maximum length of the reason with which a leader rejects a membership change. Longer ones are truncated. */
 export const CHANGE_REJECTION_LENGTH_MAX = 1_000;

@@ -9,7 +9,7 @@
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { nextBackoff } from "../../host/backoff.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { priorityFrame } from "../frames/cluster-frames.ts";

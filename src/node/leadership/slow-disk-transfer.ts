@@ -13,7 +13,7 @@
  * full, since no other leader could do more.
  */
 import type { Raft } from "../../core/raft/raft.ts";
-import { nextBackoff } from "../../host/backoff.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import type { Engine } from "../../engine/engine.ts";
-import { DAY_MS, HOUR_MS } from "../../host/time-units.ts";
+import { DAY_MS, HOUR_MS } from "../../host/time/time-units.ts";
 import { Replicas } from "../../client/test/replicas.ts";
 import { WALL_EPOCH_MS } from "../../testing/simulated/sim-process.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";

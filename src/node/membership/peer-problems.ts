@@ -3,8 +3,8 @@
  * in the log, in the status, and in the errors of calls that waited for the cluster.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
-import type { Timer } from "../../host/clock.ts";
-import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import type { Timer } from "../../host/time/clock.ts";
+import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import type { RejectedConnection } from "../../transport/transport.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";

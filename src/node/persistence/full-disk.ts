@@ -21,7 +21,7 @@ import type { Message } from "../../core/raft/message.ts";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import { ENTRY_HEADER_BYTES, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { nextBackoff } from "../../host/backoff.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";

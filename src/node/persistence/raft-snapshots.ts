@@ -14,7 +14,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { nextBackoff } from "../../host/backoff.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import { decodeSnapshotBegin } from "../frames/peer-frames.ts";
@@ -28,7 +28,7 @@ import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoreProgress } from "./stored-state.ts";
 import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
-import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import { EngineError } from "../../errors.ts";
 
 /**

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../../engine/embedded-engine.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { Engine, EngineError } from "../../index.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
 import type { Environment } from "../context/environment.ts";

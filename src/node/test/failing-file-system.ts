@@ -1,6 +1,6 @@
 /** The real file system, with one operation that a test can make fail permanently. */
-import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { FileError, type FileHandle, type FileSystem } from "../../host/files/file-system.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 
 export type FileOperation = "open" | "rename" | "remove" | "syncDirectory" | "write" | "dataSync" | "read";
 

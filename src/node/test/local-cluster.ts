@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../../engine/embedded-engine.ts";
 import type { EngineOptions } from "../../engine/options/engine-options.ts";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import type { NodeInternals } from "../context/environment.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
 import type { NodeOptions } from "../context/node-options.ts";

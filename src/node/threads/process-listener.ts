@@ -5,7 +5,7 @@
  */
 import type { Socket } from "node:net";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
-import { PrivateListener } from "../../host/node-private-socket.ts";
+import { PrivateListener } from "../../host/ipc/node-private-socket.ts";
 import { threadOfCall } from "../../protocol/call-ids.ts";
 import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { PROCESS_ATTACHMENTS_MAX, PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";

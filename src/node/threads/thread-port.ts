@@ -5,18 +5,18 @@
  */
 import { extname } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
-import { threadEnvironment } from "../../host/node-compile-cache.ts";
-import { StandbyThread } from "../../host/node-standby-thread.ts";
+import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
+import { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import { getTransferList } from "./attached-port.ts";
 import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
-import { threadHeapLimits } from "../../host/node-memory.ts";
+import { threadHeapLimits } from "../../host/memory/node-memory.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { ProcessListenerOptions } from "./process-listener.ts";
 import type { AcceptRequest, AttachRequest, StandbyStart, WorkerStart } from "./worker.ts";
-import { resolverEnvironment } from "../../host/node-package-resolver.ts";
+import { resolverEnvironment } from "../../host/threads/node-package-resolver.ts";
 import { RUNTIME } from "../../host/node-runtime.ts";
 import { DISK_THREAD_OPTIONS } from "../../storage/limits.ts";
 

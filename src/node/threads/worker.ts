@@ -4,8 +4,8 @@
  */
 import { parentPort, workerData, type MessagePort, type Worker } from "node:worker_threads";
 import { closeParentPort } from "../../host/node-runtime.ts";
-import { flushCompileCache } from "../../host/node-compile-cache.ts";
-import type { StandbyThread } from "../../host/node-standby-thread.ts";
+import { flushCompileCache } from "../../host/threads/node-compile-cache.ts";
+import type { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import { preloadDiskThread } from "../../storage/thread/disk-thread.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";

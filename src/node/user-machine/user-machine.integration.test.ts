@@ -9,7 +9,7 @@ import { openEmbeddedRaftNode, resolveRaftOptions, type EmbeddedRaftNode } from 
 import type { LogRecord } from "../../client/settings.ts";
 import type { RaftNodeOptions } from "../../engine/raft-node/raft-node.ts";
 import { EngineError } from "../../errors.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
 import { createInlineEnvironment } from "../real-environment.ts";
 import { LocalCluster } from "../test/local-cluster.ts";

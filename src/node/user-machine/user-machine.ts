@@ -4,7 +4,7 @@
  */
 import { readPages } from "../../storage/snapshot-stream.ts";
 import { EngineError } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { StateStore } from "../../storage/storage.ts";
 import type { StateHost } from "../context/replicated-state.ts";
 import type { Command, StateMachine } from "../context/state-machine.ts";

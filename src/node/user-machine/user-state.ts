@@ -14,7 +14,7 @@ import { assert } from "../../core/assert.ts";
 import { ByteWriter, EMPTY_BYTES } from "../../core/bytes.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, toWire } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
 import type { ReplicatedState, StateHandlers, StateHost, SnapshotSource, StateRestorer } from "../context/replicated-state.ts";

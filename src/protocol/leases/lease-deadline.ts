@@ -12,7 +12,7 @@
  * the older deadline. The deadline advances by compare-and-swap, so markLost() wins any race.
  */
 import { SUSPENSION_MS } from "../../core/limits.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 
 const DEADLINE = 0;
 const ELAPSED_OFFSET = 1;

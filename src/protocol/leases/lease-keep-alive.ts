@@ -13,7 +13,7 @@ import { assert } from "../../core/assert.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { RENEWED_LEASES_MAX, SUSPENSION_MS } from "../../core/limits.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { AppHeartbeat } from "./application-heartbeat.ts";
 import type { CallId, FromNode, ToNode } from "../messages.ts";
 import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";

@@ -2,7 +2,7 @@
 import { untypedMethod, type RowRequest, type RowResponse } from "../../wire/codec/client-methods.ts";
 import type { SERVICES } from "../../wire/schema/tables.generated.ts";
 import { messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import type { Method } from "../../rpc/grpc/method.ts";
 import type { GrpcChannel } from "../grpc/channel.ts";

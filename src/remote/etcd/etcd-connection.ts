@@ -4,7 +4,7 @@ import type { MemberLimits } from "../../wire/remote-protocol.ts";
 import { withDeniedKeys } from "../../client/calls/auth-errors.ts";
 import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
 import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
 import { ConnectionEmitter, noEndpointError, type DialOptions, type MemberConnection } from "../routing/member-connection.ts";

@@ -7,7 +7,7 @@ import { createWatchMessage } from "../../wire/remote-protocol.ts";
 import type { MessageInit, ProtoMessage } from "../../wire/schema/messages.ts";
 import { ByteWriter, keyAfter } from "../../core/bytes.ts";
 import { messageOf } from "../../errors.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import type { FromNode, WatchUpdate } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";

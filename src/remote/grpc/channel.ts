@@ -5,9 +5,9 @@
 import { createSecureContext, type ConnectionOptions } from "node:tls";
 import { clientMethod } from "../../wire/codec/client-methods.ts";
 import { isAuthDisabledError, isAuthFailedError, isInvalidTokenError } from "../../wire/auth-errors.ts";
-import { readPem } from "../../host/node-pem.ts";
+import { readPem } from "../../host/tls/node-pem.ts";
 import { EngineError, blameArgument } from "../../errors.ts";
-import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { TIMER_MS_MAX } from "../../host/time/clock.ts";
 import { parseEndpoint } from "../../rpc/grpc/address.ts";
 import type { RpcCallOptions, ClientCall } from "../../rpc/grpc/client-call.ts";
 import { RpcClient } from "../../rpc/grpc/client.ts";

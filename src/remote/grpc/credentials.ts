@@ -1,7 +1,7 @@
 /** Holds and refreshes a client's auth token. */
 import { EngineError, messageOf } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
-import { nextBackoff } from "../../host/backoff.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
 import { isToken, TOKEN_FORMAT, type ConnectSettings } from "../options.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 

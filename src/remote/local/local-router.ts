@@ -1,5 +1,5 @@
 /** Routes calls to whichever process currently runs the node of a data directory. */
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { noEndpointError } from "../routing/member-connection.ts";
 import { Router, type RouterListener, type RouterOptions } from "../routing/router.ts";
 import { openProcessConnection, type ProcessConnection, type ProcessConnectionOptions } from "./process-connection.ts";

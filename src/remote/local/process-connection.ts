@@ -2,8 +2,8 @@
 import type { Socket } from "node:net";
 import { readBatchSession } from "../../core/batch.ts";
 import { EngineError, fromWire, invalidArgument, messageOf, toWire } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
-import { connectPrivately } from "../../host/node-private-socket.ts";
+import type { Clock } from "../../host/time/clock.ts";
+import { connectPrivately } from "../../host/ipc/node-private-socket.ts";
 import { RUNTIME } from "../../host/node-runtime.ts";
 import { PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";

@@ -10,7 +10,7 @@ import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { CLIENT_SESSION_POSITION } from "../../core/kv/limit-checks.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { readClocks } from "../../protocol/leases/lease-deadline.ts";
 

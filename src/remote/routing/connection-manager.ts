@@ -5,10 +5,10 @@
  */
 import type { LogRecord } from "../../client/settings.ts";
 import type { EngineError } from "../../errors.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import type { FromNode } from "../../protocol/messages.ts";
-import { nextBackoff, withJitter } from "../../host/backoff.ts";
+import { nextBackoff, withJitter } from "../../host/time/backoff.ts";
 import type { EndpointList } from "./endpoint-list.ts";
 import { raceConnections } from "./connection-race.ts";
 import { noEndpointError, type Dial, type MemberConnection } from "./member-connection.ts";

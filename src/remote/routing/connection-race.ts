@@ -1,6 +1,6 @@
 /** Races staggered connection attempts to several addresses, and keeps the first acceptable connection. */
 import { EngineError, messageOf } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import { noEndpointError, type Dial, type MemberConnection, type DialOptions } from "./member-connection.ts";
 
 /**

@@ -1,5 +1,5 @@
 /** The addresses that a client may dial: the configured endpoints and those discovered from members. */
-import { isLoopback, isWildcard } from "../../host/address.ts";
+import { isLoopback, isWildcard } from "../../host/network/address.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { parseEndpoint } from "../../rpc/grpc/address.ts";
 import { bestEffort } from "../../host/best-effort.ts";

@@ -3,7 +3,7 @@
  * network is down. Silence is measured in timer ticks rather than by the clock, so that time during
  * which the application was blocked does not count against the member.
  */
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import type { MemberConnection } from "./member-connection.ts";
 
 /** Checks per `pingTimeoutMs` or `connectTimeoutMs`, whichever is shorter. */

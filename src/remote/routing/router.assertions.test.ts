@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { createLocalRouter } from "../local/local-router.ts";
 

@@ -12,7 +12,7 @@ import { assert, InvariantError } from "../../core/assert.ts";
 import { isWaitingCall, type UnaryNodeCall } from "../../protocol/call-table.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX, REMOTE_STREAM_CALLS_MAX } from "../../wire/limits.ts";
 import { EngineError, fromWire, toWire, asEngineError, overLimitError } from "../../errors.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { DeadlineHeap } from "../../core/deadline-heap.ts";

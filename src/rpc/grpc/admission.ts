@@ -3,7 +3,7 @@
  * inspects the headers and may issue a ticket. Nothing of such a request is decoded before the ticket's
  * verdict, and its memory is charged to the ticket instead of the budgets of authenticated clients.
  */
-import type { ByteBudget } from "../../host/byte-budget.ts";
+import type { ByteBudget } from "../../host/memory/byte-budget.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { CallPeer } from "./peer.ts";
 import type { RpcError } from "./status.ts";

@@ -11,7 +11,7 @@ import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { ClientConnection } from "./client-connection.ts";
 import type { Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./message-queue.ts";
-import type { ByteBudget } from "../../host/byte-budget.ts";
+import type { ByteBudget } from "../../host/memory/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { errorFromReset, RpcError, GrpcStatus, errorFromDecodeFailure, errorFromHttpStatus } from "./status.ts";
 import { formatTimeout } from "./timeout.ts";

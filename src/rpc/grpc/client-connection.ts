@@ -9,8 +9,8 @@ import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
 import type { EndpointAddress } from "./address.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
-import { authenticatePipe, isPrivatePipe } from "../../host/node-private-pipe.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
+import { authenticatePipe, isPrivatePipe } from "../../host/ipc/node-private-pipe.ts";
 
 /**
  * Maximum number of cached request header templates per connection: one per method, and more than

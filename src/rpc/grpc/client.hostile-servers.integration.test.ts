@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:net";
 import { test } from "node:test";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { HTTP2_LIMITS } from "../limits.ts";
 import { Http2ErrorCode, FrameType, Http2Setting, STREAM_ID_MAX } from "../http2/protocol.ts";
 import { IGNORING_LISTENER } from "../http2/connection-events.ts";

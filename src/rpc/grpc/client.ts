@@ -17,7 +17,7 @@ import { ClientCall, type RpcCallOptions, type AnyClientCall, type CallDispatche
 import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Endpoint } from "./endpoint.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { GrpcStatus } from "./status.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";

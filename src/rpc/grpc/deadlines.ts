@@ -3,7 +3,7 @@
  * Completed calls are removed eagerly, so the heap never outgrows the number of calls in progress.
  */
 import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";
-import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { TIMER_MS_MAX } from "../../host/time/clock.ts";
 
 /** An object with a deadline on the performance.now() clock. */
 export interface Expiring extends DeadlineItem {

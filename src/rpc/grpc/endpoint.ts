@@ -2,7 +2,7 @@
  * One endpoint of a client: its connection, and exponential backoff with jitter between connection
  * attempts.
  */
-import { nextBackoff, withJitter } from "../../host/backoff.ts";
+import { nextBackoff, withJitter } from "../../host/time/backoff.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";

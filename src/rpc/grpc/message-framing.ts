@@ -10,7 +10,7 @@ import { gunzipSync } from "node:zlib";
 import type { Stream } from "../http2/stream.ts";
 import { HTTP2_COPIED_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { FRAME_BYTES_DEFAULT } from "../http2/protocol.ts";
-import type { ByteBudget } from "../../host/byte-budget.ts";
+import type { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 import { systemErrorCode } from "../../host/best-effort.ts";
 

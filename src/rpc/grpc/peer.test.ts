@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { test, type TestContext } from "node:test";
 import { connect, type ConnectionOptions } from "node:tls";
-import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../host/node-x509.ts";
+import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../host/tls/node-x509.ts";
 import { CERTIFICATE, KEY } from "../test/certificate.ts";
 import { ListeningServer } from "../test/listening-server.ts";
 import type { CallPeer } from "./peer.ts";

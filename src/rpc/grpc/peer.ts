@@ -2,7 +2,7 @@
 import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { altNamesOf, commonNameOf } from "../../host/certificate-rules.ts";
+import { altNamesOf, commonNameOf } from "../../host/tls/certificate-rules.ts";
 
 /** The names in a certificate signed by a trusted CA. */
 export interface PeerCertificate {

@@ -6,7 +6,7 @@ import fc from "fast-check";
 import { grpcMessage } from "../test/raw-peer.ts";
 import { Deadlines, type Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./message-queue.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { MessageReader } from "./message-framing.ts";
 import type { RpcError } from "./status.ts";
 

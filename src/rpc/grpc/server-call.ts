@@ -19,7 +19,7 @@ import { checkEncodedMessage, MessageReader, writeMessage, writeMessageParts, ty
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
-import type { ByteBudget } from "../../host/byte-budget.ts";
+import type { ByteBudget } from "../../host/memory/byte-budget.ts";
 import type { RequestBudget, Ticket, AdmissionControl } from "./admission.ts";
 import type { Expiring, Deadlines } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./message-queue.ts";

@@ -11,7 +11,7 @@ import { Http2ErrorCode } from "../http2/protocol.ts";
 import { PendingRequest, type RequestHeaders, type Ticket, type RequestBudget } from "./admission.ts";
 import { TICKET_REQUEST_BYTES } from "../limits.ts";
 import { HttpExchange, getHttpHeader } from "./http-exchange.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { getCallPeer, type CallPeer } from "./peer.ts";
 import { ServerCall, type CallSession, type ServerContext } from "./server-call.ts";
 import { GrpcStatus } from "./status.ts";

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { InvariantError } from "../../core/assert.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { until } from "../../host/test/until.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";

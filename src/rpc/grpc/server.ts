@@ -3,7 +3,7 @@
  * sockets. HTTP/1.1 connections go to a node:http server, and plain HTTP/2 requests go to a
  * callback. The server does no logging, handles no process signals and has no global state.
  */
-import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { TIMER_MS_MAX } from "../../host/time/clock.ts";
 import type { Server as HttpServer } from "node:http";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
@@ -22,7 +22,7 @@ import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { FrameHandler } from "../http2/frame-handler.ts";
 import { Deadlines } from "./deadlines.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import type { Method, MethodKind } from "./method.ts";
 import { getCallPeer } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";

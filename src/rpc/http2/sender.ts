@@ -11,7 +11,7 @@ import { assert } from "../../core/assert.ts";
 import { maxEncodedBytes, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { TokenBucket } from "./token-bucket.ts";
 import { type Http2Limits, GOAWAY_REASON_BYTES_MAX, HTTP2_COPIED_PAYLOAD_BYTES_MAX, STREAM_WRITABLE_BYTES } from "../limits.ts";
-import type { ByteBudget } from "../../host/byte-budget.ts";
+import type { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { OutputBuffer } from "./output-buffer.ts";
 import {
   FLAG_ACK,

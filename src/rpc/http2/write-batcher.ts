@@ -3,7 +3,7 @@
  * writes once, so everything that the iteration's calls produced costs one system call per
  * connection.
  */
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { ChunkPool } from "./output-buffer.ts";
 
 /** Shared by the connections of one server or client. */

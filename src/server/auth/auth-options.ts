@@ -1,12 +1,12 @@
 /** Defines and validates the `auth` option of serve(), which configures client authentication. */
-import { checkAltNamesSupported } from "../../host/certificate-rules.ts";
+import { checkAltNamesSupported } from "../../host/tls/certificate-rules.ts";
 import { accessSync, constants } from "node:fs";
 import { BCRYPT_COSTS } from "../../client/limits.ts";
-import { readPem } from "../../host/node-pem.ts";
-import { readProxyVariables, type ProxyVariables } from "../../host/node-proxy.ts";
+import { readPem } from "../../host/tls/node-pem.ts";
+import { readProxyVariables, type ProxyVariables } from "../../host/network/node-proxy.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
-import { isLoopback } from "../../host/address.ts";
+import { isLoopback } from "../../host/network/address.ts";
 import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
 import { TOKEN_TTL_MS_RANGE } from "../limits.ts";
 

@@ -8,7 +8,7 @@ import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import { ANONYMOUS, BAD_TOKEN, type Caller } from "../../core/kv/auth/caller.ts";
 import { REQUIRES_NOTHING, type RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import { TIMER_MS_MAX, type Timer } from "../../host/clock.ts";
+import { TIMER_MS_MAX, type Timer } from "../../host/time/clock.ts";
 import {
   GrpcStatus,
   DeferredResponse,

@@ -6,13 +6,13 @@
 import { text } from "node:stream/consumers";
 import type { JSONWebKeySet, JWTVerifyGetKey } from "jose";
 import { messageOf } from "../../errors.ts";
-import { raceTimer, type Clock, type Timer } from "../../host/clock.ts";
+import { raceTimer, type Clock, type Timer } from "../../host/time/clock.ts";
 import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { fetchDocument, resolveSecureUrl, readDocument, type JsonDocument } from "./oidc-http.ts";
 import type { ResolvedOidcOptions } from "./auth-options.ts";
 import { loadJose, type AuthWarningLogger } from "./tokens.ts";
 import { JWKS_REFRESH_MS } from "../limits.ts";
-import { createReadStream } from "../../host/node-files.ts";
+import { createReadStream } from "../../host/files/node-files.ts";
 
 /**
  * Interval after a failed refresh of the key set. Shorter than JWKS_REFRESH_MS, so that the cache

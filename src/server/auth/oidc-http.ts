@@ -7,7 +7,7 @@ import type { ClientRequest, IncomingMessage } from "node:http";
 import type { Socket } from "node:net";
 import { pipeline, type Readable } from "node:stream";
 import { messageOf } from "../../errors.ts";
-import { createProxyRequest, createRequest, openTunnel, proxyFor } from "../../host/node-proxy.ts";
+import { createProxyRequest, createRequest, openTunnel, proxyFor } from "../../host/network/node-proxy.ts";
 import { isSafeUrl, type ResolvedOidcOptions } from "./auth-options.ts";
 
 /**

@@ -15,7 +15,7 @@ import { pipeline } from "node:stream";
 import { test, type TestContext } from "node:test";
 import { gzipSync } from "node:zlib";
 import { SignJWT, type JWTPayload } from "jose";
-import { createCertificate, generatePrivateKey } from "../../host/node-x509.ts";
+import { createCertificate, generatePrivateKey } from "../../host/tls/node-x509.ts";
 import { AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { until } from "../../host/test/until.ts";
 import { EngineError, type LogRecord } from "../../index.ts";

@@ -6,8 +6,8 @@ import { createCaller, isAuthName, type Caller, type IssuerToken } from "../../c
 import { AUTH_NAME_LENGTH_MAX, USER_ROLES_MAX } from "../../core/limits.ts";
 import { TOKEN_ID_LENGTH } from "../../core/kv/limit-checks.ts";
 import { messageOf } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
-import { LogRateLimiter } from "../../host/log-rate-limiter.ts";
+import type { Clock } from "../../host/time/clock.ts";
+import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { JWKS_REFRESH_MS } from "../limits.ts";
 import { JwksCache } from "./jwks-cache.ts";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Requester } from "../../client/auth/fair-queue.ts";
 import { PasswordPool } from "../../client/auth/passwords.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { PasswordVerifier } from "./password-verifier.ts";
 
 class CountingThreads extends PasswordPool {

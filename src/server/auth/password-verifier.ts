@@ -15,8 +15,8 @@ import { createHmac, randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { limitReachedError } from "../../client/auth/fair-queue.ts";
 import { validatePassword, type PasswordPool } from "../../client/auth/passwords.ts";
-import type { Clock } from "../../host/clock.ts";
-import { networkSource } from "../../host/fair-share.ts";
+import type { Clock } from "../../host/time/clock.ts";
+import { networkSource } from "../../host/memory/fair-share.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { SingleFlight } from "./single-flight.ts";
 

@@ -8,7 +8,7 @@ import type { Requester } from "../../client/auth/fair-queue.ts";
 import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import { isAuthName, type Caller } from "../../core/kv/auth/caller.ts";
 import { messageOf } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import { etcdError } from "../grpc/etcd-errors.ts";
 import { TokenKeys, type AcceptedKey, type KeySource } from "./token-keys.ts";
 import {

@@ -10,7 +10,7 @@ import { randomInt } from "node:crypto";
 import { FairQueue, type Requester } from "../../client/auth/fair-queue.ts";
 import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import { invalidTokenError, hashToken, withToken, type VerifiedToken, type TokenProvider } from "./tokens.ts";
 
 /**

@@ -5,10 +5,10 @@
 import { createPrivateKey, createPublicKey, createSecretKey, type KeyObject } from "node:crypto";
 import { statSync } from "node:fs";
 import path from "node:path";
-import { isPem } from "../../host/node-pem.ts";
+import { isPem } from "../../host/tls/node-pem.ts";
 import { checkChoice, checkOptions } from "../../client/validation.ts";
 import { invalidArgument, messageOf, blameArgument } from "../../errors.ts";
-import { readFileSync } from "../../host/node-files.ts";
+import { readFileSync } from "../../host/files/node-files.ts";
 
 /** Maximum size of a key file for signed tokens. The file is read synchronously at every reload. */
 const TOKEN_KEY_FILE_BYTES_MAX = 65_536;

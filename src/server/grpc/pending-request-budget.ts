@@ -5,7 +5,7 @@
  * size.
  */
 import type { CallContext } from "../../rpc/index.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { etcdError } from "./etcd-errors.ts";
 
 /** Estimated memory per list element of a request that awaits authentication, including its required permission. */

@@ -8,7 +8,7 @@
  * Under memory pressure, first pages are dropped and read again.
  */
 import { EngineError } from "../../errors.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { FairQueue } from "../../client/auth/fair-queue.ts";
 
 /** The first page of a range may use the free budget divided by this. */

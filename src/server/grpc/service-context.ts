@@ -4,7 +4,7 @@ import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import type { Backend } from "./backend.ts";
 import { etcdError, toWireError, type EtcdErrorName } from "./etcd-errors.ts";
 import { ResponseHeaderEncoder } from "./kv-responses.ts";

@@ -3,7 +3,7 @@
  * limit, and a client may never send the last byte. The first bytes of each body have a separate
  * budget, so an attacker who sends large bodies slowly cannot starve small ones.
  */
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 
 /** Size of those first bytes. */
 const HTTP_BODY_PREFIX_BYTES = 16_384;

@@ -4,7 +4,7 @@ import { messageToJson, messageToJsonBytes } from "../../wire/codec/json-codec.t
 import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
 import type { MessageName } from "../../wire/schema/messages.ts";
 import { MessageQueue, LongMessage, parseTimeout, RpcError, GrpcStatus, type MessageListener } from "../../rpc/index.ts";
-import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { TIMER_MS_MAX } from "../../host/time/clock.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { DeferredResponse } from "../../rpc/grpc/deferred-response.ts";
 import { GuardedCall } from "./guarded-call.ts";

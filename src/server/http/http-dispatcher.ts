@@ -2,7 +2,7 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Duplex } from "node:stream";
-import { nodeHttp } from "../../host/node-http.ts";
+import { nodeHttp } from "../../host/network/node-http.ts";
 import type { WebSocket } from "ws";
 import type { ServedMethod } from "../grpc/handlers.ts";
 import {
@@ -32,8 +32,8 @@ import { declineUpgrade, acceptWebSocket, WebSocketCall } from "./web-socket.ts"
 import { withFaultBarrier } from "./fault-barrier.ts";
 import { JSON_EXPANSION_FACTOR } from "../limits.ts";
 import type { RequestHeaders } from "../../rpc/grpc/admission.ts";
-import { raceTimer } from "../../host/clock.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { raceTimer } from "../../host/time/clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 
 /** Memory charged to an unauthenticated request per header name or value, besides its characters. */
 const HTTP_HEADER_OVERHEAD_BYTES = 32;

@@ -3,7 +3,7 @@
  * listening. Each connection has a deadline for sending its request.
  */
 import type { RequestListener, Server } from "node:http";
-import { nodeHttp } from "../../host/node-http.ts";
+import { nodeHttp } from "../../host/network/node-http.ts";
 import type { Duplex } from "node:stream";
 import { allowHalfClose } from "../node-internals.ts";
 import { formatHttpRejection } from "../../rpc/grpc/http-rejection.ts";

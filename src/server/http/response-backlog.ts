@@ -3,7 +3,7 @@
  * and ws buffer without limit. When the total exceeds the budget, the connection with the largest
  * backlog is closed.
  */
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 
 /** The backlog of one connection or response. */
 export class ResponseBacklog {

@@ -8,7 +8,7 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { addCommand, ackAndClaimCommand, registerCommand, ackOf } from "../../features/queues/test/queue-commands.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { until } from "../../host/test/until.ts";
 import { bytes, startServed } from "../test/wire.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";

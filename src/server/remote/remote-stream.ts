@@ -15,7 +15,7 @@ import {
   type UnaryNodeCall,
 } from "../../protocol/call-table.ts";
 import { subscriptionLostError } from "../../protocol/subscription-lost-error.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { assert } from "../../core/assert.ts";
 import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
@@ -34,7 +34,7 @@ import { omitsValues, splitResults } from "../../core/kv/results/omitted-values.
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { UserCalls } from "../../engine/auth/user-calls.ts";
 import { reserveForCall, RESERVED_CALLS } from "../../client/calls/reserved-capacity.ts";
-import type { TraceSpan } from "../../host/tracing.ts";
+import type { TraceSpan } from "../../host/telemetry/tracing.ts";
 import { startRpcSpan } from "../rpc-spans.ts";
 import { FeedSubscription } from "../../client/watches/feed-subscriber.ts";
 import type { WatchReader, WatchSpec, WatchFeed } from "../../client/watches/feed.ts";

@@ -23,7 +23,7 @@ import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
-import { areDialable } from "../../host/address.ts";
+import { areDialable } from "../../host/network/address.ts";
 import type { Call, UnaryNodeCall } from "../../protocol/call-table.ts";
 import type { ProtoMessage } from "../../wire/schema/messages.ts";
 import { CLIENT_SESSION, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../../wire/remote-protocol.ts";

@@ -7,7 +7,7 @@ import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { CommandReader } from "../../core/kv/commands/command.ts";
 import { RESULT_BYTES_GUARANTEED } from "../../core/limits.ts";
 import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command-header.ts";
 import { commandSetOf } from "../../core/kv/commands/command-table.ts";
 

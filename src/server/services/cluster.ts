@@ -3,7 +3,7 @@
  * handled as in etcd: an already removed member is not found.
  */
 import { EngineError } from "../../errors.ts";
-import { areDialable } from "../../host/address.ts";
+import { areDialable } from "../../host/network/address.ts";
 import type { Member as EngineMember, Members } from "../../client/cluster.ts";
 import { SERVER_CALL_OPTIONS } from "../limits.ts";
 import { etcdError, type EtcdErrorName } from "../grpc/etcd-errors.ts";

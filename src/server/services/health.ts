@@ -2,7 +2,7 @@
  * The gRPC health service. It reports SERVING while the node is alive, even without a quorum. The
  * HTTP endpoint /readyz checks for quorum.
  */
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";

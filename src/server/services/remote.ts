@@ -1,5 +1,5 @@
 /** The service behind connect(). Each stream is served by remote/remote-stream.ts. */
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import { etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import { RemoteStream } from "../remote/remote-stream.ts";

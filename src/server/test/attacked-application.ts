@@ -10,7 +10,7 @@ import type { Engine } from "../../engine/engine.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import type { Environment } from "../../node/context/environment.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import { createInlineEnvironment } from "../../node/real-environment.ts";

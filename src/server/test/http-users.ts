@@ -1,6 +1,6 @@
 /** A server with users, for HTTP and audit log tests. */
 import type { EngineOptions } from "../../index.ts";
-import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../host/node-x509.ts";
+import { createCertificate, generatePrivateKey, type CertificateRequest, type KeyPair } from "../../host/tls/node-x509.ts";
 import type { ServeOptions } from "../serve.ts";
 import { startServed, type CleanupScope } from "./wire.ts";
 

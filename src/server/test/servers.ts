@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { CliProcess } from "../../cli/test/processes.ts";
-import { freePorts } from "../../host/node-free-ports.ts";
+import { freePorts } from "../../host/network/node-free-ports.ts";
 import type { CleanupScope } from "./wire.ts";
 
 /** The signal used to stop a server. */

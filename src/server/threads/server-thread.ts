@@ -3,7 +3,7 @@
  * that engine.
  */
 import { parentPort, workerData } from "node:worker_threads";
-import { flushCompileCache } from "../../host/node-compile-cache.ts";
+import { flushCompileCache } from "../../host/threads/node-compile-cache.ts";
 import { closeParentPort } from "../../host/node-runtime.ts";
 import { attachEngine } from "../../engine/attached-engine.ts";
 import type { Engine } from "../../engine/engine.ts";

@@ -3,8 +3,8 @@
  * certificates, restarts any that exit unexpectedly, and closes them. All listen on the same ports,
  * and the kernel distributes the connections.
  */
-import { threadEnvironment } from "../../host/node-compile-cache.ts";
-import { TIMER_MS_MAX, raceTimer } from "../../host/clock.ts";
+import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
+import { TIMER_MS_MAX, raceTimer } from "../../host/time/clock.ts";
 import { Worker } from "node:worker_threads";
 import { createEngineHandle, getHandleTransferList, type EngineHandle } from "../../engine/attached-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
@@ -14,9 +14,9 @@ import type { ListenAddress } from "../listen-addresses.ts";
 import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
 import { serverThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
-import { resolverEnvironment } from "../../host/node-package-resolver.ts";
+import { resolverEnvironment } from "../../host/threads/node-package-resolver.ts";
 import type { ServerThreadLog } from "../server-thread-log.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 
 /** Delay before restarting a server thread that exited unexpectedly, so that one that keeps failing does not spin. */
 const SERVER_THREAD_RESTART_MS = 1_000;

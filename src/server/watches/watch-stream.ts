@@ -5,7 +5,7 @@
  */
 import { compareBytes } from "../../core/bytes.ts";
 import { truncateBounds } from "../../core/kv/limit-checks.ts";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import { LongMessage } from "../../rpc/index.ts";
 import { assert } from "../../core/assert.ts";
 import { ETCD_ERRORS, etcdError, toWireError } from "../grpc/etcd-errors.ts";

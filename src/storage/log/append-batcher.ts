@@ -7,7 +7,7 @@
  * Memory ordering: one thread owns a buffer at a time. The request transfers it to the disk thread
  * (storage/thread/request-ring.ts), and the reply, a message, transfers it back.
  */
-import { copyToShared } from "../../host/node-shared-memory.ts";
+import { copyToShared } from "../../host/threads/node-shared-memory.ts";
 import { GROUP_HEADER_BYTES, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES } from "./log-format.ts";
 import { voteRecordBytes, writeVoteRecord } from "./log-state.ts";
 import type { LogWrite } from "../storage.ts";

@@ -3,7 +3,7 @@
  * group is cached to read each from disk only once. Its memory is reused for the next group, which
  * reduces GC pressure.
  */
-import type { FileSystem } from "../../host/file-system.ts";
+import type { FileSystem } from "../../host/files/file-system.ts";
 import {
   GROUP_HEADER_BYTES,
   GroupBuffer,

@@ -17,7 +17,7 @@
  * The groups are identical to those the disk thread writes, so recovery does not depend on reports.
  */
 import type { Entry } from "../../core/raft/entry.ts";
-import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
+import { FileError, type FileHandle, type FileSystem } from "../../host/files/file-system.ts";
 import {
   GROUP_HEADER_BYTES,
   GroupBuffer,
@@ -29,7 +29,7 @@ import {
   writeRecordHeader,
 } from "./log-format.ts";
 import { checkFileExists } from "./segment.ts";
-import { withPatience } from "../../host/node-busy-files.ts";
+import { withPatience } from "../../host/files/node-busy-files.ts";
 import { ignoreFileError } from "../storage-errors.ts";
 
 /** Larger groups go to the disk thread, so that the node can work while they are written. */

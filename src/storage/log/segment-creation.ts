@@ -3,7 +3,7 @@
  * temporary name before the file is renamed, so a file with a segment's name always has a complete
  * head, even after a power loss.
  */
-import type { FileHandle, FileSystem } from "../../host/file-system.ts";
+import type { FileHandle, FileSystem } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { GroupBuffer, LOG_FORMAT_VERSION, RECORD_HEAD, encodeGroup, createJsonGroup, roundUpToSector } from "./log-format.ts";
 import type { SegmentHead } from "./log-state.ts";

@@ -25,7 +25,7 @@
  * the log and its groups grow, and halves at each roll once a smaller size suffices.
  */
 import type { Vote } from "../../core/raft/ready.ts";
-import { FileError, type FileHandle } from "../../host/file-system.ts";
+import { FileError, type FileHandle } from "../../host/files/file-system.ts";
 import { assert } from "../../core/assert.ts";
 import { GroupIndex } from "./group-index.ts";
 import { GroupReader } from "./group-reader.ts";
@@ -36,7 +36,7 @@ import type { InlineGrant, InlineReport } from "./inline-appender.ts";
 import { checkFileExists, truncateSegment, markReplacedSegments, type Segment } from "./segment.ts";
 import { corruptFileError, isNoSpace, unlessNoSpace } from "../storage-errors.ts";
 import { WAL_SLICE_BYTES, SEGMENT_BYTES_MIN } from "../limits.ts";
-import { unlessBusy } from "../../host/node-busy-files.ts";
+import { unlessBusy } from "../../host/files/node-busy-files.ts";
 
 /**
  * Size of a log segment and of the spare under light load, and thus the usual reserve for a full

@@ -3,7 +3,7 @@
  * only after its head is synced, so an invalid head means corruption rather than power loss.
  */
 import { decodeJson } from "../../host/text.ts";
-import { FileError, withOpenFile, type FileHandle, type FileSystem } from "../../host/file-system.ts";
+import { FileError, withOpenFile, type FileHandle, type FileSystem } from "../../host/files/file-system.ts";
 import * as format from "./log-format.ts";
 import { readSegmentHead, type SegmentHead } from "./log-state.ts";
 import { corruptFileError, formatVersionError, unlessNoSpace } from "../storage-errors.ts";

@@ -3,7 +3,7 @@
  * was truncated or lost its last segment would look complete. Group numbers never decrease, so the
  * record remains a valid lower bound after a restart.
  */
-import type { FileSystem } from "../../host/file-system.ts";
+import type { FileSystem } from "../../host/files/file-system.ts";
 import { loadSmallFile, saveSmallFile, type SmallFile } from "../small-file.ts";
 
 /** The magic number is "dend". */

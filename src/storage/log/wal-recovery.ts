@@ -25,7 +25,7 @@
  * place, so that opening needs no space and uses up none of the reserve.
  */
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
-import { withOpenFile, type FileHandle, type FileSystem } from "../../host/file-system.ts";
+import { withOpenFile, type FileHandle, type FileSystem } from "../../host/files/file-system.ts";
 import { GroupIndex } from "./group-index.ts";
 import {
   GROUP_HEADER_BYTES,

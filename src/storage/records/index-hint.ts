@@ -10,7 +10,7 @@
  */
 import { ByteWriter } from "../../core/bytes.ts";
 import { EngineError } from "../../errors.ts";
-import type { FileSystem } from "../../host/file-system.ts";
+import type { FileSystem } from "../../host/files/file-system.ts";
 import { BATCH_PART_BYTES_MAX } from "../limits.ts";
 import { GROUP_HEADER_BYTES, roundUpToSector, sealGroup, STORE_FORMAT_VERSION } from "../log/log-format.ts";
 import { createSegmentFile, type NewSegment, type SegmentOptions } from "../log/segment-creation.ts";

@@ -1,8 +1,8 @@
 /** Adapts the default store to the RecordStore interface. File I/O runs in the caller's thread. */
 import { invalidArgument, rejectUnknownOptions } from "../../errors.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
-import type { FileSystem } from "../../host/file-system.ts";
+import type { FileSystem } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
 import { checkBatch, checkKey } from "./record-validation.ts";

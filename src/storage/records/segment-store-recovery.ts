@@ -36,7 +36,7 @@ import {
   type OpenedStoreSegment,
   type StoreSegment,
 } from "./segment-store-file.ts";
-import { withOpenFile } from "../../host/file-system.ts";
+import { withOpenFile } from "../../host/files/file-system.ts";
 import type { SegmentOptions } from "../log/segment-creation.ts";
 
 /** The valid part of the last segment. */

@@ -12,7 +12,7 @@
  */
 import { grown, EMPTY_BYTES } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
-import type { FileHandle } from "../../host/file-system.ts";
+import type { FileHandle } from "../../host/files/file-system.ts";
 import { assert } from "../../core/assert.ts";
 import { LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, type SegmentReader } from "../log/segment.ts";

@@ -9,7 +9,7 @@
  *   delete   u8 length of the key | key
  */
 import { zlibCrc32 } from "../../host/node-builtins.ts";
-import { copyToShared } from "../../host/node-shared-memory.ts";
+import { copyToShared } from "../../host/threads/node-shared-memory.ts";
 import { crc32Between } from "../../core/checksum.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, writeRecordHeader } from "../log/log-format.ts";
 import type { RecordBatch } from "./record-store.ts";

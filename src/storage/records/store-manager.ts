@@ -6,7 +6,7 @@
  * wait but the log continues.
  */
 import { EngineError, invalidArgument, incompatibleError } from "../../errors.ts";
-import { FileError } from "../../host/file-system.ts";
+import { FileError } from "../../host/files/file-system.ts";
 import { randomId } from "../../host/random.ts";
 import { assert } from "../../core/assert.ts";
 import { STORE_NAME } from "../log/log-state.ts";

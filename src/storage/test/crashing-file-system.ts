@@ -1,5 +1,5 @@
-import type { FileSystem } from "../../host/file-system.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import type { FileSystem } from "../../host/files/file-system.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 
 /** The message of the error that fileSystemKilledAfter() throws. */
 export const KILLED = "killed";

@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import type { Entry } from "../../core/raft/entry.ts";
 import type { Vote } from "../../core/raft/ready.ts";
-import type { FileHandle } from "../../host/file-system.ts";
+import type { FileHandle } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import { SnapshotStreamWriter } from "../snapshot-stream.ts";

@@ -8,7 +8,7 @@
  */
 import { decodeEntry } from "../../core/raft/entry.ts";
 import { EngineError, invalidArgument, toWire, type WireError, asEngineError } from "../../errors.ts";
-import { FileError, type FileSystem } from "../../host/file-system.ts";
+import { FileError, type FileSystem } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { InvariantError } from "../../core/assert.ts";
 import type {
@@ -31,7 +31,7 @@ import { saveShutdownRecord } from "../log/shutdown-record.ts";
 import { archiveCorruptMember } from "../member-replacement.ts";
 import { diskError, isNoSpace, ignoreFileError, unlessNoSpace, type DiscardedTail } from "../storage-errors.ts";
 import { StoreManager, orElse, andThen, type Eventually, type StoreOpener } from "../records/store-manager.ts";
-import { retryWhileBusy, withPatience } from "../../host/node-busy-files.ts";
+import { retryWhileBusy, withPatience } from "../../host/files/node-busy-files.ts";
 
 /** Default for the largest size of a log segment, the unit in which the log is preallocated, recycled and removed. */
 export const SEGMENT_BYTES: number = 64 * 1024 * 1024;

@@ -1,12 +1,12 @@
 /** Opens a member's storage on real files: locks the directory and recovers the log. */
-import type { FileSystem } from "../../host/file-system.ts";
+import type { FileSystem } from "../../host/files/file-system.ts";
 import type { DiskPort, DiskProgress } from "./disk-protocol.ts";
 import { openDiskThread, openInlineDisk } from "./disk-thread.ts";
 import { openStorage } from "./disk-client.ts";
 import type { ModuleRef } from "../records/record-store.ts";
 import type { Storage } from "../storage.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { rejectUnknownOptions } from "../../errors.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([

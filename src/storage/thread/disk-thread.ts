@@ -3,11 +3,11 @@
  * thread. The directory is locked first and unlocked last.
  */
 import { MessageChannel, Worker } from "node:worker_threads";
-import { threadEnvironment } from "../../host/node-compile-cache.ts";
-import { StandbyThread } from "../../host/node-standby-thread.ts";
+import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
+import { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
-import type { FileSystem } from "../../host/file-system.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import type { FileSystem } from "../../host/files/file-system.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import type { DataDirectoryLock } from "../data-directory-lock.ts";
 import { createRingMemory, RequestSender, unpackReply, type DiskMessage, type PackedReply } from "./request-ring.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "./disk-protocol.ts";
@@ -18,9 +18,9 @@ import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import type { DiskWorkerData, DiskWorkerStartup } from "./disk-worker.ts";
 import { checkThreadFile, diskThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
-import { resolverEnvironment } from "../../host/node-package-resolver.ts";
-import { raceTimer } from "../../host/clock.ts";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { resolverEnvironment } from "../../host/threads/node-package-resolver.ts";
+import { raceTimer } from "../../host/time/clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 
 /** How long close() waits for the disk thread, which may be stuck in a system call, before abandoning it. */
 const DISK_THREAD_CLOSE_TIMEOUT_MS = 5000;

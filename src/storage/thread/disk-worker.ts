@@ -8,9 +8,9 @@
  * find the directory locked.
  */
 import { parentPort, receiveMessageOnPort, workerData, type MessagePort, type Transferable } from "node:worker_threads";
-import { flushCompileCache } from "../../host/node-compile-cache.ts";
+import { flushCompileCache } from "../../host/threads/node-compile-cache.ts";
 import { EngineError, toWire, type WireError, asEngineError } from "../../errors.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { assert, InvariantError } from "../../core/assert.ts";
 import { packReply, RequestReceiver, type DiskMessage } from "./request-ring.ts";
 import type { DiskReply, DiskRequest, DiskValue } from "./disk-protocol.ts";
@@ -18,7 +18,7 @@ import { DiskQueue } from "./disk-queue.ts";
 import { DISK_IDLE_CHECK_MS } from "../limits.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
-import { withPatience } from "../../host/node-busy-files.ts";
+import { withPatience } from "../../host/files/node-busy-files.ts";
 
 /**
  * How long the idle disk thread waits on the futex word, which wakes it sooner than a message,

@@ -1,5 +1,5 @@
 /** Creates a directory's disk server on real files, in either the disk thread or the caller's. */
-import { FileError, type FileSystem } from "../../host/file-system.ts";
+import { FileError, type FileSystem } from "../../host/files/file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { lockDataDirectory, type DataDirectoryLock } from "../data-directory-lock.ts";
 import { loadRecordStoreOpener } from "../records/store-manager.ts";

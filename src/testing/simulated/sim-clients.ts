@@ -12,7 +12,7 @@ import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from ".
 import { openNativeConnection, type CallStream, type CallStreamListener } from "../../remote/native-connection.ts";
 import { openRemoteClient } from "../../remote/remote-client.ts";
 import { noEndpointError, type Dial } from "../../remote/routing/member-connection.ts";
-import { ByteBudget } from "../../host/byte-budget.ts";
+import { ByteBudget } from "../../host/memory/byte-budget.ts";
 import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";

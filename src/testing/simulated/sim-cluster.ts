@@ -8,7 +8,7 @@ import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
 import type { EngineOptions } from "../../engine/options/engine-options.ts";
 import { resolveOptions, type EngineSettings, type ResolvedOptions } from "../../engine/options/resolve-options.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { NodePort, FromNode, ToNode } from "../../protocol/messages.ts";
 import type { Environment, NodeInternals } from "../../node/context/environment.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";

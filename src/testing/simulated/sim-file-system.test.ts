@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { FileError } from "../../host/file-system.ts";
+import { FileError } from "../../host/files/file-system.ts";
 import { SimulatedCrash } from "./sim-file-system.ts";
 import { countUnsyncedSectors, countFileOperations, flipSimBit } from "../test/sim-files.ts";
 import { FaultyFileSystem } from "../test/faulty-file-system.ts";

@@ -6,7 +6,7 @@
  * It has no notion of time: the caller simulates latency. Directories themselves are durable as
  * soon as they are created.
  */
-import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
+import { FileError, type FileHandle, type FileSystem } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 
 export const SIM_SECTOR_BYTES = 512;

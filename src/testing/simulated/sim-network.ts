@@ -20,7 +20,7 @@ import {
   type TransportEvents,
 } from "../../transport/transport.ts";
 import { DIAL_ONLY_BACKOFF_MS_MAX } from "../../transport/limits.ts";
-import { nextBackoff } from "../../host/backoff.ts";
+import { nextBackoff } from "../../host/time/backoff.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";

@@ -3,7 +3,7 @@
  * frames and disk responses) goes through deliver(), so a paused process finds it queued when it
  * resumes, and a killed one receives nothing more.
  */
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
 /**

@@ -11,7 +11,7 @@
  */
 // Test runners replace the global with a fake, under which no event would ever run.
 import { setImmediate } from "node:timers";
-import type { Timer } from "../../host/clock.ts";
+import type { Timer } from "../../host/time/clock.ts";
 import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";
 
 /** Maximum number of events at one virtual instant. More indicate a livelock. Must exceed SIM_BACKLOG_EVENTS_MAX. */

@@ -1,5 +1,5 @@
 /** A simulated cluster with the faults and options that only this project's own tests need. */
-import type { Clock } from "../../host/clock.ts";
+import type { Clock } from "../../host/time/clock.ts";
 import type { EngineState } from "../../client/cluster.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";

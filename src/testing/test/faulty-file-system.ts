@@ -1,5 +1,5 @@
 /** A simulated file system that can also be copied, inspected, and made to fail or crash in chosen ways. */
-import { FileError } from "../../host/file-system.ts";
+import { FileError } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import {
   SimFileSystem,

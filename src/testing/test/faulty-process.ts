@@ -6,7 +6,7 @@
  *   suspended  together with the whole machine. Nothing runs, the monotonic clock stops,
  *              and the wall clock keeps running.
  */
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 import { SimMachine, WALL_EPOCH_MS, SimProcess, SIM_TIMER_LATENESS_MS, type BacklogKind } from "../simulated/sim-process.ts";
 import type { SimRandom } from "../simulated/sim-random.ts";
 import type { SimScheduler } from "../simulated/sim-scheduler.ts";

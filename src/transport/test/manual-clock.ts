@@ -2,7 +2,7 @@
  * A clock that advances only when a test advances it. As with the real clock, deferred functions
  * run at the end of the event-loop iteration.
  */
-import type { Clock, Timer } from "../../host/clock.ts";
+import type { Clock, Timer } from "../../host/time/clock.ts";
 
 interface PendingTimer {
   readonly dueMs: number;

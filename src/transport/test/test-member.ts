@@ -1,7 +1,7 @@
 /** A test member: a real transport on loopback that records everything it reports. */
 import assert from "node:assert/strict";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { encodeFrame, PeerFrameReader, type FrameLane } from "../frame.ts";
 import { decodeControl, encodeHello, type ControlFrame, type ConnectionPurpose } from "../control-frames.ts";

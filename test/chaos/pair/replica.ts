@@ -3,7 +3,7 @@ import { cpSync, lstatSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { EngineOptions } from "d-engine";
-import { freePorts } from "../../../src/host/node-free-ports.ts";
+import { freePorts } from "../../../src/host/network/node-free-ports.ts";
 import { S3_ENVIRONMENT } from "../../support/memory-s3.ts";
 import { compiledUrl } from "../../support/paths.ts";
 import { NodeCommandError, NodeProcess, type CommonCommand } from "../../support/process-cluster.ts";

@@ -5,7 +5,7 @@ import { rm } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine } from "d-engine";
-import { freePorts } from "../../../src/host/node-free-ports.ts";
+import { freePorts } from "../../../src/host/network/node-free-ports.ts";
 import { until } from "../../../src/host/test/until.ts";
 import { MemoryCgroup } from "../../support/memory-cgroup.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../../support/memory-s3.ts";

@@ -13,7 +13,7 @@ import { Uploader } from "../../../src/backup/upload/uploader.ts";
 import type { CallSender } from "../../../src/client/calls/call-sender.ts";
 import type { KvMachine } from "../../../src/core/kv/machine/machine.ts";
 import { internalsOf } from "../../../src/engine/engine-internals.ts";
-import type { Clock } from "../../../src/host/clock.ts";
+import type { Clock } from "../../../src/host/time/clock.ts";
 import type { ObservedCluster } from "../observed-cluster.ts";
 import { SimBucket } from "../sim-bucket.ts";
 import { CheckFailure } from "./history.ts";

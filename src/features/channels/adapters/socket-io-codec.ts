@@ -6,7 +6,7 @@
  */
 import { types } from "node:util";
 import { invalidArgument } from "../../../errors.ts";
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { SOCKET_IO_MESSAGE_BYTES_MAX } from "../limits.ts";
 
 type Path = readonly string[];

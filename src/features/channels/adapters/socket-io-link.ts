@@ -14,9 +14,9 @@ import { EngineError, messageOf } from "../../../errors.ts";
 import { decodeClusterMessage } from "./socket-io-codec.ts";
 import { SOCKET_IO_MESSAGE_BYTES_MAX } from "../limits.ts";
 import { MessageAssembler } from "../../../core/message-parts.ts";
-import { withUnrefTimers, type Timer } from "../../../host/clock.ts";
-import { createNodeClock } from "../../../host/node-clock.ts";
-import { emitProcessWarning } from "../../../host/node-process.ts";
+import { withUnrefTimers, type Timer } from "../../../host/time/clock.ts";
+import { createNodeClock } from "../../../host/time/node-clock.ts";
+import { emitProcessWarning } from "../../../host/process/node-process.ts";
 import { randomId } from "../../../host/random.ts";
 
 /** Limit on the incomplete messages of all other servers. */

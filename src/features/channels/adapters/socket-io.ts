@@ -16,7 +16,7 @@ import {
 import type { Client } from "../../../client/client.ts";
 import { checkOptions, timeoutError } from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
-import { createNodeClock } from "../../../host/node-clock.ts";
+import { createNodeClock } from "../../../host/time/node-clock.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
 import { toSocketIoEmitter, type SocketIoEmitter } from "./socket-io-emitter.ts";
@@ -26,7 +26,7 @@ import {
   type SocketIoAdapterOptions,
   type SocketIoEmitterOptions,
 } from "./socket-io-link.ts";
-import { withUnrefTimers, type Timer } from "../../../host/clock.ts";
+import { withUnrefTimers, type Timer } from "../../../host/time/clock.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 
 export type { SocketIoAdapterOptions, SocketIoEmitter, SocketIoEmitterOptions };

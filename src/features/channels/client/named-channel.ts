@@ -6,7 +6,7 @@ import { checkFlag, checkOptions, checkSignal, describeValue, checkCallOptions }
 import { prefixEnd, singleKeyInterval, type KeyInterval } from "../../../core/bytes.ts";
 import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { EngineError, invalidArgument, invalidValue, messageOf } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { encodeText } from "../../../host/text.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";

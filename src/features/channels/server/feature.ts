@@ -4,7 +4,7 @@
  */
 import type { Channel, ChannelEvent } from "../api.ts";
 import { overLimitError } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { ChannelSubscription } from "../client/channel-subscription.ts";

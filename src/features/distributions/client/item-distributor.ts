@@ -10,7 +10,7 @@ import {
 import type { DistributeOptions, DistributionStatus, Distributor, ItemHandler, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { LeaseOptions } from "../../../client/lease.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { toLockRequest } from "../../locks/client/lock-request.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
 import { toFeatureLease, usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";

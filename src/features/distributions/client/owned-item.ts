@@ -5,7 +5,7 @@ import type { ItemHandler } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../../client/transaction.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { TaskTenure, type RunHolder } from "../../tasks/client/task-tenure.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";

@@ -9,9 +9,9 @@ import { asEngineError, EngineError } from "../../../errors.ts";
 import type { Revision } from "../../../client/kv.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Txn } from "../../../client/transaction.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { RangeCache } from "../../../client/views/range-cache.ts";
-import { Wakeup } from "../../../host/wakeup.ts";
+import { Wakeup } from "../../../host/async/wakeup.ts";
 import { closedError, isOutage } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
@@ -20,7 +20,7 @@ import { DistributionKeys, type DistributionState } from "./distribution-keys.ts
 import { toBatches } from "./item-set.ts";
 import { OwnedItem, type ItemHost, type ReplicaSettings } from "./owned-item.ts";
 import { RESTART_DELAY_MS, OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
-import type { Clock } from "../../../host/clock.ts";
+import type { Clock } from "../../../host/time/clock.ts";
 
 export class ReplicaTenure implements ItemHost {
   readonly supervisor: Supervisor;

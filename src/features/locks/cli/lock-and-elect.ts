@@ -4,7 +4,7 @@ import type { Client } from "../../../client/client.ts";
 import type { Leadership, Election } from "../api.ts";
 import { KEY_LOST_REASON } from "../client/candidate.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
-import { TIMER_MS_MAX } from "../../../host/clock.ts";
+import { TIMER_MS_MAX } from "../../../host/time/clock.ts";
 import {
   toGrpcError,
   withClient,

@@ -6,7 +6,7 @@ import { assert } from "../../../core/assert.ts";
 import { EngineError } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { KeyValue, Revision } from "../../../client/kv.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
 import { newFeatureLeaseId, type Scope } from "../../../client/scope/scope.ts";
 import { Candidate } from "./candidate.ts";

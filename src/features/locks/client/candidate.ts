@@ -1,14 +1,14 @@
 /** One entry in a lock's queue, with its lease: first as a waiter, then as the holder. */
 import { EngineError, messageOf } from "../../../errors.ts";
-import type { Clock, Timer } from "../../../host/clock.ts";
+import type { Clock, Timer } from "../../../host/time/clock.ts";
 import type { Placement } from "../../../client/internal-calls.ts";
 import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../../../client/limits.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Comparison, Op, Txn, TxnResult } from "../../../client/transaction.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
-import { withoutStack } from "../../../host/caller-stack.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { withoutStack } from "../../../host/async/caller-stack.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import type { ObservedLease } from "../../../client/scope/lease-pool.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";

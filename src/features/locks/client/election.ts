@@ -5,7 +5,7 @@ import { checkOptions, checkSubscribeOptions, optionsOrCallback, checkNonEmptySt
 import type { KeyValue, ReadOptions, Revision } from "../../../client/kv.ts";
 import type { CampaignOptions, Election, Leadership } from "../api.ts";
 import type { WatchEvent } from "../../../client/watch.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError, isOutage } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { isCandidate, readHolder } from "./lock-keys.ts";

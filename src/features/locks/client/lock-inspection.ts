@@ -3,7 +3,7 @@ import { mapKeyToBytes, mapKey } from "../../../core/bytes.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Revision } from "../../../client/kv.ts";
 import { checkNumber, checkOptions, checkNonEmptyString } from "../../../client/validation.ts";
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { parseStamp, countHolders, parseLockValue } from "./lock-values.ts";
 import { SEMAPHORES_PREFIX } from "./semaphore.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
@@ -20,7 +20,7 @@ import type { ListingQuery, ListingResult } from "../../../core/listings.ts";
 import { isNamedAfterLease } from "../../../core/feature-keys.ts";
 import { EngineError } from "../../../errors.ts";
 import { isCandidate, candidateSuffix, departedSuffix } from "./lock-keys.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 
 /** Keys that are scanned for locks if the server cannot find them itself. */
 const INSPECT_SCANNED_KEYS_MAX = 100_000;

@@ -1,6 +1,6 @@
 /** Validates the arguments of locks, elections and tasks, and applies defaults. */
 import { invalidArgument } from "../../../errors.ts";
-import { processName } from "../../../host/node-process.ts";
+import { processName } from "../../../host/process/node-process.ts";
 import { checkChoice, checkNumber, checkNonEmptyString } from "../../../client/validation.ts";
 import type { Value } from "../../../client/kv.ts";
 import type { HoldOptions, LockOptions, LockKind } from "../api.ts";

@@ -14,7 +14,7 @@ import { Acquisition, type WaitOptions } from "./acquisition.ts";
 import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
 import { HOLD_OPTIONS, toGeneralLockRequest, type LockRequest } from "./lock-request.ts";
-import { inSpan } from "../../../host/tracing.ts";
+import { inSpan } from "../../../host/telemetry/tracing.ts";
 
 /**
  * By default, a waiter waits for the lock's TTL plus this margin, so that it outlasts the lease of

@@ -12,7 +12,7 @@
 import { EngineError, fromWire, toWire } from "../../../errors.ts";
 import type { KeyValue, Revision } from "../../../client/kv.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { KEY_LOST_REASON, type Candidate } from "./candidate.ts";

@@ -1,8 +1,8 @@
 /** Runs a handler for one claimed job and records the outcome. */
 import { EngineError, invalidArgument, invalidValue, messageOf } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
-import { dateOf, withUnrefTimers } from "../../../host/clock.ts";
-import { inSpan } from "../../../host/tracing.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { dateOf, withUnrefTimers } from "../../../host/time/clock.ts";
+import { inSpan } from "../../../host/telemetry/tracing.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { QueueJob, QueueJobContext } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";

@@ -4,8 +4,8 @@
  */
 import { AsyncResource } from "node:async_hooks";
 import { EngineError } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
-import { processName } from "../../../host/node-process.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { processName } from "../../../host/process/node-process.ts";
 import type { WorkerStats, QueueHandler, WorkOptions } from "../api.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
 import { encodeValue } from "./job-codec.ts";

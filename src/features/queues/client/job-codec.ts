@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../../errors.ts";
 import { mapKey } from "../../../core/bytes.ts";
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { decodeJson, decodeText } from "../../../host/text.ts";
 import { STATES_OF_LISTS } from "./queue-calls.ts";
 import { decodeJobReference } from "../commands/job-reference.ts";

@@ -1,7 +1,7 @@
 /** Implements Queue. docs/decisions/139-keep-jobs-and-rate-limits-outside-the-history.md explains the design. */
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { crc32 } from "../../../core/checksum.ts";
-import { inSpan } from "../../../host/tracing.ts";
+import { inSpan } from "../../../host/telemetry/tracing.ts";
 import type { PageOptions } from "../../../client/common-types.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type {
@@ -68,7 +68,7 @@ import { packScheduleDefinition, type QueueCommand } from "../commands/queue-com
 import type { BackgroundOptions, BackgroundWork } from "../../../client/background-work.ts";
 import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
 import { DECLARED_NAMES_KEY, ScheduleSet, takeOverIfDeclared, readDeclaredNames, type ScheduleWriter } from "./schedule-set.ts";
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
 const KNOWN_RETRY: ReadonlySet<string> = new Set(["data", ...CALL_OPTIONS]);

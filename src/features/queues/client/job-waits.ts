@@ -1,6 +1,6 @@
 /** Follows a job with long polls, which survive failovers because each names the state that it has seen. */
 import { EngineError } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { JobInfo } from "../api.ts";
 import { describeStoredError } from "../../../client/stored-error.ts";

@@ -3,7 +3,7 @@ import { invalidArgument } from "../../../errors.ts";
 import type { AddOptions } from "../api.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { RECURRENCE_OPTIONS } from "../../../client/supervision/recurrence-parser.ts";
-import { emitProcessWarning } from "../../../host/node-process.ts";
+import { emitProcessWarning } from "../../../host/process/node-process.ts";
 import { KNOWN_ADD } from "./queue-options.ts";
 import type { QueueContext } from "./queue-context.ts";
 

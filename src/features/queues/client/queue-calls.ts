@@ -22,7 +22,7 @@ import {
   type WorkerState,
   type LoggedActivity,
 } from "../state/queue-lookups.ts";
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { decodeText, decodeJson } from "../../../host/text.ts";
 
 /** The state of the jobs in each of a queue's lists (features/queues/state/queue-records.ts). */

@@ -1,8 +1,8 @@
 /** Lists queues and their jobs, groups, schedules and workers. See the Queue interface. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
-import { parseTimetableOrEmpty, type StoredTimetable } from "../../../host/timetable.ts";
+import { parseTimetableOrEmpty, type StoredTimetable } from "../../../host/time/timetable.ts";
 import type { PageOptions, CallOptions } from "../../../client/common-types.ts";
 import { invalidCursor } from "../../../client/cursor.ts";
 import type { GroupInfo, JobScheduleInfo, WorkerInfo, JobState, ListJobsOptions, JobPage, QueueInfo } from "../api.ts";

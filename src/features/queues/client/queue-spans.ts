@@ -1,5 +1,5 @@
 /** The spans of a queue, named as in OpenTelemetry's conventions for messaging. */
-import type { SpanOptions, TraceSpan } from "../../../host/tracing.ts";
+import type { SpanOptions, TraceSpan } from "../../../host/telemetry/tracing.ts";
 import type { QueueJob } from "../api.ts";
 import type { QueueContext } from "./queue-context.ts";
 

@@ -2,7 +2,7 @@
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import type { Backoff } from "../api.ts";
 import { JOB_DELAY_RANGE } from "../limits.ts";
-import { withJitter } from "../../../host/backoff.ts";
+import { withJitter } from "../../../host/time/backoff.ts";
 import type { Random } from "../../../host/random.ts";
 
 /** The jitter keeps jobs that failed together from being retried together. */

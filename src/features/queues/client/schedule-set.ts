@@ -11,7 +11,7 @@ import type { QueueContext } from "./queue-context.ts";
 import { toNameBytes, findSchedule } from "./queue-pages.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/common-types.ts";
-import { emitProcessWarning } from "../../../host/node-process.ts";
+import { emitProcessWarning } from "../../../host/process/node-process.ts";
 
 /** A schedule is removed once two rounds in a row have found it undeclared. That outlasts a replica's change of lease. */
 const SCHEDULE_SET_ROUND_MS = 10_000;

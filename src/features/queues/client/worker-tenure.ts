@@ -1,9 +1,9 @@
 /** A worker tenure, which lasts as long as one lease. The lease owns the tenure's claims. */
 import { EngineError } from "../../../errors.ts";
 import { assert } from "../../../core/assert.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
-import type { Clock } from "../../../host/clock.ts";
-import { Wakeup } from "../../../host/wakeup.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import type { Clock } from "../../../host/time/clock.ts";
+import { Wakeup } from "../../../host/async/wakeup.ts";
 import type { Lease } from "../../../client/lease.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import { Attempt, type AttemptTenure } from "./attempt.ts";

@@ -1,6 +1,6 @@
 /** Runs one worker tenure after another until it is closed. See the QueueWorker interface. */
 import type { QueueHandler, QueueWorker, WorkerStats, WorkOptions } from "../api.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { ABORT_WAIT_MS } from "../../../client/limits.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { checkConcurrency, checkWorkOptions } from "./queue-options.ts";

@@ -4,9 +4,9 @@ import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { decodeDefinition, type ScheduleStep } from "../commands/queue-command.ts";
 import { SCHEDULES, SCHEDULE_TIMERS } from "../state/queue-records.ts";
 import { decodeSchedule, type StoredSchedule } from "../state/stored-schedules.ts";
-import { dateOf, type Clock } from "../../../host/clock.ts";
+import { dateOf, type Clock } from "../../../host/time/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
-import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/timetable.ts";
+import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/time/timetable.ts";
 import type { StateBatch } from "../../../node/context/replicated-state.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 

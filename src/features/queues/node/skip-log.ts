@@ -2,7 +2,7 @@
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
 import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
+import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { SkipReason } from "../state/stored-schedules.ts";
 

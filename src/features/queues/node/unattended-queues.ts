@@ -4,7 +4,7 @@
  */
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
+import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import { decodeText } from "../../../host/text.ts";
 import { examinedPrefixes } from "../../../node/listings/space-findings.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";

@@ -6,9 +6,9 @@
 import { mapKey } from "../../../core/bytes.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
-import { dateOf } from "../../../host/clock.ts";
-import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { dateOf } from "../../../host/time/clock.ts";
+import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import { randomLeaseId } from "../../../host/random.ts";
 import { decodeText } from "../../../host/text.ts";
 import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";

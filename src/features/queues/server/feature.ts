@@ -2,7 +2,7 @@
 import { prefixEnd } from "../../../core/bytes.ts";
 import type { RequiredPermission } from "../../../core/kv/auth/authorizer.ts";
 import { EngineError, invalidArgument, overLimitError } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../../host/limits.ts";
 import type { AddOptions } from "../api.ts";
 import { JobQueue } from "../client/job-queue.ts";

@@ -6,7 +6,7 @@ import { CHART_HISTORY_MS, POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { serverNowMs } from "../../../dashboard/ui/state/session.ts";
 import type { QueueName } from "../dashboard/protocol.ts";
-import { DAY_MS } from "../../../host/time-units.ts";
+import { DAY_MS } from "../../../host/time/time-units.ts";
 
 /** A queue's intervals are merged into at most this many points, which smooths the longer ranges. */
 const QUEUE_CHART_POINTS_MAX = 60;

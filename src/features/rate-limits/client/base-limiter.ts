@@ -14,7 +14,7 @@ import type { Consume, Take, LimiterCommand, LimiterResults, CounterCommand } fr
 import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
 import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
-import type { Clock } from "../../../host/clock.ts";
+import type { Clock } from "../../../host/time/clock.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;

@@ -2,7 +2,7 @@
 import type { ConsumeOptions, TokenBucketLimiter, TokenBucketOptions } from "../api.ts";
 import { checkNumber, checkOptions, checkTimeout, describeValue, timeoutError } from "../../../client/validation.ts";
 import { invalidArgument } from "../../../errors.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { BaseLimiter, LIMITER_OPTIONS, NO_OPTIONS } from "./base-limiter.ts";

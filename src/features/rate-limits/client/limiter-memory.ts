@@ -3,7 +3,7 @@
  * created per request. Limiters are identified by their prefixes in the whole store.
  */
 import { RECORD_NAME_BYTES_MAX } from "../../../core/limits.ts";
-import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
+import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
 import { RATE_LIMIT_METRICS_LIMITERS_MAX } from "../limits.ts";

@@ -12,7 +12,7 @@ import { encodeKey } from "../../../client/scope/record-names.ts";
 import type { LimiterResult, ShareResult } from "../commands/limiter-result.ts";
 import { limiterMemoryOf, type LimiterMemory, type WindowShare } from "./limiter-memory.ts";
 import { EngineError } from "../../../errors.ts";
-import type { Clock } from "../../../host/clock.ts";
+import type { Clock } from "../../../host/time/clock.ts";
 
 /** Hits are reported this long after the first of them, or once they fill half of their share. */
 const REPORT_DELAY_MS = 1_000;

@@ -1,7 +1,7 @@
 /** d-engine/node-cron: a run coordinator for node-cron's distributed tasks. */
 import type { RunCoordinator } from "node-cron";
 import type { Client } from "../../../client/client.ts";
-import { processName } from "../../../host/node-process.ts";
+import { processName } from "../../../host/process/node-process.ts";
 import { checkClient } from "../../../adapters/client-argument.ts";
 
 const CLAIMS_PREFIX = "__d-engine/node-cron/";

@@ -13,7 +13,7 @@ import { BACKGROUND_OPTIONS, Supervisor, type StepResult } from "../../../client
 import { TaskBalancer, type BalancedTask } from "./task-balancer.ts";
 import { TaskTenure } from "./task-tenure.ts";
 import type { LockContext } from "../../locks/api.ts";
-import { inSpan } from "../../../host/tracing.ts";
+import { inSpan } from "../../../host/telemetry/tracing.ts";
 
 export const TASK_OPTIONS: readonly string[] = [...HOLD_OPTIONS, ...BACKGROUND_OPTIONS, "rebalance"];
 

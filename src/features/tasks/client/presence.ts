@@ -12,7 +12,7 @@ import type { Presence, RegisterOptions } from "../api.ts";
 import type { CallOptions, Key, Revision, Value } from "../../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../../client/lease.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";

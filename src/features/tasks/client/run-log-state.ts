@@ -3,7 +3,7 @@ import { isCount } from "../../../core/count.ts";
 import type { StoredError } from "../../../client/stored-error.ts";
 import { parseStoredError } from "../../../client/supervision/error-serializer.ts";
 import { decodeJson } from "../../../host/text.ts";
-import type { Timetable } from "../../../host/timetable.ts";
+import type { Timetable } from "../../../host/time/timetable.ts";
 import type { TaskRun } from "../../locks/api.ts";
 import type { ScheduleInfo } from "../api.ts";
 

@@ -5,14 +5,14 @@
  */
 import type { SkippedRun } from "../api.ts";
 import type { PutOp } from "../../../client/transaction.ts";
-import type { Clock } from "../../../host/clock.ts";
+import type { Clock } from "../../../host/time/clock.ts";
 import type { Candidate } from "../../locks/client/candidate.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { toStoredError } from "../../../client/supervision/error-serializer.ts";
 import type { RunResult } from "./task-tenure.ts";
 import { createRunLogState, parseRunLog, withLostRuns, withRun, type LoggedRun, type RunLogState } from "./run-log-state.ts";
 import { runLogKey } from "./task-keys.ts";
-import type { Timetable } from "../../../host/timetable.ts";
+import type { Timetable } from "../../../host/time/timetable.ts";
 import { LOCK_OWNER_BYTES_MAX, OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
 /** How long a singleton's last failure stays visible. Several times RESTART_DELAY_MS_MAX, so that repeated failures add up. */

@@ -2,10 +2,10 @@
 import type { CallOptions, KeyValue } from "../../../client/kv.ts";
 import { checkOptions, checkNonEmptyString, CALL_OPTIONS } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { parseRunLog, withLostRuns, type RunLogState, type LoggedRun } from "./run-log-state.ts";
 import { RUN_LOG_NAME, pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
-import { parseTimetableOrEmpty } from "../../../host/timetable.ts";
+import { parseTimetableOrEmpty } from "../../../host/time/timetable.ts";
 import { readLock, type TaskPage } from "../../locks/client/lock-inspection.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";

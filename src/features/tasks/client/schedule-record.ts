@@ -9,7 +9,7 @@ import type { KeyValue } from "../../../client/kv.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import type { TaskTenure } from "./task-tenure.ts";
-import type { Timetable } from "../../../host/timetable.ts";
+import type { Timetable } from "../../../host/time/timetable.ts";
 import { RunLog } from "./run-log.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import { pausedKey } from "./task-keys.ts";

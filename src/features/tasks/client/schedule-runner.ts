@@ -4,9 +4,9 @@
  * whether the run started, so the next replica reports the occurrence instead of running it.
  */
 import { EngineError } from "../../../errors.ts";
-import { dateOf, type Clock } from "../../../host/clock.ts";
+import { dateOf, type Clock } from "../../../host/time/clock.ts";
 import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../api.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError, invokeCallback } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { TaskTenure } from "./task-tenure.ts";
@@ -18,7 +18,7 @@ import {
   parseTimetableOrEmpty,
   type NextOccurrence,
   type Timetable,
-} from "../../../host/timetable.ts";
+} from "../../../host/time/timetable.ts";
 import { pollWallClock, SCHEDULE_CLOCK_POLL_MS } from "./wall-clock-poller.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 import { runRequestKey } from "./task-keys.ts";

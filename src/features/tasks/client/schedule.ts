@@ -1,11 +1,11 @@
 /** A task whose function runs on a schedule. See the Features and Schedule interfaces. */
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { Schedule, ScheduleOptions } from "../api.ts";
 import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
 import { ExclusiveTask, TASK_OPTIONS, traceRuns } from "./exclusive-task.ts";
 import { ScheduleRunner, type SchedulePlan } from "./schedule-runner.ts";
-import { toMisfirePolicy, type NextOccurrence } from "../../../host/timetable.ts";
+import { toMisfirePolicy, type NextOccurrence } from "../../../host/time/timetable.ts";
 import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../client/supervision/recurrence-parser.ts";
 import type { Recurrence } from "../../../client/recurrence.ts";
 

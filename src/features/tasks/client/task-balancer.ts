@@ -6,10 +6,10 @@
  * that they acquire. If there are very many tasks, only a sample is watched, and the others are assumed to
  * have the same number of candidates.
  */
-import { withJitter } from "../../../host/backoff.ts";
-import type { Timer } from "../../../host/clock.ts";
+import { withJitter } from "../../../host/time/backoff.ts";
+import type { Timer } from "../../../host/time/clock.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { candidateSuffix, isCandidate } from "../../locks/client/lock-keys.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";

@@ -1,7 +1,7 @@
 /** The runs that a replica starts under one acquisition of a task's lock, or under its ownership of an item. */
-import type { Clock } from "../../../host/clock.ts";
+import type { Clock } from "../../../host/time/clock.ts";
 import type { LockContext } from "../../locks/api.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError, isCausedByAbort } from "../../../client/scope/feature-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Candidate } from "../../locks/client/candidate.ts";

@@ -4,7 +4,7 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { Cron } from "croner";
 import { hasErrorCode } from "../../../client/test/error-code.ts";
-import { lastOccurrenceIn, parseTimetable } from "../../../host/timetable.ts";
+import { lastOccurrenceIn, parseTimetable } from "../../../host/time/timetable.ts";
 
 /** Returns the next three occurrences as UTC days and times. */
 function nextThree(options: Parameters<typeof parseTimetable>[0], after: string): string {

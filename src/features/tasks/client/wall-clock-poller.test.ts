@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ManualClock } from "../../../transport/test/manual-clock.ts";
-import { Cancellation } from "../../../host/cancellation.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import { pollWallClock } from "./wall-clock-poller.ts";
 

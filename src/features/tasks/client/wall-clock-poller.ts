@@ -2,8 +2,8 @@
  * Waits for wall-clock times. Timers follow the monotonic clock and miss a step of the wall clock,
  * so it has to be polled. All waiters share one timer, and a poll allocates nothing per waiter.
  */
-import type { Clock, Timer } from "../../../host/clock.ts";
-import type { Cancellation } from "../../../host/cancellation.ts";
+import type { Clock, Timer } from "../../../host/time/clock.ts";
+import type { Cancellation } from "../../../host/async/cancellation.ts";
 
 /** Interval at which a schedule polls the wall clock, because timers notice neither clock adjustments nor a suspend. */
 export const SCHEDULE_CLOCK_POLL_MS = 1_000;

@@ -21,7 +21,7 @@ import {
 } from "../../../cli/command.ts";
 import { EXIT, toExitError, usageError, negativeError } from "../../../cli/exit.ts";
 import { formatBytes, formatCell, formatTable, jsonBytes, jsonKey } from "../../../cli/output.ts";
-import { open, rm } from "../../../host/node-files.ts";
+import { open, rm } from "../../../host/files/node-files.ts";
 import { REQUEST_OPTIONS } from "../../../cli/connection.ts";
 import { readReply } from "../../../cli/input.ts";
 

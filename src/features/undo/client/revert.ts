@@ -6,9 +6,9 @@ import type { RevertChange, RevertOptions, RevertPlan, RevertSource, SourceKeyVa
 import { checkNumber, checkOptions, CALL_OPTIONS } from "../../../client/validation.ts";
 import { compareBytes, equalBytes } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
-import { dateOf } from "../../../host/clock.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { decodeText } from "../../../host/text.ts";
-import { parseTime } from "../../../host/time-text.ts";
+import { parseTime } from "../../../host/time/time-text.ts";
 import { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";

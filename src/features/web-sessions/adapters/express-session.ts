@@ -2,7 +2,7 @@
 /* oxlint-disable typescript/no-misused-promises -- as with connect-redis, a call without a callback can be awaited */
 import expressSession, { type Session, type SessionData, type Store } from "express-session";
 import type { Client } from "../../../client/client.ts";
-import { createPrivateSlot } from "../../../host/private-slot.ts";
+import { createPrivateSlot } from "../../../host/memory/private-slot.ts";
 import { CREATED, SessionBackend, originOfLoaded, type Callback, type SessionOrigin } from "./session-backend.ts";
 import type { UserSessions, ExpressSessionStoreOptions } from "../api.ts";
 import type { WebSession } from "../client/web-session-store.ts";

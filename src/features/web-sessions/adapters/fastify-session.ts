@@ -6,7 +6,7 @@ import type { WebSession } from "../client/web-session-store.ts";
 import { SessionBackend, CREATED, originOfLoaded, SESSION_STORE_RULES, type SessionOrigin } from "./session-backend.ts";
 import type { SessionStoreOptions, UserSessions } from "../api.ts";
 import { readOptions } from "../../../client/option-rules.ts";
-import { createPrivateSlot } from "../../../host/private-slot.ts";
+import { createPrivateSlot } from "../../../host/memory/private-slot.ts";
 
 export type { SessionStoreOptions, UserSessions } from "../api.ts";
 

@@ -18,7 +18,7 @@ import type { ExpressSessionStoreOptions, SessionStoreOptions } from "../api.ts"
 import { encodeKey } from "../../../client/scope/record-names.ts";
 import { equalBytes } from "../../../core/bytes.ts";
 import type { WebSessionBody } from "../commands/web-session-command.ts";
-import { LogRateLimiter } from "../../../host/log-rate-limiter.ts";
+import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { checkedLater, integerIn, choiceOf, readOptions, type OptionRules } from "../../../client/option-rules.ts";
 

@@ -25,7 +25,7 @@ import type { Configuration, MemberId, MemberRecord } from "../../../core/raft/c
 import type { ClusterChange, ConfigurationChange, MemberChange } from "../../../core/raft/membership.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
 import { EngineError, toWire, overLimitError } from "../../../errors.ts";
-import { endpointsOverlap, isSameListener } from "../../../host/address.ts";
+import { endpointsOverlap, isSameListener } from "../../../host/network/address.ts";
 import type { CallId } from "../../../protocol/messages.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../../context/node-component.ts";

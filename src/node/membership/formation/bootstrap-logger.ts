@@ -3,7 +3,7 @@
  * every few seconds, and warns once about each member that has or expects a different cluster. It
  * only reports and decides nothing.
  */
-import type { Timer } from "../../../host/clock.ts";
+import type { Timer } from "../../../host/time/clock.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { formatBootstrapList } from "../identity/bootstrap-list.ts";
 import { MEMBERS_MAX } from "../../../core/limits.ts";

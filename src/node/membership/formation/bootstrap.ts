@@ -38,9 +38,9 @@
 import { assert } from "../../../core/assert.ts";
 import { FEATURE_LEVEL, FEATURE_LEVEL_MIN, isSupportedLevel } from "../../../core/feature-levels.ts";
 import { asEngineError, type EngineError } from "../../../errors.ts";
-import type { Clock, Timer } from "../../../host/clock.ts";
+import type { Clock, Timer } from "../../../host/time/clock.ts";
 import { randomId, type Random } from "../../../host/random.ts";
-import { nextBackoff } from "../../../host/backoff.ts";
+import { nextBackoff } from "../../../host/time/backoff.ts";
 import type { Identity, NodeContext } from "../../context/node-context.ts";
 import {
   decodeBootstrapResponse,

@@ -28,7 +28,7 @@ import type { SnapshotMeta } from "../../../core/raft/message.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
 import { OWN_PREFIX_ADVICE } from "../../../discovery/ledger-messages.ts";
 import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
-import { endpointsOverlap, isSameListener } from "../../../host/address.ts";
+import { endpointsOverlap, isSameListener } from "../../../host/network/address.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { describeLevelMismatch } from "../changes/feature-levels.ts";

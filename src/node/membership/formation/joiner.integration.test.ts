@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
-import { freePorts } from "../../../host/node-free-ports.ts";
+import { freePorts } from "../../../host/network/node-free-ports.ts";
 import { until } from "../../../host/test/until.ts";
 import { Engine } from "../../../index.ts";
 

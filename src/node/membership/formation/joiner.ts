@@ -4,8 +4,8 @@
  */
 import { assert } from "../../../core/assert.ts";
 import { FEATURE_LEVEL, isSupportedLevel } from "../../../core/feature-levels.ts";
-import { nextBackoff } from "../../../host/backoff.ts";
-import type { Timer } from "../../../host/clock.ts";
+import { nextBackoff } from "../../../host/time/backoff.ts";
+import type { Timer } from "../../../host/time/clock.ts";
 import { JOIN_REJECTION } from "../../../protocol/peer-problems.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { decodeJoinResponse, encodeJoinRequest, type JoinRequest, type JoinResponse } from "../../frames/join-frames.ts";

@@ -10,7 +10,7 @@ import type { Configuration } from "../../../core/raft/configuration.ts";
 import { configurationOf } from "../../../core/raft/membership.ts";
 import type { RecoveredLog } from "../../../core/raft/ready.ts";
 import { EngineError, invalidArgument, incompatibleError } from "../../../errors.ts";
-import { parseMemberEndpoints } from "../../../host/address.ts";
+import { parseMemberEndpoints } from "../../../host/network/address.ts";
 import type { Random } from "../../../host/random.ts";
 import type { Storage } from "../../../storage/storage.ts";
 import { isSingleNodeList } from "./bootstrap-list.ts";

@@ -15,7 +15,7 @@
 import { assert } from "../../../core/assert.ts";
 import type { MemberId } from "../../../core/raft/configuration.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
-import { nextBackoff } from "../../../host/backoff.ts";
+import { nextBackoff } from "../../../host/time/backoff.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { hasCaughtUp, hasTiebreaker } from "../voters.ts";
 

@@ -6,7 +6,7 @@ import { closedError } from "../../../../client/scope/feature-errors.ts";
 import { describeValue } from "../../../../client/validation.ts";
 import { mapKey, mapKeyToBytes } from "../../../../core/bytes.ts";
 import { invalidArgument } from "../../../../errors.ts";
-import { Cancellation } from "../../../../host/cancellation.ts";
+import { Cancellation } from "../../../../host/async/cancellation.ts";
 import { randomUuid } from "../../../../host/node-builtins.ts";
 import { decodeJson } from "../../../../host/text.ts";
 import { workerOwner } from "../../client/dispatcher.ts";

@@ -5,7 +5,7 @@ import { OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../../../../client/limi
 import { closedError, isLeaseMissing, isOutage } from "../../../../client/scope/feature-errors.ts";
 import { ByteReader } from "../../../../core/byte-reader.ts";
 import { EngineError } from "../../../../errors.ts";
-import { Cancellation } from "../../../../host/cancellation.ts";
+import { Cancellation } from "../../../../host/async/cancellation.ts";
 import { workerOwner } from "../../client/dispatcher.ts";
 import { decodeId, encodeValue, NO_BYTES } from "../../client/job-codec.ts";
 import { countRun, type CountedOutcome } from "../../client/run-counts.ts";

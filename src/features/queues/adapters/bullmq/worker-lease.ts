@@ -8,9 +8,9 @@ import { closedError, isLeaseMissing, isOutage } from "../../../../client/scope/
 import { toFeatureLease } from "../../../../client/scope/scope.ts";
 import { Supervisor } from "../../../../client/supervision/supervisor.ts";
 import { EngineError } from "../../../../errors.ts";
-import { Cancellation } from "../../../../host/cancellation.ts";
+import { Cancellation } from "../../../../host/async/cancellation.ts";
 import { randomId } from "../../../../host/random.ts";
-import { Wakeup } from "../../../../host/wakeup.ts";
+import { Wakeup } from "../../../../host/async/wakeup.ts";
 import type { QueueContext } from "../../client/queue-context.ts";
 
 /** The default `maxAppLagMs` of a lease. A longer lock prolongs it. */

@@ -8,10 +8,10 @@ import { BACKGROUND_OPTIONS, Supervisor } from "../../../../client/supervision/s
 import { checkOptions, checkSegment, describeValue } from "../../../../client/validation.ts";
 import { RESERVED_SEGMENT } from "../../../../core/feature-keys.ts";
 import { invalidArgument, messageOf, EngineError } from "../../../../errors.ts";
-import { nextBackoff } from "../../../../host/backoff.ts";
-import { Cancellation } from "../../../../host/cancellation.ts";
+import { nextBackoff } from "../../../../host/time/backoff.ts";
+import { Cancellation } from "../../../../host/async/cancellation.ts";
 import { randomUuid } from "../../../../host/node-builtins.ts";
-import { createNodeClock } from "../../../../host/node-clock.ts";
+import { createNodeClock } from "../../../../host/time/node-clock.ts";
 import { isPostgresConnection } from "../../../../postgres/connection.ts";
 import { Database } from "../../../../postgres/database.ts";
 import { createOutboxTable, prepareOutboxTable } from "../../../../postgres/outbox-schema.ts";
