@@ -24,7 +24,7 @@ export default {
     "bench/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",
   ],
-  project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs", "!examples/{nestjs,two-replicas}/**"],
+  project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs", "!examples/{nestjs,two-replicas,web-and-worker}/**"],
   ignoreExportsUsedInFile: true,
   ignoreDependencies: ["@arethetypeswrong/cli", "@grpc/proto-loader", "oxlint", "oxlint-tsgolint", "publint"],
   ignoreBinaries: [

@@ -6,7 +6,10 @@ import path from "node:path";
  * section with its `directory`.
  */
 const SECTIONS = [
-  { label: "Start here", items: ["tutorial", "guides/deploy", "comparison", "server"] },
+  {
+    label: "Start here",
+    items: ["tutorial", ["guides/web-and-worker", "Web and worker"], "guides/deploy", "comparison", "server"],
+  },
   {
     label: "How-to guides",
     directory: "guides",
@@ -24,6 +27,7 @@ const SECTIONS = [
       ["guides/other-languages", "Other languages"],
       ["guides/distribution", "Distributing work"],
       ["guides/background-work", "Closing and errors"],
+      "guides/stopping",
       "guides/rate-limiting",
       "guides/sessions",
       "guides/counters",
@@ -93,6 +97,7 @@ const SECTIONS = [
       "reference/openoptions",
       ["cli", "CLI"],
       "configuration",
+      ["guides/your-process", "Your process"],
       "errors",
       "compatibility",
       "platforms",

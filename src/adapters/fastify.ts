@@ -6,6 +6,7 @@ import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work
 import { workControlOf } from "../client/work-control.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { checkClientHealth } from "./client-health.ts";
+import { sweepIdleConnections } from "../host/network/idle-connections.ts";
 import { raceTimer } from "../host/time/clock.ts";
 
 /** The part of Fastify's `pluginTimeout` for which the preClose hook waits for background work. */
@@ -47,13 +48,16 @@ async function register(app: FastifyInstance, options: DEnginePluginOptions): Pr
 function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = true, graceMs }: WorkSettings): void {
   const control = workControlOf(client);
   const release = control.holdWork();
-  control.signals?.addServer(() => app.close());
+  control.signals?.addFramework(() => app.close());
   app.addHook("onReady", (done) => {
     // ready() settles after the last onReady hook. Its error is reported to whoever started the application.
     if (backgroundWork) app.ready().then(release, () => {});
     done();
   });
+  let stopSweeping: (() => void) | undefined;
+  app.addHook("onClose", async () => stopSweeping?.());
   app.addHook("preClose", async () => {
+    stopSweeping = sweepIdleConnections(createNodeClock(), app.server);
     // Fastify fails a hook that outlasts pluginTimeout. Closing the client waits for the rest.
     const { pluginTimeout } = app.initialConfig;
     const closing = control.closeWork({ graceMs });
@@ -64,7 +68,8 @@ function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = 
 /**
  * Opens a client as `app.engine`. It is closed after the requests in flight have finished, and after
  * the `onClose` hooks of plugins that are registered later. Its background work starts once the application is ready,
- * and is closed before any of those hooks runs. If the client has `handleSignals`, a signal closes the application.
+ * and is closed before any of those hooks runs. If the client has `handleSignals`, a signal closes the application,
+ * unless that has a handler of its own, which then calls `app.close()`.
  *
  * @example
  * await app.register(dEnginePlugin, { open: () => Engine.open(), healthPath: "/readyz" });

@@ -21,7 +21,7 @@ export function checkWorkSettings({ backgroundWork, graceMs }: WorkSettings): vo
 }
 
 /**
- * After a signal, the client is already closing and waits for the framework's shutdown, so waiting for it here would deadlock.
+ * If `handleSignals` is stopping the process, the client waits for the framework, so waiting for it here would deadlock.
  */
 export async function closeWithFramework(client: Client | void, { graceMs }: WorkSettings): Promise<void> {
   if (client !== undefined && workControlOf(client).signals?.isStopping !== true) await client.close({ graceMs });

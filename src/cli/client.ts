@@ -67,7 +67,7 @@ export async function withClient<T>(
   const connectOptions: ConnectOptions & ConnectionEventOptions = { ...settings, signal, [ON_CONNECTION_EVENT]: onEvent };
   let client: Client | undefined;
   try {
-    client = await connect(connectOptions);
+    client = (await connect(connectOptions)).ref();
     const namespace = line.text("namespace");
     return await use(namespace === undefined ? client : client.namespace(namespace), signal);
   } catch (error) {

@@ -13,6 +13,7 @@ import { StatusTracker } from "./cluster/status-tracker.ts";
 import { LocalReads } from "./data/reads.ts";
 import { HeldLeases } from "./leases/held-leases.ts";
 import { FeatureLeases } from "./leases/feature-leases.ts";
+import { ProcessRef } from "./process-ref.ts";
 import { Lifecycle, type LifecycleOptions } from "./lifecycle.ts";
 import type { ClientSettings } from "./settings.ts";
 import { LocalWatches } from "./watches/watches.ts";
@@ -49,7 +50,7 @@ export class ClientCore {
       },
     });
     calls.featureLevel = featureLevelIn(opened.status.members);
-    const context = new ClientContext({ calls, clock, settings });
+    const context = new ClientContext({ calls, clock, settings, processRef: new ProcessRef(port) });
     this.context = context;
     const status = new StatusTracker(context, opened.status);
     this.status = status;

@@ -12,7 +12,7 @@ import { raceTimer } from "../host/time/clock.ts";
 const NODE_TERMINATE_MS_MAX = 250;
 
 export interface LifecycleOptions {
-  readonly port: Pick<NodePort, "post" | "ref" | "terminate">;
+  readonly port: Pick<NodePort, "post" | "terminate">;
   readonly context: ClientContext;
   readonly status: StatusTracker;
   /** Called when closing starts, after the last calls have been sent. */
@@ -74,7 +74,7 @@ export class Lifecycle {
 
   /** Settles within the timeout, whatever the node does. */
   close(timeoutMs: number = this.#options.context.settings.closeTimeoutMs): Promise<void> {
-    return (this.#closing ??= this.#close(timeoutMs));
+    return (this.#closing ??= this.#options.context.processRef.retainUntil(this.#close(timeoutMs)));
   }
 
   async #close(closeTimeoutMs: number): Promise<void> {
@@ -85,7 +85,6 @@ export class Lifecycle {
     calls.flush();
     calls.rejectNewCalls(engineClosedError());
     this.#options.onClosing();
-    port.ref();
     const deadline = clock.now() + closeTimeoutMs;
     const waitMs = closeTimeoutMs - Math.min(NODE_TERMINATE_MS_MAX, closeTimeoutMs / 4);
     if (!this.#hasExited) {

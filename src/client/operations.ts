@@ -59,7 +59,7 @@ export function createOperations(parts: OperationParts): Operations {
     cluster: new ClusterCalls(context, () => status.members.value, random),
     // Every user may list the members.
     members: (options) => status.readMembers(options),
-    watchMembers: (options = {}) => status.members.watch(options),
+    watchMembers: (options = {}) => status.members.watch(options, context.processRef),
   };
   return operations;
 }

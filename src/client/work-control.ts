@@ -1,13 +1,17 @@
 /** Lets a framework adapter confine a client's background work to the time in which the application is fully started. */
-import type { CloseOptions, ShutdownHandler } from "./background-work.ts";
+import type { CloseOptions, ShutdownHandler, ShutdownServer } from "./background-work.ts";
 import { invalidArgument } from "../errors.ts";
 import type { Primitives } from "./primitives.ts";
 
 export interface SignalHandling {
-  /** Whether a signal has arrived. The client then closes by itself, once the cleanup has finished. */
+  /** Whether a signal has arrived that the application handles. */
+  readonly isSignaled: boolean;
+  /** Whether `handleSignals` is stopping the process. The client then closes by itself, once the cleanup has finished. */
   readonly isStopping: boolean;
-  /** `close` runs as soon as a signal arrives, and resolves when the requests in flight have finished. */
-  addServer(close: () => unknown): void;
+  /** The server is closed as soon as a signal arrives, whoever handles it. */
+  addServer(server: ShutdownServer): void;
+  /** `close` runs only if the application does not handle the signal, and resolves when the requests have finished. */
+  addFramework(close: () => unknown): void;
   addCleanup(cleanup: ShutdownHandler): void;
   /** Called when only a restart of the process can make a replica serve again. */
   onFailed?(reason: string): void;
@@ -17,7 +21,7 @@ export interface SignalHandling {
 export interface WorkControl {
   /** Keeps work that is declared from now on "waiting" until the returned function is called. */
   holdWork(): () => void;
-  /** Closes the client's background work, and holds any that is declared later. Everything else stays usable. */
+  /** Closes the client's background work, and holds any that is declared later. BullMQ's workers go on. */
   closeWork(options: CloseOptions): Promise<void>;
   /** Set if the client was opened with `handleSignals`. */
   readonly signals: SignalHandling | undefined;

@@ -149,7 +149,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
     });
     const { context, status, reads, watches, heldLeases } = core;
-    super(port, context, status);
+    super(context, status);
     this.#core = core;
     const threadReporter = startThreadReporter(context, reads);
     const heapTrimmer = new HeapTrimmer(clock);
@@ -186,6 +186,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       clusterId: () => this.clusterId,
       discoveryLocation: settings.discoveryLocation,
       ancestorId: () => status.node.ancestorId ?? this.clusterId,
+      processRef: context.processRef,
       deadline: new CloseDeadline(clock, settings),
       ...settings.sharing?.features,
     };
@@ -257,7 +258,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   override health(): ReturnType<Engine["health"]> {
     const health = super.health();
-    if (!health.live || this.#scope.deadline!.startedAt === undefined) return health;
+    const isShuttingDown = this.#scope.deadline!.startedAt !== undefined || this.#scope.signals?.isSignaled === true;
+    if (!health.live || !isShuttingDown) return health;
     return { live: true, ready: false, reasons: ["shutting down", ...health.reasons] };
   }
 
@@ -285,7 +287,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     checkFlag(options.leave, "leave");
     if (--this.#scope.references > 0) return;
     const featuresClosed = this.#scope.close(options);
-    await (this.#closing ??= this.#close(featuresClosed, options));
+    await (this.#closing ??= this.#core.context.processRef.retainUntil(this.#close(featuresClosed, options)));
   }
 
   async #close(featuresClosed: Promise<void>, options: EngineCloseOptions): Promise<void> {

@@ -11,8 +11,8 @@ export interface EngineCloseOptions extends CloseOptions {
 }
 
 /**
- * A running node that is also a client of its cluster. Like a server, it keeps the process alive
- * unless unref() is called. It installs signal handlers only with `handleSignals`.
+ * A running node that is also a client of its cluster. Its pending calls, background work, held locks, watches and
+ * subscriptions keep the process alive, but an idle engine does not. It installs signal handlers only with `handleSignals`.
  *
  * It has all methods of `Client`, such as `Client.put`, `Client.withLock` and `Client.schedule`.
  */
@@ -68,9 +68,11 @@ export interface Engine extends Client {
   as(user: string): Client;
   /**
    * Registers what to stop when a signal stops the process, but not on close(). A server stops accepting connections at once.
-   * Functions run after its requests, the running jobs and other signal handlers have finished, or the grace period has ended.
-   * They run one at a time, the last registered first, while the engine still serves. Their errors are printed, and do not
-   * prevent closing. Throws INVALID_ARGUMENT unless the engine was opened with `handleSignals`.
+   * Functions run after its requests and the running jobs have finished, or the grace period has ended. They run one at a time,
+   * the last registered first, while the engine still serves. Their errors are printed, and do not prevent closing.
+   *
+   * If the application handles the signal itself, the functions run only if its handler lets the event loop empty, or sends the
+   * signal again. Throws INVALID_ARGUMENT unless the engine was opened with `handleSignals`.
    *
    * @example
    * engine.onShutdown(app.listen(8080));
@@ -92,8 +94,8 @@ export interface Engine extends Client {
    * The next start then needs this directory.
    */
   close(options?: EngineCloseOptions): Promise<void>;
-  /** Undoes unref(). */
+  /** Keeps the process alive even while the engine is idle, for a process whose only purpose is to be a member. */
   ref(): this;
-  /** Lets the process exit while the engine is open. */
+  /** Lets the process exit despite idle background work, watches and subscriptions. Pending calls still keep it alive. */
   unref(): this;
 }

@@ -17,13 +17,11 @@ const STALLED = "stalled: writes have not been applied for several seconds; chec
 
 /** See the Engine and RaftNode interfaces for method documentation. */
 export abstract class NodeClient {
-  readonly #port: NodePort;
   readonly #context: ClientContext;
   readonly #status: StatusTracker;
 
-  constructor(port: NodePort, context: ClientContext, status: StatusTracker) {
+  constructor(context: ClientContext, status: StatusTracker) {
     this.#context = context;
-    this.#port = port;
     this.#status = status;
   }
 
@@ -44,7 +42,7 @@ export abstract class NodeClient {
   }
 
   watchState(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<EngineState> {
-    return this.#status.state.watch(options);
+    return this.#status.state.watch(options, this.#context.processRef);
   }
 
   leader(): LeaderInfo | undefined {
@@ -52,7 +50,7 @@ export abstract class NodeClient {
   }
 
   watchLeader(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<LeaderInfo | undefined> {
-    return this.#status.leader.watch(options);
+    return this.#status.leader.watch(options, this.#context.processRef);
   }
 
   isLeader(): boolean {
@@ -87,6 +85,10 @@ export abstract class NodeClient {
   }
 
   async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
+    return await this.#context.processRef.retainUntil(this.#waitReady(options));
+  }
+
+  async #waitReady(options: CallOptions): Promise<LeaderInfo> {
     const { signal, timeoutMs } = this.#context.checkCall(options);
     const waitController = new AbortController();
     const { clock } = this.#context;
@@ -116,12 +118,12 @@ export abstract class NodeClient {
   }
 
   ref(): this {
-    this.#port.ref();
+    this.#context.processRef.setMode("always");
     return this;
   }
 
   unref(): this {
-    this.#port.unref();
+    this.#context.processRef.setMode("whileAwaited");
     return this;
   }
 

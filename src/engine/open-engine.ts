@@ -1,6 +1,7 @@
 /** Starts a node, on its own thread or inline, and returns an engine backed by it. */
 import { warnIfTtlIsShort } from "../client/settings.ts";
 import { EngineError, asEngineError, invalidArgument, blameArgument } from "../errors.ts";
+import { withUnrefTimers, type Timer } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
 import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
@@ -84,9 +85,33 @@ export async function openNode(
       import("../node/threads/inline-port.ts"),
       import("../node/real-environment.ts"),
     ]);
-    return await openInlineNode(createInlineEnvironment(node, openMachine), node);
+    const environment = createInlineEnvironment(node, openMachine);
+    return await withProcessRef(openInlineNode({ ...environment, clock: withUnrefTimers(environment.clock) }, node));
   } catch (cause) {
     if (thread === "inline" || EngineError.is(cause)) throw asEngineError(cause);
     throw invalidArgument("workerUrl", `failed to start worker thread: ${String(cause)}`);
   }
+}
+
+/** An inline node has no thread that could keep the process alive, so a timer stands in for one. */
+async function withProcessRef(opening: Promise<NodePort>): Promise<NodePort> {
+  const clock = createNodeClock();
+  let timer: Timer | undefined;
+  let isTerminated = false;
+  const ref = (): void => {
+    if (!isTerminated) timer ??= clock.setTimer(Number.POSITIVE_INFINITY, () => {});
+  };
+  const unref = (): void => {
+    timer?.cancel();
+    timer = undefined;
+  };
+  ref();
+  const port = await opening.finally(unref);
+  ref();
+  const terminate = (): Promise<void> => {
+    isTerminated = true;
+    unref();
+    return port.terminate();
+  };
+  return { ...port, ref, unref, terminate };
 }

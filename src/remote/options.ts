@@ -31,10 +31,10 @@ const REMOTE_ELECTION_TIMEOUT_MS = 1_000;
 export interface RemoteClient extends Client {
   /** Like `Engine.onShutdown`. */
   onShutdown(target: ShutdownServer | ShutdownHandler): void;
-  /** Undoes unref(). */
+  /** Keeps the process alive even while the client is idle. By default, only its calls, work and subscriptions do. */
   ref(): this;
   /**
-   * Lets the process exit while the client is idle. Calls in flight still keep it alive. Watches and leases keep
+   * Lets the process exit despite work and subscriptions. Calls in flight still keep it alive. Watches and leases keep
    * working while something else does, and leases expire after the exit. A pending lock(), campaign() or
    * watch.ready() is a call in flight, but a task that waits for its lock is not. The timers of a running task and of
    * `maxHoldMs` keep the process alive.

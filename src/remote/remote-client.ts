@@ -87,8 +87,6 @@ class RemotePort implements RouterListener {
   #isRef = true;
   /** Set while the requests of a traced call are being posted. */
   #traceparent: string | undefined;
-  /** Pending calls that wait on a watch, and so have no request in flight in the router. */
-  #waitingCalls = 0;
   #isClosing = false;
   #isClosed = false;
 
@@ -150,20 +148,9 @@ class RemotePort implements RouterListener {
   }
 
   #updateKeepAlive(): void {
-    const isBusy = this.#isClosing || this.#waitingCalls > 0 || this.#router.isAwaited;
+    const isBusy = this.#isClosing || this.#router.isAwaited;
     this.#host.keepAlive?.(!this.#isClosed && (this.#isRef || isBusy));
   }
-
-  readonly #keepAliveFor = <T>(pending: Promise<T>): Promise<T> => {
-    const adjustWaitingCalls = (delta: number): void => {
-      this.#waitingCalls += delta;
-      this.#updateKeepAlive();
-    };
-    const onSettled = (): void => adjustWaitingCalls(-1);
-    adjustWaitingCalls(1);
-    pending.then(onSettled, onSettled);
-    return pending;
-  };
 
   onConnection(connection: MemberConnection, isRestored: boolean): void {
     const core = (this.#core ??= this.#open(connection));
@@ -211,22 +198,17 @@ class RemotePort implements RouterListener {
     };
     const client: Primitives & Pick<RemoteClient, "onShutdown" | "ref" | "unref"> = {
       ...operations,
-      watch: (target, ...rest) => {
-        const watch = operations.watch(target, ...rest);
-        const ready = watch.ready.bind(watch);
-        return Object.assign(watch, { ready: (...args: Parameters<typeof ready>) => this.#keepAliveFor(ready(...args)) });
-      },
       lease: async (options) => {
         if (options?.keepAlive !== false) this.#leaseRenewer.ensureThread();
         return await operations.lease(options);
       },
       onShutdown: (target) => scope.onShutdown(target),
       ref: () => {
-        this.ref();
+        context.processRef.setMode("always");
         return client as RemoteClient;
       },
       unref: () => {
-        this.unref();
+        context.processRef.setMode("whileAwaited");
         return client as RemoteClient;
       },
       close,
@@ -253,9 +235,10 @@ class RemotePort implements RouterListener {
       clusterId: () => this.#router.clusterId,
       ancestorId: () => this.#router.ancestorId,
       deadline,
-      keepAliveFor: (pending) => void this.#keepAliveFor(pending),
+      processRef: context.processRef,
     };
     const scope = addFeatures(client, host, { internalCalls: new InternalCalls(context, tracing, propagate) });
+    context.processRef.setMode("whileInUse");
     return client as RemoteClient;
   }
 

@@ -7,7 +7,7 @@ import { chmodSync, existsSync, lstatSync, mkdirSync, rmdirSync, type Stats } fr
 import { isMainThread } from "node:worker_threads";
 import { assert } from "../core/assert.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
-import { loggerOf } from "../engine/engine-internals.ts";
+import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
 import { openResolvedEngine } from "../engine/open-engine.ts";
 import type { ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
@@ -161,7 +161,7 @@ export async function openHost(
     reaper.wake();
     // Wake the reaper as soon as there is a quorum, instead of leaving it to its backoff of up to a second.
     void (async () => {
-      for await (const { kind } of engine.watchState()) if (kind === "ready") reaper.wake();
+      for await (const { kind } of internalsOf(engine)!.status.state.subscribe(undefined)) if (kind === "ready") reaper.wake();
     })();
     return engine;
   } catch (error) {

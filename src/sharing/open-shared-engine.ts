@@ -19,6 +19,7 @@ import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
+import { scopeOf } from "../client/scope/scope.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
@@ -74,6 +75,7 @@ function acquireLocalEngines(directory: string): { readonly local: LocalEngines;
   const release = (): void => {
     assert(local.users > 0, "each engine releases its directory once");
     if (--local.users === 0) registry.delete(directory);
+    if (registry.size === 0) Reflect.deleteProperty(globalThis, REGISTRY);
   };
   return { local, release };
 }
@@ -86,13 +88,13 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
     withEnvironment(options, async (merged: EngineOptions & OpenOptions, platform) => {
       const { handleSignals: _, ...completed } = merged;
       const resolved = checkEngineOptions(completed);
-      if (handler !== undefined) {
-        handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
-        handler.usesDiscovery = resolved.discovery !== undefined;
-      }
+      if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
       warnIfWatched(resolved.node.directory, completed.log);
       const engine = await openSharedEngine(completed, resolved, handler);
       warnIfAlone(engine, completed, platform);
+      const scope = scopeOf(engine);
+      // An engine that is returned again keeps its mode.
+      if (!isBuildStep(completed) && scope.references === 1) scope.host.processRef.setMode("whileInUse");
       return engine;
     });
   return await (handler?.open(input!.signal, (signal) => open({ ...input, signal })) ?? open(input));
@@ -116,9 +118,9 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
   if (handler !== undefined) handler.siblings = local.engines;
   const directory = join(realPath, PROCESSES_DIRECTORY);
   let leaseIds: ProcessLeaseIds | undefined;
-  const onClosed = (): void => {
-    // With the record, the next process need not wait for the TTL of a function that has ignored its signal.
-    if (handler?.isRestarting !== true) leaseIds?.close();
+  const onClosed = (hasAbandonedLeases = false): void => {
+    // With the record, the work of a function that has ignored its signal moves as soon as this process has ended.
+    if (!hasAbandonedLeases) leaseIds?.close();
     removeIfEmpty(directory);
     release();
   };
@@ -133,7 +135,10 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
     if (settings.releaseOnExit) leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), loggerOf(engine));
     const entry: LocalEngine = { engine, options: described, retain: () => void internalsOf(engine)!.scope.references++ };
     local.engines.add(entry);
-    embedded.EmbeddedEngine.addCloseHooks(engine, { onClosing: () => void local.engines.delete(entry), onClosed });
+    embedded.EmbeddedEngine.addCloseHooks(engine, {
+      onClosing: () => void local.engines.delete(entry),
+      onClosed: () => onClosed(internalsOf(engine)!.scope.hasAbandonedLeases),
+    });
     return engine;
   } catch (error) {
     onClosed();

@@ -4,12 +4,14 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { FlowProducer, Queue, QueueEvents, Worker, type Processor, type WorkerOptions } from "bullmq";
 import { connect, Engine, type Client, type EngineOptions } from "d-engine";
 import { createBackendFactory } from "d-engine/bullmq";
 import { serve } from "d-engine/server";
 import { createTestCluster } from "d-engine/testing";
 import { RESUMES_LEASE } from "../../src/client/internal-calls.ts";
+import { workControlOf } from "../../src/client/work-control.ts";
 import { createUnfinishedUpgrade } from "../fixtures/unfinished-upgrade.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { waitUntil } from "./applications.ts";
@@ -77,7 +79,7 @@ for (const [name, open] of Object.entries(CLIENTS)) {
   test(`a flow with a delayed child runs on a promise of ${name}`, async (context) => {
     const fixture = new Fixture(context);
     const client = await open(fixture);
-    const bullmq = fixture.on(new Promise((resolve) => setImmediate(() => resolve(client))));
+    const bullmq = fixture.on(setImmediate(client));
     const events = bullmq.events();
     bullmq.worker(async (job) => job.name + Object.values(await job.getChildrenValues()).join());
     const children = [{ name: "child", queueName: "q", opts: { delay: 20 } }];
@@ -287,7 +289,7 @@ test("a worker goes on if it is resumed before its pause has completed", async (
   // A loop of microtasks would never let the test end.
   const backend = worker.getBackend();
   const waitForJob = backend.waitForJob.bind(backend);
-  backend.waitForJob = (seconds) => new Promise(setImmediate).then(() => waitForJob(seconds));
+  backend.waitForJob = (seconds) => setImmediate().then(() => waitForJob(seconds));
   void worker.pause();
   await worker.resume();
   const job = await bullmq.queue().add("job", {});
@@ -365,18 +367,56 @@ test("closing the engine waits for a running job, and starts no other", async (c
   assert.deepEqual([completed, waiting, fixture.errors], [1, 1, []]);
 });
 
-test("a job that outlasts the grace period is requeued at once, without a stall and with a warning", async (context) => {
-  const fixture = new Fixture(context);
-  const engine = await fixture.open();
+/** Runs a job on a client that can be closed by itself. Resolves once the processor has been called. */
+async function startOnOwnClient(fixture: Fixture, processor: Processor) {
+  const engine = await fixture.open({ ttlMs: 1_000 });
   await engine.auth.addUser({ name: "root", roles: ["root"] });
   const client = engine.as("root");
   const queue = fixture.on(engine).queue();
-  const { id } = await queue.add("job", {});
-  await fixture.on(client).worker(null).getNextJob("token");
-  await client.close({ graceMs: 10 });
-  const job = (await queue.getJob(id!))!;
-  assert.deepEqual([await job.getState(), job.stalledCounter], ["waiting", 0]);
-  assert.match(fixture.logs.join(), /will run again: .*closeTimeoutMs/);
+  const job = await queue.add("job", {});
+  const worker = fixture.on(client).worker(processor);
+  await once(worker, "active");
+  await setImmediate();
+  return { engine, client, queue, job, worker };
+}
+
+const CUT_OFF_PROCESSORS: Readonly<Record<string, Processor>> = {
+  returns: (_job, _token, signal) => once(signal!, "abort"),
+  throws: (_job, _token, signal) => once(signal!, "abort").then(() => signal!.throwIfAborted()),
+};
+
+for (const [reaction, processor] of Object.entries(CUT_OFF_PROCESSORS)) {
+  test(`a job that outlasts the grace period is aborted, and counts as stalled once it ${reaction}`, async (context) => {
+    const fixture = new Fixture(context);
+    const { client, queue, job } = await startOnOwnClient(fixture, processor);
+    await client.close({ graceMs: 10 });
+    await waitUntil("the job is requeued", () => job.isWaiting());
+    const { stalledCounter, attemptsMade } = (await queue.getJob(job.id!))!;
+    assert.deepEqual([stalledCounter, attemptsMade], [1, 0]);
+    assert.match(fixture.errors.join(), /was cut off/);
+    // A process does not repeat the warning at once.
+    if (reaction === "returns") assert.match(fixture.logs.join(), /count as stalled.*worker\.close\(\)/);
+  });
+}
+
+for (const isForced of [false, true]) {
+  test(`a running job keeps its lock after its client has closed${isForced ? ", and its worker by force" : ""}`, async (context) => {
+    const { engine, client, job, worker } = await startOnOwnClient(new Fixture(context), () => new Promise(() => {}));
+    if (isForced) await worker.close(true);
+    await client.close({ graceMs: 10 });
+    await worker.close(true);
+    const [lease] = await engine.leases.list();
+    assert.equal(await job.getState(), "active");
+    assert.equal((await engine.leases.renew(lease!)).ttlMs, worker.opts.lockDuration);
+  });
+}
+
+test("a framework's first shutdown hook leaves BullMQ's workers to the application", async (context) => {
+  const fixture = new Fixture(context);
+  const { client, queue } = await startOnOwnClient(fixture, async () => {});
+  await workControlOf(client as never).closeWork({ graceMs: 0 });
+  const later = await queue.add("job", {});
+  await waitUntil("a later job has run", () => later.isCompleted());
 });
 
 test("a sandboxed processor needs no engine of its own", async (context) => {

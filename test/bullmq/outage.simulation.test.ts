@@ -124,20 +124,23 @@ for (const [name, start] of Object.entries(CLUSTERS))
 
 test("no job fails when there is no leader until some of the workers' leases have expired, or all", async () => {
   for (const seed of seeds(1))
-    for (const outageMs of [8_000, 30_000]) {
+    for (const outageMs of [8_000, 25_000, 35_000]) {
       const { failed } = await runJobs(await startCluster(seed, 3), isolateMembers, outageMs);
       assert.equal(failed, 0, `${outageMs} ms, seed ${seed}`);
     }
 });
 
-test("a worker that has resumed its lease still loses its job within the TTL when its machine crashes", async () => {
+test("a worker that has resumed its lease still loses its job within its lockDuration when its machine crashes", async () => {
   const cluster = await startCluster(1, 3);
   const { scheduler, nodes } = cluster;
   using _ = useVirtualTime(scheduler);
   const stallsAtStart: number[] = [];
   const processor = (job: Job): Promise<void> => new Promise(() => stallsAtStart.push(job.stalledCounter));
   const work = ({ engine }: FaultyNode): unknown =>
-    new Worker("q", processor, OPTIONS, createBackendFactory(engine!)).on("error", () => {});
+    new Worker("q", processor, { ...OPTIONS, lockDuration: 10_000, skipStalledCheck: true }, createBackendFactory(engine!)).on(
+      "error",
+      () => {},
+    );
   work(nodes[0]!);
   void new Queue("q", OPTIONS, createBackendFactory(nodes[1]!.engine!)).add("job", {});
   await scheduler.advance(1_000);

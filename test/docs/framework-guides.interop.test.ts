@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { writeApplication } from "../integration/stop-signals.ts";
+import { readText } from "../support/paths.ts";
 import { findPeer, PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import {
   assertStopsAndResumes,
@@ -35,6 +36,17 @@ test(
   },
 );
 
+test(
+  "with close-with-grace, the guide to Express finishes a request and a job, ends its pool and seals",
+  OPTIONS,
+  async (context) => {
+    const [, handler] = /^```js\n([^]*?)^```$/m.exec(readText("docs/guides/express.md"))!;
+    const setup = `const closeWithGrace = (close) => library("close-with-grace")({ delay: 60_000 }, close);`;
+    const application = writeGuide("express", (code) => code.replaceAll(/^engine\.onShutdown.*/gm, "") + setup + handler);
+    assert.match((await assertStopsAndResumes(context, application)).stdout, /sent ann\n[^]*pool ended true/);
+  },
+);
+
 test("the guide to Fastify finishes a request and a job, and seals", OPTIONS, async (context) => {
   await assertStopsAndResumes(context, writeGuide("fastify"));
 });
@@ -55,7 +67,7 @@ test("the guide to NestJS finishes a request, a job and its shutdown hooks, and 
     console.log("flushed", await app.get("d-engine:client").increment("stops"));
   };`;
   const application = writeGuide("nestjs", (code) => code.replace("const app =", `${hook} $&`));
-  assert.match((await assertStopsAndResumes(context, application)).stdout, /flushed 1/);
+  assert.match((await assertStopsAndResumes(context, { ...application, status: "SIGTERM" })).stdout, /flushed 1/);
 });
 
 test("the guide to NestJS seals if a provider throws, also while the engine is still opening", OPTIONS, async (context) => {

@@ -50,7 +50,7 @@ export interface GuideApplication {
   /** An empty store. */
   readonly url: string;
   /** The exit status after SIGTERM. */
-  readonly status?: number;
+  readonly status?: number | string;
   readonly toBody?: (to: string) => string;
 }
 
@@ -111,11 +111,13 @@ export async function assertStopsAndResumes(context: TestContext, application: G
   assert.doesNotMatch(program.stdout, /pool ended/);
   await finishRequest();
   assert.equal(await program.exited, status, program.stderr);
-  assert.doesNotMatch(program.stderr, /d-engine: /);
+  assert.doesNotMatch(program.stderr, /d-engine: (?!still serving|created)/);
   assert.deepEqual(await readGenerations(url), ["1_claim", "1_seal"]);
 
-  const { program: next } = await startOnEmptyDisk(context, application);
-  await next.waitForOutput(/sent bob/);
+  const { program: next, port: nextPort } = await startOnEmptyDisk(context, application);
+  // A worker runs until the application closes it, which may be after the last request.
+  await until(() => /sent bob/.test(program.stdout + next.stdout));
+  await until(() => isListening(nextPort));
   assert.doesNotMatch(next.stdout, /ann/);
   next.child.kill("SIGTERM");
   assert.equal(await next.exited, status, next.stderr);

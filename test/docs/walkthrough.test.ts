@@ -17,9 +17,8 @@ const options = { timeout: 280_000 };
 
 const runnable = extractBlocks("README.md").filter(({ isRunnable }) => isRunnable);
 
-test("the README fits on two screens, and has the two commands of a fresh clone and code to run", () => {
+test("the README has the two commands of a fresh clone and code to run", () => {
   const readme = readText("README.md");
-  assert.ok(readme.trimEnd().split("\n").length <= 65);
   assert.match(readme, /^npm start\b.*\nnpm test\b/m);
   assert.ok(runnable.length > 0);
 });

@@ -2,6 +2,7 @@
  * `handleSignals` and onShutdown(). stop-signals.platforms.integration.test.ts has the tests that seal, or wait for a deadline.
  */
 import assert from "node:assert/strict";
+import path from "node:path";
 import { test } from "node:test";
 import { Engine } from "d-engine";
 import { NO_SIGNALS } from "../support/platform.ts";
@@ -85,57 +86,93 @@ test(
   },
 );
 
-const OTHER_HANDLERS = {
-  "exits at once": ["process.exit(7);", 7],
-  "uses the engine, and exits later": [`await sleep(200); await engine.put("k", ""); process.exit(7);`, 7],
-  "sends the signal again": [`await sleep(200); await engine.put("k", ""); process.kill(process.pid, "SIGTERM");`, 0],
-  "removes all listeners, and sends the signal's number": [
-    `process.removeAllListeners("SIGTERM"); process.kill(process.pid, 15);`,
-    0,
-  ],
-  "removes all listeners before a second signal arrives": [
-    `process.removeAllListeners("SIGTERM");
-    process.getBuiltinModule("node:child_process").execSync("kill " + process.pid);
-    process.exit(7);`,
-    7,
-  ],
-  "exits in a loop that waits for a timer": ["for (let i = 0; i < 7; i++) await sleep(100, process.exit(7));", 7],
-  "closes the engine, and leaves the exit to Node.js": ["await engine.close();", 0],
+const OPEN = `const engine = await Engine.open({ dataDir: "memory:", handleSignals: true, closeTimeoutMs: 1_000 });`;
+/** A signal that is on its way does not keep a process alive. */
+const SIGNAL_SELF = `const alive = setInterval(() => {}, 1_000); process.kill(process.pid, "SIGTERM");`;
+
+/** Each has the end of the handler, the exit status, and the output that follows. */
+const OWN_HANDLERS = {
+  exits: [`process.exit(7); console.log("ran on");`, 7, /^d-engine: the onShutdown functions did not run.*\n$/],
+  throws: [`setImmediate(() => console.log("ran on")); throw new Error("on purpose");`, 1, /^(?!ran on)[^]*on purpose/],
+  "lets the event loop empty": ["await worker.close(); clearInterval(alive);", 0, /^cleaned up\n$/],
+  "passes the signal on": [`process.kill(process.pid, "SIGTERM");`, 0, /^cleaned up\n$/],
+  "removes all listeners, and repeats the signal": [`process.removeAllListeners("SIGTERM").kill(process.pid);`, "SIGTERM", /^$/],
 } as const;
 
-for (const [behavior, [code, status]] of Object.entries(OTHER_HANDLERS)) {
-  test(`both finish if another signal handler ${behavior}`, { skip: NO_SIGNALS }, async (context) => {
-    const cwd = writeApplication(`
-      process.once("SIGTERM", async () => { ${code} });
-      const engine = await Engine.open({ dataDir: "memory:", thread: "inline", handleSignals: true, closeTimeoutMs: 600_000 });
-      engine.onShutdown(() => sleep(10).then(() => console.log("cleaned up")));
-      process.on("exit", () => console.log("exits as", engine.state.kind));
-      process.kill(process.pid, "SIGTERM");`);
+for (const [ending, [code, status, output]] of Object.entries(OWN_HANDLERS)) {
+  test(
+    `the engine serves beyond its deadline, until the application's handler ${ending}`,
+    { skip: NO_SIGNALS },
+    async (context) => {
+      const cwd = writeApplication(`
+      process.once("SIGTERM", async () => {
+        await sleep(1_200);
+        console.log(await queue.waitForResult((await queue.add("served")).id), engine.health().ready, server.listening);
+        ${code}
+      });
+      ${OPEN}
+      const queue = engine.queue("q");
+      const worker = queue.work((job) => job.data);
+      const server = (await import("node:http")).createServer().listen(0);
+      engine.onShutdown(server);
+      engine.onShutdown(() => console.log("cleaned up"));
+      ${SIGNAL_SELF}`);
+      const program = startApplication(context, cwd);
+      assert.equal(await program.exited, status, program.stderr);
+      const [before, after] = program.stdout.split("served false false\n");
+      assert.equal(before, "started\n");
+      assert.match(after + program.stderr, output);
+    },
+  );
+}
+
+for (const [code, status] of [
+  ["process.exit(3)", 3],
+  [`process.nextTick(() => { throw new Error("on purpose"); })`, 1],
+] as const) {
+  test(`during a stop, nothing runs after ${code}`, { skip: NO_SIGNALS }, async (context) => {
+    const cwd = writeApplication(`${OPEN}
+      engine.onShutdown(async () => {
+        ${code};
+        await sleep(1);
+        console.log("ran on");
+      });
+      ${SIGNAL_SELF}`);
     const program = startApplication(context, cwd);
-    assert.deepEqual([await program.exited, program.stderr], [status, ""]);
-    assert.match(program.stdout, /cleaned up\nexits as closed/);
+    assert.deepEqual([await program.exited, program.stdout], [status, "started\n"]);
   });
 }
 
-test("a signal handler that never ends the process is reported, and delays it only", { skip: NO_SIGNALS }, async (context) => {
+test("work that ignores its signal moves once its process has ended, and not before", { skip: NO_SIGNALS }, async (context) => {
   const cwd = writeApplication(`
-    process.on("SIGTERM", () => setInterval(() => {}, 1_000));
-    await Engine.open({ dataDir: "memory:", thread: "inline", handleSignals: true, closeTimeoutMs: 500 });
-    process.kill(process.pid, "SIGTERM");`);
-  const program = startApplication(context, cwd);
-  assert.equal(await program.exited, 0);
-  assert.match(program.stderr, /another handler of SIGTERM had not ended the process/);
-});
-
-test("a loop that only process.exit() would end does not hang the stop", { skip: NO_SIGNALS }, async (context) => {
-  const cwd = writeApplication(`
-    await Engine.open({ dataDir: "memory:", thread: "inline", handleSignals: true });
-    process.on("SIGTERM", async () => { for (;;) await process.exit(7); });
-    process.on("exit", () => console.log("exit listener"));
-    process.kill(process.pid, "SIGTERM");
-    await sleep(60_000);`);
-  const program = startApplication(context, cwd);
-  assert.equal(await program.exited, 7);
-  assert.match(program.stderr, /a loop that calls process\.exit\(\) blocks the event loop/);
-  assert.match(program.stdout, /exit listener/);
+    import { readSync, writeSync } from "node:fs";
+    import { Worker } from "bullmq";
+    import { createBackendFactory } from "d-engine/bullmq";
+    const ttlMs = 600_000;
+    const engine = await Engine.open({ dataDir: "data", handleSignals: true, closeTimeoutMs: 4_000, ttlMs });
+    const run = (name, signal) => new Promise(() => {
+      console.log("running", name);
+      signal.addEventListener("abort", () => console.log("aborted", name));
+    });
+    const options = { connection: {}, lockDuration: ttlMs };
+    new Worker("bullmq", (job, token, signal) => run("bullmq", signal), options, createBackendFactory(engine));
+    engine.queue("own").work((job, { signal }) => run("own", signal));
+    engine.singleton("singleton", ({ signal }) => run("singleton", signal));
+    engine.distribute("items", ["item"], { rebalanceDelayMs: 0 }, (item, { signal }) => run(item, signal));
+    void engine.withLock("withLock", ({ signal }) => run("withLock", signal));
+    void engine.lock("lock").then(({ signal }) => run("lock", signal));
+    process.on("exit", () => (writeSync(1, "exiting\\n"), readSync(0, Buffer.alloc(1))));`);
+  await using host = await Engine.open({ dataDir: path.join(cwd, "data") });
+  for (const name of ["bullmq", "own"]) await host.queue(name).add("job");
+  const all = (verb: string): RegExp => new RegExp(`(?:${verb} \\w+\\n[^]*?){6}`);
+  const old = startApplication(context, cwd);
+  await old.waitForOutput(all("running"));
+  const next = startApplication(context, cwd);
+  await next.waitForOutput(/started/);
+  old.child.kill("SIGTERM");
+  await old.waitForOutput(/exiting/);
+  assert.match(old.stdout, all("aborted"));
+  await assert.rejects(next.waitForOutput(/running/, 500), /timed out/);
+  old.child.stdin!.write("\n");
+  await next.waitForOutput(all("running"));
 });

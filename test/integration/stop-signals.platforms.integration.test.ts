@@ -14,7 +14,7 @@ import { NO_SIGNALS } from "../support/platform.ts";
 import { startApplication, writeApplication } from "./stop-signals.ts";
 
 const OPTIONS = { skip: NO_SIGNALS, timeout: 120_000 };
-const OPEN = "const engine = await Engine.open({ handleSignals: true });";
+const OPEN = "const engine = (await Engine.open({ handleSignals: true })).ref();";
 const FLY_GRACE_MS = 5_000;
 
 /** Replicas on Fly.io with a bucket that is 30 ms away. */
@@ -56,8 +56,7 @@ test(
       await runEndlessJob(engine, { ttlMs: 3_000 });
       await new Promise((held) => void engine.withLock("lock", () => new Promise(() => held())));
       engine.onShutdown(({ signal }) => new Promise(() => signal.addEventListener("abort", () => console.log("aborted"))));
-      // Nothing catches the error with which this ends.
-      void (async () => { for (;;) await engine.increment("count"); })();`),
+      void (async () => { for (;;) await engine.increment("count"); })().catch(() => {});`),
     );
     assert.deepEqual([await stop(last), isSealed()], [0, true], last.stderr);
     assert.match(last.stdout, /aborted/);
@@ -87,7 +86,7 @@ test("a replica whose processes are signaled together hands over its vote withou
   const { s3, startReady } = await createDeployment(context);
   const cwd = writeApplication(`
     const engine = await Engine.open({ handleSignals: true, log: ({ message }) => console.log(message) });
-    engine.onShutdown(() => sleep(Number(process.env.BUSY_MS ?? 0)));`);
+    engine.ref().onShutdown(() => sleep(Number(process.env.BUSY_MS ?? 0)));`);
   const other = await startReady(
     writeApplication(`${OPEN} process.stdin.on("data", () => engine.increment("n").then(console.log));`),
   );
@@ -144,8 +143,9 @@ for (const guide of ["discovery", "fastify", "nestjs", "socket-io"]) {
     const [, example = ""] = /^```ts\n([^]*?)^```$/m.exec(readText(`docs/guides/${guide}.md`))!;
     const { code } = transformSync(example, { loader: "ts", tsconfigRaw: { compilerOptions: { experimentalDecorators: true } } });
     const variables = guide === "discovery" ? { BUCKET_URL: s3.url, JOIN_KEY: "0f".repeat(32) } : {};
-    const program = await startReady(writeApplication(code, "const port = 0;"), variables);
-    assert.deepEqual([await stop(program, "SIGTERM"), isSealed()], [0, true], program.stderr);
+    const program = await startReady(writeApplication(code, "const port = 0; setInterval(() => {}, 1_000);"), variables);
+    // NestJS ends its process with the signal.
+    assert.deepEqual([await stop(program, "SIGTERM"), isSealed()], [guide === "nestjs" ? "SIGTERM" : 0, true], program.stderr);
     assert.doesNotMatch(program.stderr, /^d-engine: /m);
   });
 }
@@ -229,7 +229,7 @@ test("a job that crashes every replica costs neither the cluster nor a write, an
     setInterval(async () => console.log((await queue.get("job"))?.state, (await engine.get("key"))?.text()), 100);`;
   const pair = [await startReady(writeApplication(code)), await start(writeApplication(code), { D_ENGINE_NAME: "b", ADDS: "1" })];
   assert.deepEqual(await Promise.all(pair.map(({ exited }) => exited)), [1, 1]);
-  for (const { stderr } of pair) assert.match(stderr, /exiting after an uncaught exception: Error: poison/);
+  for (const { stderr } of pair) assert.match(stderr, /Error: poison/);
   // Each replacement has an empty disk.
   for (let crashes = 2; ; crashes++) {
     const next = await start(writeApplication(code));

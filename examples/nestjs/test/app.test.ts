@@ -111,7 +111,7 @@ test("both processes count toward one rate limit", async () => {
 test("both processes stop on SIGTERM", { timeout: 20_000 }, async () => {
   for (const app of [web, worker]) {
     const [status, signal] = await app.stop("SIGTERM");
-    // NestJS raises the signal again, whereas d-engine exits normally.
-    assert.ok(status === 0 || signal === "SIGTERM", `status ${status}`);
+    // NestJS raises the signal again once it has closed.
+    assert.equal(signal, "SIGTERM", `status ${status}`);
   }
 });

@@ -3,6 +3,7 @@
  * abort handling, and adding commands to the current tick's batch. Independent of any specific
  * call.
  */
+import type { ProcessRef } from "../process-ref.ts";
 import { ANY_STALENESS, type FromNode, type CallId, type ToNode } from "../../protocol/messages.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
@@ -41,13 +42,15 @@ export class ClientContext<Sender extends CallSender = Calls> {
   readonly calls: Sender;
   readonly clock: Clock;
   readonly settings: ClientSettings;
+  readonly processRef: ProcessRef;
   /**
    * Set once the client starts closing or its node is gone. Nothing may be served from shared
    * memory after that.
    */
   isClosed = false;
 
-  constructor(deps: { readonly calls: Sender; readonly clock: Clock; readonly settings: ClientSettings }) {
+  constructor(deps: Pick<ClientContext<Sender>, "calls" | "clock" | "settings" | "processRef">) {
+    this.processRef = deps.processRef;
     this.calls = deps.calls;
     this.clock = deps.clock;
     this.settings = deps.settings;
@@ -180,7 +183,7 @@ export class ClientContext<Sender extends CallSender = Calls> {
     checkOptions(options, CALL_OPTIONS, "options");
     this.timeout(options.timeoutMs, options.signal);
     const onTimeout = (ms: number): EngineError => timeoutError(`${subject} was not ready within ${ms} ms`, ms, "connection");
-    return await this.#wait(options, opened, onTimeout);
+    return await this.processRef.retainUntil(this.#wait(options, opened, onTimeout));
   }
 
   /** Settles like `promise`, unless the call is aborted or times out first. `subject` completes "waiting for". */

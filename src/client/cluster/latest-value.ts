@@ -4,6 +4,7 @@
  */
 import { removeSharedAbortListener, addSharedAbortListener } from "../../host/async/abort-listeners.ts";
 import { throwIfCallAborted } from "../calls/client-context.ts";
+import type { ProcessRef } from "../process-ref.ts";
 import { checkSubscribeOptions } from "../validation.ts";
 
 export class LatestValue<T> {
@@ -41,16 +42,16 @@ export class LatestValue<T> {
     for (const wake of this.#waiters) wake();
   }
 
-  /** The public form of subscribe(). Like every stream of the API, it throws ABORTED when its signal aborts. */
-  watch(options: { readonly signal?: AbortSignal | undefined }): AsyncIterableIterator<T> {
+  /** The public form of subscribe(). Like every stream, it keeps the process alive, and throws ABORTED if its signal aborts. */
+  watch(options: { readonly signal?: AbortSignal | undefined }, processRef: ProcessRef): AsyncIterableIterator<T> {
     const signal = checkSubscribeOptions(options);
     const values = this.subscribe(signal);
     const next = async (): Promise<IteratorResult<T>> => {
-      const result = await values.next();
+      const result = await values.next().finally(processRef.retain());
       throwIfCallAborted(signal);
       return result;
     };
-    return signal === undefined ? values : { ...values, next };
+    return { ...values, next };
   }
 
   /** Finishes without an error on close() or when the signal aborts. */

@@ -16,6 +16,7 @@ import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../shutdown.ts";
 import { workControlOf, type SignalHandling, type WorkControl } from "../work-control.ts";
 import type { Tracing } from "../../host/telemetry/tracing.ts";
+import type { ProcessRef } from "../process-ref.ts";
 import type { Primitives } from "../primitives.ts";
 import type { Cancellation } from "../../host/async/cancellation.ts";
 import type { LeaseOptions } from "../lease.ts";
@@ -59,6 +60,8 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   usesAuth(): boolean;
   /** Gives up this member's vote before its process crashes. Returns undefined if there is nothing to do. */
   resign?(): Promise<void> | undefined;
+  /** Does what is harmless ahead of a stop whose time the application decides, such as moving leadership. */
+  prepareToStop?(): void;
   /** Returns whether this client keeps the lease alive. */
   keepsAlive(lease: LeaseId): boolean;
   /** Shows that the application's thread is not hung, even though it has not returned to the event loop. */
@@ -68,12 +71,13 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
   readonly declarations?: Declarations | undefined;
   readonly deadline?: CloseDeadline;
-  /** Keeps the process alive until the promise settles, even after unref(). */
-  keepAliveFor?(pending: Promise<unknown>): void;
+  readonly processRef: ProcessRef;
 }
 
 /** A resource that closes with the client that created it. */
 export interface ScopedResource {
+  /** Set for the worker of another library, which the application closes through that library. */
+  readonly isForeign?: boolean;
   close(options: CloseOptions): Promise<void>;
 }
 
@@ -113,6 +117,8 @@ export class Scope implements WorkControl {
   /** The number of callers of Engine.open that share the client. Only the last one closes it or its work. */
   references = 1;
   signals: SignalHandling | undefined;
+  /** Whether closing has left a lease to code that may still be running. The end of the process releases it. */
+  hasAbandonedLeases = false;
   readonly #user: string | undefined;
   readonly #parent: Scope | undefined;
   readonly #resources = new Set<ScopedResource>();
@@ -147,6 +153,15 @@ export class Scope implements WorkControl {
     return this.#isClosed || this.#parent?.isClosed === true;
   }
 
+  /** Whether the client closes under code that has not finished: on a signal, or after the grace period of a function. */
+  get isCuttingOff(): boolean {
+    return this.#drained !== undefined || this.#work.size > 0 || this.#parent?.isCuttingOff === true;
+  }
+
+  noteAbandoned(): void {
+    for (const scope of this.#withAncestors()) scope.hasAbandonedLeases = true;
+  }
+
   get isEmpty(): boolean {
     return this.#resources.size === 0;
   }
@@ -167,6 +182,7 @@ export class Scope implements WorkControl {
     const resource = { close: async (): Promise<void> => wait.cancel(() => closedError("client")) };
     this.register(resource);
     wait.onCancel(() => this.unregister(resource));
+    wait.onCancel(this.host.processRef.retain());
     wait.onCancel(wait.cancelOnAbort(signal));
   }
 
@@ -222,8 +238,7 @@ export class Scope implements WorkControl {
     if (this.signals === undefined)
       throw invalidArgument("handleSignals", "must be true, or onShutdown() would never run anything");
     if (typeof target === "function") this.signals.addCleanup(target);
-    // The only error says that another handler has closed the server too.
-    else this.signals.addServer(() => new Promise<void>((resolve) => target.close(() => resolve())));
+    else this.signals.addServer(target);
   }
 
   /** Makes the next close() take effect even if the client is shared, and makes it wait for `drained`. */
@@ -238,9 +253,16 @@ export class Scope implements WorkControl {
     return closing;
   }
 
-  /** Closes only the background work. Frameworks call this as the first step of their shutdown, so it starts the deadline. */
+  /** Frameworks call this as the first step of their shutdown, so it starts the deadline. */
   async closeWork(options: CloseOptions): Promise<void> {
-    if (this.references <= 1) await this.#closeWork(this.#limitGrace(options));
+    const own = [...this.#work.keys()].filter(({ isForeign }) => isForeign !== true);
+    if (this.references <= 1) await this.#closeWork(this.#limitGrace(options), own);
+  }
+
+  /** Like closeWork(), for a process that nobody else stops. It includes foreign workers, even if the client is shared. */
+  async closeAllWork(options: CloseOptions): Promise<void> {
+    this.references = 1;
+    await this.#closeWork(this.#limitGrace(options));
   }
 
   #limitGrace(options: CloseOptions): CloseOptions {
@@ -255,9 +277,9 @@ export class Scope implements WorkControl {
     return deadline.limitGrace(options);
   }
 
-  async #closeWork(options: CloseOptions): Promise<void> {
+  async #closeWork(options: CloseOptions, work = [...this.#work.keys()]): Promise<void> {
     this.holdWork();
-    await Promise.all([...this.#work.keys()].map((work) => work.close(options)));
+    await Promise.all(work.map((each) => each.close(options)));
   }
 
   /**
@@ -282,8 +304,13 @@ export class Scope implements WorkControl {
     if (this.#isClosed) return;
     this.#isClosed = true;
     if (this.leasePool.client === this.client) void this.leasePool.drain();
-    void Promise.allSettled([...this.#resources].map(async (resource) => resource.close(options))).then(() => shutdown.end());
+    let haveAllClosed = false;
+    void Promise.allSettled([...this.#resources].map(async (resource) => resource.close(options))).then(() => {
+      haveAllClosed = this.#work.size === 0;
+      shutdown.end();
+    });
     shutdown.ended.onCancel(() => {
+      if (!haveAllClosed) this.noteAbandoned();
       this.#resources.clear();
       this.#parent?.unregister(this);
     });

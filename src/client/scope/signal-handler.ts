@@ -1,14 +1,15 @@
 /** Implements `handleSignals` and onShutdown() for one engine or remote client. */
-import type { ShutdownHandler } from "../background-work.ts";
+import type { ShutdownHandler, ShutdownServer } from "../background-work.ts";
 import type { Client } from "../client.ts";
 import { CLOSE_TIMEOUT_MS_DEFAULT } from "../limits.ts";
 import { checkSignal } from "../validation.ts";
 import type { SignalHandling } from "../work-control.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { Cancellation, onAbort } from "../../host/async/cancellation.ts";
-import { raceTimer, withUnrefTimers } from "../../host/time/clock.ts";
+import { raceTimer } from "../../host/time/clock.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
-import { getStopSignals, printStopProblem, type Stoppable } from "../../host/process/node-stop-signals.ts";
+import { addStoppable, onceIdle, printStopProblem, type Stoppable } from "../../host/process/node-stop-signals.ts";
+import { sweepIdleConnections } from "../../host/network/idle-connections.ts";
 import { closedError } from "./feature-errors.ts";
 import { scopeOf, type Scope } from "./scope.ts";
 
@@ -19,24 +20,29 @@ import { scopeOf, type Scope } from "./scope.ts";
 const ABORT_WAIT_PARTS = 3;
 /** Their total under a file watcher, where a developer waits for the restart. */
 const WATCH_ABORT_WAIT_MS = 150;
-/** How long an uncaught exception may wait for a replica that is still opening to leave or seal its cluster. */
-const CRASH_WHILE_OPENING_MS_MAX = 5_000;
+/** The grace period under a file watcher. */
+const WATCH_GRACE_MS = 50;
+const SKIPPED_CLEANUP =
+  "the onShutdown functions did not run, because the application's own signal handler ended the process; call them from there";
 
+/** Call open() in the tick in which it is created. */
 export class SignalHandler implements Stoppable, SignalHandling {
   /** How long a signal waits for a client that is still opening. */
   openingTimeoutMs: number = CLOSE_TIMEOUT_MS_DEFAULT;
-  /** Whether a cluster may depend on the client before it has opened. */
-  usesDiscovery = false;
+  isSignaled = false;
   /**
    * This thread's engines on the same data directory. They are closed too, or one would take over the node and
    * then exit without leaving the cluster.
    */
   siblings: Iterable<{ readonly engine: Client }> = [];
-  readonly #signals = getStopSignals();
+  readonly #signals = addStoppable(this);
   readonly #clock = createNodeClock();
   readonly #abortOpening = new AbortController();
   readonly #cleanups: ShutdownHandler[] = [];
-  readonly #servers: (() => unknown)[] = [];
+  readonly #servers: ShutdownServer[] = [];
+  readonly #frameworks: (() => unknown)[] = [];
+  /** The servers and frameworks that have been told to close. */
+  readonly #closing: Promise<void>[] = [];
   readonly #graceOver = new Cancellation();
   readonly #cleanupOver = new Cancellation();
   #hasCleanedUp = false;
@@ -47,28 +53,23 @@ export class SignalHandler implements Stoppable, SignalHandling {
     return this.#signals.isStopping;
   }
 
-  /** Whether a file watcher is stopping the process, usually to start the next. */
-  get isRestarting(): boolean {
-    return this.isStopping && this.#signals.isWatched === true;
-  }
-
   /**
-   * Settles like `open`, unless a signal has arrived. It then never settles, so that the application neither starts nor crashes
-   * while the process stops.
+   * Settles like `open`, unless `handleSignals` is stopping the process. It then never settles, so that the application neither
+   * starts nor crashes meanwhile.
    */
   async open<T extends Client>(signal: AbortSignal | undefined, open: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    checkSignal(signal);
     if (this.isStopping) await new Promise(() => {});
-    this.#signals.add(this);
-    const undo = onAbort(signal, () => this.#abortOpening.abort(signal!.reason));
+    let undo: (() => void) | undefined;
     try {
+      checkSignal(signal);
+      undo = onAbort(signal, () => this.#abortOpening.abort(signal!.reason));
       const opening = open(this.#abortOpening.signal);
       this.#opening = opening;
       const client = await opening;
       // Beyond ENGINES_PER_PROCESS_MAX, Engine.open returns an engine that is already open and may have a handler of its own.
       const scope = scopeOf(client);
       const deadline = scope.deadline!;
-      if (this.#signals.isWatched === true) deadline.abortWaitMs = Math.min(deadline.abortWaitMs, WATCH_ABORT_WAIT_MS);
+      if (this.#signals.isWatched) deadline.abortWaitMs = Math.min(deadline.abortWaitMs, WATCH_ABORT_WAIT_MS);
       scope.signals ??= this;
       if (scope.signals === this) this.#client = client;
       else this.#signals.delete(this);
@@ -77,14 +78,19 @@ export class SignalHandler implements Stoppable, SignalHandling {
       this.#signals.delete(this);
       throw error;
     } finally {
-      undo();
+      undo?.();
       if (this.#signals.isStopping) await new Promise(() => {});
     }
   }
 
-  addServer(close: () => unknown): void {
+  addServer(server: ShutdownServer): void {
+    this.#servers.push(server);
+    if (this.isStopping || this.isSignaled) this.#closeServers();
+  }
+
+  addFramework(close: () => unknown): void {
     if (this.isStopping) void this.#closeServer(close);
-    else this.#servers.push(close);
+    else this.#frameworks.push(close);
   }
 
   addCleanup(cleanup: ShutdownHandler): void {
@@ -97,46 +103,70 @@ export class SignalHandler implements Stoppable, SignalHandling {
     if (this.#servers.length + this.#cleanups.length === 0) this.#signals.delete(this);
   }
 
-  onCrash(): Promise<void> | undefined {
-    if (this.#client !== undefined) return scopeOf(this.#client).host.resign?.();
-    return this.usesDiscovery ? this.#cancelOpening(CRASH_WHILE_OPENING_MS_MAX) : undefined;
+  onFailed(reason: string): void {
+    this.#signals.fail(reason);
   }
 
-  onFailed(reason: string): void {
-    this.#signals.fail?.(reason);
+  prepare(): void {
+    this.isSignaled = true;
+    if (this.#client === undefined) return;
+    this.#shortenGraceIfWatched();
+    for (const { host } of this.#scopes()) host.prepareToStop?.();
+    this.#closeServers();
+    if (this.#cleanups.length === 0) return;
+    // Only an empty event loop shows that the application's handler no longer needs what these functions close.
+    onceIdle({
+      onIdle: () => void this.#cleanUp(),
+      onExit: () => {
+        if (this.#cleanups.length > 0) printStopProblem(SKIPPED_CLEANUP);
+      },
+    });
   }
 
   async finishWork(hurry: AbortSignal): Promise<void> {
     if (this.#client === undefined) return;
-    const deadline = scopeOf(this.#client).deadline!;
-    deadline.start();
-    // The timer must not hide that the other handlers have nothing left to do.
-    this.#graceOver.cancelAfter(withUnrefTimers(this.#clock), deadline.graceMs, createAbortReason);
+    this.#shortenGraceIfWatched();
+    const { graceMs } = scopeOf(this.#client).deadline!.limitGrace({});
+    this.#graceOver.cancelAfter(this.#clock, graceMs, createAbortReason);
     this.#graceOver.cancelOnAbort(hurry, createAbortReason);
-    const servers = this.#servers.map((close) => this.#closeServer(close));
-    const work = this.#scopes().map((scope) => {
-      scope.references = 1;
-      return scope.closeWork({ signal: hurry });
-    });
-    await Promise.all([...servers, ...work]);
+    this.#closeServers();
+    for (const close of this.#frameworks) this.#closing.push(this.#closeServer(close));
+    await Promise.all([...this.#closing, ...this.#scopes().map((scope) => scope.closeAllWork({ signal: hurry }))]);
   }
 
-  /** The handler of version 1.0.0-rc.2 passes no `finished`. */
-  async drain(hurry: AbortSignal, finished: Promise<unknown> = this.finishWork(hurry)): Promise<void> {
+  /** The first grace period also applies to later calls of close(), such as a framework's. */
+  #shortenGraceIfWatched(): void {
+    if (this.#signals.isWatched) for (const { deadline } of this.#scopes()) deadline!.limitGrace({ graceMs: WATCH_GRACE_MS });
+  }
+
+  async drain(finished: Promise<unknown>): Promise<void> {
     if (this.#client === undefined) return;
     const partMs = scopeOf(this.#client).deadline!.abortWaitMs / ABORT_WAIT_PARTS;
     await Promise.race([finished, this.#graceOver.wait()]);
     await raceTimer(this.#clock, partMs, finished);
     this.#clock.setTimer(partMs, () => this.#cleanupOver.cancelWith(this.#graceOver));
-    // Like destructors, the functions run in reverse order. Once time is up, they no longer wait for each other.
+    const running = await this.#cleanUp();
+    if ((await raceTimer(this.#clock, partMs, Promise.all(running))) === undefined)
+      printStopProblem("an onShutdown function has not finished in time; it must stop when its signal aborts");
+  }
+
+  /** Like destructors, the functions run in reverse order. Once time is up, they no longer wait for each other. */
+  async #cleanUp(): Promise<Promise<void>[]> {
     const running: Promise<void>[] = [];
     for (let cleanup; (cleanup = this.#cleanups.pop()) !== undefined;) {
       running.push(this.#runCleanup(cleanup));
       await Promise.race([running.at(-1), this.#cleanupOver.wait()]);
     }
     this.#hasCleanedUp = true;
-    if ((await raceTimer(this.#clock, partMs, Promise.all(running))) === undefined)
-      printStopProblem("an onShutdown function has not finished in time; it must stop when its signal aborts");
+    return running;
+  }
+
+  #closeServers(): void {
+    for (const server of this.#servers.splice(0)) {
+      // The only error says that the application has closed the server too.
+      const closed = this.#closeServer(() => new Promise<void>((resolve) => server.close(() => resolve())));
+      this.#closing.push(closed.finally(sweepIdleConnections(this.#clock, server)));
+    }
   }
 
   async #closeServer(close: () => unknown): Promise<void> {
@@ -160,7 +190,7 @@ export class SignalHandler implements Stoppable, SignalHandling {
   }
 
   async close(drained: Promise<unknown>, hurry: AbortSignal): Promise<void> {
-    if (this.#client === undefined) return await this.#cancelOpening(this.openingTimeoutMs);
+    if (this.#client === undefined) return await this.#cancelOpening();
     // Until then, the application may call close() itself, which would deadlock if it had to wait for `drained`.
     await Promise.race([drained, this.#graceOver.wait()]);
     const scopes = this.#scopes();
@@ -169,16 +199,13 @@ export class SignalHandler implements Stoppable, SignalHandling {
     for (const result of results) if (result.status === "rejected") throw result.reason;
   }
 
-  remainingMs(): number {
-    return this.#client === undefined ? this.openingTimeoutMs / 2 : scopeOf(this.#client).deadline!.endsAt - this.#clock.now();
-  }
-
   #scopes(): Scope[] {
     return [...new Set([this.#client!, ...[...this.siblings].map(({ engine }) => engine)])].map((client) => scopeOf(client));
   }
 
   /** The cluster may already depend on the replica, so an aborted Engine.open leaves or seals it before it rejects. */
-  async #cancelOpening(timeoutMs: number): Promise<void> {
+  async #cancelOpening(): Promise<void> {
+    const timeoutMs = this.openingTimeoutMs;
     this.#abortOpening.abort();
     const closed = this.#opening!
       .then((client) => client.close())

@@ -3,11 +3,11 @@
  * supervisor repeats it until close(), and owns the state, the backoff and the reporting of errors.
  */
 import type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "../background-work.ts";
-import { onAbort, type Cancellation } from "../../host/async/cancellation.ts";
+import { onAbort, type Cancellation, type Undo } from "../../host/async/cancellation.ts";
 import { checkSignal, checkCallback } from "../validation.ts";
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
-import { hasCrashed, isInExitHandler } from "../../host/process/node-exit.ts";
+import { isInExitHandler } from "../../host/process/node-exit.ts";
 import { isDevelopment } from "../../host/process/node-process.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";
 import { ABORT_WAIT_MS, OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../limits.ts";
@@ -30,6 +30,8 @@ export abstract class Supervisor implements BackgroundWork {
   readonly name: string;
   readonly scope: Scope;
   readonly shutdown: Shutdown;
+  /** Stops keeping the process alive. Undefined while the work is held back. */
+  protected releaseProcess: Undo | undefined;
   readonly #onError: BackgroundOptions["onError"];
   readonly #signal: AbortSignal | undefined;
   #failureLog: FailureLog | undefined;
@@ -148,7 +150,7 @@ export abstract class Supervisor implements BackgroundWork {
   /** Never throws. */
   report(error: unknown, subject?: Pick<ErrorContext, "jobId" | "item">): void {
     // These errors are caused by the exit. Reporting them would bury the exception that caused it.
-    if (isInExitHandler() || (hasCrashed() && EngineError.is(error, "CLOSED"))) return;
+    if (isInExitHandler()) return;
     const context = { kind: this.kind, name: this.name, ...subject };
     const { clock, log } = this.scope.host;
     const write = (thrown: unknown): void => (this.#failureLog ??= new FailureLog(clock, log)).write(thrown, context);
@@ -173,6 +175,8 @@ export abstract class Supervisor implements BackgroundWork {
     // holdWork() does not apply to a presence key, which runs no function and has already been written.
     const held = this.kind === "presence" ? undefined : this.scope.heldUntil;
     if (held !== undefined) await stopping.race(held).catch(() => {});
+    this.releaseProcess = this.scope.host.processRef.retain();
+    this.shutdown.ended.onCancel(this.releaseProcess);
     await this.repeat(stopping, () =>
       this.runTenure().catch((error: unknown) => {
         const isPermanent = EngineError.is(error, "INVALID_ARGUMENT") || EngineError.is(error, "UNSUPPORTED");

@@ -34,10 +34,12 @@ export class LocalWatch implements Watch, WatchReader {
   readonly #readyWaiters = new Set<() => void>();
   #endReason: EngineError | "closed" | undefined;
   #iterated = false;
+  readonly #releaseProcess: () => void;
 
   constructor(context: SenderContext, signal: AbortSignal | undefined) {
     this.#context = context;
     this.#signal = signal;
+    this.#releaseProcess = context.processRef.retain();
     if (signal === undefined) return;
     if (signal.aborted) this.#onAbort();
     else addSharedAbortListener(signal, this.#onAbort);
@@ -176,6 +178,7 @@ export class LocalWatch implements Watch, WatchReader {
   onEnd(reason: EngineError | "closed"): void {
     if (this.#endReason !== undefined) return;
     this.#endReason = reason;
+    this.#releaseProcess();
     if (this.#signal !== undefined) removeSharedAbortListener(this.#signal, this.#onAbort);
     for (const notify of this.#readyWaiters) notify();
     this.#drain();

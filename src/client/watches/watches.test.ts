@@ -15,6 +15,7 @@ import { ClientContext } from "../calls/client-context.ts";
 import { Calls } from "../calls/calls.ts";
 import type { WatchBatch } from "../watch.ts";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
+import { ProcessRef } from "../process-ref.ts";
 import { LocalWatches } from "./watches.ts";
 import { FeedEntry } from "./feed-entry.ts";
 
@@ -46,10 +47,13 @@ function createFixture(watchCreditBytes = 256 << 10): Fixture {
     maxRequestBytes: 1_000_000,
     post: (messages) => void posted.push(...messages),
   });
-  const watches = new LocalWatches(new ClientContext({ calls, clock, settings: { ...settings, watchCreditBytes } }), {
-    revision: () => 1,
-    warn: () => {},
-  });
+  const watches = new LocalWatches(
+    new ClientContext({ calls, clock, processRef: new ProcessRef(), settings: { ...settings, watchCreditBytes } }),
+    {
+      revision: () => 1,
+      warn: () => {},
+    },
+  );
   const tick = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
   const timers = (): Promise<void> => {
     const due = waiting;

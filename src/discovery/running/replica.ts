@@ -282,7 +282,8 @@ export class Replica implements Departure {
   }
 
   async #closeOnRemoval(): Promise<void> {
-    for await (const { kind } of this.engine.watchState()) if (kind === "removed") return this.onRemoved();
+    for await (const { kind } of this.#internals.status.state.subscribe(undefined))
+      if (kind === "removed") return this.onRemoved();
   }
 
   #onEnded(reason = "its cluster had no leader for too long, and is being replaced"): void {

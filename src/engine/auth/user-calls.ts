@@ -38,7 +38,12 @@ import { chargeCommands, applyRateLimits } from "./rate-limited-calls.ts";
 /** Returns a context in which the engine's calls run as `caller`. */
 export function createUserContext(engineContext: ClientContext, authCache: AuthCache, caller: Caller): ClientContext<UserCalls> {
   const { clock, settings } = engineContext;
-  return new ClientContext({ calls: new UserCalls(engineContext, authCache, caller), clock, settings });
+  return new ClientContext({
+    calls: new UserCalls(engineContext, authCache, caller),
+    clock,
+    settings,
+    processRef: engineContext.processRef,
+  });
 }
 
 type Reply<K extends FromNode["kind"]> = InFlightCall<K>["reply"];

@@ -294,12 +294,14 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /** If neither this nor a variable sets a peer option, the node forms a single-member cluster. */
   readonly peer?: PeerOptions | undefined;
   /**
-   * On SIGINT or SIGTERM, lets requests and jobs finish, runs the functions of `Engine.onShutdown`, closes the engine within
-   * `closeTimeoutMs`, and exits the process, with status 1 if closing failed. Other handlers of the signal finish first. From the
-   * signal on, process.exit() returns, and only sets the status. If Engine.open is still pending, it never settles. Further
-   * signals are ignored, except that a second Ctrl+C aborts running functions. With a discovery bucket, the process also stops in
-   * this way if the engine fails, and hands over its vote or seals before an uncaught exception ends it. Set it for every data
-   * directory and client of the process. Defaults to false.
+   * Stops the process on SIGINT or SIGTERM, unless the application listens for that signal too. It lets requests and jobs finish,
+   * runs the functions of `Engine.onShutdown`, closes the engine within `closeTimeoutMs`, and exits, with status 1 if closing
+   * failed. If Engine.open is still pending, it never settles. Further signals are ignored, except that a second Ctrl+C aborts
+   * running functions. With a discovery bucket, the process also stops in this way if the engine fails.
+   *
+   * If the application does listen, it decides when the process ends. The engine moves leadership away, reports that it is not
+   * ready, and keeps serving until the exit or close(). Set it for every data directory and client of the process. Defaults to
+   * false. See docs/guides/stopping.md.
    */
   readonly handleSignals?: boolean | undefined;
   /**

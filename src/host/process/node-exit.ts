@@ -19,7 +19,6 @@ interface Registry {
   readonly handlers: Set<ExitHandler>;
   readonly listener: () => void;
   isRunning: boolean;
-  hasCrashed?: boolean;
 }
 
 function findRegistry(): Registry {
@@ -54,13 +53,4 @@ export function printAtExit(message: string): void {
 
 export function isInExitHandler(): boolean {
   return findRegistry().isRunning;
-}
-
-/** Records that an uncaught exception is ending the process, which runs on until its engines have resigned. */
-export function noteCrash(): void {
-  findRegistry().hasCrashed = true;
-}
-
-export function hasCrashed(): boolean {
-  return findRegistry().hasCrashed === true;
 }

@@ -1,5 +1,7 @@
 /** What the features need from the application's process. */
 import { hostname } from "node:os";
+import { bestEffort } from "../best-effort.ts";
+import { printAtExit } from "./node-exit.ts";
 
 let name: string | undefined;
 
@@ -24,4 +26,11 @@ export function emitProcessWarning(warning: Error): void {
 export function isBuildStep({ buildStep }: { readonly buildStep?: boolean | undefined }): boolean {
   // oxlint-disable-next-line node/no-process-env -- Next.js announces its build step only here
   return buildStep ?? process.env["NEXT_PHASE"] === "phase-production-build";
+}
+
+/** Ends the process with status 1. Only for one that would otherwise look healthy, and do nothing. */
+export function exitWithFailure(message: string): never {
+  bestEffort(() => printAtExit(message));
+  // oxlint-disable-next-line no-restricted-properties -- docs/guides/your-process.md lists the callers
+  process.exit(1);
 }

@@ -115,8 +115,7 @@ class LockResource implements ScopedResource {
       attributes: { "d_engine.lock.name": name },
     });
     const acquiring = span === undefined ? this.acquisition.run() : inSpan(span, () => this.acquisition.run());
-    this.#scope.host.keepAliveFor?.(acquiring);
-    return acquiring;
+    return this.#scope.host.processRef.retainUntil(acquiring);
   }
 
   /**
@@ -136,6 +135,8 @@ class LockResource implements ScopedResource {
     acquisition.cancellation.cancel(() => closedError("client"));
     acquisition.holder?.markLost("its client was closed");
     if (acquisition.holder !== undefined && this.isInUse) await new Promise<void>((resolve) => (this.#onReleased = resolve));
+    // Only withLock() knows when its holder has stopped. Any other lock then ends with its process or its lease.
+    else if (acquisition.holder !== undefined && this.#scope.isCuttingOff) return this.#scope.noteAbandoned();
     await acquisition.dequeue();
   }
 }

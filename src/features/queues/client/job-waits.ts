@@ -97,10 +97,8 @@ class JobWait {
 
   /** Keeps the process alive until the promise settles or the wait ends. */
   hold<T>(promise: Promise<T>): Promise<T> {
-    const raced = this.ended.race(promise);
     const { host } = this.#queue.scope;
-    host.keepAliveFor?.(raced);
-    return raced;
+    return host.processRef.retainUntil(this.ended.race(promise));
   }
 
   async untilFinished(): Promise<FoundJob> {

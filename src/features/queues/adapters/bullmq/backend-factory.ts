@@ -3,6 +3,7 @@ import { Queue, type BackendFactory } from "bullmq";
 import type { Client } from "../../../../client/client.ts";
 import { EngineError } from "../../../../errors.ts";
 import { BullmqBackend } from "./bullmq-backend.ts";
+import type { JobCanceler } from "./job-puller.ts";
 import { SharedClient } from "./shared-client.ts";
 
 /** BullMQ adds only optional members to its backend interface within a major version. */
@@ -13,13 +14,18 @@ const KNOWN_VERSIONS = /^6\./;
  * or a promise of one, for which all calls wait. BullMQ's `connection` options are then ignored. Closing the client waits for
  * the running jobs. Throws INVALID_ARGUMENT, or UNSUPPORTED for etcd and for an unknown major version of BullMQ.
  *
+ * If the promise rejects, every call rejects with its error, and a Worker that is not closed within a second fails the process.
+ *
  * @example
  * setDefaultBackendFactory(createBackendFactory(engine));
  */
 export function createBackendFactory(client: Client | PromiseLike<Client>): BackendFactory {
   checkVersion();
   const shared = new SharedClient(client);
-  return (name, options, role) => new BullmqBackend(shared, name, options, role?.withBlockingConnection === true);
+  // BullMQ calls a factory as a method of the object that needs the backend.
+  return function (this: Partial<JobCanceler> | undefined, name, options, role) {
+    return new BullmqBackend(shared, name, options, role?.withBlockingConnection === true ? (this ?? {}) : undefined);
+  };
 }
 
 /** BullMQ exports its version only in the metadata that each Queue stores. */

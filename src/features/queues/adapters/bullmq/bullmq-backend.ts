@@ -26,7 +26,8 @@ import * as json from "./job-json.ts";
 import type { NextJob } from "./job-json.ts";
 import { DEFAULT_PREFIX, toIdBytes, toReference } from "./job-keys.ts";
 import { addFlowEntries, addJob, addJobs, toCommand } from "./job-producer.ts";
-import { JobPuller, toReturnValue, toRetention, type Ending } from "./job-puller.ts";
+import { failProcessUnless } from "./failed-open.ts";
+import { type JobCanceler, JobPuller, toReturnValue, toRetention, type Ending } from "./job-puller.ts";
 import * as ranges from "./job-ranges.ts";
 import * as removal from "./job-removal.ts";
 import * as schedulers from "./job-schedulers.ts";
@@ -53,7 +54,8 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   readonly #name: string;
   readonly #prefix: string;
   readonly #options: Partial<WorkerOptions>;
-  readonly #isWorker: boolean;
+  /** Set for the backend of a Worker. It is empty if a wrapper of the factory has not passed `this` on. */
+  readonly #worker: Partial<JobCanceler> | undefined;
   readonly #closed = new Cancellation();
   readonly #events = new EventReader((error) => this.#report(error));
   readonly #metrics = new MetricsRecorder();
@@ -67,13 +69,13 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   #isIdle = false;
   #opened: { readonly queue: QueueClient; readonly puller: JobPuller } | undefined;
 
-  constructor(shared: SharedClient, name: string, options: Partial<WorkerOptions>, isWorker: boolean) {
+  constructor(shared: SharedClient, name: string, options: Partial<WorkerOptions>, worker?: Partial<JobCanceler>) {
     super();
     this.#shared = shared;
     this.#name = name;
     this.#prefix = options.prefix ?? DEFAULT_PREFIX;
     this.#options = options;
-    this.#isWorker = isWorker;
+    this.#worker = worker;
     this.qualifiedName = `${this.#prefix}:${name}`;
   }
 
@@ -88,7 +90,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   #open(client: Client): { readonly queue: QueueClient; readonly puller: JobPuller } {
     if (this.#opened !== undefined) return this.#opened;
-    const queue = new QueueClient(client, this.qualifiedName, this.#isWorker ? WORKER_CALLS : {});
+    const queue = new QueueClient(client, this.qualifiedName, this.#worker === undefined ? {} : WORKER_CALLS);
     return (this.#opened = { queue, puller: new JobPuller(queue, this.#options) });
   }
 
@@ -107,10 +109,12 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
       const client = await this.#shared.opened;
       // A FlowProducer has no queue of its own.
       const opened = this.#name === "" ? undefined : this.#open(client);
-      if (this.#isWorker && !this.#closed.isCancelled()) await opened!.puller.start((error) => this.#report(error));
+      if (this.#worker !== undefined && !this.#closed.isCancelled())
+        await opened!.puller.start(this.#worker, (error) => this.#report(error));
       this.#isStarted = true;
       this.emit("ready");
     } catch (error) {
+      if (this.#worker !== undefined && this.#shared.client === undefined) failProcessUnless(this.#closed, this.#name, error);
       this.#report(error);
       throw error;
     }
@@ -156,7 +160,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   // Names
 
   forQueue(name: string, prefix?: string): BullmqBackend {
-    return new BullmqBackend(this.#shared, name, { prefix: prefix || this.#prefix }, false);
+    return new BullmqBackend(this.#shared, name, { prefix: prefix || this.#prefix });
   }
 
   toKey(type: string): string {
@@ -630,7 +634,9 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     const closed = this.#closed;
     try {
       const queue = await closed.race(Promise.resolve(this.#queue()));
-      const entries = await this.#events.read(queue, id, blockTimeout > 0 ? blockTimeout : Number.POSITIVE_INFINITY, closed);
+      const { processRef } = queue.context.scope.host;
+      const waitMs = blockTimeout > 0 ? blockTimeout : Number.POSITIVE_INFINITY;
+      const entries = await this.#events.read(queue, id, waitMs, closed).finally(processRef.retain());
       if (entries.length > 0) return [[this.toKey("events"), entries]];
     } catch (error) {
       // Nothing follows the end of the client, and BullMQ would report it every five seconds.

@@ -1,5 +1,5 @@
 /** Claims jobs for one of BullMQ's workers, and ends their runs. Every backend has one, because any Job object can end a run. */
-import { UnrecoverableError, type KeepJobs, type WorkerOptions } from "bullmq";
+import { UnrecoverableError, type KeepJobs, type Worker, type WorkerOptions } from "bullmq";
 import type { Lease } from "../../../../client/lease.ts";
 import { OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../../../../client/limits.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../../client/scope/feature-errors.ts";
@@ -46,12 +46,16 @@ export interface Ending extends Partial<RunEnd> {
   readonly command: string;
 }
 
+export type JobCanceler = Pick<Worker, "cancelJob">;
+
 interface Run {
   readonly lock: string;
   readonly name: string;
   /** Its fencing token, which tells it from a later run with the same lock. */
   readonly token: number;
   expiresAt: number;
+  /** Set once we have aborted its signal. Its processor may then return or throw without having done the work. */
+  isCutOff?: boolean;
 }
 
 const reader = new ByteReader();
@@ -111,16 +115,24 @@ export class JobPuller {
   }
 
   /** Registers the worker. Resolves after the first attempt, or at once while a framework holds background work back. */
-  async start(onError: (error: unknown) => void): Promise<void> {
+  async start(canceler: Partial<JobCanceler>, onError: (error: unknown) => void): Promise<void> {
     const { context } = this.#queue;
     const { name, concurrency } = this.#options;
     const info = encodeValue({ owner: workerOwner(), concurrency, name });
     const isBusy = (): boolean => this.#pullsInFlight > 0 || this.#hasRuns();
-    const advice = "shorten them, or raise closeTimeoutMs (D_ENGINE_CLOSE_TIMEOUT)";
-    const onAbandoned = (): void =>
-      this.#queue.warn(`has jobs that outlasted the engine's shutdown, and will run again: ${advice}`);
-    this.#worker = new WorkerLease(context, { info, lockMs: this.#lockMs, isBusy, onAbandoned, onError });
+    const cutOff = (): void => this.#cutOff(canceler);
+    this.#worker = new WorkerLease(context, { info, lockMs: this.#lockMs, isBusy, cutOff, onError });
     if (context.scope.heldUntil === undefined) await this.#awaitAttempt(this.#worker, new Cancellation());
+  }
+
+  #cutOff(canceler: Partial<JobCanceler>): void {
+    if (!this.#hasRuns()) return;
+    this.#queue.warn(
+      "has jobs that outlasted the grace period of the engine's shutdown; they are cut off, and count as stalled. " +
+        "To let them finish, await worker.close() first, for example in your own handler of SIGTERM",
+    );
+    // BullMQ returns false if the processor takes no signal, whose outcome therefore remains valid.
+    for (const [id, run] of this.#runs) run.isCutOff = canceler.cancelJob?.(id, "d-engine is closing") === true;
   }
 
   async close(): Promise<void> {
@@ -161,6 +173,12 @@ export class JobPuller {
   ): Promise<{ isDone: boolean; limitedMs: number; job: NextJob }> {
     const run = this.#runs.get(jobId);
     const isOwn = run !== undefined && (run.lock === lock || lock === ANY_TOKEN || lock === undefined);
+    if (isOwn && run.isCutOff === true && ending.ending in COUNTED) {
+      // The end of the lease requeues the job.
+      run.expiresAt = 0;
+      this.#worker?.notify();
+      throw new EngineError("CLOSED", `job ${jobId} was cut off by the engine's shutdown, and counts as stalled`, {});
+    }
     const end: RunEnd = {
       id: toIdBytes(jobId),
       lock: toLock(lock),

@@ -1,12 +1,13 @@
 /**
- * Keeps one of BullMQ's workers registered under a lease, whose end requeues its jobs long before their locks expire. The lease
- * only detects the worker's death. Locks fence its runs, so it is held until the cluster has expired it (decision 190).
+ * Keeps one of BullMQ's workers registered under a lease, whose end stalls its jobs. The end of the process revokes the lease, so
+ * they then move at once. Otherwise it lasts as long as their locks, and is held until the cluster has expired it (decision 192).
  */
 import { RESUMES_LEASE } from "../../../../client/internal-calls.ts";
 import type { Lease, LeaseOptions } from "../../../../client/lease.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../../client/scope/feature-errors.ts";
 import { toFeatureLease } from "../../../../client/scope/scope.ts";
 import { Supervisor } from "../../../../client/supervision/supervisor.ts";
+import { TTL_MS_MAX } from "../../../../core/limits.ts";
 import { EngineError } from "../../../../errors.ts";
 import { Cancellation } from "../../../../host/async/cancellation.ts";
 import { randomId } from "../../../../host/random.ts";
@@ -26,12 +27,13 @@ export interface WorkerLeaseOptions {
   readonly lockMs: number;
   /** Returns whether the worker may be running a job, or is about to. */
   isBusy(): boolean;
-  /** Called if jobs are still running when the grace period ends. */
-  onAbandoned(): void;
+  /** Aborts the jobs that are still running when the grace period ends. */
+  cutOff(): void;
   onError(error: unknown): void;
 }
 
 export class WorkerLease extends Supervisor {
+  readonly isForeign = true;
   /** Set while the worker may claim jobs. */
   lease: Lease | undefined;
   /** Canceled, and replaced, when the worker has been registered or has failed to. */
@@ -69,6 +71,7 @@ export class WorkerLease extends Supervisor {
   /** Stops claiming. The worker's processors may still be running, so its jobs stay active for up to `keepMs`. */
   retire(keepMs: number): void {
     this.#retired.cancel(() => closedError("worker"));
+    this.releaseProcess?.();
     const timer = this.scope.host.clock.setTimer(keepMs, () => void this.close());
     timer.unref?.();
     this.shutdown.stopping.onCancel(() => timer.cancel());
@@ -92,21 +95,28 @@ export class WorkerLease extends Supervisor {
     this.#onAttempted();
     await this.#retired.race(ended.wait()).catch(() => {});
     this.lease = undefined;
-    if (this.#options.isBusy() && (!ended.isCancelled() || stopping.isCancelled()))
-      // The end of its lease then counts as no stall.
-      await this.shutdown.aborting.race(this.#register(lease, true)).catch(() => {});
     await ended.wait();
     if (lease.signal.aborted && !stopping.isCancelled() && !this.#retired.isCancelled()) {
       this.#lost = lease;
       return;
     }
-    // We cannot abort a processor, but its outcome could no longer be recorded, so waiting for the lease to expire gains nothing.
-    if (stopping.isCancelled() && !(await this.#drain(lease))) this.#options.onAbandoned();
-    await lease.close();
+    await this.#release(lease);
   }
 
   protected override async cleanUp(): Promise<void> {
-    await this.#lost?.close();
+    if (this.#lost !== undefined) await this.#release(this.#lost);
+  }
+
+  /** Revokes the lease, unless a processor may still be running. Its job then waits for the exit or for the expiry. */
+  async #release(lease: Lease): Promise<void> {
+    const { stopping, aborting, ended } = this.shutdown;
+    if (!stopping.isCancelled() || (await this.#drain(aborting))) return await lease.close();
+    // The lease must not expire before the locks. If this fails, so do their renewals.
+    lease.renew().catch(() => {});
+    if (!this.#retired.isCancelled()) this.#options.cutOff();
+    if (await this.#drain(ended)) return await lease.close();
+    lease.abandon();
+    this.scope.noteAbandoned();
   }
 
   async #acquire(): Promise<Lease> {
@@ -114,7 +124,7 @@ export class WorkerLease extends Supervisor {
     await this.#queue.calls.requireExtendedCommands();
     const lease = await this.#hold({});
     try {
-      await this.#register(lease, false);
+      await this.#register(lease);
       return lease;
     } catch (error) {
       void lease.close();
@@ -138,11 +148,12 @@ export class WorkerLease extends Supervisor {
     const { host, client } = this.scope;
     const { signal } = this.shutdown.stopping;
     const maxAppLagMs = Math.max(APP_LAG_MS_MIN, this.#options.lockMs);
-    return client.lease(toFeatureLease(host, { ...options, ttlMs: host.ttlMs, maxAppLagMs, signal }));
+    const ttlMs = Math.min(Math.max(host.ttlMs, this.#options.lockMs), TTL_MS_MAX);
+    return client.lease(toFeatureLease(host, { ...options, ttlMs, maxAppLagMs, signal }));
   }
 
-  async #register(lease: Lease, isClosing: boolean): Promise<void> {
-    const registration = { lease: lease.id, serial: isClosing ? 2 : 1, lastToken: Number.MAX_SAFE_INTEGER - 1, isClosing };
+  async #register(lease: Lease): Promise<void> {
+    const registration = { lease: lease.id, serial: 1, lastToken: Number.MAX_SAFE_INTEGER - 1, isClosing: false };
     await this.#queue.calls.run({ kind: "register", ...registration, info: this.#options.info });
   }
 
@@ -151,13 +162,12 @@ export class WorkerLease extends Supervisor {
     this.attempted = new Cancellation();
   }
 
-  /** Resolves with whether all jobs have ended within the grace period. */
-  async #drain(lease: Lease): Promise<boolean> {
-    const { aborting } = this.shutdown;
-    const mustWait = (): boolean => this.#options.isBusy() && !this.#retired.isCancelled();
-    const undo = aborting.onCancel(() => this.notify());
-    while (mustWait() && !aborting.isCancelled() && !lease.signal.aborted) await this.#wakeup.wait(DRAIN_POLL_MS);
+  /** Resolves with whether all jobs have ended by the deadline. After a forced close, BullMQ reports no end to wait for. */
+  async #drain(deadline: Cancellation): Promise<boolean> {
+    const undo = deadline.onCancel(() => this.notify());
+    while (this.#options.isBusy() && !this.#retired.isCancelled() && !deadline.isCancelled())
+      await this.#wakeup.wait(DRAIN_POLL_MS);
     undo();
-    return !mustWait();
+    return !this.#options.isBusy();
   }
 }

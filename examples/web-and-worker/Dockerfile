@@ -1,0 +1,9 @@
+FROM node:24-slim
+ENV NODE_ENV=production
+WORKDIR /app
+COPY package*.json d-engine*.tgz ./
+RUN npm install --omit=dev
+COPY . .
+# A new volume at /data inherits this owner.
+RUN mkdir /data && chown node /data
+USER node
