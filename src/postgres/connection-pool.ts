@@ -10,7 +10,7 @@ import type { Timer } from "../host/time/clock.ts";
 import { randomUuid } from "../host/node-builtins.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { codeOf, isStatementError, SQL_STATES } from "./database-errors.ts";
-import type { Connector, DriverConnection, SqlRow, SqlValue } from "./drivers.ts";
+import { POSTGRES_CONNECT_TIMEOUT_MS, type Connector, type DriverConnection, type SqlRow, type SqlValue } from "./drivers.ts";
 
 /** Small plans allow about 20 connections in all, and a deployment runs four replicas. */
 const POSTGRES_CONNECTIONS_MAX = 2;
@@ -20,8 +20,6 @@ const POSTGRES_CONNECTION_MS = 60_000;
 const POSTGRES_DISCONNECT_MS = 500;
 /** Default timeout of a statement, from when it is sent. postgres.js takes two round trips, which may each take 3 seconds. */
 export const POSTGRES_STATEMENT_TIMEOUT_MS = 8_000;
-/** Timeout for connecting, which takes up to eight round trips. */
-const POSTGRES_CONNECT_TIMEOUT_MS = 30_000;
 /** While an attempt to connect hangs, brief ones run beside it, because the address may lead to a new primary by now. */
 const POSTGRES_CONNECT_HEDGE_MS = 4_000;
 /** First delay after a failure to connect, while another connection works. Some providers block repeated failed logins. */
@@ -309,9 +307,11 @@ export class ConnectionPool {
 
 class Timeout extends Error {}
 
+/** A connection may have either user's settings, so no user may get weaker TLS than it has asked for. */
 function canShare(a: PoolUser, b: PoolUser): boolean {
   const isSameLogin = a.target === b.target && (a.password ?? b.password) === (b.password ?? a.password);
-  return isSameLogin && (a.isOutbox || b.isOutbox || isDeepStrictEqual(a.tls, b.tls));
+  const acceptsTlsOf = (user: PoolUser, owner: PoolUser): boolean => user.isOutbox && !user.tls && !owner.isOutbox;
+  return isSameLogin && (acceptsTlsOf(a, b) || acceptsTlsOf(b, a) || isDeepStrictEqual(a.tls, b.tls));
 }
 
 /** Returns a statement whose outcome is ignored. */

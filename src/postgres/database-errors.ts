@@ -26,7 +26,8 @@ const REJECTED_LOGIN = /authentication failed|no such user|tenant or user not fo
 const SETTING_REMEDIES: readonly (readonly [RegExp, string])[] = [
   [
     UNTRUSTED_CERTIFICATE,
-    "add sslrootcert=FILE to the URL, with your provider's CA certificate, or pass the pool that your application uses",
+    "download your provider's CA certificate, and add sslrootcert=FILE to the URL or pass a pool with ssl: { ca }; " +
+      "the server's certificate must also be current, and name this host",
   ],
   [
     /^28000 .*(?:no encryption|SSL off)|SSL (?:connection is )?required|connection is insecure/i,
@@ -35,10 +36,6 @@ const SETTING_REMEDIES: readonly (readonly [RegExp, string])[] = [
   [/not support SSL|^SSL_NOT_SUPPORTED/, "enable TLS on the server, or use sslmode=disable"],
   [/unrecognized configuration parameter|invalid value for parameter|unsupported startup parameter/, "remove it from the URL"],
 ];
-
-export function isUntrustedCertificate(error: unknown): boolean {
-  return UNTRUSTED_CERTIFICATE.test(codeOf(error) ?? "");
-}
 
 /** Returns whether the server has rejected only the statement, so that its connection is still usable. */
 export function isStatementError(error: unknown): boolean {

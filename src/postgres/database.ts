@@ -142,10 +142,14 @@ export class Database {
  * transaction and a round trip, but cannot have parameters, so the values become literals.
  */
 function withLockTimeout(text: string, values: readonly SqlValue[]): string {
-  const inlined = text.replaceAll(/"[^"]*"|'[^']*'|\$(\d+)/g, (token, position: string | undefined) =>
+  return `SET LOCAL lock_timeout = ${OUTBOX_LOCK_TIMEOUT_MS}; ${inlineValues(text, values)}`;
+}
+
+/** Replaces the parameters of one of our own statements with literals. */
+export function inlineValues(text: string, values: readonly SqlValue[]): string {
+  return text.replaceAll(/"[^"]*"|'[^']*'|\$(\d+)/g, (token, position: string | undefined) =>
     position === undefined ? token : toLiteral(values[Number(position) - 1]!),
   );
-  return `SET LOCAL lock_timeout = ${OUTBOX_LOCK_TIMEOUT_MS}; ${inlined}`;
 }
 
 /** An escape string means the same whatever `standard_conforming_strings` is. The server rejects an escaped NUL. */

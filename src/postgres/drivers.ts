@@ -1,9 +1,11 @@
-/** Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
+/**
+ * Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). It uses only what
+ * their documentation or their published types declare.
+ */
 import { Socket } from "node:net";
 import { invalidArgument } from "../errors.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { POSTGRES_URL_PROBLEM, redactPostgresUrl, isPostgresConnection, type PostgresConnection } from "./connection.ts";
-import { isUntrustedCertificate } from "./database-errors.ts";
 import loadPostgresDriver from "./load-postgres-driver.cts";
 
 /**
@@ -11,6 +13,9 @@ import loadPostgresDriver from "./load-postgres-driver.cts";
  * Our statements depend on no other setting than these.
  */
 const STARTUP_PARAMETERS: ReadonlySet<string> = new Set(["application_name", "options", "role"]);
+
+/** Timeout for connecting, which takes up to eight round trips. */
+export const POSTGRES_CONNECT_TIMEOUT_MS = 30_000;
 
 const CLOSED_WHILE_CONNECTING = "the server closed the connection; it may have too many";
 
@@ -62,7 +67,6 @@ interface PgQueryable {
   query(statement: object): Promise<PgResult | PgResult[]>;
 }
 interface PgClient extends PgQueryable {
-  readonly _connected: boolean;
   readonly connection?: { readonly stream: { destroy(): void } };
   on(event: "error", listener: () => void): void;
   release(): void;
@@ -70,8 +74,6 @@ interface PgClient extends PgQueryable {
 }
 interface PgPool extends PgQueryable {
   readonly options: DriverSettings;
-  readonly Client: new (settings: DriverSettings) => DriverSettings;
-  readonly _clients?: readonly PgClient[];
   connect(): Promise<PgClient>;
   listeners(event: string): PgListener[];
   listenerCount(event: string): number;
@@ -80,6 +82,11 @@ interface PgPool extends PgQueryable {
 }
 type PgListener = (client: PgClient) => void;
 type PgPoolClass = new (settings: DriverSettings) => PgPool;
+type PgClientClass = new (settings: DriverSettings) => PgClient & DriverSettings;
+interface Pg {
+  readonly Pool: PgPoolClass;
+  readonly Client: PgClientClass;
+}
 
 interface PostgresJs {
   readonly options: DriverSettings;
@@ -119,12 +126,13 @@ export function resolveSource(source: string | PostgresConnection, argument: str
       createPostgresJsConnector((await loadDriver<CreatePostgresJs>("postgres")) ?? rejectMissingDriver(argument), options);
     return { url: formatUrl(options), loadConnector };
   }
-  if (!(isPostgresConnection(source) && "Client" in source && "options" in source))
+  if (!(isPostgresConnection(source) && "totalCount" in source && "options" in source))
     throw invalidArgument(argument, "must be a URL, a Pool of pg or an instance of postgres.js, not a single connection");
   const pool = source as PgPool;
   const { connectionString } = pool.options;
-  const url = typeof connectionString === "string" ? redactPostgresUrl(connectionString) : formatUrl(parsePgSettings(pool));
-  return { url: url ?? "postgres://", loadConnector: async () => createPgConnector(pool) };
+  const url =
+    typeof connectionString === "string" ? redactPostgresUrl(connectionString) : formatUrl(withPgDefaults(pool.options));
+  return { url: url ?? "postgres://", loadConnector: async () => createPgConnector(pool, await loadDriver<Pg>("pg")) };
 }
 
 function formatUrl({ host, port, database }: DriverSettings): string {
@@ -135,49 +143,17 @@ function formatTarget(settings: DriverSettings): string {
   return `${formatUrl(settings)}?user=${String(settings["user"])}`;
 }
 
+/** The choice is final. The drivers verify different things, so trying the other after a failure could skip a check. */
 async function loadUrlConnector(url: string, argument: string): Promise<Connector> {
-  const loadPostgresJs = async (): Promise<Connector | undefined> => {
-    const postgres = await loadDriver<CreatePostgresJs>("postgres");
-    if (postgres === undefined) return undefined;
-    const { options } = postgres(url);
-    const parameters = Object.entries(options["connection"] as object).filter(([name]) => STARTUP_PARAMETERS.has(name));
-    return createPostgresJsConnector(postgres, { ...options, connection: Object.fromEntries(parameters) });
-  };
-  const pg = await loadDriver<{ readonly Pool: PgPoolClass }>("pg");
-  if (pg === undefined) return (await loadPostgresJs()) ?? rejectMissingDriver(argument);
-  return withCertificateFallback(createPgConnector(new pg.Pool({ connectionString: url })), loadPostgresJs);
-}
-
-/**
- * With `sslmode=require`, `pg` verifies the server's certificate, while postgres.js and libpq do not. If both drivers are
- * installed, the application may rely on either. A certificate that has been verified once must be verified from then on.
- */
-function withCertificateFallback(strict: Connector, loadFallback: () => Promise<Connector | undefined>): Connector {
-  let chosen: Connector | undefined;
-  const connect: Connector["connect"] = (onClosed, password) => {
-    if (chosen !== undefined) return chosen.connect(onClosed, password);
-    let connection = strict.connect(onClosed, password);
-    let hasEnded = false;
-    const run: DriverConnection["run"] = async (text, values) => {
-      try {
-        const rows = await connection.run(text, values);
-        chosen ??= strict;
-        return rows;
-      } catch (error) {
-        const fallback = isUntrustedCertificate(error) ? await loadFallback() : undefined;
-        if (fallback === undefined || chosen === strict || hasEnded) throw error;
-        chosen = fallback;
-        connection = fallback.connect(onClosed, password);
-        return await connection.run(text, values);
-      }
-    };
-    const end = (): void => {
-      hasEnded = true;
-      connection.end();
-    };
-    return { run, end };
-  };
-  return { ...strict, connect };
+  const pg = await loadDriver<Pg>("pg");
+  if (pg !== undefined) return createPgConnector(new pg.Pool({ connectionString: url }), pg);
+  const postgres = (await loadDriver<CreatePostgresJs>("postgres")) ?? rejectMissingDriver(argument);
+  const { options } = postgres(url);
+  const parameters = Object.entries(options["connection"] as object);
+  if (parameters.some(([name, value]) => name === "sslrootcert" && value !== "system"))
+    throw invalidArgument(argument, "has sslrootcert, which this postgres.js ignores; pass an instance with ssl: { ca } instead");
+  const connection = Object.fromEntries(parameters.filter(([name]) => STARTUP_PARAMETERS.has(name)));
+  return createPostgresJsConnector(postgres, { ...options, connection });
 }
 
 function rejectMissingDriver(argument: string): never {
@@ -191,22 +167,43 @@ async function loadDriver<T>(name: "pg" | "postgres"): Promise<T | undefined> {
   return driver?.default ?? (driver as T | undefined);
 }
 
-/** Adds the defaults and the environment's values. */
-function parsePgSettings({ Client, options }: PgPool): DriverSettings {
-  return new Client(options);
+/** Adds the variables and defaults that `pg` documents. It ignores a connection string. */
+function withPgDefaults(settings: DriverSettings): DriverSettings {
+  // oxlint-disable-next-line node/no-process-env -- the driver reads them too
+  const { env } = process;
+  const read = (name: string): unknown => settings[name] || env[`PG${name.toUpperCase()}`];
+  const user = read("user") || env[process.platform === "win32" ? "USERNAME" : "USER"];
+  return {
+    host: read("host") || "localhost",
+    port: read("port") || 5432,
+    database: read("database") || user,
+    options: read("options"),
+  };
 }
 
 /** Each connection is a pool of one, so that the application's hooks run on it. */
-function createPgConnector(template: PgPool): Connector {
+function createPgConnector(template: PgPool, pg: Pg | undefined): Connector {
   const { options } = template;
-  const parsed = parsePgSettings(template);
-  const startupOptions = (parsed["connectionParameters"] as DriverSettings | undefined)?.["options"];
+  // The class is unknown for a pool of another copy of `pg`, or of a compatible package.
+  const Client = (options["Client"] as PgClientClass | undefined) ?? (pg && template instanceof pg.Pool ? pg.Client : undefined);
+  const parsed = Client === undefined ? options : new Client(options);
+  const { host, port, database, user } = parsed;
+  const startupOptions = withPgDefaults(options)["options"] || /[?&]options=/.test(String(options["connectionString"]));
   const connect: Connector["connect"] = (onClosed, password) => {
+    let connecting: PgClient | undefined;
+    let connected: PgClient | undefined;
+    // No event announces a client that is still connecting. It would keep the process alive, even after end().
+    function createClient(settings: DriverSettings): PgClient {
+      // A connection string would override a password among the settings.
+      connecting = Object.assign(new Client!(settings), password && { password });
+      return connecting;
+    }
     const pool = new (template.constructor as PgPoolClass)({
       ...options,
       // It is not enumerable.
       ...("password" in options && { password: options["password"] }),
-      ...(password && { Client: withPassword(template.Client, password) }),
+      ...(Client && { Client: createClient }),
+      connectionTimeoutMillis: Client === undefined ? POSTGRES_CONNECT_TIMEOUT_MS : 0,
       min: 0,
       max: 1,
       allowExitOnIdle: true,
@@ -214,38 +211,36 @@ function createPgConnector(template: PgPool): Connector {
       idleTimeoutMillis: 0,
       maxLifetimeSeconds: 0,
       maxUses: 0,
-      connectionTimeoutMillis: 0,
       query_timeout: 0,
     });
-    // The statement in flight reports the error of a client in use.
-    pool.on("connect", (client) => client.on("error", () => {}));
+    pool.on("connect", (client) => {
+      connecting = undefined;
+      connected = client;
+      // The statement in flight reports the error of a client in use.
+      client.on("error", () => {});
+    });
     for (const listener of template.listeners("connect")) pool.on("connect", listener);
     pool.on("error", onClosed);
-    // No event announces a client that is still connecting. It would keep the process alive, even after end().
-    const drop = (client: PgClient): unknown => (client._connected ? client.end() : client.connection?.stream.destroy());
     return {
       // The pool's own query() would close the connection after any error.
       run: async (text, values) => {
         const client = await pool.connect();
         return await runStatement(client, text, values).finally(() => client.release());
       },
-      end: () => void Promise.allSettled([pool.end(), ...(pool._clients ?? []).map(drop)]),
+      end: () => {
+        void Promise.allSettled([pool.end(), connected?.end()]);
+        connecting?.on("error", () => {});
+        connecting?.connection?.stream.destroy();
+      },
     };
   };
   return {
     // A function that opens the socket, like that of the Cloud SQL connector, may lead anywhere.
-    target: options["stream"] === undefined ? formatTarget(parsed) : options,
-    ...describePassword(parsed["password"], parsed["connectionParameters"]),
+    target: Client !== undefined && options["stream"] === undefined ? formatTarget(parsed) : options,
+    ...describePassword(parsed["password"], { host, port, database, user }),
     tls: parsed["ssl"],
     mayChangeRole: Boolean(template.listenerCount("connect") || options["onConnect"] || options["verify"] || startupOptions),
     connect,
-  };
-}
-
-/** A connection string would override the option. */
-function withPassword(Client: PgPool["Client"], password: PasswordSupplier): unknown {
-  return function (settings: DriverSettings) {
-    return Object.assign(new Client(settings), { password });
   };
 }
 
@@ -257,7 +252,7 @@ function describePassword(password: unknown, ...parameters: unknown[]): Pick<Con
   };
 }
 
-/** postgres.js takes parsed options as they are, which is how it opens its own connection for LISTEN. */
+/** Each connection is an instance of its own, with the options of the application's. */
 function createPostgresJsConnector(postgres: CreatePostgresJs, options: DriverSettings): Connector {
   const { role, options: startupOptions } = options["connection"] as DriverSettings;
   const connect: Connector["connect"] = (onClosed, password) => {
@@ -285,8 +280,8 @@ function createPostgresJsConnector(postgres: CreatePostgresJs, options: DriverSe
       },
       onclose: onClosed,
       onnotice: () => {},
-      parameters: {},
-      shared: { ...(options["shared"] as object) },
+      // The other instance's own state is not an option.
+      shared: undefined,
     });
     return {
       run: (text, values) =>

@@ -95,6 +95,12 @@ describe("an outbox", { skip }, () => {
   });
 });
 
+test("a CA that postgres.js 3 would ignore is rejected", { skip }, async () => {
+  const output = await runProgram(`const store = createPostgresStore("${postgresUrl(1)}?sslmode=require&sslrootcert=ca.pem");
+    console.log(await store.has("object").catch((error) => error.message));`);
+  assert.match(output, /has sslrootcert, which this postgres.js ignores/);
+});
+
 test("postgres.js 3 makes one attempt to connect, and leaves no socket behind", { skip }, async (context) => {
   let attempts = 0;
   const closing = await listen(context, (socket) => socket.end(() => attempts++));

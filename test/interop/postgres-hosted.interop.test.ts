@@ -170,6 +170,22 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     assert.equal(discovery.connectProblem, undefined);
   });
 
+  test("an outbox that verifies certificates never uses the connection of a user that does not", async (context) => {
+    const { server, url } = await openHostedDatabase(context);
+    await server.requireTls(MEMBER_TLS);
+    const open = (rejectUnauthorized: boolean, isOutbox: boolean): Database =>
+      new Database(new pg.Pool({ connectionString: url, ssl: { rejectUnauthorized } }), "database", { isOutbox });
+    for (const isOutbox of [false, true]) {
+      const [lenient, strict] = [open(false, isOutbox), open(true, true)];
+      try {
+        await lenient.query("SELECT 1");
+        await assert.rejects(strict.query("SELECT 1"), { message: /CA certificate/ });
+      } finally {
+        for (const database of [lenient, strict]) database.close();
+      }
+    }
+  });
+
   test("a timeout cancels no statement of the application, however little of it the server shows", async (context) => {
     const { server, url, queryAsApp } = await openHostedDatabase(context);
     await queryAsApp("CREATE TABLE orders ()");
@@ -320,9 +336,9 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
       await rejects(/certificate.*add sslrootcert=FILE/, "sslmode=verify-full", library);
       await check(`sslmode=verify-full&sslrootcert=${encodeURIComponent(ca)}`, library);
     }
-    // The application's pg would reject this certificate too, but its postgres.js would not.
-    await rejects(/add sslrootcert=FILE/, "sslmode=require", onlyPg);
-    for (const library of [onlyPostgresJs, undefined]) await check("sslmode=require", library);
+    // postgres.js would accept the certificate that pg rejects, so it must not get a second try.
+    for (const library of [onlyPg, undefined]) await rejects(/CA certificate.*add sslrootcert=FILE/, "sslmode=require", library);
+    await check("sslmode=require", onlyPostgresJs);
     await replicas.open(new pg.Pool({ connectionString: url, ssl: { ca: String(MEMBER_TLS.ca) } }));
   });
 });
