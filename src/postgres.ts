@@ -6,6 +6,7 @@ import type { PostgresConnection } from "./postgres/connection.ts";
 
 export type { PostgresStoreOptions };
 export type { PgConnection, PostgresConnection, PostgresJsConnection } from "./postgres/connection.ts";
+export { runDrizzleTransaction } from "./features/queues/adapters/outbox/drizzle-transactions.ts";
 export { openOutbox } from "./features/queues/adapters/outbox/outbox.ts";
 export type {
   BullmqQueue,

@@ -1,12 +1,10 @@
 /** The transactions that an outbox takes. scripts/install-peers.sh and package.json pin the libraries' versions. */
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { createRequire } from "node:module";
 import { describe, test } from "node:test";
-import { promisify } from "node:util";
 import { Engine } from "d-engine";
-import { openOutbox, type OutboxTransaction, type SqlExecutor } from "d-engine/postgres";
-import { drizzle } from "drizzle-orm/node-postgres";
+import { openOutbox, runDrizzleTransaction, type OutboxTransaction, type SqlExecutor } from "d-engine/postgres";
+import { drizzle, NodePgSession, NodePgTransaction } from "drizzle-orm/node-postgres";
 import { drizzle as drizzleOnPostgresJs } from "drizzle-orm/postgres-js";
 import { CamelCasePlugin, Kysely, PostgresDialect } from "kysely";
 import pg from "pg";
@@ -24,7 +22,6 @@ import {
   until,
   untilBacklog,
 } from "../support/outbox-fixture.ts";
-import { repoPath } from "../support/paths.ts";
 import { findPeer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 
 const LIBRARIES = findPeer("OUTBOX_LIBRARIES", "outbox");
@@ -162,6 +159,10 @@ const OPEN_LIBRARY: Readonly<Record<string, (url: string) => Library | Promise<L
   },
 };
 
+const describeDrizzle = (): unknown =>
+  [NodePgSession, NodePgTransaction].map(({ prototype }) => Object.getOwnPropertyDescriptors(prototype));
+const ORIGINAL_DRIZZLE = describeDrizzle();
+
 const rollBack = (): never => assert.fail("rollback");
 const ROLLED_BACK = { message: "rollback" };
 /** It has what a library might take for a placeholder, a quote or an escape. */
@@ -234,27 +235,23 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
     await assert.rejects(add({ executeSql: async () => [] }), { code: "INVALID_ARGUMENT", message: /must return \{ rows \}/ });
   });
 
-  for (const [copy, before, after] of [
-    ["imported", 'await import("drizzle-orm/node-postgres")', "undefined"],
-    ["required", 'require("drizzle-orm/node-postgres")', "undefined"],
-    ["required later", "undefined", 'require("drizzle-orm/node-postgres")'],
-  ] as const) {
-    test(`rejects even the first add of a process if it comes after its Drizzle transaction, with Drizzle ${copy}`, async (context) => {
-      const { url } = await setUp(context);
-      const program = `(async () => {
-        const loaded = ${before};
-        const engine = await require("d-engine").Engine.open({ dataDir: "memory:", thread: "inline" });
-        const outbox = await require("d-engine/postgres").openOutbox(engine, { database: ${JSON.stringify(url)} });
-        const db = (loaded ?? ${after}).drizzle(${JSON.stringify(url)});
-        let ended;
-        await db.transaction(async (tx) => (ended = tx).rollback()).catch(() => {});
-        await db.transaction(() => outbox.add(ended, engine.queue("q"), 1).catch((error) => console.log(error.message)));
-        process.exit(0);
-      })()`;
-      const { stdout } = await promisify(execFile)(process.execPath, ["--eval", program], { cwd: repoPath(".") });
-      assert.match(stdout, NOT_OPEN.message);
-    });
-  }
+  test("rejects even the first add after runDrizzleTransaction(), and leaves Drizzle's classes alone", async (context) => {
+    const { pool, engine, outbox } = await setUp(context);
+    const [db, queue] = [drizzle(pool), engine.queue("q")];
+    const ended = await runDrizzleTransaction(db, async (tx) => tx);
+    const { rows } = await runDrizzleTransaction(
+      db,
+      async (tx) => {
+        await assert.rejects(outbox.add(ended, queue, "late"), NOT_OPEN);
+        await outbox.add(tx, queue, "in time");
+        return await tx.execute("SHOW transaction_isolation");
+      },
+      { isolationLevel: "repeatable read" },
+    );
+    await untilBacklog(outbox);
+    assert.deepEqual([await payloadsOf(queue), rows], [["in time"], [{ transaction_isolation: "repeatable read" }]]);
+    assert.deepEqual(describeDrizzle(), ORIGINAL_DRIZZLE);
+  });
 
   test("rejects a savepoint of Drizzle that has ended, or whose transaction has, also on a single client", async (context) => {
     const { url, engine, outbox, closers } = await setUp(context);
@@ -264,9 +261,9 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
     const db = drizzle(client);
     const expectRejection = (tx: OutboxTransaction): Promise<void> => assert.rejects(outbox.add(tx, queue, 1), NOT_OPEN);
     let unfinished: OutboxTransaction;
-    await db.transaction(async (tx) => {
-      await expectRejection(await tx.transaction(async (nested) => nested));
-      unfinished = await new Promise((resolve) => void tx.transaction((nested) => new Promise(() => resolve(nested))));
+    await runDrizzleTransaction(db, async (tx) => {
+      await expectRejection(await runDrizzleTransaction(tx, async (nested) => nested));
+      unfinished = await new Promise((resolve) => void runDrizzleTransaction(tx, (nested) => new Promise(() => resolve(nested))));
     });
     await db.transaction(() => expectRejection(unfinished));
   });
@@ -282,15 +279,14 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
       await Promise.all([assert.rejects(outbox.add(client, slowQueue, 2), NOT_OPEN), client.query(end)]);
     }
     await Promise.all([client.query("ROLLBACK"), assert.rejects(outbox.add(client, queue, 3), NOT_OPEN)]);
-    // This one is sent first, and rolls back with the rest.
     await client.query("BEGIN");
-    await Promise.all([outbox.add(client, queue, 4), client.query("ROLLBACK")]);
+    await Promise.all([assert.rejects(outbox.add(client, queue, 4), NOT_OPEN), client.query("ROLLBACK")]);
     client.release();
     await untilBacklog(outbox);
     assert.deepEqual(await payloadsOf(queue), []);
   });
 
-  test("adds a job in one statement on a client of pg, and 1,500 in three, in order", async (context) => {
+  test("adds a job in two statements, and 1,500 in three, in order", async (context) => {
     const { url, engine, outbox, closers } = await setUp(context);
     let statements = 0;
     const [pool, queue] = [openObservedPool(url, () => statements++), engine.queue<number | string>("q")];
@@ -303,7 +299,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
       });
     const numbers = Array.from({ length: 1_500 }, (_, at) => at);
     const jobs = numbers.map((data) => ({ data, id: `job-${data}` }));
-    assert.equal(await countStatements((tx) => outbox.add(tx, queue, -1)), 1);
+    assert.equal(await countStatements((tx) => outbox.add(tx, queue, -1)), 2);
     assert.equal(await countStatements((tx) => outbox.addBulk(tx, queue, [])), 0);
     const addAll: Work = async (tx) =>
       assert.deepEqual(

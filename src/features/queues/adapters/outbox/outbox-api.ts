@@ -75,7 +75,7 @@ export interface Outbox extends BackgroundWork {
    * Rejects with INVALID_VALUE or INVALID_ARGUMENT like Queue.add(), and with INVALID_ARGUMENT outside of an open transaction.
    * None of these aborts the transaction. The library's errors pass through unchanged, such as its own for an ended transaction.
    *
-   * It takes two round trips. An idle client of `pg`, also under Drizzle, needs one unless the queue's schema is asynchronous.
+   * It takes two round trips.
    */
   add<In, Out, Result>(
     transaction: OutboxTransaction,

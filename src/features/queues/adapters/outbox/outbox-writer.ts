@@ -17,20 +17,18 @@ export interface NewRows {
 
 /**
  * Inserts only in the transaction that is open at this call, by first reading its ID. That catches a pool, a missing BEGIN, and a
- * ROLLBACK that overtakes an insert, which would then commit by itself. Nothing can overtake one that is sent at once.
+ * ROLLBACK that overtakes an insert, which would then commit by itself.
  */
 export async function insertRows(runner: TransactionRunner, table: Target, { queue, rows, validation }: NewRows): Promise<void> {
-  const pages = toPages(rows);
-  const isImmediate = pages.length === 1 && validation === undefined && runner.isIdleInTransaction();
-  const xid = isImmediate ? [] : [await runner.readXid()];
+  const xid = await runner.readXid();
   if (validation !== undefined) await validation;
   const text = `INSERT INTO ${table.name} (id, outbox, queue, lane, job)
     SELECT id, $1::text, $2::text, lane, pg_catalog.decode(job, 'base64')
     FROM ROWS FROM (pg_catalog.json_to_recordset($3::text::json) AS (id uuid, lane text, job text)) WITH ORDINALITY
-    ${isImmediate ? "" : `WHERE ${XID}::text = $4::text`} ORDER BY ordinality RETURNING ''::text AS value`;
-  for (const page of pages) {
+    WHERE ${XID}::text = $4::text ORDER BY ordinality RETURNING ''::text AS value`;
+  for (const page of toPages(rows)) {
     const encoded = page.map(({ id, lane, job }) => ({ id, lane, job: Buffer.from(job).toString("base64") }));
-    const inserted = await runner.select(text, [table.owner, queue, JSON.stringify(encoded), ...xid]);
+    const inserted = await runner.select(text, [table.owner, queue, JSON.stringify(encoded), xid]);
     if (inserted.length === 0) throw notOpenError();
   }
 }

@@ -20,7 +20,6 @@ import type { JobQueue } from "../../client/job-queue.ts";
 import type { PackedJobs } from "../../client/producer.ts";
 import type { QueueContext } from "../../client/queue-context.ts";
 import { splitBulk, type JobInput } from "../../client/queue-options.ts";
-import { trackInstalledDrizzle } from "./drizzle-transactions.ts";
 import type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./outbox-api.ts";
 import { claimDeployment, refreshDeployment, type Deployment } from "./outbox-deployment.ts";
 import { OutboxRelay, toJobOp } from "./outbox-relay.ts";
@@ -65,8 +64,6 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", "tableSc
  * replica. It relays until it or its client closes. Rejects with UNAVAILABLE if the database or the cluster is, and with
  * PERMISSION_DENIED and the SQL to run if the role lacks a privilege. In a test cluster, advance the clock until getBacklog()
  * reports no rows.
- *
- * If Drizzle is installed, this wraps its `transaction` methods to note when a transaction ends, and changes nothing else.
  */
 export async function openOutbox(client: Client, options: OutboxOptions): Promise<Outbox> {
   checkClient(client);
@@ -81,7 +78,7 @@ export async function openOutbox(client: Client, options: OutboxOptions): Promis
   const database = isPglite(source) ? new PgliteDatabase(source) : new Database(source, "database", { isOutbox: true });
   try {
     const table = createOutboxTable(database, schema);
-    await Promise.all([prepareOutboxTable(database, table), trackInstalledDrizzle()]);
+    await prepareOutboxTable(database, table);
     const prefix = `${RESERVED_SEGMENT}outboxes/${name}/`;
     const deployment = await claimDeployment(client, prefix, host.discoveryLocation);
     return new PostgresOutbox(client, { name, prefix, database, table, deployment }, options);

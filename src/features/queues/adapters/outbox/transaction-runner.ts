@@ -6,8 +6,9 @@
 import { describeValue } from "../../../../client/validation.ts";
 import { invalidArgument, type EngineError } from "../../../../errors.ts";
 import type { PostgresConnection } from "../../../../postgres/connection.ts";
+import { inlineValues } from "../../../../postgres/database.ts";
 import { runStatement } from "../../../../postgres/drivers.ts";
-import { hasDrizzleTransactionEnded, trackDrizzleOf } from "./drizzle-transactions.ts";
+import { hasDrizzleTransactionEnded } from "./drizzle-transactions.ts";
 import type { SqlExecutor } from "./outbox-api.ts";
 import { isPglite } from "./pglite-database.ts";
 
@@ -15,7 +16,7 @@ const LIBRARIES = "pg, postgres.js, PGlite, Drizzle, Knex, Kysely, MikroORM, pg-
 
 export const XID = "pg_catalog.pg_current_xact_id()";
 
-/** postgres.js 3 and Kysely 0.27 run a late statement in the connection's next transaction, and keep no trace of the end. */
+/** Drizzle on `pg`, postgres.js 3 and Kysely 0.27 run a late statement in the connection's next transaction. */
 const firstXids = new WeakMap<object, string>();
 
 type Rows = readonly object[];
@@ -26,8 +27,6 @@ export interface TransactionRunner {
   select(text: string, values?: string[]): Promise<string[]>;
   /** Resolves with the ID of the transaction. Rejects if the object belongs to an earlier one, as far as we know. */
   readXid(): Promise<string>;
-  /** Returns true only if a statement that is passed now is certain to run in an open transaction, with none before it. */
-  isIdleInTransaction(): boolean;
 }
 
 interface PrismaRawBuilder {
@@ -49,22 +48,18 @@ interface Shapes {
   readonly sequelize: { readonly sequelize: { query(text: string, options: object): Promise<Rows> } };
   readonly typeOrm: { query: Run };
   readonly pglite: { query(text: string, values: string[]): Promise<{ readonly rows: Rows }> };
-  readonly pg: { getTransactionStatus?(): string | null; readonly readyForQuery?: boolean; readonly pipeline?: boolean };
+  readonly drizzle: { execute(text: string): PromiseLike<Rows | { readonly rows: Rows }> };
 }
 
 /** Throws INVALID_ARGUMENT for an unknown object. */
 export function createTransactionRunner(transaction: unknown): TransactionRunner {
-  const session = memberOf(memberOf(transaction, "_"), "session");
-  const isDrizzle = hasMethods(session, "prepareQuery") && !hasMethods(transaction, "executeSql");
-  if (isDrizzle) trackDrizzleOf(transaction as object, session as object);
-  const target = isDrizzle ? memberOf(session, "client") : transaction;
-  const run = findRun(target);
+  const run = findRun(transaction);
   if (run === undefined) {
     const reason = `must be a transaction of ${LIBRARIES}, or an object with executeSql(text, values)`;
     throw invalidArgument("transaction", `${reason}, got ${describeValue(transaction)}`);
   }
   const select: TransactionRunner["select"] = async (text, values = []) => {
-    if (isDrizzle && hasDrizzleTransactionEnded(transaction as object)) throw notOpenError();
+    if (hasDrizzleTransactionEnded(transaction as object)) throw notOpenError();
     const rows = await run(text, values);
     if (!Array.isArray(rows)) throw invalidArgument("transaction", `must return { rows }, but rows is ${describeValue(rows)}`);
     return (rows as Rows).map((row) => Object.values(row)[0] as string);
@@ -73,14 +68,10 @@ export function createTransactionRunner(transaction: unknown): TransactionRunner
     select,
     readXid: async () => {
       const [xid] = (await select(`SELECT ${XID}::text AS value`)) as [string];
-      if (!isOneTransaction(target)) return xid;
-      if ((firstXids.get(target) ?? xid) !== xid) throw notOpenError();
-      firstXids.set(target, xid);
+      if (!isOneTransaction(transaction)) return xid;
+      if ((firstXids.get(transaction) ?? xid) !== xid) throw notOpenError();
+      firstXids.set(transaction, xid);
       return xid;
-    },
-    isIdleInTransaction: () => {
-      const client = target as Shapes["pg"];
-      return isPgClient(client) && client.getTransactionStatus?.() === "T" && client.readyForQuery === true && !client.pipeline;
     },
   };
 }
@@ -94,6 +85,12 @@ export function notOpenError(): EngineError {
 function findRun(value: unknown): Run | undefined {
   const as = <Library extends keyof Shapes>(_library: Library): Shapes[Library] => value as Shapes[Library];
   if (hasMethods(value, "executeSql")) return async (text, values) => (await as("custom").executeSql(text, values))?.rows;
+  // Parameters would require the `sql` tag of the application's copy of Drizzle.
+  if (hasMethods(value, "execute", "$with"))
+    return async (text, values) => {
+      const result = await as("drizzle").execute(inlineValues(text, values));
+      return "rows" in result ? result.rows : result;
+    };
   if (hasMethods(value, "$queryRawUnsafe")) return (text, values) => as("prisma7").$queryRawUnsafe(text, ...values);
   if (hasMethods(value, "query") && hasMethods(memberOf(value, "raw"), "sql"))
     return (text, values) => {
@@ -117,17 +114,19 @@ function findRun(value: unknown): Run | undefined {
     return (text, values) => as("typeOrm").query(text, values);
   if (isPglite(value) || hasMethods(value, "query", "exec", "sql", "rollback"))
     return async (text, values) => (await as("pglite").query(text, values)).rows;
-  const isPgPool = hasMethods(value, "query", "connect", "Client");
+  const isPgPool = hasMethods(value, "query", "connect") && memberOf(value, "totalCount") !== undefined;
   const isPostgresJs = typeof value === "function" && hasMethods(value, "unsafe");
   if (isPgClient(value) || isPgPool || isPostgresJs)
     return (text, values) => runStatement(value as PostgresConnection, text, values);
   return undefined;
 }
 
-/** Returns whether it is a transaction of postgres.js or Kysely, as opposed to a connection that may run several. */
+/** Returns whether it is a transaction of Drizzle, postgres.js or Kysely, as opposed to a connection that may run several. */
 function isOneTransaction(value: unknown): value is object {
   return (
-    hasMethods(value, "unsafe", "savepoint") || (hasMethods(value, "selectFrom") && memberOf(value, "isTransaction") === true)
+    hasMethods(value, "$with", "rollback") ||
+    hasMethods(value, "unsafe", "savepoint") ||
+    (hasMethods(value, "selectFrom") && memberOf(value, "isTransaction") === true)
   );
 }
 
