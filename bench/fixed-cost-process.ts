@@ -49,7 +49,7 @@ async function schedules(): Promise<number[]> {
   const count = 10_000;
   const engine = await open();
   await engine.put("key", "value");
-  const residentMb = (): number => (globalThis.gc!(), process.memoryUsage.rss() / 1e6);
+  const residentMb = (): number => process.memoryUsage.rss() / 1e6;
   const before = residentMb();
   for (let index = 0; index < count; index++) {
     const cron = `${index % 60} ${Math.floor(index / 60) % 24} ${1 + Math.floor(index / 1440)} 1 *`;

@@ -16,7 +16,7 @@ interface FixedCost {
   readonly title: string;
   readonly unit: string;
   /** The goal, relative to the version that docs/decisions/benchmark-goals.md names. */
-  readonly maxRatio: number;
+  readonly maxRatio?: number;
   readonly rounds: { readonly quick: number; readonly full: number };
   measure(run: Run): { readonly value: number; readonly note?: string };
 }
@@ -46,16 +46,14 @@ const FIXED_COSTS: Readonly<Record<string, FixedCost>> = {
   footprint: {
     title: "private memory 2 s after the first put, less an empty process",
     unit: "MiB",
-    maxRatio: 0.95,
     rounds: { quick: 1, full: 5 },
     measure: (run) => ({ value: run("idleMemory")[0]! - run("privateMemory")[0]! }),
   },
   schedules: {
     title: "resident memory for 10,000 cron schedules",
     unit: "MB",
-    maxRatio: 0.2,
     rounds: { quick: 1, full: 3 },
-    measure: (run) => ({ value: run("schedules", ["--expose-gc"])[0]! }),
+    measure: (run) => ({ value: run("schedules")[0]! }),
   },
   waiters: {
     title: "CPU time for 5,000 callers to queue for one lock",
@@ -95,7 +93,7 @@ function compare(context: BenchContext, checkouts: readonly string[], cost: Fixe
     const value = median(rounds.map((results) => results[index]!.value));
     print(`  ${build}: ${round(value)} ${cost.unit}${rounds.at(-1)![index]!.note ?? ""}`);
   }
-  if (checkouts.length === 0) return;
+  if (checkouts.length === 0 || cost.maxRatio === undefined) return;
   const ratios = rounds.map(([own, other]) => own!.value / other!.value);
   goals.push(
     summarize(`${cost.title}, vs. the other build`, ratios, { unit: "x", required: cost.maxRatio, comparison: "atMost" }),

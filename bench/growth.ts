@@ -33,14 +33,14 @@ const PREVIOUS_DIST = findPeer("D_ENGINE_PREVIOUS_DIST", "rc.2");
 /** The pause between the last write and the measurement of memory. */
 const SETTLE_MS = 5_000;
 const COLUMNS = { memoryMib: "memory, MiB", restartMs: "restart, ms", joinMs: "new replica, ms", joinPeakMib: "its peak, MiB" };
-/** At the largest size, relative to Redis. */
-const REQUIRED = { memoryMib: 1.7, restartMs: 1.3, joinMs: 1.1 };
+/** At the largest size, relative to Redis. Memory is only reported (decision 194). */
+const REQUIRED = { restartMs: 1.3, joinMs: 1.1 };
 /** Either side's times vary by a tenth between runs. */
 const GOAL_TURNS = 5;
 
 export async function measureGrowth({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
-  if (redisVersion() === undefined || PREVIOUS_DIST === undefined || process.platform !== "linux")
-    return print("\ngrowth: skipped; needs Linux and scripts/install-peers.sh redis rc.2");
+  if (redisVersion() === undefined || process.platform !== "linux")
+    return print("\ngrowth: skipped; needs Linux and scripts/install-peers.sh redis");
   const sizes = quick ? [10_000, 50_000] : [10_000, 100_000, 200_000];
   const columns = Object.keys(COLUMNS) as (keyof Costs)[];
   const atMost = (required: number) => ({ unit: "x", required, comparison: "atMost" }) as const;
@@ -67,10 +67,6 @@ export async function measureGrowth({ directoryPrefix, quick, print, goals }: Be
       goals.push(summarize(`growth: ${COLUMNS[column]} vs. Redis`, ratios, atMost(required)));
     }
   }
-  const previous = await measureEngine(directoryPrefix, PREVIOUS_DIST, sizes[0]!);
-  goals.push(
-    summarize("growth: memory with little data vs. 1.0.0-rc.2", [smallest!.memoryMib / previous.memoryMib], atMost(0.75)),
-  );
   print(`\nN login sessions of 400 bytes and N delayed jobs of 200, beside Redis ${redisVersion()} with its append-only file`);
   print(table(["N", ...Object.values(COLUMNS)], rows));
 }

@@ -147,24 +147,20 @@ function memoryOf(create: string, dataDir: string): number {
         await engine.put("pace", "");
       }
       await sleep(10_000);
-      gc();
-      await sleep(1_000);
       return process.memoryUsage.rss();
     };
     const before = await residentAfter(0, 100);
     console.log((await residentAfter(100, 10_000)) - before);
     process.exit();`;
   const options = { cwd: new URL("../..", import.meta.url), encoding: "utf8" } as const;
-  return Number(execFileSync(process.execPath, ["--expose-gc", "--input-type=module", "-e", program, dataDir], options)) / 1e6;
+  return Number(execFileSync(process.execPath, ["--input-type=module", "-e", program, dataDir], options)) / 1e6;
 }
 
-function compareScheduleMemory({ directoryPrefix, quick, print, goals }: BenchContext): void {
+function compareScheduleMemory({ directoryPrefix, quick, print }: BenchContext): void {
   // So small a growth varies by a factor of two, with what the allocator happens to retain.
   const samples = Array.from({ length: quick ? 1 : 5 }, () =>
     memoryOf("queue.upsertSchedule(name, when, { name })", mkdtempSync(directoryPrefix)),
   );
   const declared = memoryOf("engine.schedule(name, when, () => {})", mkdtempSync(directoryPrefix));
   print(`10,000 stored schedules take ${round(median(samples))} MB, and 10,000 schedule() calls ${round(declared)} MB`);
-  const ratios = samples.map((stored) => stored / declared);
-  goals.push(summarize("memory of stored schedules vs. schedule()", ratios, { unit: "x", required: 0.1, comparison: "atMost" }));
 }

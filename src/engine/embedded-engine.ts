@@ -42,7 +42,6 @@ import { InternalCalls } from "../client/internal-calls.ts";
 import { assert } from "../core/assert.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import type { ClientContext } from "../client/calls/client-context.ts";
-import { HeapTrimmer } from "../host/memory/node-heap-trimmer.ts";
 import { EventLoopProbe } from "../host/telemetry/event-loop-probe.ts";
 import { loadReadBackup } from "./lazy-imports.ts";
 import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
@@ -141,7 +140,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
         // The node can also stop without close() being called.
         this.#certificates.close();
         threadReporter.stop();
-        heapTrimmer.stop();
         this.#backup?.stop();
         this.#departure?.stop();
         void this.#scope.close({ graceMs: 0 });
@@ -152,8 +150,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     super(context, status);
     this.#core = core;
     const threadReporter = startThreadReporter(context, reads);
-    const heapTrimmer = new HeapTrimmer(clock);
-    context.calls.onBurst = () => heapTrimmer.onBurst();
     this.#sharing = settings.sharing;
     if (opened.shared !== undefined) share(reads, opened.shared);
     const audit =

@@ -14,3 +14,6 @@ export interface PresentedCertificate {
 /** Has each server that this copy of the package has created. */
 export const SERVER_INTERNALS: WeakMap<object, { readonly routes: Routes; readonly certificate: PresentedCertificate }> =
   new WeakMap();
+
+/** The engines of `d-engine serve`. No application shares their thread, so a server may prompt garbage collection there. */
+export const STANDALONE_ENGINES: WeakSet<object> = new WeakSet();

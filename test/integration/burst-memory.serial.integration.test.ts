@@ -20,12 +20,7 @@ test("a pending call keeps neither its arguments nor its command alive", async (
   assert.ok(session! < 2_600, `${session} bytes per session`);
 });
 
-test("the young generation is returned once the application is idle after a burst", async () => {
-  const { grownBytes, youngBytes, trims } = await run("idle");
-  assert.equal(trims, 1);
-  assert.ok(youngBytes! < grownBytes! / 4, `${youngBytes} of ${grownBytes} bytes`);
-});
-
-test("no collection blocks an application that stays busy, or has a large heap", async () => {
-  for (const { trims } of await Promise.all([run("busy"), run("large")])) assert.equal(trims, 0);
-});
+for (const thread of ["worker", "inline"] as const)
+  test(`nothing prompts a collection of a small application's heap, with serve() and a node on the thread "${thread}"`, async () => {
+    assert.deepEqual(await run(thread, "--max-old-space-size=128"), { hugeBuffers: 0, inspectors: 0 });
+  });

@@ -1,13 +1,15 @@
 /** The application of burst-memory.serial.integration.test.ts. It prints its measurements as JSON. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { getHeapSpaceStatistics } from "node:v8";
 import { Engine } from "d-engine";
+import { connect } from "d-engine/client";
 import { createExpressSessionStore } from "d-engine/express-session";
+import { serve } from "d-engine/server";
 
-export type Scenario = "pending" | "idle" | "busy" | "large";
+export type Scenario = "pending" | "worker" | "inline";
 
 const BURST_CALLS = 1_000;
-const engine = await Engine.open({ dataDir: "memory:" });
+const scenario = process.argv[2] as Scenario;
+const engine = await Engine.open({ dataDir: "memory:", thread: scenario === "inline" ? "inline" : "worker" });
 const queue = engine.queue<object>("jobs");
 const sessions = createExpressSessionStore(engine);
 let count = 0;
@@ -17,10 +19,6 @@ const addJob = (): Promise<unknown> => queue.add(createData());
 const saveSession = (): Promise<unknown> =>
   sessions.set(`id-${count}`, { cookie: { originalMaxAge: null }, ...createData() } as never) as unknown as Promise<void>;
 const burst = (call: () => Promise<unknown>): Promise<unknown> => Promise.all(Array.from({ length: BURST_CALLS }, call));
-const youngBytes = (): number => getHeapSpaceStatistics().find((space) => space.space_name === "new_space")!.physical_space_size;
-
-/** Nothing else loads this module, whereas V8 may collect garbage at any time. */
-const hasTrimmed = (): boolean => (Reflect.get(process, "moduleLoadList") as string[]).includes("NativeModule inspector");
 
 function liveBytes(): number {
   gc!();
@@ -38,23 +36,33 @@ async function measurePending(call: () => Promise<unknown>): Promise<number> {
   return Math.round(bytes / BURST_CALLS);
 }
 
-async function measureTrimming(scenario: Scenario): Promise<object> {
-  const kept = scenario === "large" ? Array.from({ length: 80 }, () => Array.from({ length: 1 << 17 }, () => 0.5)) : [];
-  while (youngBytes() < 24 << 20) await burst(saveSession);
-  const grownBytes = youngBytes();
-  // A trim takes two periods of 2 s, or more on an overloaded machine.
-  for (let step = 0; step < (scenario === "idle" ? 300 : 30) && !hasTrimmed(); step++) {
-    if (scenario === "busy") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
-    await sleep(200);
+/** V8 may collect garbage at any time, so this looks for the two ways to prompt it without a flag. */
+async function countPrompts(): Promise<object> {
+  let hugeBuffers = 0;
+  globalThis.ArrayBuffer = new Proxy(ArrayBuffer, {
+    construct: (target, values: [number]) => {
+      if (values[0] >= 64 << 20) hugeBuffers++;
+      return new target(...values);
+    },
+  });
+  await using server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });
+  await using client = await connect(server.addresses[0]!);
+  const kept: Buffer[] = [];
+  for (let round = 0; round < 16; round++) {
+    kept.push(Buffer.alloc(1 << 20));
+    await client.put("key", kept[0]!);
+    await burst(() => engine.put("small", "value"));
+    await client.get("key");
   }
-  await sleep(200);
-  return { grownBytes, youngBytes: youngBytes(), trims: Number(hasTrimmed()), kept: kept.length };
+  // An idle period is the likeliest time for one.
+  await sleep(3_000);
+  const modules = Reflect.get(process, "moduleLoadList") as string[];
+  return { hugeBuffers, inspectors: Number(modules.includes("NativeModule inspector")) };
 }
 
-const scenario = process.argv[2] as Scenario;
 const result =
   scenario === "pending"
     ? { job: await measurePending(addJob), session: await measurePending(saveSession) }
-    : await measureTrimming(scenario);
+    : await countPrompts();
 process.stdout.write(JSON.stringify(result));
 await engine.close();

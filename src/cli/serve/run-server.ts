@@ -13,6 +13,7 @@ import { readMemberIdentity } from "../../engine/member-identity.ts";
 import { openEngine } from "../../engine/open-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { EngineError } from "../../errors.ts";
+import { STANDALONE_ENGINES } from "../../server/server-internals.ts";
 import { serve as startServer, type Server } from "../../server/serve.ts";
 import type { CommandLine, ProcessIo } from "../command.ts";
 import { type NodeConfig, withOwnCertificates } from "../config/node-config.ts";
@@ -156,6 +157,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): P
   let leave = settings.leavesOnStop && settings.engine.discovery !== undefined;
   const closing = new AbortController();
   try {
+    STANDALONE_ENGINES.add(engine);
     server = await startServer(engine, settings.serve);
     metrics = await openMetricsListeners(server, settings);
     // The engine logs the result of each reload.

@@ -51,8 +51,6 @@ const RESPONSE_ACK_BYTES = 1 << 20;
  * within CALL_TIMEOUT_GRACE_MS.
  */
 const CALL_SWEEP_INTERVAL_MS = 500;
-/** With this many calls pending, what they keep alive makes V8 grow the thread's heap. */
-const BURST_CALLS_MIN = 256;
 
 interface CallHandlers {
   readonly isWrite: boolean;
@@ -365,11 +363,7 @@ export class Calls extends CallSender {
     this.#outbox.push(batch.message(call));
   }
 
-  /** Called by each flush while at least BURST_CALLS_MIN calls are pending. */
-  onBurst: (() => void) | undefined;
-
   flush(): void {
-    if (this.#pendingCount >= BURST_CALLS_MIN) this.onBurst?.();
     this.collectBatches?.();
     this.#sealWrites();
     this.#sealReads();

@@ -2,6 +2,8 @@
  * Prompts garbage collection in a thread that handles large buffers. V8 waits for 64 MB of new
  * buffers, which is too late for a process limited to 300 MB. No flag is needed to cross that
  * threshold early: V8 counts a buffer's length, but pages that are never touched use no memory.
+ *
+ * It is only for our own threads and the standalone server, never for a thread of the application (decision 194).
  */
 import { getHeapStatistics } from "node:v8";
 import { usableMemory } from "./node-memory.ts";
@@ -9,10 +11,7 @@ import { bestEffort } from "../best-effort.ts";
 
 /** A collection is forced after new buffers take a sixteenth of the usable memory. */
 const BUFFER_GC_MEMORY_DIVISOR = 16;
-/**
- * Larger heaps are left to V8's incremental GC. The heap may be the application's, and a forced
- * collection blocks the thread until it completes.
- */
+/** Larger heaps are left to V8's incremental GC, because a forced collection blocks the thread until it completes. */
 const BUFFER_GC_HEAP_BYTES_MAX = 96 << 20;
 
 const V8_THRESHOLD_BYTES = 64 << 20;

@@ -27,6 +27,7 @@ import { createLoginRoutes } from "../http/browser-login.ts";
 import { createDashboardRoutes } from "../http/dashboard-routes.ts";
 import { createKvRoutes } from "../http/kv-routes.ts";
 import { createMonitoringRoutes } from "../http/monitoring-routes.ts";
+import { STANDALONE_ENGINES } from "../server-internals.ts";
 import type { ServerThreadLog } from "../server-thread-log.ts";
 
 /** Maximum memory per server thread for unauthenticated requests. It holds about 3,500 logins. */
@@ -83,7 +84,7 @@ export class ServerStack {
     };
     const backend = new Backend(engine, thread.serverThreads);
     // Each large response leaves several copies behind as garbage, especially as JSON.
-    const collectGarbage = createBufferCollector();
+    const collectGarbage = thread.threadIndex > 0 || STANDALONE_ENGINES.has(engine) ? createBufferCollector() : undefined;
     const { calls } = backend.internals.context;
     calls.onAcknowledged = collectGarbage;
     const authenticator = new Authenticator(backend, options.auth, thread.serverThreads, log);
