@@ -2,9 +2,9 @@
 // oxlint-disable-next-line no-restricted-imports -- runs once, around the start of the disk thread
 import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
-import { writeFileSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
+import { writeForOwner } from "../host/files/node-file-owner.ts";
 
 export const GITIGNORE_FILE = ".gitignore";
 /** What a directory may contain before its first member: locks, sockets, the CLI's certificates, and a file system's own. */
@@ -21,6 +21,6 @@ export async function withGitignore<T>(directory: string | undefined, create: ()
     return await create();
   } finally {
     if (isEmpty && existsSync(join(directory, IDENTITY_FILE.name)))
-      bestEffort(() => writeFileSync(join(directory, GITIGNORE_FILE), "*\n", { flag: "wx", mode: 0o600 }));
+      bestEffort(() => writeForOwner(join(directory, GITIGNORE_FILE), "*\n"));
   }
 }

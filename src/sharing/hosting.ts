@@ -3,7 +3,8 @@
  * `processes` subdirectory. It is separate from the node's lock on the data directory, which alone
  * protects the data, so that a loser starts no thread, and knows that a socket will appear.
  */
-import { chmodSync, existsSync, lstatSync, mkdirSync, rmdirSync, type Stats } from "node:fs";
+import { closeSync, constants, existsSync, fchmodSync, lstatSync, openSync, rmdirSync, type Stats } from "node:fs";
+import { dirname } from "node:path";
 import { isMainThread } from "node:worker_threads";
 import { assert } from "../core/assert.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
@@ -25,6 +26,7 @@ import { VERSION } from "../version.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 import { LeaseReaper } from "./process-leases.ts";
 import { bestEffort, ignoreSystemError } from "../host/best-effort.ts";
+import { findOtherOwner, mkdirForOwner } from "../host/files/node-file-owner.ts";
 
 /** How often a process checks on another that is starting or stopping the node. */
 export const HOST_POLL_MS = 10;
@@ -53,13 +55,13 @@ export async function tryBecomeHost(directory: string): Promise<DataDirectoryLoc
 }
 
 async function runElection(directory: string): Promise<DataDirectoryLock | undefined> {
-  ignoreSystemError("EEXIST", () => mkdirSync(directory, 0o700));
+  ignoreSystemError("EEXIST", () => mkdirForOwner(directory));
   let stats: Stats | undefined;
   try {
     stats = lstatSync(directory);
-    if (!isOwn(stats)) throw new Error(`${directory} belongs to another user`);
+    if (!isOwn(directory, stats)) throw new Error(`${directory} belongs to another user`);
     // Kubernetes grants the group access to everything on a volume when it mounts it.
-    if (process.platform !== "win32" && (stats.mode & 0o077) !== 0) chmodSync(directory, 0o700);
+    if (process.platform !== "win32" && (stats.mode & 0o077) !== 0) makePrivate(directory);
     const lock = await lockOnThisHost(directory, createNodeRandom());
     let isReleased = false;
     return {
@@ -81,12 +83,23 @@ async function runElection(directory: string): Promise<DataDirectoryLock | undef
 }
 
 export function isOwnDirectory(directory: string): boolean {
-  return isOwn(readStats(directory));
+  return isOwn(directory, readStats(directory));
 }
 
-/** Windows reports no owner. The pipe authenticates the user instead. */
-function isOwn(stats: Stats | undefined): boolean {
-  return stats?.isDirectory() === true && (process.platform === "win32" || stats.uid === process.geteuid?.());
+/** Root also acts for the owner of the data directory. Windows reports no owner, so the pipe authenticates the user instead. */
+function isOwn(directory: string, stats: Stats | undefined): boolean {
+  if (stats?.isDirectory() !== true) return false;
+  return process.platform === "win32" || [process.geteuid?.(), findOtherOwner(dirname(directory))?.uid].includes(stats.uid);
+}
+
+/** Follows no symbolic link, because this process may be root. */
+function makePrivate(directory: string): void {
+  const descriptor = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW);
+  try {
+    fchmodSync(descriptor, 0o700);
+  } finally {
+    closeSync(descriptor);
+  }
 }
 
 function readStats(path: string): Stats | undefined {

@@ -3,10 +3,11 @@
  * from before a node started lacks that node, whatever has been written to the copy since.
  */
 import { join } from "node:path";
-import { readFileSync, renameSync, writeFileSync } from "../host/files/node-files.ts";
+import { readFileSync, renameSync } from "../host/files/node-files.ts";
 import { ignoreSystemError } from "../host/best-effort.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { randomId } from "../host/random.ts";
+import { FILE_FLAGS, writeForOwner } from "../host/files/node-file-owner.ts";
 
 /** Nodes in the lineage file, after which its older half is dropped. An engine that sleeps through that many takeovers fails. */
 export const LINEAGE_NODES_MAX = 2_000;
@@ -24,10 +25,10 @@ export function extendLineage(dataDir: string, nodeId: string): boolean {
   try {
     const nodes = readLineage(dataDir);
     if (nodes.includes(nodeId)) return true;
-    if (nodes.length < LINEAGE_NODES_MAX) writeFileSync(file, `\n${nodeId}`, { flag: "a" });
+    if (nodes.length < LINEAGE_NODES_MAX) writeForOwner(file, `\n${nodeId}`, FILE_FLAGS.append);
     else {
       const temporary = `${file}.${randomId(createNodeRandom())}`;
-      writeFileSync(temporary, [...nodes.slice(-LINEAGE_NODES_MAX / 2), nodeId].join("\n"));
+      writeForOwner(temporary, [...nodes.slice(-LINEAGE_NODES_MAX / 2), nodeId].join("\n"));
       renameSync(temporary, file);
     }
     return readLineage(dataDir).includes(nodeId);

@@ -179,7 +179,7 @@ async function openOrAttach(
   while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
     let isDenied = false;
     throwIfCallAborted(signal);
-    // Root can reach the socket of another user, but could never take over.
+    // Root can reach anybody's socket, but trusts only the owner of the data.
     if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
       const { attachToHost } = await import("./attach.ts");
       const timeoutMs = deadline - clock.now();

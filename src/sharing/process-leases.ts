@@ -26,8 +26,9 @@ import {
 } from "../host/process/node-process-identity.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
 import { randomSecret, type Random } from "../host/random.ts";
-import { readFileSync, rmSync, writeFileSync } from "../host/files/node-files.ts";
+import { readFileSync, rmSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
+import { writeForOwner } from "../host/files/node-file-owner.ts";
 
 /** First interval between checks for dead processes after a connection has closed, which precedes the exit only slightly. */
 const EXIT_CHECK_MS_MIN = 5;
@@ -107,7 +108,7 @@ export class ProcessLeaseIds {
     if (socket !== undefined) this.#sockets.push(socket);
     const record: StoredRecord = { ...identity, socket: socket?.identity };
     try {
-      writeFileSync(`${this.#directory}/${recordName(secret)}`, JSON.stringify(record), { flag: "wx", mode: 0o600 });
+      writeForOwner(`${this.#directory}/${recordName(secret)}`, JSON.stringify(record));
     } catch (error) {
       warn(messageOf(error));
     }

@@ -18,6 +18,7 @@ import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS } fr
 import { findSocketHolder, inUseError, lockPipe, lockSocket, removeLockFile } from "./socket-lock.ts";
 import { readFileSync, writeFileSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
+import { ACCESS_HINT } from "./storage-errors.ts";
 
 /** How often the holder is polled while waiting for the data directory to be released. */
 const DIRECTORY_LOCK_HOLDER_POLL_MS = 100;
@@ -79,7 +80,7 @@ async function lock(directory: string, random: Random, purpose: Purpose): Promis
     release();
     if (EngineError.is(error)) throw error;
     const errno = (error as NodeJS.ErrnoException).code ?? "UNKNOWN";
-    const message = `failed to lock data directory ${directory}: ${errno}`;
+    const message = `failed to lock data directory ${directory}: ${errno}${errno === "EACCES" ? ACCESS_HINT : ""}`;
     throw new EngineError("DISK_FAILED", message, { operation: "lock", path: directory, errno }, { cause: error });
   }
 }

@@ -3,10 +3,11 @@
  * On a network file system, the lock socket of another host refuses connections just like that of a
  * dead process. The holder therefore names its host in a file next to its socket.
  */
-import { readFileSync, statfsSync, writeFileSync } from "node:fs";
+import { readFileSync, statfsSync } from "node:fs";
 import { hostname, platform } from "node:os";
 import { EngineError } from "../errors.ts";
 import { monotonicOrigin } from "../host/time/node-clock.ts";
+import { writeForOwner } from "../host/files/node-file-owner.ts";
 
 /** NFS, SMB, CIFS, SMB2, Ceph, GFS2, OCFS2 and Lustre, as statfs(2) identifies them on Linux. */
 const NETWORK_FILE_SYSTEMS: ReadonlySet<number> = new Set([
@@ -24,7 +25,7 @@ export function isOnNetworkFileSystem(directory: string): boolean {
 }
 
 export function recordLockHost(file: string): void {
-  writeFileSync(file, JSON.stringify({ host: hostname(), bootId: bootId() }));
+  writeForOwner(file, JSON.stringify({ host: hostname(), bootId: bootId() }));
 }
 
 /**

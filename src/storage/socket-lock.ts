@@ -25,6 +25,7 @@ import { DIRECTORY_LOCK_CANDIDATE_WAIT_MS, DIRECTORY_LOCK_CANDIDATE_POLL_MS } fr
 import { openSocketAddress } from "../host/ipc/node-socket-directory.ts";
 import { parsedFields } from "../core/ascii-json.ts";
 import { bestEffort } from "../host/best-effort.ts";
+import { giveSocketToOwner } from "../host/files/node-file-owner.ts";
 
 /** Timeout for a lock holder to send its PID. One that does not respond is still alive and counts as the holder. */
 const DIRECTORY_LOCK_PROBE_TIMEOUT_MS = 1000;
@@ -70,6 +71,7 @@ export async function lockSocket(directory: string, random: Random, excludesOthe
   try {
     const address = openSocketAddress(directory, temporary);
     await listen(server, address.path).finally(address.close);
+    giveSocketToOwner(`${directory}/${temporary}`);
     if (excludesOtherHosts && isOnNetworkFileSystem(directory)) recordLockHost(hostFileOf(path));
     renameSync(`${directory}/${temporary}`, path);
     await waitForRivals(directory, id);

@@ -4,6 +4,8 @@ import { FEATURE_LEVEL, FEATURE_LEVEL_MIN, isSupportedLevel } from "../core/feat
 import { FileError } from "../host/files/file-system.ts";
 import { VERSION } from "../version.ts";
 
+export const ACCESS_HINT = " (give the data directory to the application's user, with chown -R)";
+
 /**
  * Returns NO_SPACE if the device is full or the owner's quota is exhausted, and DISK_FAILED
  * otherwise. The failed write may still have reached the disk, so `mayHaveApplied` is true.
@@ -17,6 +19,7 @@ export function diskError(error: FileError, usedBytes: number): EngineError {
   }
   let hint = "";
   if (errno === "ENOENT") hint = " (the file is missing; was the data directory deleted while the node was running?)";
+  else if (errno === "EACCES") hint = ACCESS_HINT;
   else if (errno === "EBUSY")
     hint = " (another program holds the file; exclude the data directory from virus scans and file synchronization)";
   return new EngineError(

@@ -9,6 +9,7 @@ import { type Bucket, type ListedObject } from "./bucket.ts";
 import { wallClockId } from "../../host/time/node-clock.ts";
 import { link, open, readFile, rename, rm, syncFile } from "../../host/files/node-files.ts";
 import { systemErrorCode, unlessMissing } from "../../host/best-effort.ts";
+import { mkdirForOwner, writeForOwner } from "../../host/files/node-file-owner.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
 
@@ -26,7 +27,7 @@ export class FileBucket implements Bucket {
       await makeDirectory(dirname(path));
       const temporary = `${path}.${randomUUID()}${TEMPORARY_SUFFIX}`;
       try {
-        await openAndSync(temporary, "wx", bytes);
+        await createFile(temporary, bytes);
         const isCreated = await publish(temporary, path);
         await syncDirectory(dirname(path));
         return isCreated;
@@ -111,11 +112,23 @@ async function makeDirectory(path: string): Promise<void> {
   // On Windows even the root can be missing.
   if (parent !== path) await makeDirectory(parent);
   try {
-    await mkdir(path, 0o700);
+    if (await isAnotherUsers(parent)) mkdirForOwner(path);
+    else await mkdir(path, 0o700);
   } catch (error) {
     if (systemErrorCode(error) !== "EEXIST") throw error;
   }
   await syncDirectory(parent);
+}
+
+async function createFile(path: string, bytes: Uint8Array): Promise<void> {
+  if (!(await isAnotherUsers(dirname(path)))) return await openAndSync(path, "wx", bytes);
+  writeForOwner(path, bytes);
+  await openAndSync(path, "r");
+}
+
+/** Whether root is acting for another user. Only that is worth synchronous calls, which a slow mount would block. */
+async function isAnotherUsers(directory: string): Promise<boolean> {
+  return process.geteuid?.() === 0 && (await stat(directory)).uid !== 0;
 }
 
 async function syncDirectory(path: string): Promise<void> {

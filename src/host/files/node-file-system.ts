@@ -6,7 +6,6 @@ import {
   ftruncateSync,
   fstatSync,
   fsyncSync,
-  mkdirSync,
   readSync,
   readdirSync,
   statSync,
@@ -17,6 +16,7 @@ import { FileError, type FileHandle, type FileSystem } from "./file-system.ts";
 import { sleep } from "./node-busy-files.ts";
 import { openSync, renameSync, rmSync, unlinkSync } from "./node-files.ts";
 import { systemErrorCode, ignoreSystemError } from "../best-effort.ts";
+import { FILE_FLAGS, mkdirForOwner, openForOwner } from "./node-file-owner.ts";
 
 /**
  * Delay between retries of a file operation while file descriptors are exhausted. Whatever
@@ -36,8 +36,6 @@ export interface NodeFileSystemOptions {
    */
   readonly descriptorWaitMs?: number;
 }
-
-const FLAGS = { create: "wx+", write: "r+", read: "r" } as const;
 
 export function createNodeFileSystem({ sync = true, descriptorWaitMs = 0 }: NodeFileSystemOptions = {}): FileSystem {
   /** Like withFileError(), but retries while no file descriptor is available. */
@@ -66,7 +64,9 @@ export function createNodeFileSystem({ sync = true, descriptorWaitMs = 0 }: Node
 
   return {
     open: (path, mode) => {
-      const descriptor = withDescriptor("open", path, () => openSync(path, FLAGS[mode], 0o600));
+      const descriptor = withDescriptor("open", path, () =>
+        mode === "read" ? openSync(path, "r") : openForOwner(path, FILE_FLAGS[mode]),
+      );
       return new NodeFileHandle(path, descriptor, sync);
     },
     list: (directory) => withDescriptor("list", directory, () => readdirSync(directory)).sort(),
@@ -156,7 +156,7 @@ function createDirectories(target: string): readonly string[] {
 /** Creates one directory, tolerating a race with another process that creates it. */
 function createDirectory(directory: string): void {
   try {
-    mkdirSync(directory, { mode: 0o700 });
+    mkdirForOwner(directory);
   } catch (error) {
     if (systemErrorCode(error) !== "EEXIST" || statSync(directory, { throwIfNoEntry: false })?.isDirectory() !== true)
       throw error;

@@ -13,6 +13,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { openSync } from "./node-files.ts";
 import { systemErrorCode } from "../best-effort.ts";
+import { openForOwner } from "./node-file-owner.ts";
 
 /** Delay before retrying a write to a full pipe. It is short because the reader usually drains the pipe soon. */
 const LINE_OUTPUT_PIPE_RETRY_MS = 10;
@@ -126,7 +127,9 @@ export function checkLineDestination(path: string): void {
   if (path === STANDARD_OUTPUT) return;
   try {
     // Do not open a FIFO here, because its reader would see the close as end of file.
-    if (statSync(path, { throwIfNoEntry: false })?.isFIFO() !== true) closeSync(openSync(path, FLAGS, MODE));
+    const stats = statSync(path, { throwIfNoEntry: false });
+    if (stats === undefined) closeSync(openForOwner(path, FLAGS));
+    else if (!stats.isFIFO()) closeSync(openSync(path, FLAGS, MODE));
   } catch (error) {
     if (!TRANSIENT_ERRORS.has(systemErrorCode(error))) throw error;
   }

@@ -12,6 +12,7 @@ import { connectTcp, createTcpServer } from "../node-builtins.ts";
 import { kernelBootId } from "../time/node-clock.ts";
 import type { ProcessState } from "../process/node-process-identity.ts";
 import { openSocketAddress } from "./node-socket-directory.ts";
+import { giveSocketToOwner } from "../files/node-file-owner.ts";
 
 /** ext4, XFS, Btrfs, ZFS, F2FS, tmpfs and overlayfs (statfs(2)). Others, such as FUSE, may give one number to two inodes. */
 const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
@@ -36,6 +37,7 @@ export function openLivenessSocket(directory: string, name: string): LivenessSoc
     try {
       // Without `exclusive`, a worker of node:cluster would have its primary listen instead. With it, this binds at once.
       server.listen({ path: address.path, exclusive: true }).unref();
+      giveSocketToOwner(`${directory}/${name}.new`);
       renameSync(`${directory}/${name}.new`, `${directory}/${name}`);
       return { identity: identify(directory, name), close: () => void server.close() };
     } catch (error) {

@@ -10,6 +10,7 @@ import { connectTcp, createTcpServer, loadCrypto } from "../node-builtins.ts";
 import { authenticatePipe, PipeAuthenticator, privatePipePath } from "./node-private-pipe.ts";
 import { openSocketAddress } from "./node-socket-directory.ts";
 import { bestEffort } from "../best-effort.ts";
+import { giveSocketToOwner } from "../files/node-file-owner.ts";
 
 /** Attempts to write the file that leads to a pipe, and the delay between them. They outlast a virus scan of that file. */
 const PIPE_PUBLISH_ATTEMPTS_MAX = 100;
@@ -78,7 +79,8 @@ export class PrivateListener {
     const address = openSocketAddress(dirname(temporary), basename(temporary));
     this.#server.listen({ path: address.path, exclusive: true });
     address.close();
-    chmodSync(temporary, 0o600);
+    // Root would follow a link that the other user has put there. The directory is private anyway.
+    if (!giveSocketToOwner(temporary)) chmodSync(temporary, 0o600);
     this.#fileId = identifyFile(temporary);
     renameSync(temporary, this.#file);
   }
