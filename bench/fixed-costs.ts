@@ -10,7 +10,7 @@ import { createCheckoutHome } from "./compare-builds.ts";
 import type { BenchContext } from "./interruptions.ts";
 import { median, round, summarize } from "./report.ts";
 
-type Run = (name: string, flags?: readonly string[]) => readonly number[];
+type Run = (name: string) => readonly number[];
 
 interface FixedCost {
   readonly title: string;
@@ -102,11 +102,11 @@ function compare(context: BenchContext, checkouts: readonly string[], cost: Fixe
 
 function createRun(home: string, directoryPrefix: string): Run {
   const program = fileURLToPath(new URL("fixed-cost-process.js", home));
-  return (name, flags = []) => {
+  return (name) => {
     const directory = mkdtempSync(directoryPrefix);
     try {
       // Variables such as NODE_OPTIONS and NODE_EXTRA_CA_CERTS would add work to every start.
-      const output = execFileSync(process.execPath, [...flags, program, name, directory], { encoding: "utf8", env: {} });
+      const output = execFileSync(process.execPath, [program, name, directory], { encoding: "utf8", env: {} });
       return JSON.parse(output) as readonly number[];
     } finally {
       rmSync(directory, { recursive: true, force: true });

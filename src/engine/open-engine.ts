@@ -17,6 +17,7 @@ import { resolveOptions, type ResolvedOptions } from "./options/resolve-options.
 import { internalsOf } from "./engine-internals.ts";
 import { warnOfErrors } from "./urgent-log.ts";
 import { withGitignore } from "./gitignore.ts";
+import { findMemoryShortage } from "../node/needed-quota-file.ts";
 
 /** Like Engine.open with `exclusive`. */
 export async function openEngine(options: EngineOptions): Promise<Engine> {
@@ -36,6 +37,8 @@ export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
 
 /** Starts the node in this process. Rejects like Engine.open. */
 export async function openResolvedEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
+  const shortage = findMemoryShortage(resolved.node);
+  if (shortage !== undefined) throw shortage;
   if (resolved.thread === "inline" || RUNTIME !== "Node.js" || (resolved.workerUrl ?? resolved.standby) !== undefined)
     return await loadAndOpenEngine(resolved);
   // The threads start while this one loads the client's code and discovers the cluster.

@@ -38,7 +38,7 @@ export function inspect(
     oldestRevisionAgeMs: state.oldestRevisionAgeMs,
     keys: state.keys,
     dataBytes: state.usedBytes,
-    maxDataBytes: options.maxDataBytes,
+    maxDataBytes: quota.totalBytes,
     cacheBytes: state.kv?.data.evictable.bytes,
     poolIndexBytes: state.kv?.data.budget.poolIndexBytes,
     diskBytes: storage.diskBytes,

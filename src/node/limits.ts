@@ -40,3 +40,8 @@ export const SNAPSHOT_WINDOW_BYTES_MAX: number = 32 << 20;
 export const OPAQUE_COMMANDS_MAX = 65_536;
 /** Maximum total size of one batch's results. A result that does not fit is omitted, and its caller gets an error. */
 export const OPAQUE_RESULTS_BYTES_MAX: number = 64 << 20;
+/**
+ * Data still counts as fitting a quota that it exceeds by this factor. Finished jobs, caches and history fill whatever space they
+ * get, so the few writes of a migration with more memory would otherwise lock the application out.
+ */
+export const QUOTA_TOLERANCE: number = 17 / 16;

@@ -28,7 +28,7 @@ export async function openState(
   const { clock, random } = environment;
   const pause = (): Promise<void> => new Promise((resolve) => clock.defer(resolve));
   const machine = await restoreMachine(storage, random, pause, options, onProgress);
-  return (host) => new KvState({ machine, host, clock, random, options });
+  return (host) => new KvState({ machine, host, clock, random, options, onQuotaNeeded: environment.onQuotaNeeded });
 }
 
 async function openUserState(environment: Environment, module: string, storage: Storage): Promise<StateFactory> {

@@ -22,6 +22,7 @@ import type { OpenStateMachine } from "./context/state-machine.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import { SNAPSHOT_WINDOW_BYTES_MAX } from "./limits.ts";
 import { COMMAND_BYTES_MAX, RAFT_LIMITS_DEFAULT } from "../core/limits.ts";
+import { createNeededQuotaWriter } from "./needed-quota-file.ts";
 
 /**
  * Size of the log tail that is loaded on open. Earlier entries are read from disk in chunks if they
@@ -62,6 +63,7 @@ function createEnvironment(
     clockOrigin: monotonicOrigin(),
     random,
     machineAddresses,
+    onQuotaNeeded: createNeededQuotaWriter(options),
     describeProcess: () => ({
       host: hostname(),
       machineId: kernelBootId(),

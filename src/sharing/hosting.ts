@@ -27,6 +27,7 @@ import type { NodeOptionValues } from "./node-options.ts";
 import { LeaseReaper } from "./process-leases.ts";
 import { bestEffort, ignoreSystemError } from "../host/best-effort.ts";
 import { findOtherOwner, mkdirForOwner } from "../host/files/node-file-owner.ts";
+import { physicalDataMemory } from "../host/memory/node-memory.ts";
 
 /** How often a process checks on another that is starting or stopping the node. */
 export const HOST_POLL_MS = 10;
@@ -121,7 +122,7 @@ export async function openHost(
   const { node, settings } = resolved;
   const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = settings;
   const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
-  const description = { pid: process.pid, nodeId: randomId(createNodeRandom()), version: VERSION, options, limits };
+  const description = { pid: process.pid, nodeId: randomId(createNodeRandom()), version: VERSION, options, limits, memoryBytes: physicalDataMemory() };
   const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_HOST_WAIT_MS : 0);
   retireDeadListener(`${directory}/${NODE_SOCKET}`);
   const isProvisional = resolved.discovery !== undefined;

@@ -30,12 +30,15 @@ import { describeMissingNetwork, type HostingPlatform } from "../discovery/platf
 import type { Successor } from "./process-port.ts";
 import type { Declarations } from "../client/scope/declarations.ts";
 import { assert } from "../core/assert.ts";
+import { findMemoryShortage } from "../node/needed-quota-file.ts";
 
 /**
  * How long Engine.open waits for a process that is starting or stopping the node, unless
  * `waitForDirMs` is longer. It covers the recovery of the largest data directory.
  */
 const HOST_WAIT_MS = 120_000;
+/** How long a process that cannot hold the data waits for a larger one to start, unless `waitForDirMs` is longer. */
+const LARGER_HOST_WAIT_MS = 10_000;
 /** Consecutive denials after which the host counts as another user's. A race to create the user's secret can cause a few. */
 const HOST_DENIALS_MAX = 20;
 /**
@@ -174,7 +177,9 @@ async function openOrAttach(
   };
   const followsRecovery = resolved.discovery?.rejoins === true;
   const preload = (): StandbyThread => preloadNodeThread(resolved.workerUrl);
-  const successor = { name: options.name, options: described, takeOver, followsRecovery, preload };
+  const findShortage = (): EngineError | undefined => findMemoryShortage(resolved.node);
+  const largerHostDeadline = clock.now() + Math.max(LARGER_HOST_WAIT_MS, options.waitForDirMs ?? 0);
+  const successor = { name: options.name, options: described, takeOver, followsRecovery, preload, findShortage };
   let denials = 0;
   while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
     let isDenied = false;
@@ -190,7 +195,7 @@ async function openOrAttach(
     denials = isDenied ? denials + 1 : 0;
     let election: DataDirectoryLock | undefined;
     try {
-      election = await tryBecomeHost(directory);
+      if (clock.now() >= largerHostDeadline || findShortage() === undefined) election = await tryBecomeHost(directory);
     } catch (error) {
       return await openUnshared(resolved, error);
     }

@@ -23,12 +23,15 @@ import { leaderlessStatus, type ProcessConnection } from "../remote/local/proces
 import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { AttachedData } from "./attached-data.ts";
+import { physicalDataMemory } from "../host/memory/node-memory.ts";
 
 /**
  * How long the other processes leave a takeover to the standby, which needs about 20 ms to win the
  * election. It adds to the pause if the standby is blocked or has died too.
  */
 const STANDBY_HEAD_START_MS = 50;
+/** How long a process with less memory than the last host leaves the takeover to others, because it may lower the quota. */
+const LARGER_HEAD_START_MS = 500;
 /** Delay after a failed takeover, during which another process may succeed, for example one with a newer version. */
 const TAKEOVER_RETRY_MS = 1_000;
 /** An attached engine stops its lease renewal thread after this long without leases. */
@@ -37,6 +40,8 @@ const LEASE_THREAD_IDLE_MS = 30_000;
 export interface Successor {
   /** Starts the node in this process, or resolves with undefined if another is doing so. `onElected` may throw to prevent it. */
   takeOver(signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined>;
+  /** Returns an error if this process has too little memory for the data. */
+  findShortage(): EngineError | undefined;
   /** Loads the node's threads ahead of a takeover. */
   preload(): StandbyThread;
   /** Whether the replica rejoins after a recovery, in which case the next node may belong to a new cluster. */
@@ -92,6 +97,7 @@ export class ProcessPort implements NodePort {
    */
   #isLeftInCharge = false;
   #isStopping = false;
+  #hasReportedShortage = false;
   #onIdle: (() => void) | undefined;
 
   constructor(options: ProcessPortOptions) {
@@ -189,7 +195,7 @@ export class ProcessPort implements NodePort {
       isSuccessor: successor !== undefined,
       check: () => this.#data.checkDirectory(),
       takeOver: successor && (() => (this.#takingOver = this.#takeOver(successor))),
-      takeOverIntervalMs: this.#connection.standby === "other" ? STANDBY_HEAD_START_MS : 0,
+      takeOverIntervalMs: this.#headStartOfOthersMs(),
     })
       .then((connection) => {
         try {
@@ -212,8 +218,15 @@ export class ProcessPort implements NodePort {
       .finally(() => (this.#connecting = undefined)));
   }
 
+  #headStartOfOthersMs(): number {
+    const { host, standby } = this.#connection;
+    if (physicalDataMemory() < (host.memoryBytes ?? 0)) return LARGER_HEAD_START_MS;
+    return standby === "other" ? STANDBY_HEAD_START_MS : 0;
+  }
+
   #adopt(connection: ProcessConnection): void {
     this.#connection = connection;
+    this.#hasReportedShortage = false;
     this.#standby?.close();
     connection.onStandby = () => {
       if (!connection.isEnded && connection.standby === "self") this.#standby = this.#options.successor?.preload();
@@ -239,6 +252,13 @@ export class ProcessPort implements NodePort {
 
   async #takeOver(successor: Successor): Promise<boolean> {
     const { clock, controller, log } = this.#options;
+    const shortage = successor.findShortage();
+    if (shortage !== undefined) {
+      const message = "waiting for a process with more memory to take over the node";
+      if (!this.#hasReportedShortage) log({ level: "error", message, fields: { reason: shortage.message } });
+      this.#hasReportedShortage = true;
+      return false;
+    }
     try {
       assert(this.#connection.isEnded, "a process takes over only after losing its node");
       const member = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
@@ -296,6 +316,8 @@ export class ProcessPort implements NodePort {
       // A host that closed at the same time has left it to this process to close the node for good (succession.ts).
       for (this.#connection.close(); !(await this.#connection.ended) && this.#mustSucceed();) {
         this.#isLeftInCharge = true;
+        const shortage = this.#options.successor!.findShortage();
+        if (shortage !== undefined) throw shortage;
         (await this.#connect()).close();
       }
       this.#isLeftInCharge = false;

@@ -2,6 +2,7 @@
  * Default limits for a node and its server, derived from the available memory. Explicit options
  * override them.
  */
+import type { QuotaCapacity } from "../../node/context/node-options.ts";
 
 /** Upper limit on the default of limits.maxDataBytes, which is otherwise a quarter of the available memory. */
 const DEFAULT_DATA_BYTES_CEILING = 2 * 1024 ** 3;
@@ -40,6 +41,11 @@ export interface MemoryLimits {
   readonly maxServerThreads: number;
   /** Watches: 1/8 at 8 KiB each, 1,000 to 1,000,000. */
   readonly maxWatches: number;
+}
+
+/** Returns the largest quotas that this much memory supports: a quarter of it, or three eighths without the usual reserve. */
+export function computeQuotaCapacity(dataMemoryBytes: number): QuotaCapacity {
+  return { safeBytes: Math.floor(dataMemoryBytes / 4), maxBytes: Math.floor((dataMemoryBytes * 3) / 8) };
 }
 
 /** `dataMemoryBytes` includes the memory outside the heap. */

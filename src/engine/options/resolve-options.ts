@@ -16,7 +16,7 @@ import {
 import { resolveBackup, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
 import { detectHostingPlatform, type HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
-import { usableMemory, usableDataMemory } from "../../host/memory/node-memory.ts";
+import { physicalDataMemory, usableMemory, usableDataMemory } from "../../host/memory/node-memory.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
 import { isLoopback, isWildcard, parseMemberEndpoints, type MemberEndpoint } from "../../host/network/address.ts";
@@ -42,7 +42,7 @@ import type { NodePort } from "../../protocol/messages.ts";
 import type { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
 import type { FeatureHost } from "../../client/scope/scope.ts";
-import { computeMemoryLimits } from "./memory-budget.ts";
+import { computeMemoryLimits, computeQuotaCapacity } from "./memory-budget.ts";
 import { WATCHERS_CEILING, HISTORY_REVISIONS_MIN_DEFAULT } from "../limits.ts";
 import type { Engine } from "../engine.ts";
 import type { ClientSettings } from "../../client/settings.ts";
@@ -270,6 +270,8 @@ export function resolveOptions(
       consistency,
       ...resolveHistory(options.history, maxDataBytes),
       maxDataBytes,
+      quotaCapacity: limits.maxDataBytes === undefined ? computeQuotaCapacity(physicalDataMemory()) : undefined,
+      historyFollowsQuota: options.history !== "forever" && options.history?.maxBytes === undefined,
       maxKeys: limits.maxKeys ?? KEYS_MAX,
       indexBytesFree: limits.maxDataBytes === undefined ? memory.indexBytesFree : undefined,
       minPinnedHistoryBytes: memory.minPinnedHistoryBytes,

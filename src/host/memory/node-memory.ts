@@ -25,8 +25,17 @@ export function usableMemory(): number {
 
 /** Returns the bytes available for the data, which is stored outside the heap. */
 export function usableDataMemory(): number {
+  return dataMemoryWithin(processLimit());
+}
+
+/** Like usableDataMemory(), but ignores --max-old-space-size, which only hints at a limit and does not restrict the data. */
+export function physicalDataMemory(): number {
+  return dataMemoryWithin(physicalLimit());
+}
+
+function dataMemoryWithin(limit: number): number {
   const constrained = process.constrainedMemory();
-  return constrained > 0 && constrained < SMALL_CONTAINER_BYTES ? constrained / 2 : withoutBaseline(processLimit());
+  return constrained > 0 && constrained < SMALL_CONTAINER_BYTES ? constrained / 2 : withoutBaseline(limit);
 }
 
 /** Subtracts the baseline footprint, but leaves at least half. For example, 204 MiB of 300 MiB. */
@@ -36,9 +45,13 @@ function withoutBaseline(limit: number): number {
 
 /** Returns the minimum of physical memory, the cgroup limit (v1 or v2) and an explicit heap size, in bytes. */
 function processLimit(): number {
+  return Math.min(physicalLimit(), configuredHeapSize());
+}
+
+function physicalLimit(): number {
   // Without a limit, the value is 0 or larger than any real memory size.
   const constrained = process.constrainedMemory();
-  return Math.min(totalmem(), configuredHeapSize(), constrained > 0 ? constrained : Number.POSITIVE_INFINITY);
+  return Math.min(totalmem(), constrained > 0 ? constrained : Number.POSITIVE_INFINITY);
 }
 
 /** By default, V8 limits its heap to about half of a container's memory. */

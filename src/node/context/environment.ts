@@ -39,6 +39,8 @@ export interface Environment {
   probeAddress?(probe: AddressProbe): Promise<readonly ProbeOutcome[]>;
   /** Called at the end of each iteration. */
   readonly onIteration?: (() => void) | undefined;
+  /** Called often, with the smallest quota that holds the data. */
+  readonly onQuotaNeeded?: ((bytes: number) => void) | undefined;
   /** Opens the custom state machine named in the node's options, if any. Rejects with INVALID_ARGUMENT. */
   openStateMachine?(): Promise<StateMachine>;
   /** Provides read-only access to the node's internals, for checks between iterations. */

@@ -69,6 +69,8 @@ export interface NodeOptions extends RetentionPolicy {
   /** The quota that this node enforces on its proposals: logical bytes including history, and key count. */
   readonly maxDataBytes: number;
   readonly maxKeys: number;
+  /** Set if `maxDataBytes` is only a default, so that the data may keep a larger quota (data/quota-policy.ts). */
+  readonly quotaCapacity?: QuotaCapacity | undefined;
   /** Default: PINNED_HISTORY_BYTES_MIN. */
   readonly minPinnedHistoryBytes?: number | undefined;
   /** If set, the memory that the indexes of keys and leases take beyond this counts toward the quota. */
@@ -128,4 +130,11 @@ export interface StateMachineModule {
   /** A URL that import() accepts. */
   readonly module: string;
   readonly options: unknown;
+}
+
+/** The largest storage quotas that a process has the memory for. */
+export interface QuotaCapacity {
+  readonly safeBytes: number;
+  /** Only for data that already needs it. */
+  readonly maxBytes: number;
 }

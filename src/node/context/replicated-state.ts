@@ -104,6 +104,8 @@ export interface ReplicatedState extends PendingCalls {
   readonly usedBytes: number;
   readonly historyBytes: number;
   readonly keys: number;
+  /** See QuotaPolicy. Without it, the option applies. */
+  readonly quota?: { readonly enforcedBytes: number };
   /** Returns how much of a quota of this size only records may use. */
   reservedBytes?(maxDataBytes: number): number;
   /** Number of active watches. */

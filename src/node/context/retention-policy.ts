@@ -11,6 +11,8 @@ export interface RetentionPolicy {
   readonly maxHistoryRevisions: number;
   /** Logical bytes (docs/formats.md). */
   readonly maxHistoryBytes: number;
+  /** Set if `maxHistoryBytes` is only a default, which is half of the quota. */
+  readonly historyFollowsQuota?: boolean | undefined;
 }
 
 /** Returns whether history is removed only by manual compaction. */

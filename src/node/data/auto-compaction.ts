@@ -15,6 +15,7 @@ import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { HOUR_MS } from "../../host/time/time-units.ts";
 import type { RetentionPolicy } from "../context/retention-policy.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
+import type { QuotaPolicy } from "./quota-policy.ts";
 
 /** Number of revision samples per retention period. History outlives the period by at most one sampling interval. */
 const HISTORY_SAMPLES_PER_PERIOD = 60;
@@ -31,14 +32,14 @@ interface Sample {
 export class AutoCompactor {
   readonly policy: RetentionPolicy;
   /** The storage quota, which determines how many jobs and rate-limit counters are retained. */
-  readonly #quotaBytes: number | undefined;
+  readonly #quota: QuotaPolicy | undefined;
   readonly #sampleIntervalMs: number;
   /** The revision that was current at each clock reading. Both values increase from sample to sample. */
   #samples: Sample[] = [];
 
-  constructor(policy: RetentionPolicy, machine: KvMachine, quotaBytes?: number) {
+  constructor(policy: RetentionPolicy, machine: KvMachine, quota?: QuotaPolicy) {
     this.policy = policy;
-    this.#quotaBytes = quotaBytes;
+    this.#quota = quota;
     // Without compaction by age, the samples serve only oldestRevisionAgeMs().
     const periodMs = Number.isFinite(policy.historyMs) ? policy.historyMs : HOUR_MS;
     this.#sampleIntervalMs = Math.max(HISTORY_SAMPLE_INTERVAL_MS_MIN, periodMs / HISTORY_SAMPLES_PER_PERIOD);
@@ -90,10 +91,10 @@ export class AutoCompactor {
   /** Returns what a leader should propose at this lease clock reading, if anything. */
   nextBatch(machine: KvMachine, clockMs: number): StateBatch | undefined {
     if (clockMs < this.dueAt(machine)) return undefined;
-    const { historyMs, minHistoryRevisions, maxHistoryRevisions, maxHistoryBytes } = this.policy;
+    const { historyMs, minHistoryRevisions, maxHistoryRevisions } = this.policy;
     const batch = new CommandBatch(128);
-    if (this.#limitsDiffer(machine)) batch.limitHistory({ maxRevisions: maxHistoryRevisions, maxBytes: maxHistoryBytes });
-    if (this.#quotaDiffers(machine)) batch.setStorageQuota(this.#quotaBytes!);
+    if (this.#limitsDiffer(machine)) batch.limitHistory({ maxRevisions: maxHistoryRevisions, maxBytes: this.#maxHistoryBytes });
+    if (this.#quotaDiffers(machine)) batch.setStorageQuota(this.#quota!.targetBytes);
     if (clockMs >= this.#samples.at(-1)!.clockMs + this.#sampleIntervalMs) this.#addSample(clockMs, machine.revision);
     let expiredRevision = 0;
     for (const sample of this.#samples) {
@@ -105,13 +106,18 @@ export class AutoCompactor {
     return commands === 0 ? undefined : { record: batch.finish(), commands, bytes: 0 };
   }
 
+  get #maxHistoryBytes(): number {
+    const quota = this.policy.historyFollowsQuota === true ? this.#quota : undefined;
+    return quota === undefined ? this.policy.maxHistoryBytes : Math.floor(quota.targetBytes / 2);
+  }
+
   /** Returns whether the state's limits differ from this policy. */
   #limitsDiffer({ history }: KvMachine): boolean {
-    return history.maxRevisions !== this.policy.maxHistoryRevisions || history.maxBytes !== this.policy.maxHistoryBytes;
+    return history.maxRevisions !== this.policy.maxHistoryRevisions || history.maxBytes !== this.#maxHistoryBytes;
   }
 
   #quotaDiffers({ unversioned }: KvMachine): boolean {
-    return this.#quotaBytes !== undefined && unversioned.quotaBytes !== this.#quotaBytes;
+    return this.#quota !== undefined && unversioned.quotaBytes !== this.#quota.targetBytes;
   }
 
   #addSample(clockMs: number, revision: number): void {

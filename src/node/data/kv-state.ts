@@ -5,7 +5,7 @@
  */
 import type { NodeOptions } from "../context/node-options.ts";
 import { assert } from "../../core/assert.ts";
-import { SUSPENSION_MS, RESULT_BYTES_MAX, DATA_BYTES_MAX } from "../../core/limits.ts";
+import { SUSPENSION_MS, RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -67,6 +67,7 @@ import type { ReadContext } from "./read-context.ts";
 import { UnreadResponses } from "./unread-responses.ts";
 import type { StoreProgress } from "../persistence/stored-state.ts";
 import { SettledSequence } from "./settled-sequence.ts";
+import { QuotaPolicy } from "./quota-policy.ts";
 
 const LEADER_TASKS = NODE_FEATURES.flatMap(({ leaderTask }) => leaderTask ?? []);
 
@@ -91,6 +92,7 @@ export interface KvStateOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly options: NodeOptions;
+  readonly onQuotaNeeded?: ((bytes: number) => void) | undefined;
 }
 
 export class KvState implements ReplicatedState {
@@ -116,6 +118,8 @@ export class KvState implements ReplicatedState {
   readonly #maintenance: MaintenanceCalls;
   readonly #readers: readonly (RangeReads | LeaseQueries | Lookups | MaintenanceCalls)[];
   readonly #pinnedHistory: PinnedHistoryLimiter;
+  readonly #onQuotaNeeded: KvStateOptions["onQuotaNeeded"];
+  readonly quota: QuotaPolicy;
   readonly #compactor: AutoCompactor;
   /** Whether onCaughtUp() has been called. */
   #caughtUp = false;
@@ -135,12 +139,14 @@ export class KvState implements ReplicatedState {
     evictable: undefined,
   };
 
-  constructor({ machine, host, clock, random, options }: KvStateOptions) {
+  constructor({ machine, host, clock, random, options, onQuotaNeeded }: KvStateOptions) {
     const { maxWatches, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
     const { post } = host;
     this.#machine = machine;
     this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
-    this.#compactor = new AutoCompactor(options, machine.kv, Math.min(options.maxDataBytes, DATA_BYTES_MAX));
+    this.#onQuotaNeeded = onQuotaNeeded;
+    this.quota = new QuotaPolicy(options, machine.kv);
+    this.#compactor = new AutoCompactor(options, machine.kv, this.quota);
     this.#host = host;
     this.#clock = clock;
     this.#random = random;
@@ -271,7 +277,9 @@ export class KvState implements ReplicatedState {
 
   get usedBytes(): number {
     const { kv } = this.#machine;
-    return kv.usedBytes + Math.max(0, kv.data.indexBytes - this.#indexBytesFree);
+    // The allowance grows with a quota that a larger process has set.
+    const freeBytes = Math.max(this.#indexBytesFree, Math.floor(this.quota.enforcedBytes / 4));
+    return kv.usedBytes + Math.max(0, kv.data.indexBytes - freeBytes);
   }
 
   reservedBytes(maxDataBytes: number): number {
@@ -298,6 +306,11 @@ export class KvState implements ReplicatedState {
 
   leaderBatch(clockMs: number, isDiskFull: boolean): StateBatch | undefined {
     const { kv } = this.#machine;
+    if (this.quota.isLowering(kv)) {
+      const message = "lowering the storage quota to what this process has the memory for";
+      const fields = { fromBytes: kv.unversioned.quotaBytes, toBytes: this.quota.targetBytes };
+      this.#host.post({ kind: "log", level: "warn", message, fields });
+    }
     let batch = this.#compactor.nextBatch(kv, clockMs);
     if (!isDiskFull) for (const task of LEADER_TASKS) batch ??= task.plan(kv, clockMs, this.#clock);
     return batch;
@@ -345,6 +358,7 @@ export class KvState implements ReplicatedState {
     this.#context.machine = machine.kv;
     for (const reader of this.#readers) reader.onStateReplaced();
     this.#watches.hub.rebase(machine.kv);
+    this.quota.observe(machine.kv);
     this.#compactor.reset(machine.kv);
     this.#settled = new SettledSequence();
     this.#authSubscribers.replace(machine);
@@ -420,6 +434,8 @@ export class KvState implements ReplicatedState {
     // A read lease may cover a time mark that has only now been applied.
     if ((this.#sharedTables.records ?? this.#sharedTables.evictable) !== undefined) this.#publishClusterTime();
     this.#machine.table.setShared(SHARED_APPLIED_INDEX, this.#machine.kv.appliedIndex);
+    this.quota.observe(this.#machine.kv);
+    if (this.#caughtUp) this.#onQuotaNeeded?.(this.quota.neededBytes);
     this.#compactor.observe(this.#machine.kv);
     this.#settled.observe(this.#machine.kv.unversioned.sequence, this.#clock.now());
   }
@@ -456,6 +472,7 @@ export class KvState implements ReplicatedState {
   onCaughtUp(now: number): boolean {
     assert(!this.#caughtUp, "a node catches up for the first time only once");
     this.#caughtUp = true;
+    this.#onQuotaNeeded?.(this.quota.neededBytes);
     this.#authSubscribers.onCaughtUp();
     const deferred = this.#deferredWatches;
     this.#deferredWatches = [];

@@ -99,7 +99,7 @@ export class Quota implements PolledComponent {
     }
     const exceedsBytes = this.#projectedBytes + cost > maxBytes;
     if (!exceedsBytes && keys <= options.maxKeys && this.#exceeded === undefined && !isDiskFull) return "none";
-    const fitsReserve = maxBytes < options.maxDataBytes && this.#projectedBytes + cost <= options.maxDataBytes;
+    const fitsReserve = maxBytes < this.totalBytes && this.#projectedBytes + cost <= this.totalBytes;
     const rejectsKeysOnly = fitsReserve && keys <= options.maxKeys && this.#exceeded?.of !== "keys";
     this.#rejectedScope = isDiskFull ? "all" : rejectsKeysOnly ? "keys" : "durable";
     const growth = state.growth(record, commands, this.#rejectedScope);
@@ -150,10 +150,14 @@ export class Quota implements PolledComponent {
       this.#compact(raft, neededBytes);
   }
 
+  get totalBytes(): number {
+    const { state, options } = this.#context;
+    return state.quota?.enforcedBytes ?? options.maxDataBytes;
+  }
+
   /** The quota, less what is reserved for records. */
   get #maxBytes(): number {
-    const { state, options } = this.#context;
-    return options.maxDataBytes - (state.reservedBytes?.(options.maxDataBytes) ?? 0);
+    return this.totalBytes - (this.#context.state.reservedBytes?.(this.totalBytes) ?? 0);
   }
 
   /** Logical bytes, including in-flight entries. */

@@ -35,6 +35,8 @@ export interface HostDescription {
   /** Differs for each start of the node. */
   readonly nodeId: string;
   readonly version: string;
+  /** The memory that the host has for the data. */
+  readonly memoryBytes?: number;
   /** The options that configure the node, by path. The values are digested before they are sent. */
   readonly options: Readonly<Record<string, string>>;
   /** The settings that every caller of the node must have. */

@@ -71,6 +71,8 @@ export class SpaceBudget {
   readonly kinds: SpaceKind[] = [];
   readonly #store: UnversionedStore;
   readonly #keys: KeyUsage;
+  /** Set only during fits(). */
+  #supposedQuotaBytes: number | undefined;
 
   constructor(store: UnversionedStore, keys: KeyUsage) {
     this.#store = store;
@@ -102,9 +104,22 @@ export class SpaceBudget {
     return this.share(RECORDS_QUOTA_SHARE) - this.#keys.liveBytes - this.poolIndexBytes - this.#store.bytes;
   }
 
+  /** Returns whether the evictable kinds would fit their space under another quota. Only a leader's proposals depend on it. */
+  fits(quotaBytes: number): boolean {
+    this.#supposedQuotaBytes = quotaBytes;
+    const fits = this.kinds.every((kind) => !this.#hasExcess(kind));
+    this.#supposedQuotaBytes = undefined;
+    return fits;
+  }
+
+  #hasExcess(kind: SpaceKind): boolean {
+    const usedBytes = kind.isEvictable ? this.usedBytes(kind) : 0;
+    return usedBytes > 0 && usedBytes > this.maxBytes(kind);
+  }
+
   /** Returns this fraction of the quota, in bytes. */
   share(fraction: number): number {
-    return Math.floor(this.#store.quotaBytes * fraction);
+    return Math.floor((this.#supposedQuotaBytes ?? this.#store.quotaBytes) * fraction);
   }
 
   usedBytes({ types }: SpaceKind): number {

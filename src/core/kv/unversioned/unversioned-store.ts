@@ -26,7 +26,7 @@ import {
 } from "./record-format.ts";
 
 /** The storage quota until a leader has set its own: the default with 4 GiB of memory. Replicated. */
-const QUOTA_BYTES_ASSUMED = 2 ** 30;
+export const QUOTA_BYTES_ASSUMED: number = 2 ** 30;
 /** The highest valid sequence number, which is a safe integer. Replicated. */
 const SEQUENCE_MAX = 9e15;
 
