@@ -310,7 +310,7 @@ test("an election is repeated if the previous host removes its directory meanwhi
 });
 
 test(
-  "root does not attach to the node of another user",
+  "root does not attach through the socket of a user who does not own the data",
   { ...TIMEOUT, skip: process.geteuid?.() !== 0 && "needs root" },
   async (t) => {
     const dataDir = newDirectory();

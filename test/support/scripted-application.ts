@@ -30,8 +30,8 @@ export class ScriptedApplication {
   readonly #child: ChildProcess;
   readonly #closed: Promise<unknown>;
 
-  constructor(context: TestContext, [command, ...args]: readonly string[], user: { uid?: number; gid?: number } = {}) {
-    this.#child = spawn(command!, args, { ...user, cwd: "/", stdio: ["ignore", "ignore", "pipe", "ipc"] });
+  constructor(context: TestContext, [command, ...args]: readonly string[]) {
+    this.#child = spawn(command!, args, { cwd: "/", stdio: ["ignore", "ignore", "pipe", "ipc"] });
     this.#child.stderr!.on("data", (chunk: Buffer) => (this.stderr += String(chunk)));
     this.#closed = once(this.#child, "close");
     context.after(() => this.kill());
