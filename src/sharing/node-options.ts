@@ -92,7 +92,7 @@ export function compareNodeOptions(own: OptionsOfProcess, host: OptionsOfProcess
     throw invalidArgument(
       conflicts[0]!,
       `process ${pid} already runs the node of this data directory with a different ${conflicts.join(", ")}; ` +
-        "pass the same options, use another dataDir, or stop every process before you change them",
+        "pass the same options, or stop every process before you change them",
     );
   if (differing.length === 0) return undefined;
   const message = "options differ from those of the process that runs the node, and apply only after a takeover";

@@ -9,7 +9,7 @@ import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
 import { checkEngineOptions, openResolvedEngine } from "../engine/open-engine.ts";
 import type { EngineOptions, OpenOptions } from "../engine/options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
-import { withEnvironment } from "../engine/settings/with-environment.ts";
+import { withEnvironment, type Surroundings } from "../engine/settings/with-environment.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeFileSystem } from "../host/files/node-file-system.ts";
@@ -26,11 +26,14 @@ import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "
 import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost, HOST_POLL_MS } from "./hosting.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
 import { logOrWarn } from "../engine/urgent-log.ts";
-import { describeMissingNetwork, type HostingPlatform } from "../discovery/platform/hosting-platform.ts";
+import { describeMissingNetwork } from "../discovery/platform/hosting-platform.ts";
 import type { Successor } from "./process-port.ts";
 import type { Declarations } from "../client/scope/declarations.ts";
 import { assert } from "../core/assert.ts";
 import { findMemoryShortage } from "../node/needed-quota-file.ts";
+import { announceNewStore } from "../engine/settings/default-data-dir.ts";
+import { isOnVolume } from "../discovery/platform/volume.ts";
+import { IDENTITY_FILE } from "../storage/identity-file.ts";
 
 /**
  * How long Engine.open waits for a process that is starting or stopping the node, unless
@@ -88,19 +91,27 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
   checkFlag(input?.handleSignals, "handleSignals");
   const handler = input?.handleSignals === true ? new SignalHandler() : undefined;
   const open = (options: OpenOptions | undefined): Promise<Engine> =>
-    withEnvironment(options, async (merged: EngineOptions & OpenOptions, platform) => {
+    withEnvironment(options, async (merged: EngineOptions & OpenOptions, surroundings) => {
       const { handleSignals: _, ...completed } = merged;
       const resolved = checkEngineOptions(completed);
       if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
       warnIfWatched(resolved.node.directory, completed.log);
+      const { directory } = resolved.node;
+      const isNew = surroundings.dataDirSource === "default" && !hasStore(directory!);
       const engine = await openSharedEngine(completed, resolved, handler);
-      warnIfAlone(engine, completed, platform);
+      const isAttached = internalsOf(engine)?.settings.sharing?.runsNode?.() === false;
+      if (isNew && !isAttached && hasStore(directory!)) announceNewStore(directory!, completed.log);
+      if (!isAttached && directory !== undefined) warnIfAlone(engine, completed, directory, surroundings);
       const scope = scopeOf(engine);
       // An engine that is returned again keeps its mode.
       if (!isBuildStep(completed) && scope.references === 1) scope.host.processRef.setMode("whileInUse");
       return engine;
     });
   return await (handler?.open(input!.signal, (signal) => open({ ...input, signal })) ?? open(input));
+}
+
+function hasStore(directory: string): boolean {
+  return existsSync(join(directory, IDENTITY_FILE.name));
 }
 
 /** Settles like Engine.open. */
@@ -239,22 +250,25 @@ async function openForBuildStep({ log: onLog, thread, workerUrl }: EngineOptions
 }
 
 /** Warns if a replica seems to form a cluster of its own by mistake, in which case its locks exclude no other replica. */
-function warnIfAlone(engine: Engine, options: EngineOptions, platform: HostingPlatform | undefined): void {
+function warnIfAlone(engine: Engine, options: EngineOptions, directory: string, { platform, dataDirSource }: Surroundings): void {
   const { discovery, bootstrap, join, peer, log } = options;
   const internals = internalsOf(engine);
   // Another copy of the package has opened this engine, and has warned.
   if (internals === undefined) return;
-  const { status, settings } = internals;
-  // A member that has peers may omit the options. An attached process would repeat its host's warning.
+  const { status } = internals;
+  // A member that has peers may omit the options.
   const isAlone = (discovery ?? bootstrap ?? join) === undefined && status.node.members.members.length === 1;
-  if (!isAlone || options.dataDir === "memory:" || isBuildStep(options) || settings.sharing?.runsNode?.() === false) return;
-  if (peer === undefined && platform === undefined) return;
+  if (!isAlone || isBuildStep(options)) return;
+  // A deployment names the directory in order to put it on a volume, except on the platforms that have none.
+  const hasVolume = (): boolean => platform?.network !== "none" && (dataDirSource === "variable" || isOnVolume(directory));
+  if (peer === undefined && (platform === undefined || hasVolume())) return;
   const cause = peer === undefined ? `it runs on ${platform!.name}` : "it has peer options";
   const remedy =
     platform?.network === "none"
       ? describeMissingNetwork(platform)
       : "Set `discovery`, and check that its URL is not undefined or empty";
-  const optOut = peer === undefined ? "pass env: false" : "remove the peer options, or list only this member in `bootstrap`";
+  const optOut =
+    peer === undefined ? `stop it, move ${directory} to a volume, and point dataDir or D_ENGINE_DATA_DIR there` : "remove the peer options";
   const message =
     "this engine is a cluster of its own, and shares no locks or data with other replicas: " +
     `${cause}, but has no \`discovery\`, \`join\` or \`bootstrap\`. ${remedy}. If a single instance is intended, ${optOut}`;
@@ -267,6 +281,6 @@ function warnIfWatched(directory: string | undefined, log: EngineOptions["log"])
   if (directory === undefined || !restartsOnWrite(process.env, directory)) return;
   const message =
     `pm2 restarts this process after every write to ${directory}, unless ignore_watch lists it. ` +
-    "Rename it to .d-engine-data, which pm2 does not watch, and omit dataDir";
+    "Add it to that list";
   logOrWarn(log, { level: "warn", message, fields: {} }, message);
 }

@@ -148,7 +148,9 @@ export async function runBlocks(
     mkdirSync(directory);
     const compiled = transformSync(code, { loader: "ts", format: "esm", target: "node20", tsconfigRaw });
     writeFileSync(path.join(directory, "block.js"), compiled.code);
-    return `process.chdir(${JSON.stringify(directory)}); await import("./line-${line}/block.js");\n`;
+    // This makes it a project of its own, with its own default store.
+    writeFileSync(path.join(directory, "pnpm-workspace.yaml"), "");
+    return `process.chdir((process.argv[1] = ${JSON.stringify(directory)})); await import("./line-${line}/block.js");\n`;
   });
   writeFileSync(path.join(cwd, "main.js"), steps.join(""));
   const program = new CliProcess(context, ["main.js"], { command: [process.execPath], cwd, environment });

@@ -14,6 +14,7 @@ import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { S3_ENVIRONMENT } from "../support/memory-s3.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { isOnVolume } from "../../src/discovery/platform/volume.ts";
 
 Object.assign(process.env, S3_ENVIRONMENT);
 
@@ -61,7 +62,10 @@ test("an engine warns if it seems to be a replica, but is a cluster of its own",
     await warningsOf({ env: { D_ENGINE_DISCOVERY: "", D_ENGINE_LISTEN_PEER_URLS: `http://${listen}` } }),
     /of its own/,
   );
-  assert.match(await warningsOf({ env: { FLY_MACHINE_ID: "1" } }), /runs on Fly\.io.*env: false/);
+  const dataDir = temporaryDirectory();
+  const advice = isOnVolume(dataDir) ? /^$/ : /runs on Fly\.io.*stop it, move .* to a volume/;
+  assert.match(await warningsOf({ dataDir, env: { FLY_MACHINE_ID: "1" } }), advice);
+  assert.equal(await warningsOf({ dataDir: undefined, env: { FLY_MACHINE_ID: "1", D_ENGINE_DATA_DIR: dataDir } }), "");
   assert.match(await warningsOf({ env: { DYNO: "web.1" } }), /Heroku cannot reach each other.*connect\(\)/);
   assert.equal(await warningsOf({}), "");
   assert.equal(await warningsOf({ env: { FLY_MACHINE_ID: "1" }, buildStep: true }), "");

@@ -170,7 +170,7 @@ function describeAmbiguous(names: readonly string[], { isReadable }: { readonly 
   const list = names.slice(0, 5).join(", ");
   return isReadable
     ? `several tables have objects of this deployment (${list}); set tableSchema to the schema of the one that its replicas ` +
-        "use, or used last. Or delete the rows with its prefix from the others"
+        "use, or used last"
     : `this role cannot read ${list}, or does not trust its owner. If that has this deployment's objects, grant access ` +
         "and set tableSchema to its schema. If it belongs to another application, " +
         `set tableSchema, for example to ${DEFAULT_TABLE_SCHEMA}`;

@@ -72,7 +72,7 @@ function withEtcdDefaultDir({ config, notices }: NoticedConfig): NoticedConfig {
   const etcdDir = `${String(config.get("name")?.value ?? "default")}.etcd`;
   if (source !== DEFAULT_SOURCE || !hasData(etcdDir)) return { config, notices };
   if (readMemberIdentity(String(value)) !== undefined) {
-    const text = `using ./${String(value)} and ignoring etcd's ./${etcdDir}; remove one of them, or set data-dir`;
+    const text = `using ./${String(value)} and ignoring etcd's ./${etcdDir}; set data-dir to the one that has your data`;
     return { config, notices: [...notices, { level: "warn", text }] };
   }
   return {

@@ -80,7 +80,9 @@ export interface LimitOptions {
    * writes against its own limit.
    *
    * The default is lower in containers below 320 MiB, and also counts
-   * the indexes of very many small keys (docs/operations/capacity.md).
+   * the indexes of very many small keys (docs/operations/capacity.md). The data keeps a larger quota
+   * that it already has, as far as the memory allows (docs/guides/processes.md). An explicit value always
+   * applies, and lowering it evicts the finished jobs that no longer fit.
    */
   readonly maxDataBytes?: number | undefined;
   /** Maximum number of keys. The default and maximum is 16,777,216. Use the same value on all members. */
@@ -287,7 +289,7 @@ export interface EngineOptions {
 export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /**
    * The data directory, created if missing: a path, a file: URL, or "memory:", which persists nothing. Defaults to
-   * D_ENGINE_DATA_DIR, or else to ".d-engine-data" in the working directory ("d-engine-data" if that exists). Do not store
+   * D_ENGINE_DATA_DIR, or else to ".d-engine-data" in the root of the project or its workspace. Do not store
    * other files in it.
    */
   readonly dataDir?: string | URL | undefined;
@@ -306,7 +308,8 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   readonly handleSignals?: boolean | undefined;
   /**
    * The variables to read, or false for none. Defaults to `process.env`, or to false if `dataDir` is
-   * "memory:". The variables describe one member, so pass false for any other engine in the process.
+   * "memory:". The variables describe one member, so pass false for any other engine in the process. That also
+   * ignores D_ENGINE_DATA_DIR.
    *
    * @example
    * const shared = await Engine.open(); // D_ENGINE_DATA_DIR, D_ENGINE_JOIN, ...

@@ -16,6 +16,7 @@ import { MEMBER_SETTINGS } from "./member-settings.ts";
 import { variableName } from "./setting.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { freeAddresses } from "../../host/test/free-addresses.ts";
+import { defaultDataDir } from "./default-data-dir.ts";
 
 const KEY = "0123456789abcdef".repeat(4);
 
@@ -129,7 +130,7 @@ test("changing the options after the call has no effect", async () => {
   const completed = complete(options);
   options.peer.listen = options.join[0] = options.env.D_ENGINE_NAME = "changed";
   assert.deepEqual(await completed, {
-    dataDir: ".d-engine-data",
+    dataDir: defaultDataDir(),
     name: "n1",
     peer: { listen: "a:1" },
     join: ["b:1"],
@@ -144,7 +145,7 @@ test("empty variables, those of etcd, of the server and of Kubernetes Services s
     D_ENGINE_SERVICE_HOST: "10.0.0.1",
   };
   const env = { ...links, D_ENGINE_JOIN: "", ETCD_NAME: "etcd", D_ENGINE_LOG_LEVEL: "loud", D_ENGINE_FORCE_NEW_CLUSTER: "false" };
-  assert.deepEqual(await complete({ env }), { dataDir: ".d-engine-data" });
+  assert.deepEqual(await complete({ env }), { dataDir: defaultDataDir() });
   assert.deepEqual(loadConfig(serve.parseLine([]).line, links).notices, []);
 
   const records: LogRecord[] = [];

@@ -29,7 +29,7 @@ export async function openWithVariables<T>(
 ): Promise<T> {
   for (const name of SERVER_ONLY.map((setting) => variableName(setting)))
     if (variables.has(name) && parseBooleanFlag(variables.get(name)!) !== false)
-      throw invalidArgument("env", `${name} applies only to \`d-engine serve\`; unset it, or pass env: false`);
+      throw invalidArgument("env", `${name} applies only to \`d-engine serve\`; unset it`);
   const used = MEMBER_SETTINGS.map(({ name }) => variableName(name)).filter((name) => variables.has(name));
   const ignored = [...variables.keys()].filter((name) => !used.includes(name) && !isServiceLink(name));
   for (const name of ignored) warnIfMistyped(name, options.log);
@@ -126,7 +126,7 @@ function checkSameDirectory(fromCode: string | URL | undefined, fromVariable: st
   throw invalidArgument(
     "dataDir",
     `is ${String(fromCode)}, but D_ENGINE_DATA_DIR is ${fromVariable}; ` +
-      "omit dataDir to use the variable, or pass env: false to ignore all D_ENGINE_* variables",
+      "keep the one that has your data. Only for a second, separate store, pass env: false",
   );
 }
 

@@ -10,10 +10,15 @@ import { defaultDataDir } from "./default-data-dir.ts";
 /** Nesting of the deepest option, `audit.omit[0].users`. */
 const OPTION_DEPTH_MAX = 5;
 
+export interface Surroundings {
+  readonly platform: HostingPlatform | undefined;
+  readonly dataDirSource: "variable" | "option" | "default";
+}
+
 /** Calls `open` with the completed options, which it must validate. Rejects with INVALID_ARGUMENT. */
 export async function withEnvironment<T>(
   input: OpenOptions | undefined = {},
-  open: (options: EngineOptions, platform: HostingPlatform | undefined) => Promise<T>,
+  open: (options: EngineOptions, surroundings: Surroundings) => Promise<T>,
 ): Promise<T> {
   if (typeof input !== "object" || input === null || Array.isArray(input) || input instanceof URL)
     throw invalidArgument("options", `must be an object, such as { dataDir: "./data" }, got ${describeValue(input)}`);
@@ -26,12 +31,11 @@ export async function withEnvironment<T>(
     ([name, value]) => name.startsWith("D_ENGINE_") && value !== undefined && value !== "",
   );
   const platformMs = platformCloseTimeoutMs(env || {});
-  const openWithDefaults = ({
-    dataDir = defaultDataDir(options.log),
-    closeTimeoutMs = platformMs,
-    ...rest
-  }: OpenOptions): Promise<T> =>
-    open({ ...rest, dataDir, closeTimeoutMs } as EngineOptions, env === false ? undefined : detectHostingPlatform(env));
+  const platform = env === false ? undefined : detectHostingPlatform(env);
+  const hasVariable = variables.some(([name]) => name === "D_ENGINE_DATA_DIR");
+  const dataDirSource = hasVariable ? "variable" : options.dataDir === undefined ? "default" : "option";
+  const openWithDefaults = ({ dataDir = defaultDataDir(), closeTimeoutMs = platformMs, ...rest }: OpenOptions): Promise<T> =>
+    open({ ...rest, dataDir, closeTimeoutMs } as EngineOptions, { platform, dataDirSource });
   if (variables.length === 0) return openWithDefaults(options);
   // The caller may change its objects while the module loads. A logger has state, and is used as it is.
   const copy = { ...copyOptions(options, OPTION_DEPTH_MAX), log: options.log };

@@ -1,5 +1,5 @@
 /** What the features need from the application's process. */
-import { hostname } from "node:os";
+import { homedir, hostname } from "node:os";
 import { bestEffort } from "../best-effort.ts";
 import { printAtExit } from "./node-exit.ts";
 
@@ -15,6 +15,23 @@ export function processName(): string {
 export function isDevelopment(): boolean {
   // oxlint-disable-next-line node/no-process-env -- they announce themselves only here
   return process.env["NODE_ENV"] === "development";
+}
+
+export interface ProcessLocation {
+  /** The entry point. Under `--eval`, it is the first argument instead. */
+  readonly script: string | undefined;
+  readonly cwd: string;
+  readonly home: string | undefined;
+}
+
+export function locateProcess(): ProcessLocation {
+  return { script: process.argv[1], cwd: process.cwd(), home: bestEffort(homedir) };
+}
+
+/** Uses standard error, because a script's output may be piped to another program. */
+export function printNotice(line: string): void {
+  // oxlint-disable-next-line no-console -- unlike the stream, it ignores a closed pipe
+  console.error("%s", line);
 }
 
 /** Node.js prints the warning and emits it as the process's "warning" event. */

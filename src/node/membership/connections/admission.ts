@@ -99,7 +99,7 @@ export class Admission implements PolledComponent {
     const initialMembers = bootstrap === undefined ? "" : `, bootstrapped with ${formatBootstrapList(bootstrap)}`;
     const origin =
       clusterId === restored?.lostCluster
-        ? ", which lost its quorum and was replaced by this one: join with an empty data directory"
+        ? ", which lost its quorum and was replaced by this one: join with an empty data directory, and keep the old one"
         : ", possibly an earlier cluster with the same members";
     return (
       `${OTHER_PROCESS_REJECTIONS.cluster} this member belongs to cluster ${ownClusterId}${initialMembers}. ` +

@@ -124,7 +124,7 @@ export function checkDialOnly(identity: Identity | undefined, options: NodeOptio
     return;
   const message =
     `the data directory belongs to member ${identity.name}, which listens for peers, but this node only dials: ` +
-    `use an empty directory, or set peer.listen`;
+    "set peer.listen, or keep that directory and give this node an empty one";
   throw incompatibleError(message, "member", "one that listens", "one that only dials");
 }
 
