@@ -12,6 +12,7 @@ import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
 import { ProcessPort, type Successor } from "./process-port.ts";
 import { onAbort } from "../host/async/cancellation.ts";
+import { warnOfErrors } from "../engine/urgent-log.ts";
 
 export interface AttachOptions extends Pick<ProcessConnectionOptions, "directory" | "onDenied"> {
   readonly settings: EngineSettings;
@@ -69,6 +70,7 @@ export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngi
     sharing: { ...settings.sharing, runsNode: () => port.isHost, member: () => port.member, handOver },
   });
   const internals: EngineInternals = internalsOf(engine)!;
+  if (successor !== undefined) warnOfErrors(internals.status);
   internals.scope.deadline!.onStart = () => port.announceStop();
   // Several batches must fit in the session's window at once.
   internals.context.calls.limitBatches({ calls: CLIENT_SESSION.window / 4, bytes: CALL_BATCH_BYTES_MAX });

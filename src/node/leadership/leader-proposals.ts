@@ -50,6 +50,8 @@ export class LeaderProposals implements PolledComponent {
   #proposeBatch(raft: Raft): void {
     const { state, identity, bootId } = this.#context;
     if (this.#batchEntry.term === raft.term && state.appliedIndex < this.#batchEntry.index) return;
+    // During a replay, the quota and the data that it must hold are not known yet.
+    if (state.kv?.appliedTerm !== raft.term) return;
     const batch = state.leaderBatch?.(raft.leaseClock(), this.#isDiskFull());
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
