@@ -122,7 +122,14 @@ export async function openHost(
   const { node, settings } = resolved;
   const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = settings;
   const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
-  const description = { pid: process.pid, nodeId: randomId(createNodeRandom()), version: VERSION, options, limits, memoryBytes: physicalDataMemory() };
+  const description = {
+    pid: process.pid,
+    nodeId: randomId(createNodeRandom()),
+    version: VERSION,
+    options,
+    limits,
+    memoryBytes: physicalDataMemory(),
+  };
   const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_HOST_WAIT_MS : 0);
   retireDeadListener(`${directory}/${NODE_SOCKET}`);
   const isProvisional = resolved.discovery !== undefined;

@@ -268,7 +268,9 @@ function warnIfAlone(engine: Engine, options: EngineOptions, directory: string, 
       ? describeMissingNetwork(platform)
       : "Set `discovery`, and check that its URL is not undefined or empty";
   const optOut =
-    peer === undefined ? `stop it, move ${directory} to a volume, and point dataDir or D_ENGINE_DATA_DIR there` : "remove the peer options";
+    peer === undefined
+      ? `stop it, move ${directory} to a volume, and point dataDir or D_ENGINE_DATA_DIR there`
+      : "remove the peer options";
   const message =
     "this engine is a cluster of its own, and shares no locks or data with other replicas: " +
     `${cause}, but has no \`discovery\`, \`join\` or \`bootstrap\`. ${remedy}. If a single instance is intended, ${optOut}`;
@@ -280,7 +282,6 @@ function warnIfWatched(directory: string | undefined, log: EngineOptions["log"])
   // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings
   if (directory === undefined || !restartsOnWrite(process.env, directory)) return;
   const message =
-    `pm2 restarts this process after every write to ${directory}, unless ignore_watch lists it. ` +
-    "Add it to that list";
+    `pm2 restarts this process after every write to ${directory}, unless ignore_watch lists it. ` + "Add it to that list";
   logOrWarn(log, { level: "warn", message, fields: {} }, message);
 }

@@ -17,26 +17,30 @@ function startInContainer(context: TestContext, dataDir: string): Promise<Script
   return application.open({ dataDir });
 }
 
-test("a migration without a memory limit neither locks a container out nor leaves it too large a quota", { skip }, async (context) => {
-  const dataDir = temporaryDirectory();
-  const migration = await start(context, dataDir);
-  await failJobs(migration, 4);
-  await migration.close();
-  const container = await startInContainer(context, dataDir);
-  assert.deepEqual([await readQuota(container), await countFailed(container)], [32 * MIB, 4]);
-  // Completed jobs fill their share.
-  await container.run(`{
+test(
+  "a migration without a memory limit neither locks a container out nor leaves it too large a quota",
+  { skip },
+  async (context) => {
+    const dataDir = temporaryDirectory();
+    const migration = await start(context, dataDir);
+    await failJobs(migration, 4);
+    await migration.close();
+    const container = await startInContainer(context, dataDir);
+    assert.deepEqual([await readQuota(container), await countFailed(container)], [32 * MIB, 4]);
+    // Completed jobs fill their share.
+    await container.run(`{
     const done = engine.queue("done");
     done.work(() => {});
     for (let i = 0; i < 100; i++) await done.waitForResult((await done.add("x".repeat(100_000))).id);
   }`);
-  await container.close();
-  const next = await start(context, dataDir);
-  await next.run(`void (await engine.put("seed", "x".repeat(500_000)))`);
-  await next.close();
-  const restarted = await startInContainer(context, dataDir);
-  assert.deepEqual([await readQuota(restarted), await countFailed(restarted)], [32 * MIB, 4]);
-});
+    await container.close();
+    const next = await start(context, dataDir);
+    await next.run(`void (await engine.put("seed", "x".repeat(500_000)))`);
+    await next.close();
+    const restarted = await startInContainer(context, dataDir);
+    assert.deepEqual([await readQuota(restarted), await countFailed(restarted)], [32 * MIB, 4]);
+  },
+);
 
 test("a process that cannot hold the data leaves the takeover to one that can, or fails to open", { skip }, async (context) => {
   const dataDir = temporaryDirectory();

@@ -24,4 +24,3 @@ export async function failJobs(application: ScriptedApplication, count: number):
   }`);
   await until(async () => (await countFailed(application)) === count);
 }
-

@@ -84,7 +84,10 @@ describe("a run as root", { skip: process.geteuid?.() !== 0 && "needs root" }, (
       assert.throws(() => mkdirForOwner(`${volume}/${name}`), { code: "EEXIST" });
     }
     writeForOwner(`${volume}/directory/new`, "");
-    assert.deepEqual([listEntriesOfRoot(outside).toSorted(), fs.readFileSync(`${outside}/secret`, "utf8")], [["new", "secret"], "kept"]);
+    assert.deepEqual(
+      [listEntriesOfRoot(outside).toSorted(), fs.readFileSync(`${outside}/secret`, "utf8")],
+      [["new", "secret"], "kept"],
+    );
     fs.writeFileSync(`${sticky}/identity`, "");
     fs.chownSync(`${sticky}/identity`, USER.uid, USER.gid);
     mkdirForOwner(`${sticky}/data`);

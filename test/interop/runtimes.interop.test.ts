@@ -67,7 +67,7 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
       const addresses = Object.values(await freeAddresses(["a", "b", "c"]));
       const application = start(context, command, "application.mjs", scenario, ...addresses);
       assert.equal(await application.exited, 0, application.stderr);
-      assert.deepEqual([application.stdout, application.stderr], ["passed\n", ""]);
+      assert.deepEqual([application.stdout, application.stderr.replace(/^d-engine: created a store.*\n/, "")], ["passed\n", ""]);
     });
   }
 

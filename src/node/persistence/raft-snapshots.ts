@@ -285,7 +285,10 @@ export class RaftSnapshots implements PolledComponent {
    */
   #limitPinnedHistory(): void {
     const { state, options, log } = this.#context;
-    const maxBytes = Math.max(options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN, state.quota?.enforcedBytes ?? options.maxDataBytes);
+    const maxBytes = Math.max(
+      options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN,
+      state.quota?.enforcedBytes ?? options.maxDataBytes,
+    );
     if ((state.kv?.retainedBytes ?? 0) <= maxBytes) return;
     log("warn", "restarting snapshot transfers, which retain too much history", { maxBytes });
     for (const sender of this.#senders.values()) sender.stop(false);
