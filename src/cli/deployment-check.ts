@@ -34,7 +34,9 @@ interface CheckOptions {
  * Yields a line for each step that passes, and rejects at the first that fails. It also tries other checks until `stop` aborts.
  */
 export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }: CheckOptions): AsyncGenerator<string> {
-  const { node, discovery, backup } = await withEnvironment({ env }, async (options, host) => resolveOptions(options, host));
+  const { node, discovery, backup } = await withEnvironment({ env }, async (options, { platform }) =>
+    resolveOptions(options, platform),
+  );
   if (discovery?.storeSource === undefined)
     throw invalidArgument("D_ENGINE_DISCOVERY", "must be the URL of a bucket or database");
   const clock = createNodeClock();

@@ -73,6 +73,7 @@ interface PgClient extends PgQueryable {
   end(): Promise<void>;
 }
 interface PgPool extends PgQueryable {
+  readonly totalCount: number;
   readonly options: DriverSettings;
   connect(): Promise<PgClient>;
   listeners(event: string): PgListener[];

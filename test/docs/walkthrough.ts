@@ -112,5 +112,5 @@ const portOf = async (server: CliProcess): Promise<string> => (await server.wait
 async function stopServer(server: CliProcess): Promise<void> {
   server.child.kill("SIGINT");
   assert.equal(await server.exited, 0, server.stderr);
-  assert.equal(server.stderr, "");
+  assert.match(server.stderr, /^(?:d-engine: created a store in .*\n)?$/);
 }

@@ -44,7 +44,7 @@ async function assertSealsAtExit(context: TestContext, url: string, code = MAIN,
     const last = await start(context, cwd, url, variables);
     await exit(context, last);
     if (TOO_SLOW.test(last.stderr)) continue;
-    assert.equal(last.stderr, "");
+    assert.match(last.stderr, /^(?:d-engine: created a store in .*\n)?$/);
     const next = await start(context, writeApplication(code), url, variables);
     await exit(context, next);
     return assert.match(next.stdout, new RegExp(`count ${count + 1}`));

@@ -155,7 +155,7 @@ test("a signal closes a Fastify application, whose requests and hooks can still 
     import { dEnginePlugin } from "d-engine/fastify";
     import { fastify } from "fastify";
     const app = fastify();
-    await app.register(dEnginePlugin, { open: () => Engine.open({ handleSignals: true }) });
+    await app.register(dEnginePlugin, { open: () => Engine.open({ dataDir: "data", handleSignals: true }) });
     app.addHook("onClose", async () => console.log("hook", await app.engine.increment("count")));
     app.get("/", async () => {
       process.kill(process.pid, "SIGTERM");

@@ -106,7 +106,6 @@ export class KvState implements ReplicatedState {
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #watchLimit: LimitWarning;
-  readonly #indexBytesFree: number;
   readonly #context: ReadContext;
   #machine: NodeMachine;
   readonly #watches: NodeWatches;
@@ -143,7 +142,6 @@ export class KvState implements ReplicatedState {
     const { maxWatches, maxResponseBytes = RESULT_BYTES_MAX, maxIterationRecords, watchFragmentEvents } = options;
     const { post } = host;
     this.#machine = machine;
-    this.#indexBytesFree = options.indexBytesFree ?? Number.POSITIVE_INFINITY;
     this.#onQuotaNeeded = onQuotaNeeded;
     this.quota = new QuotaPolicy(options, machine.kv);
     this.#compactor = new AutoCompactor(options, machine.kv, this.quota);
@@ -277,9 +275,7 @@ export class KvState implements ReplicatedState {
 
   get usedBytes(): number {
     const { kv } = this.#machine;
-    // The allowance grows with a quota that a larger process has set.
-    const freeBytes = Math.max(this.#indexBytesFree, Math.floor(this.quota.enforcedBytes / 4));
-    return kv.usedBytes + Math.max(0, kv.data.indexBytes - freeBytes);
+    return kv.usedBytes + Math.max(0, kv.data.indexBytes - this.quota.indexBytesFree);
   }
 
   reservedBytes(maxDataBytes: number): number {

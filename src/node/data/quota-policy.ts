@@ -15,7 +15,7 @@ const NEEDED_BYTES_MIN = 1 << 20;
 /** A quota that the process can bear is lowered further only if the data then takes at most this fraction of it. */
 const LOWERED_USE_FRACTION_MAX = 3 / 4;
 
-type QuotaOptions = Pick<NodeOptions, "maxDataBytes" | "quotaCapacity">;
+type QuotaOptions = Pick<NodeOptions, "maxDataBytes" | "quotaCapacity" | "indexBytesFree">;
 
 /** Returns the quota that a leader sets. `neededBytes` is the smallest that holds the data. */
 export function chooseQuota({ maxDataBytes, quotaCapacity }: QuotaOptions, storedBytes: number, neededBytes: number): number {
@@ -41,6 +41,12 @@ export class QuotaPolicy {
   constructor(options: QuotaOptions, machine: KvMachine) {
     this.#options = options;
     this.observe(machine);
+  }
+
+  /** The option, in proportion to a quota that a larger process has set. */
+  get indexBytesFree(): number {
+    const { indexBytesFree = Number.POSITIVE_INFINITY, maxDataBytes } = this.#options;
+    return Math.floor(indexBytesFree * (this.enforcedBytes / maxDataBytes));
   }
 
   /** Returns whether a lack of memory, rather than an option, is about to lower a quota that another process has chosen. */
