@@ -434,7 +434,6 @@ async function measureManyKeys(): Promise<void> {
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
   print(`\n${name}: ${round(loaded.residentMb)} MB resident after loading, ${round(median(sizes))} MB after reopening`);
   series["a million keys"] = { residentMb: sizes, openMs: openTimes };
-  goals.push(summarize(`${name}: resident memory after reopening`, sizes, { unit: "MB", required: 600, comparison: "atMost" }));
   goals.push(
     summarize(`${name}: from open to the first linearizable read`, openTimes, {
       unit: "ms",

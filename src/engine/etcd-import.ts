@@ -37,7 +37,7 @@ export async function importEtcdDirectory(
       if (readdirSync(directory).some((name) => parseSegmentNumber(name) !== undefined))
         throw invalidArgument(
           "dataDir",
-          `${directory} was imported before and has lost its identity file; keep it, and restore a backup into an empty directory`,
+          `${directory} was imported before and has lost its identity file; keep it, and restore a backup elsewhere`,
         );
       const dataDir = `${staged}.tmp`;
       rmSync(dataDir, { recursive: true, force: true });

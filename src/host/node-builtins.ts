@@ -57,7 +57,6 @@ export const createHttpsAgent = (options: https.AgentOptions): https.Agent =>
   new (process.getBuiltinModule("node:https").Agent)(options);
 
 /** Webpack would try to evaluate a createRequire() that is imported from Node.js. */
-export const createNodeRequire = (from: string): NodeJS.Require => process.getBuiltinModule("node:module").createRequire(from);
 
 const crc32: typeof zlib.crc32 = lazy(() => process.getBuiltinModule("node:zlib").crc32);
 /** Node.js 20 and 22 return 0 instead of `crc` for an empty view that has no memory behind it. */

@@ -143,7 +143,13 @@ export class FaultyCluster<E extends SimNodeClient = Engine> extends SimCluster<
     const priority = this.#options.priorities?.[this.nodes.indexOf(node)] ?? 0;
     return {
       ...resolved,
-      node: { ...resolved.node, ...this.#options.node, priority },
+      // A quota among the overrides counts as explicit.
+      node: {
+        ...resolved.node,
+        ...(this.#options.node?.maxDataBytes !== undefined && { quotaCapacity: undefined }),
+        ...this.#options.node,
+        priority,
+      },
       settings: { ...resolved.settings, ...this.#options.settings },
     };
   }
