@@ -170,10 +170,10 @@ async function loadDriver<T>(name: "pg" | "postgres"): Promise<T | undefined> {
 
 /** Adds the variables and defaults that `pg` documents. It ignores a connection string. */
 function withPgDefaults(settings: DriverSettings): DriverSettings {
-  // oxlint-disable-next-line node/no-process-env -- the driver reads them too
-  const { env } = process;
+  // oxlint-disable-next-line no-restricted-globals -- the driver reads them too
+  const { env, platform } = process;
   const read = (name: string): unknown => settings[name] || env[`PG${name.toUpperCase()}`];
-  const user = read("user") || env[process.platform === "win32" ? "USERNAME" : "USER"];
+  const user = read("user") || env[platform === "win32" ? "USERNAME" : "USER"];
   return {
     host: read("host") || "localhost",
     port: read("port") || 5432,
