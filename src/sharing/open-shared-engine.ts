@@ -281,7 +281,6 @@ function warnIfAlone(engine: Engine, options: EngineOptions, directory: string, 
 function warnIfWatched(directory: string | undefined, log: EngineOptions["log"]): void {
   // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings
   if (directory === undefined || !restartsOnWrite(process.env, directory)) return;
-  const message =
-    `pm2 restarts this process after every write to ${directory}, unless ignore_watch lists it. ` + "Add it to that list";
+  const message = `pm2 restarts this process after every write to ${directory}, unless you add it to ignore_watch`;
   logOrWarn(log, { level: "warn", message, fields: {} }, message);
 }

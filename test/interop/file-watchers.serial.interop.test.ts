@@ -164,5 +164,5 @@ test("without watching, or in production, the same tools leave a job its grace p
 test("pm2 --watch with a visible data directory gets a warning that says what to do", OPTIONS, async (context) => {
   const environment = { D_ENGINE_DATA_DIR: "data" };
   const { tool } = await start(context, "pm2 start server.js --watch --no-daemon", { file: "server.js", environment });
-  await tool.waitForOutput(/pm2 restarts this process after every write to .*data.* Rename it/);
+  await tool.waitForOutput(/pm2 restarts this process after every write to .*data.* add it to ignore_watch/);
 });
