@@ -26,7 +26,7 @@ import { VERSION } from "../version.ts";
 import type { NodeOptionValues } from "./node-options.ts";
 import { LeaseReaper } from "./process-leases.ts";
 import { bestEffort, ignoreSystemError } from "../host/best-effort.ts";
-import { findOtherOwner, mkdirForOwner } from "../host/files/node-file-owner.ts";
+import { findOtherOwner, GROUP_DIRECTORY_MODE, isGroupDirectory, mkdirForOwner } from "../host/files/node-file-owner.ts";
 import { physicalDataMemory } from "../host/memory/node-memory.ts";
 
 /** How often a process checks on another that is starting or stopping the node. */
@@ -62,7 +62,8 @@ async function runElection(directory: string): Promise<DataDirectoryLock | undef
     stats = lstatSync(directory);
     if (!isOwn(directory, stats)) throw new Error(`${directory} belongs to another user`);
     // Kubernetes grants the group access to everything on a volume when it mounts it.
-    if (process.platform !== "win32" && (stats.mode & 0o077) !== 0) makePrivate(directory);
+    const mode = isGroupDirectory(stats) ? GROUP_DIRECTORY_MODE : 0o700;
+    if (process.platform !== "win32" && (stats.mode & 0o077 & ~mode) !== 0) restrictMode(directory, mode);
     const lock = await lockOnThisHost(directory, createNodeRandom());
     let isReleased = false;
     return {
@@ -90,14 +91,17 @@ export function isOwnDirectory(directory: string): boolean {
 /** Root also acts for the owner of the data directory. Windows reports no owner, so the pipe authenticates the user instead. */
 function isOwn(directory: string, stats: Stats | undefined): boolean {
   if (stats?.isDirectory() !== true) return false;
-  return process.platform === "win32" || [process.geteuid?.(), findOtherOwner(dirname(directory))?.uid].includes(stats.uid);
+  if (process.platform === "win32" || stats.uid === process.geteuid?.() || isGroupDirectory(stats)) return true;
+  const owner = findOtherOwner(dirname(directory));
+  // Root trusts each member of a group that it acts for. If everybody can write here, the creator may not be one.
+  return owner?.uid === 0 ? (owner.mode & constants.S_IWOTH) === 0 : owner?.uid === stats.uid;
 }
 
 /** Follows no symbolic link, because this process may be root. */
-function makePrivate(directory: string): void {
+function restrictMode(directory: string, mode: number): void {
   const descriptor = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW);
   try {
-    fchmodSync(descriptor, 0o700);
+    fchmodSync(descriptor, mode);
   } finally {
     closeSync(descriptor);
   }

@@ -9,7 +9,7 @@ import { type Bucket, type ListedObject } from "./bucket.ts";
 import { wallClockId } from "../../host/time/node-clock.ts";
 import { link, open, readFile, rename, rm, syncFile } from "../../host/files/node-files.ts";
 import { systemErrorCode, unlessMissing } from "../../host/best-effort.ts";
-import { mkdirForOwner, writeForOwner } from "../../host/files/node-file-owner.ts";
+import { isGroupDirectory, mkdirForOwner, writeForOwner } from "../../host/files/node-file-owner.ts";
 
 const TEMPORARY_SUFFIX = ".tmp";
 
@@ -128,7 +128,9 @@ async function createFile(path: string, bytes: Uint8Array): Promise<void> {
 
 /** Whether root is acting for another user. Only that is worth synchronous calls, which a slow mount would block. */
 async function isAnotherUsers(directory: string): Promise<boolean> {
-  return process.geteuid?.() === 0 && (await stat(directory)).uid !== 0;
+  if (process.geteuid?.() !== 0) return false;
+  const stats = await stat(directory);
+  return stats.uid !== 0 || isGroupDirectory(stats);
 }
 
 async function syncDirectory(path: string): Promise<void> {

@@ -1,6 +1,7 @@
 /**
  * Lets root work in another user's directory without locking that user out: whatever root creates there belongs to the user
- * (decision 196). For everybody else, and in root's own directories, these functions do what `node:fs` does.
+ * (decision 196). If only the user's group is known, that group gets access. For everybody else, and in root's own directories,
+ * these functions do what `node:fs` does.
  *
  * An entry is created under a temporary name, and gets its real one only after its owner. A kill therefore leaves nothing of
  * root's under a name that matters. The user can replace any path meanwhile, so ownership changes through descriptors, and
@@ -16,9 +17,13 @@ const { O_APPEND, O_CREAT, O_DIRECTORY, O_EXCL, O_NOFOLLOW, O_RDONLY, O_RDWR, O_
 /** From Linux's fcntl.h. It opens a socket's file too. */
 const O_PATH = 0x20_0000;
 const STICKY = 0o1000;
+const SETGID = 0o2000;
+const WRITABLE_BY_GROUP = 0o020;
 const WRITABLE_BY_OTHERS = 0o022;
-/** Root may lack the capability, and a file system may have no owners or hard links. */
-const UNSUPPORTED = /^E(?:PERM|INVAL|NOTSUP|NOSYS)$/;
+/** Root may lack the capability or Node.js's permission, and a file system may have no owners or hard links. */
+const UNSUPPORTED = /^E(?:PERM|INVAL|NOTSUP|NOSYS)$|^ERR_ACCESS_DENIED$/;
+const GROUP_FILE_MODE = 0o660;
+export const GROUP_DIRECTORY_MODE = 0o2770;
 
 export const FILE_FLAGS: Readonly<Record<"create" | "write" | "append", number>> = {
   create: O_RDWR | O_CREAT | O_EXCL,
@@ -27,19 +32,32 @@ export const FILE_FLAGS: Readonly<Record<"create" | "write" | "append", number>>
 };
 
 interface Owner {
+  /** 0 if root acts for the whole group. */
   readonly uid: number;
   readonly gid: number;
+  /** That of the entry which revealed the owner. */
+  readonly mode: number;
 }
 
-/** Returns the user for whom root acts in this directory, or undefined if this process acts for itself. */
+/** Returns whether root shares this directory with a group, as Kubernetes's `fsGroup` does with a volume. */
+export function isGroupDirectory({ uid, gid, mode }: fs.Stats): boolean {
+  // Elsewhere, a socket's mode cannot be changed without following links.
+  if (process.platform !== "linux") return false;
+  // Root's own group may owe its access to nothing but a umask.
+  const isDeliberate = gid !== 0 || (mode & SETGID) !== 0;
+  return uid === 0 && isDeliberate && (mode & WRITABLE_BY_GROUP) !== 0 && (mode & STICKY) === 0;
+}
+
+/** Returns the user or group for whom root acts in this directory, or undefined if this process acts for itself. */
 export function findOtherOwner(directory: string): Owner | undefined {
   return bestEffort(() => {
     if (process.geteuid?.() !== 0) return undefined;
     const stats = fs.statSync(directory);
     // A volume often belongs to root, and admits the user through its group. In a sticky one, anybody could plant that file.
     const isShared = stats.uid === 0 && (stats.mode & WRITABLE_BY_OTHERS) !== 0 && (stats.mode & STICKY) === 0;
-    const owner = isShared ? fs.lstatSync(`${directory}/identity`) : stats;
-    return owner.uid === 0 ? undefined : owner;
+    const owner = isShared ? fs.lstatSync(`${directory}/identity`, { throwIfNoEntry: false }) : stats;
+    if (owner !== undefined && owner.uid !== 0) return owner;
+    return isGroupDirectory(stats) ? stats : undefined;
   });
 }
 
@@ -67,7 +85,7 @@ export function mkdirForOwner(directory: string): void {
       withDescriptor(openSync(temporary, O_RDONLY | O_DIRECTORY | O_NOFOLLOW), (descriptor) => {
         // The user could have moved another directory of root's to this name.
         if (fs.readdirSync(pathOf(descriptor) ?? temporary).length > 0) throw replacedError(directory);
-        unlessUnsupported(() => fs.fchownSync(descriptor, owner.uid, owner.gid));
+        unlessUnsupported(() => giveToOwner(descriptor, owner, GROUP_DIRECTORY_MODE));
       });
       // Another process may have created it by now.
       ignoreSystemError("ENOTEMPTY", () => fs.renameSync(temporary, path));
@@ -83,7 +101,11 @@ export function giveSocketToOwner(file: string): boolean {
     if (owner === undefined) return false;
     const give = (stats: fs.Stats, pinned?: string): void => {
       if (!stats.isSocket() || stats.nlink !== 1) throw replacedError(file);
-      unlessUnsupported(() => (pinned === undefined ? fs.lchownSync : fs.chownSync)(pinned ?? path, owner.uid, owner.gid));
+      unlessUnsupported(() => {
+        if (pinned === undefined) return fs.lchownSync(path, owner.uid, owner.gid);
+        fs.chownSync(pinned, owner.uid, owner.gid);
+        if (owner.uid === 0) fs.chmodSync(pinned, GROUP_FILE_MODE);
+      });
     };
     if (process.platform !== "linux") give(fs.lstatSync(path));
     else withDescriptor(openSync(path, O_PATH | O_NOFOLLOW), (descriptor) => give(fs.fstatSync(descriptor), pathOf(descriptor)));
@@ -91,13 +113,19 @@ export function giveSocketToOwner(file: string): boolean {
   });
 }
 
+/** The group changes before the mode, so that no other group ever has access. */
+function giveToOwner(descriptor: number, { uid, gid }: Owner, groupMode: number): void {
+  fs.fchownSync(descriptor, uid, gid);
+  if (uid === 0) fs.fchmodSync(descriptor, groupMode);
+}
+
 /** Returns undefined if the file exists. */
-function createFile(path: string, flags: number, { uid, gid }: Owner): number | undefined {
+function createFile(path: string, flags: number, owner: Owner): number | undefined {
   if (fs.existsSync(path)) return undefined;
   const temporary = temporaryBeside(path);
   const descriptor = openSync(temporary, flags | O_EXCL, 0o600);
   try {
-    fs.fchownSync(descriptor, uid, gid);
+    giveToOwner(descriptor, owner, GROUP_FILE_MODE);
     // Unlike a rename, this replaces nothing.
     fs.linkSync(temporary, path);
     return descriptor;
