@@ -42,6 +42,42 @@ test(
   },
 );
 
+test(
+  "a container keeps failed jobs that just exceed its quota, which further takeovers do not raise",
+  { skip },
+  async (context) => {
+    const dataDir = temporaryDirectory();
+    const first = await startInContainer(context, dataDir);
+    await first.run(`{
+    const mail = engine.queue("mail");
+    mail.work({ onError: () => {} }, () => Promise.reject(new Error("no such host")));
+    for (let i = 0; i < 100; i++) {
+      const { id } = await mail.add("x".repeat(100_000), { maxAttempts: 1 });
+      await mail.waitForResult(id).catch(() => {});
+    }
+  }`);
+    const failed = await countFailed(first);
+    assert.ok(failed < 100, "failed jobs fill their share");
+    await first.close();
+    const quotas: number[] = [];
+    for (const seed of [`void (await engine.put("seed", "x".repeat(700_000)))`, `void (await engine.delete("missing"))`]) {
+      const large = await start(context, dataDir);
+      await until(async () => (await readQuota(large)) > 64 * MIB);
+      await large.run(seed);
+      const small = await startInContainer(context, dataDir);
+      await large.kill();
+      await until(async () => (await readQuota(small)) <= 34 * MIB);
+      await small.run(`void (await engine.queue("other").add(1))`);
+      assert.equal(await countFailed(small), failed);
+      quotas.push(await readQuota(small));
+      await small.close();
+    }
+    assert.ok(quotas[0]! > 32 * MIB, "the failed jobs need more than the default quota");
+    // Shares are rounded to whole bytes.
+    assert.ok(quotas[1]! < quotas[0]! + 64, String(quotas));
+  },
+);
+
 test("a process that cannot hold the data leaves the takeover to one that can, or fails to open", { skip }, async (context) => {
   const dataDir = temporaryDirectory();
   const large = await start(context, dataDir);

@@ -1,7 +1,7 @@
 /**
  * Chooses the storage quota, which is part of the replicated state and outlives the process that set it (decision 195). An
  * explicit option always applies. A default raises the quota. It lowers only one that would exhaust this process's memory, and
- * only to a size that holds the data.
+ * only to a size that holds the data, with every failed job.
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { QUOTA_BYTES_ASSUMED } from "../../core/kv/unversioned/unversioned-store.ts";
@@ -18,15 +18,33 @@ const LOWERED_USE_FRACTION_MAX = 3 / 4;
 type QuotaOptions = Pick<NodeOptions, "maxDataBytes" | "quotaCapacity" | "indexBytesFree">;
 
 /** Returns the quota that a leader sets. `neededBytes` is the smallest that holds the data. */
-export function chooseQuota({ maxDataBytes, quotaCapacity }: QuotaOptions, storedBytes: number, neededBytes: number): number {
+export function chooseQuota(
+  { maxDataBytes, quotaCapacity }: QuotaOptions,
+  storedBytes: number,
+  neededBytes: number,
+  keepsFailedJobs: (quotaBytes: number) => boolean,
+): number {
   if (quotaCapacity === undefined || maxDataBytes >= storedBytes) return Math.min(maxDataBytes, DATA_BYTES_MAX);
   // A new state has a placeholder, which nobody has chosen.
   const safeBytes = storedBytes === QUOTA_BYTES_ASSUMED ? maxDataBytes : quotaCapacity.safeBytes;
   const { maxBytes } = quotaCapacity;
   if (storedBytes <= safeBytes * QUOTA_TOLERANCE) return storedBytes;
-  if (storedBytes <= maxBytes) return neededBytes <= safeBytes * LOWERED_USE_FRACTION_MAX ? safeBytes : storedBytes;
-  if (neededBytes <= safeBytes * QUOTA_TOLERANCE) return safeBytes;
-  return neededBytes <= maxBytes * QUOTA_TOLERANCE ? maxBytes : storedBytes;
+  if (storedBytes <= maxBytes * QUOTA_TOLERANCE)
+    return neededBytes <= safeBytes * LOWERED_USE_FRACTION_MAX ? safeBytes : storedBytes;
+  const loweredBytes = [safeBytes, maxBytes].find((bytes) => neededBytes <= bytes * QUOTA_TOLERANCE);
+  if (loweredBytes === undefined) return storedBytes;
+  // Failed jobs would fill any margin, and the next takeover would add another.
+  return findSmallest(loweredBytes, Math.ceil(neededBytes), keepsFailedJobs);
+}
+
+/** A binary search from `low`. Everything from `high` on must be enough. */
+function findSmallest(low: number, high: number, isEnough: (value: number) => boolean): number {
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    if (isEnough(middle)) high = middle;
+    else low = middle + 1;
+  }
+  return low;
 }
 
 export class QuotaPolicy {
@@ -60,9 +78,16 @@ export class QuotaPolicy {
     while (!fits(machine, this.neededBytes)) this.neededBytes *= NEEDED_STEP;
     while (this.neededBytes > NEEDED_BYTES_MIN && fits(machine, this.neededBytes / NEEDED_STEP ** 2))
       this.neededBytes /= NEEDED_STEP;
-    this.targetBytes = chooseQuota(this.#options, machine.unversioned.quotaBytes, this.neededBytes);
+    this.targetBytes = chooseQuota(this.#options, machine.unversioned.quotaBytes, this.neededBytes, (bytes) =>
+      fitsFailedJobs(machine, bytes),
+    );
     this.enforcedBytes = Math.max(maxDataBytes, Math.min(this.targetBytes, quotaCapacity?.maxBytes ?? 0));
   }
+}
+
+function fitsFailedJobs({ data: { budget } }: KvMachine, quotaBytes: number): boolean {
+  const kinds = budget.kinds.filter((kind) => kind.survivesTakeover);
+  return budget.fits(quotaBytes, kinds);
 }
 
 function fits({ usedBytes, data }: KvMachine, quotaBytes: number): boolean {

@@ -40,6 +40,8 @@ export interface SpaceKind {
   readonly minShare: number;
   /** Set if its feature evicts whatever exceeds maxBytes(). */
   readonly isEvictable?: true;
+  /** Set if a leader with less memory must not evict it by lowering the quota. */
+  readonly survivesTakeover?: true;
   /** Its limit at feature level 2. */
   readonly fixedShare: number;
 }
@@ -105,9 +107,9 @@ export class SpaceBudget {
   }
 
   /** Returns whether the evictable kinds would fit their space under another quota. Only a leader's proposals depend on it. */
-  fits(quotaBytes: number): boolean {
+  fits(quotaBytes: number, kinds: readonly SpaceKind[] = this.kinds): boolean {
     this.#supposedQuotaBytes = quotaBytes;
-    const fits = this.kinds.every((kind) => !this.#hasExcess(kind));
+    const fits = kinds.every((kind) => !this.#hasExcess(kind));
     this.#supposedQuotaBytes = undefined;
     return fits;
   }

@@ -21,6 +21,7 @@ export const FAILED_JOBS: SpaceKind = {
   types: [records.TYPE_FAILED_JOB],
   minShare: 1 / 64,
   isEvictable: true,
+  survivesTakeover: true,
   fixedShare: 1 / 8,
 };
 /** Workers are guaranteed space only until they take this share together, because anyone can create many queues. Replicated. */
