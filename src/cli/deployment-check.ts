@@ -10,6 +10,7 @@ import { parseMemberEndpoints } from "../host/network/address.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { listenAt } from "../host/network/node-listener.ts";
 import { createNodeRandom } from "../host/node-random.ts";
+import { randomId } from "../host/random.ts";
 import { isPostgresUrl } from "../postgres/connection.ts";
 import { Database } from "../postgres/database.ts";
 import { createOutboxTable, prepareOutboxTable } from "../postgres/outbox-schema.ts";
@@ -53,6 +54,12 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }:
       await Promise.all([bucket.readEpoch?.(), new Ledger(bucket).readNewest()]);
       const flaw = await new StoreProbe({ bucket, clock, random, checksDeletes: true }).run();
       if (bucket === buckets[0] && flaw !== undefined) throw new Error(`${bucket.url} ${flaw}; use another server for discovery`);
+      if (flaw !== undefined) {
+        // The server may have rejected all of the probe's writes for their condition, which a backup does not need.
+        const name = `probes/${randomId(random)}`;
+        await bucket.create(name, Uint8Array.of(0x0a));
+        await bucket.delete(name);
+      }
       yield `${bucket.url} is readable and writable${flaw === undefined ? ", and its conditional writes are atomic" : ""}`;
     }
     const backupStore = backup && { bucket: buckets.at(-1)!, encryptionKey: backup.location.encryptionKey };

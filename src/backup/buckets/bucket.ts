@@ -25,7 +25,7 @@ export interface DatabaseState {
 
 /**
  * Its methods reject with UNAVAILABLE if the failure may be temporary, and otherwise with PERMISSION_DENIED, NOT_FOUND (the
- * bucket), NO_SPACE, DISK_FAILED or REJECTED.
+ * bucket), NO_SPACE, DISK_FAILED or REJECTED. Creating one of discovery's objects may also reject with UNSUPPORTED.
  */
 export interface Bucket extends ObjectStore {
   /** The server's HTTP URL for the bucket, which `url` does not show. Absent if there is none. */
@@ -35,6 +35,8 @@ export interface Bucket extends ObjectStore {
    * Absent if the server has a clock of its own.
    */
   clockId?(): string;
+  /** Calls the listener once, when an object is next created without its condition because the server rejects conditions. */
+  onUnconditionalWrite?(listener: () => void): void;
   /**
    * Only for PostgreSQL. Its primary key makes conditional writes atomic, so it needs no probe. Its requests share two
    * connections and time out by themselves, so a repeated one would only add to their queue.

@@ -154,6 +154,15 @@ test("neither a spurious 501 nor one with another cause removes the condition fr
   assert.equal(await bucket.create("a", BODY), false);
 });
 
+test("discovery's objects never lose their condition, even after a backup's have", async (context) => {
+  const { open, requests } = await serve(context, ({ headers }) => "if-none-match" in headers && [501, "NotImplemented"]);
+  const bucket = open();
+  await assert.rejects(bucket.create("discovery/generations/1", BODY), { code: "UNSUPPORTED" });
+  await bucket.create("a", BODY);
+  await assert.rejects(bucket.create("discovery/generations/1", BODY), { code: "UNSUPPORTED" });
+  assert.equal(requests.filter(({ headers }) => !("if-none-match" in headers)).length, 1);
+});
+
 test("a server that does not implement conditions gets plain uploads, and is asked again later", async (context) => {
   let rejection: Rejection = [501, "NotImplemented"];
   const { open, requests, time } = await serve(context, ({ headers }) => "if-none-match" in headers && rejection);

@@ -96,6 +96,7 @@ export class S3Bucket implements Bucket {
   #isRefreshing = false;
   #hasAcceptedCondition = false;
   #unconditionalUntil = Number.NEGATIVE_INFINITY;
+  #onUnconditionalWrite: (() => void) | undefined;
   #isClosed = false;
 
   constructor(address: S3Address, loadCredentials: () => Promise<S3Credentials>, clock: Clock) {
@@ -110,12 +111,13 @@ export class S3Bucket implements Bucket {
 
   /**
    * Sends a conditional PUT. It falls back to an unconditional one only if the server has never accepted a condition and responds
-   * with NotImplemented twice in a row.
+   * with NotImplemented twice in a row. Discovery's objects never do, because their condition prevents a split brain.
    */
   async create(name: string, body: Uint8Array, hold?: () => Promise<void>): Promise<boolean> {
     const headers = { ...this.#address.encryptionHeaders, ...checksumHeader(body) };
     const request: S3Request = { method: "PUT", name, body, headers, hold };
-    const isKnownUnsupported = this.#clock.now() < this.#unconditionalUntil;
+    const needsCondition = name.startsWith("discovery/");
+    const isKnownUnsupported = !needsCondition && this.#clock.now() < this.#unconditionalUntil;
     for (let attempts = isKnownUnsupported ? 0 : 2; attempts > 0 || this.#hasAcceptedCondition; attempts--) {
       const response = await this.#send({ ...request, headers: { ...headers, "if-none-match": "*" } }, [412, 501]);
       if (response.status !== 501) {
@@ -124,10 +126,20 @@ export class S3Bucket implements Bucket {
       }
       if (this.#hasAcceptedCondition || errorField(response, "Code") !== "NotImplemented") throw this.#toError(request, response);
     }
+    if (needsCondition) {
+      const reason = "the server does not implement conditional writes (HTTP 501); use another server for discovery";
+      throw new EngineError("UNSUPPORTED", this.#describe(request, reason), { feature: "conditional writes", server: this.url });
+    }
     await this.#send(request, []);
+    this.#onUnconditionalWrite?.();
+    this.#onUnconditionalWrite = undefined;
     // The unconditional PUT has succeeded, so the 501 was caused by the condition and not by the encryption headers.
     if (!isKnownUnsupported) this.#unconditionalUntil = this.#clock.now() + S3_CONDITIONS_RECHECK_MS;
     return true;
+  }
+
+  onUnconditionalWrite(listener: () => void): void {
+    this.#onUnconditionalWrite = listener;
   }
 
   async get(name: string): Promise<Uint8Array | undefined> {

@@ -9,6 +9,9 @@ import type { Bucket } from "../buckets/bucket.ts";
 
 /** Parts are smaller in a small container, because a base and an increment each hold up to four copies of one. */
 const BACKUP_PART_MEMORY_DIVISOR = 128;
+const UNCONDITIONAL_WARNING =
+  "the backup's server does not implement conditional writes, so a repeated upload may overwrite its object. " +
+  "Restores do not depend on them, but discovery cannot use this server";
 
 export interface UploadTarget {
   readonly bucket: Bucket;
@@ -20,6 +23,8 @@ export function createUploader(
   { bucket, encryptionKey, policy }: UploadTarget,
   { calls, clock, log }: Pick<UploaderOptions, "calls" | "clock" | "log">,
 ): Uploader {
+  // Only this level becomes a process warning in an application without a logger.
+  bucket.onUnconditionalWrite?.(() => log({ level: "error", message: UNCONDITIONAL_WARNING, fields: { url: bucket.url } }));
   const partBytes = Math.min(BACKUP_PART_BYTES, usableMemory() / BACKUP_PART_MEMORY_DIVISOR);
   const codec = new ObjectCodec(encryptionKey);
   return new Uploader({ calls, partBytes, bucket, codec, policy, clock, random: createNodeRandom(), log });

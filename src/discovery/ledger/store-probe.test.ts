@@ -44,7 +44,7 @@ async function serve(context: TestContext, put: Put) {
     uploads.set(name, upload);
     void upload.then((status) => {
       if (uploads.get(name) === upload) uploads.delete(name);
-      response.writeHead(status).end();
+      response.writeHead(status).end(status === 501 ? "<Code>NotImplemented</Code>" : undefined);
     });
   }).listen(0, "127.0.0.1");
   await once(server, "listening");
@@ -77,6 +77,7 @@ for (const [behavior, put] of Object.entries(CORRECT)) {
 }
 
 const FLAWED: Readonly<Record<string, readonly [Put, RegExp]>> = {
+  "rejects the condition": [({ body }) => body.then(() => 501), /does not implement/],
   "ignores the condition": [async ({ body, store }) => store(await body), /ignores/],
   "ignores the condition, but reports conflicts": [
     async ({ rival, body, store }) => (rival ? 409 : store(await body)),

@@ -5,6 +5,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
+import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import { randomId, type Random } from "../../host/random.ts";
 
@@ -56,7 +57,10 @@ export class StoreProbe {
     const { bucket, random } = this.#options;
     const name = `discovery/probes/${randomId(random)}`;
     try {
-      const flaw = await this.#findFlaw(name);
+      const flaw = await this.#findFlaw(name).catch((error: unknown) => {
+        if (EngineError.is(error, "UNSUPPORTED")) return "does not implement conditional writes";
+        throw error;
+      });
       this.#flaw ??= flaw;
       if (this.#options.checksDeletes === true) await bucket.delete(name);
       assert(this.#roundsLeft > 0, "each round of a probe is counted once");
