@@ -34,7 +34,7 @@ export const ENTRY_POINTS = {
   browser: { app: "src/dashboard/ui/main.tsx" },
   cli: { "cli/main": "src/cli/main.ts" },
   /** Threads that need most of the library, and therefore share its chunks. A bundled application runs without them. */
-  threads: { "server-thread": "src/server/threads/server-thread.ts" },
+  threads: { "server-thread": "src/server/threads/server-thread.ts", "takeover-thread": "src/sharing/takeover-thread.ts" },
   /** CommonJS modules that load a dependency lazily. */
   loaders: {
     "load-aws-credentials": "src/backup/buckets/load-aws-credentials.cts",
@@ -48,7 +48,7 @@ export const ENTRY_POINTS = {
     worker: "src/node/threads/worker.ts",
     "disk-worker": "src/storage/thread/disk-worker.ts",
     "lease-worker": "src/remote/lease-worker.ts",
-    "backup-worker": "src/backup/upload/backup-worker.ts",
+    "backup-worker": "src/engine/backup-worker.ts",
     "password-worker": "src/client/auth/password-worker.ts",
   },
 };

@@ -47,7 +47,12 @@ class Deployment {
   async add(name = `n${++this.#started}`, address?: string): Promise<Member> {
     const listen = address ?? (await freeAddresses([name]))[name]!;
     this.#addresses.set(name, listen);
-    const options: EngineOptions = { dataDir: path.join(this.#directory, name), discovery: this.#s3.url, peer: { listen } };
+    const options: EngineOptions = {
+      dataDir: path.join(this.#directory, name),
+      role: "voter",
+      discovery: this.#s3.url,
+      peer: { listen },
+    };
     const program = new URL("member.js", this.#home);
     const member: Member = new NodeProcess(name, { program, env: S3_ENVIRONMENT, args: [JSON.stringify(options)] });
     this.members.push(member);

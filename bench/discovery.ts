@@ -21,7 +21,7 @@ async function start(directoryPrefix: string, usesBucket: boolean): Promise<read
     const options: EngineOptions = {
       dataDir: path.join(directory, name),
       peer: { listen, joinKey: "k".repeat(32) },
-      ...(usesBucket ? { discovery: s3.url } : { name, bootstrap: addresses }),
+      ...(usesBucket ? { role: "voter" as const, discovery: s3.url } : { name, bootstrap: addresses }),
     };
     return new NodeProcess(name, { program, env: S3_ENVIRONMENT, args: [JSON.stringify(options)] });
   });

@@ -105,7 +105,12 @@ async function withReplicas<T>(prefix: string, dist: string, use: (first: Replic
   const directory = mkdtempSync(prefix);
   const discovery = pathToFileURL(mkdtempSync(`${directory}/bucket-`)).href;
   const replicas = Object.entries(await freeAddresses(["first", "second"])).map(([name, listen]) => {
-    const options: EngineOptions = { dataDir: path.join(directory, name), discovery, peer: { listen, joinKey: "0f".repeat(32) } };
+    const options: EngineOptions = {
+      dataDir: path.join(directory, name),
+      role: "voter",
+      discovery,
+      peer: { listen, joinKey: "0f".repeat(32) },
+    };
     const program = new URL("growth-member.js", import.meta.url);
     return new NodeProcess<GrowthCommand>(name, { program, args: [JSON.stringify(options), dist] });
   });

@@ -84,7 +84,7 @@ async function sampleEngine(
   const s3 = Object.assign(await startMemoryS3(), { delayMs: BUCKET_DELAY_MS });
   const addresses = await freeAddresses(Array.from({ length: replicas }, (_, at) => `n${at + 1}`));
   const start = (name: string, alias = name): Promise<Contender> => {
-    const cluster = replicas === 1 ? {} : { discovery: s3.url, peer: { listen: addresses[name]! } };
+    const cluster = replicas === 1 ? {} : { role: "voter" as const, discovery: s3.url, peer: { listen: addresses[name]! } };
     const engine = { dataDir: path.join(directory, name), ttlMs, ...cluster };
     return contenders.start(alias, { engine }, { env: S3_ENVIRONMENT, launcher: crash === "restart" ? IN_CONTAINER : [] });
   };

@@ -37,6 +37,11 @@ export function serverThreadFile(): URL {
   return new URL("./server-thread.js", nodeThreadFile());
 }
 
+/** Like serverThreadFile(). */
+export function takeoverThreadFile(): URL {
+  return new URL("./takeover-thread.js", nodeThreadFile());
+}
+
 export function leaseThreadFile(): URL {
   try {
     return toAbsoluteUrl(new URL("./lease-worker.mjs", import.meta.url));

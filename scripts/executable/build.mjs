@@ -53,7 +53,7 @@ function bundleCli() {
       importer !== replacement && path.resolve(path.dirname(importer), source) === locator ? replacement : null,
   };
   // A call into another chunk goes through a getter, so all of a server's request path is in one.
-  const server = importsOf([...Object.values(ENTRY_POINTS.threads), "src/cli/serve-main.ts"]);
+  const server = importsOf([ENTRY_POINTS.threads["server-thread"], "src/cli/serve-main.ts"]);
   return bundle(
     { main: here("main.mjs"), "server-thread": compiled(ENTRY_POINTS.threads["server-thread"]) },
     { plugins: [embedThreads], output: { codeSplitting: { groups: [{ name: "server", test: (id) => server.has(id) }] } } },

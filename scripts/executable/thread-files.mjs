@@ -1,7 +1,7 @@
 // Replaces src/thread-files.ts in the executable, whose threads start from embedded code.
 import { startScript } from "./start-script.mjs";
 
-export { checkThreadFile, checkThreadVersion, hasThreadFile } from "../../build/src/thread-files.js";
+export { checkThreadFile, checkThreadVersion, hasThreadFile, takeoverThreadFile } from "../../build/src/thread-files.js";
 
 const embedded = (entry) => () => new URL(`data:text/javascript,${encodeURIComponent(startScript(entry))}`);
 

@@ -44,6 +44,7 @@ export class ClientCore {
       maxRequestBytes: settings.maxRequestBytes,
       maxUserResultBytes: settings.maxResponseBytes,
       firstCall: opened.firstCall === undefined ? undefined : opened.firstCall + 1,
+      isAwaitingNode: () => port.isAwaitingNode === true,
       post: (messages) => {
         this.heldLeases.onPost();
         postOrFail(port, messages, (failure) => this.receive(failure));
@@ -61,8 +62,7 @@ export class ClientCore {
       warn: (message, fields) => status.log("warn", message, fields),
     });
     this.reads.isWatchInFlight = () => this.watches.isRegistering;
-    const isNeededByPeers = (): boolean => port.isHost !== false && status.node.members.members.length > 1;
-    this.heldLeases = new HeldLeases(context, new FeatureLeases(context, port, isNeededByPeers));
+    this.heldLeases = new HeldLeases(context, new FeatureLeases(context, port));
     this.lifecycle = new Lifecycle({
       ...options,
       context,

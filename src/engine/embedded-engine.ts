@@ -3,14 +3,14 @@
  * has: reads from shared memory, authorization, the audit log, certificates and metrics.
  */
 import { SharedTableReader } from "../core/kv/table/shared-reader.ts";
-import type { BackupHost, ExitSealOptions, RunningBackup } from "../backup/upload/start-backup.ts";
+import type { BackupHost, ExitWorker, RunningBackup } from "../backup/upload/start-backup.ts";
 import type { FlushOptions } from "../backup/upload/upload-term.ts";
 import { EngineError } from "../errors.ts";
 import { type Clock, raceTimer } from "../host/time/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
 import type { FromNode, NodePort, Opened, SharedMemory } from "../protocol/messages.ts";
-import { createAuditLog } from "./audit/audit-writer.ts";
+import { AUDIT_FLUSH_MS_MAX, createAuditLog } from "./audit/audit-writer.ts";
 import type { EngineCloseOptions, Engine } from "./engine.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
@@ -44,16 +44,15 @@ import type { LocalReads } from "../client/data/reads.ts";
 import type { ClientContext } from "../client/calls/client-context.ts";
 import { EventLoopProbe } from "../host/telemetry/event-loop-probe.ts";
 import { loadReadBackup } from "./lazy-imports.ts";
+import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
+import type { Undo } from "../host/async/cancellation.ts";
+import { exitMember, SUCCESSOR_SKEW_MS, type PlannedDeparture } from "./member-exit.ts";
 import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
 
-/** A blocked destination of the audit log must not use up `closeTimeoutMs`. */
-const AUDIT_FLUSH_MS_MAX = 1_000;
 /** Time reserved for stopping the node after leaving or sealing the cluster. Capped at a tenth of `closeTimeoutMs`. */
 const NODE_STOP_MS_MAX = 1_000;
 /** Interval at which a closing host checks whether the attached processes have closed too. */
 const SUCCESSOR_POLL_MS = 10;
-/** How much later than their host the processes that are signaled with it may begin to close. */
-const SUCCESSOR_SKEW_MS = 500;
 const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 
 /** Waits for the node to open. Rejects like Engine.open. */
@@ -70,11 +69,8 @@ export function openEmbeddedEngine(
 export interface Departure {
   /** Rejects with UNAVAILABLE if this is the last replica and it has failed to seal the backup. */
   leave(timeoutMs: number): Promise<void>;
-  /**
-   * Like leave(), but the member stays a learner, and can still revoke its leases.
-   * Returns undefined if it has no vote to give up.
-   */
-  resign(): Promise<void> | undefined;
+  /** Called when the process exits. Returns undefined if the cluster does not depend on this member's departure. */
+  planExit(): PlannedDeparture | undefined;
   /** Called when the engine has ended, whether or not it has left. */
   stop(): void;
 }
@@ -99,6 +95,10 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   #closing: Promise<void> | undefined;
   #backup: RunningBackup | undefined;
   #departure: Departure | undefined;
+  /** Set by close({ leave: false }). */
+  #staysMember = false;
+  #seeksVote = false;
+  #removeExitHandler: Undo | undefined;
 
   /** Makes close() leave the cluster by default. */
   static setDeparture(engine: EmbeddedEngine, departure: Departure): void {
@@ -116,10 +116,19 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     return engine.#backup?.flush(options) ?? Promise.resolve(false);
   }
 
-  /** See RunningBackup.sealAtExit(). */
-  static sealAtExit(engine: EmbeddedEngine, options: ExitSealOptions): string | undefined {
-    const backup = engine.#backup;
-    return backup?.sealAtExit === undefined ? 'it runs with thread: "inline"' : backup.sealAtExit(options);
+  /** Called when the application does what a script would not (docs/decisions/199-let-scripts-join-quietly.md). */
+  static seekVote(engine: EmbeddedEngine): void {
+    const { context, status } = engine.#core;
+    if (engine.#seeksVote || status.node.role !== "learner") return;
+    engine.#seeksVote = true;
+    context.calls.send({ kind: "seekVote" });
+    // The application may block this thread next, as it starts.
+    context.calls.flush();
+  }
+
+  /** Ends the member if the process exits first. `worker` is used unless the backup has a thread. */
+  static watchExit(engine: EmbeddedEngine, port: NodePort, worker: ExitWorker | undefined): void {
+    engine.#removeExitHandler = addExitHandler("members", (exit) => engine.#onProcessExit(exit, port, worker));
   }
 
   /** The engine flushes and stops the backup when it closes. */
@@ -142,6 +151,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
         threadReporter.stop();
         this.#backup?.stop();
         this.#departure?.stop();
+        this.#removeExitHandler?.();
         void this.#scope.close({ graceMs: 0 });
       },
       finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
@@ -170,7 +180,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       ttlMs: settings.ttlMs,
       log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
       usesAuth: () => status.node.isAuthEnabled === true,
-      resign: () => this.#resign(),
+      prepareToStop: () => context.calls.send({ kind: "prepareToStop" }),
       keepsAlive: (lease) => heldLeases.has(lease),
       heartbeat: () => heldLeases.onPost(),
       maxTxnOps: settings.maxTxnOps,
@@ -252,7 +262,13 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     return { publicText: ofKernel + ofSharing + ofFeatures.publicText, privateText: ofFeatures.privateText };
   }
 
+  override ref(): this {
+    EmbeddedEngine.seekVote(this);
+    return super.ref();
+  }
+
   override health(): ReturnType<Engine["health"]> {
+    EmbeddedEngine.seekVote(this);
     const health = super.health();
     const isShuttingDown = this.#scope.deadline!.startedAt !== undefined || this.#scope.signals?.isSignaled === true;
     if (!health.live || !isShuttingDown) return health;
@@ -263,10 +279,14 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     this.#scope.onShutdown(target);
   }
 
-  #resign(): Promise<void> | undefined {
-    const member = this.#sharing?.member?.();
-    if (member !== undefined) return internalsOf(member)!.scope.host.resign?.();
-    return this.#sharing?.outlivesExit?.() === true ? undefined : this.#departure?.resign();
+  *#onProcessExit(exit: Exit, port: NodePort, spareWorker: ExitWorker | undefined): ExitSteps {
+    const { context, status, lifecycle } = this.#core;
+    const isRunning = !lifecycle.isClosing && this.state.kind !== "removed";
+    const departure = isRunning && !this.#staysMember ? this.#departure?.planExit() : undefined;
+    const needsFlush = isRunning && this.#backup !== undefined && status.node.isSealed !== true;
+    const worker = departure !== undefined || needsFlush ? (this.#backup?.exitWorker ?? spareWorker) : undefined;
+    context.calls.flush();
+    yield* exitMember(exit, { port, status: status.node, sharing: this.#sharing, departure, worker });
   }
 
   /**
@@ -287,6 +307,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   }
 
   async #close(featuresClosed: Promise<void>, options: EngineCloseOptions): Promise<void> {
+    this.#staysMember = options.leave === false;
     for (const hooks of this.#closeHooks) hooks.onClosing?.();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await featuresClosed;
@@ -341,6 +362,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     if ((await raceTimer(this.#core.context.clock, timeoutMs, backup.flush())) === undefined)
       this.#core.status.log("warn", "closing before the backup is known to have the latest writes", {});
     backup.stop();
+    this.#backup = undefined;
   }
 
   async #leave(timeoutMs: number): Promise<void> {

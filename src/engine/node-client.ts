@@ -61,12 +61,13 @@ export abstract class NodeClient {
   health(): ReturnType<Engine["health"]> {
     // A leader change counts as ready. Otherwise no replica would be ready for a moment in every deployment and leader crash.
     const state: EngineState = this.#status.isChangingLeader ? { kind: "ready" } : this.#status.state.value;
-    const { peerProblems, isStalled, ledgerProblem } = this.#status.node;
+    const { peerProblems, isStalled, awaitsVote = false, ledgerProblem } = this.#status.node;
     const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
     const stalls = isServing && (isStalled === true || this.#context.calls.isNodeHung);
-    const ready = isServing && !stalls;
+    const ready = isServing && !stalls && !awaitsVote;
     const live = state.kind !== "failed" && state.kind !== "closed";
     const reasons = [...(state.kind === "ready" ? [] : [describeState(state)]), ...(stalls ? [STALLED] : [])];
+    if (isServing && awaitsVote) reasons.push("waiting for its vote");
     const storeProblems = ledgerProblem === undefined ? [] : [`${WARNING_PHRASES.bucketFailing}: ${ledgerProblem}`];
     return { live, ready, reasons: live ? [...reasons, ...peerProblems, ...storeProblems] : reasons };
   }

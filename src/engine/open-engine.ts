@@ -52,8 +52,8 @@ export async function openResolvedEngine(resolved: ResolvedOptions): Promise<Emb
 
 async function loadAndOpenEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
   const embedded = await import("./embedded-engine.ts");
-  const startBackup =
-    resolved.backup && (await (await import("../backup/upload/start-backup.ts")).prepareBackup(resolved.backup, resolved));
+  const backups = (resolved.backup ?? resolved.discovery) && (await import("../backup/upload/start-backup.ts"));
+  const startBackup = resolved.backup && (await backups!.prepareBackup(resolved.backup, resolved));
   const open = async (node: ResolvedOptions["node"], member?: MemberOpening): Promise<EmbeddedEngine> => {
     const port = await openNode({ ...resolved, node });
     const engine = await embedded.openEmbeddedEngine(
@@ -62,6 +62,8 @@ async function loadAndOpenEngine(resolved: ResolvedOptions): Promise<EmbeddedEng
       (member ?? resolved).settings,
     );
     if (startBackup !== undefined) embedded.EmbeddedEngine.startBackup(engine, startBackup);
+    if (backups !== undefined || node.peer !== undefined)
+      embedded.EmbeddedEngine.watchExit(engine, port, backups?.createExitWorker(resolved, port));
     return engine;
   };
   const engine = await withGitignore(resolved.node.directory, async () =>

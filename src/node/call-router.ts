@@ -185,6 +185,8 @@ export class CallRouter {
         backup.onLocalReport(call, now);
         monitor.events.onBackupReport(call.report.status.error);
       },
+      seekVote: () => membership.domains.seekVote(),
+      prepareToStop: () => membership.domains.prepareToStop(),
       ledgerReport: ({ report }) => membership.onLedgerReport(report),
       diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
       threadReport: (call) => monitor.onThreadReport(call),

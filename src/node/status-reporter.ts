@@ -92,6 +92,7 @@ export class StatusReporter {
     // Until the entry that adds it arrives, a new member lists everybody as a learner.
     const isCurrent = hasCommittedInTerm && raft.hasCaughtUp && servesReads && raft.configuration.incoming.length > 0;
     const hasCaughtUp = raft !== undefined && !membership.pairReadiness.isWaiting(raft, isCurrent, now) && isCurrent;
+    const { awaitsVote } = membership.pairReadiness;
     const isStalled = raft !== undefined && membership.readiness.isStalled(raft, isCurrent, now);
     const isTakingOver = !hasCommittedInTerm && raft !== undefined && membership.liveness.hasPartnerExited(raft);
     const leader = raft?.leader;
@@ -117,6 +118,7 @@ export class StatusReporter {
     inputs.observe(servesReads);
     inputs.observe(isStalled);
     inputs.observe(isTakingOver);
+    inputs.observe(awaitsVote);
     inputs.observe(configurationIndex);
     inputs.observe(isCommitted);
     inputs.observe(quota.rejection?.of);
@@ -177,6 +179,7 @@ export class StatusReporter {
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
       ...(ancestorId === undefined ? {} : { ancestorId }),
       ...(isStalled ? { isStalled } : {}),
+      ...(awaitsVote ? { awaitsVote } : {}),
       ...(isTakingOver ? { isTakingOver } : {}),
       ...(ledgerRequests === undefined ? {} : { ledgerRequests }),
       ...(ledgerProblem === undefined ? {} : { ledgerProblem }),

@@ -286,6 +286,7 @@ export class ConnectionPool {
     // If the event loop was blocked, the response may be waiting to be read.
     const expire = (): void => this.#clock.defer(() => finish(new Timeout(`no response within ${timeoutMs} ms`)));
     const busy = { statement, timer: this.#clock.setTimer(timeoutMs, expire) };
+    busy.timer.unref?.();
     slot.busy = busy;
     slot.connection.run(slot.tag + (statement?.text ?? HANDSHAKE), statement?.values ?? []).then(
       (rows) => finish(undefined, rows),

@@ -3,6 +3,7 @@
  * poolers work. Errors contain no password.
  */
 import { EngineError, invalidArgument, messageOf } from "../errors.ts";
+import { keepAliveUntil } from "../host/async/awaited-promise.ts";
 import { Cancellation } from "../host/async/cancellation.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import {
@@ -36,6 +37,8 @@ interface Membership {
 export class Database {
   /** For messages. It contains no secret. */
   readonly url: string;
+  /** Whether its pending statements do. The connections themselves never keep the process alive. */
+  keepsProcessAlive = true;
   readonly #source: DatabaseSource;
   readonly #argument: string;
   readonly #isOutbox: boolean;
@@ -79,7 +82,8 @@ export class Database {
     const deadline = this.#clock.now() + timeoutMs;
     for (let conflicts = 0; ;) {
       try {
-        return await this.#run(request, { isWrite: !text.startsWith("SELECT") });
+        const running = this.#run(request, { isWrite: !text.startsWith("SELECT") });
+        return await (this.keepsProcessAlive ? keepAliveUntil(running) : running);
       } catch (error) {
         const state = sqlStateOf(error);
         if (state === SQL_STATES.serializationFailure && ++conflicts < POSTGRES_ATTEMPTS_MAX) continue;

@@ -226,6 +226,7 @@ function createPgConnector(template: PgPool, pg: Pg | undefined): Connector {
       // The pool's own query() would close the connection after any error.
       run: async (text, values) => {
         const client = await pool.connect();
+        (client as { unref?(): void }).unref?.();
         return await runStatement(client, text, values).finally(() => client.release());
       },
       end: () => {
@@ -312,7 +313,7 @@ function needsSingleSocket(options: DriverSettings): boolean {
 function createSingleSocket(options: DriverSettings): { readonly open: () => Socket; readonly destroy: () => void } {
   const [[host], [port], path] = [options["host"] as [string], options["port"] as [number], options["path"]];
   // The driver takes the name for TLS from `host`.
-  const socket = Object.assign(new Socket(), { host, port });
+  const socket = Object.assign(new Socket().unref(), { host, port });
   let isUsed = false;
   return {
     open: () => {

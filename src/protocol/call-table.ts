@@ -90,6 +90,8 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   backupTail: FOR_ADMINS,
   backupReport: ONE_WAY,
   ledgerReport: ONE_WAY,
+  seekVote: ONE_WAY,
+  prepareToStop: ONE_WAY,
   attach: FOR_ADMINS,
   close: ONE_WAY,
 };

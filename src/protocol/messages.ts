@@ -253,6 +253,10 @@ export type ToNode =
   /** Reports the uploader's progress. No response. */
   | { readonly kind: "backupReport"; readonly report: BackupReport }
   /** Reports what this replica has read from or written to discovery's ledger. No response. */
+  /** The caller is a service rather than a script, so a member that has deferred its vote asks for it. */
+  | { readonly kind: "seekVote" }
+  /** The node's process may end at any time from now on, so another voter had better lead. */
+  | { readonly kind: "prepareToStop" }
   | { readonly kind: "ledgerReport"; readonly report: LedgerReport }
   /** Attaches another thread, whose first ID is `call`. The response is "opened" or "failed". */
   | { readonly kind: "attach"; readonly call: CallId }
@@ -316,6 +320,8 @@ export interface NodeStatus {
   readonly isStalled?: true;
   /** Set while a voter of a pair has no quorum because the other has exited. */
   readonly isTakingOver?: true;
+  /** Set while a member that has deferred its vote serves, but could not yet continue without the others. */
+  readonly awaitsVote?: true;
   /** Set once the log has the cluster's seal, which may not be committed yet. */
   readonly isSealed?: true;
   /** The earliest cluster from which this one descends without a lost write. Absent if that is this cluster itself. */
@@ -619,8 +625,10 @@ export interface NodePort {
   revision?(): number;
   /** Whether another thread carries out "revokeAtExit" while the caller's is blocked. */
   readonly canRevokeAtExit?: boolean;
-  /** Whether the node runs in this process. Default: true. */
-  readonly isHost?: boolean;
+  /** Whether calls are waiting for another process to start the node, which does not count toward their timeouts. */
+  readonly isAwaitingNode?: boolean;
+  /** Whether the node has closed. Unlike onExit(), it works while the caller's thread is blocked. */
+  hasStopped?(): boolean;
 }
 
 /** The message that a node sends once it is open. */

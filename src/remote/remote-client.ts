@@ -72,7 +72,6 @@ export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): P
 /** Stands in for the node behind the client's core. */
 class RemotePort implements RouterListener {
   readonly canRevokeAtExit: boolean;
-  readonly isHost = false;
   readonly #settings: ConnectSettings;
   readonly #host: RemoteHost;
   readonly #settle: (client: RemoteClient | PromiseLike<never>) => void;

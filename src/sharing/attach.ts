@@ -5,12 +5,14 @@ import { EmbeddedEngine, openEmbeddedEngine } from "../engine/embedded-engine.ts
 import type { EngineCloseOptions } from "../engine/engine.ts";
 import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
 import type { EngineSettings } from "../engine/options/resolve-options.ts";
+import type { Clock } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { digestOption } from "../protocol/processes/option-digest.ts";
 import { openProcessConnection, type ProcessConnectionOptions } from "../remote/local/process-connection.ts";
 import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
 import { ProcessPort, type Successor } from "./process-port.ts";
+import { withTakeoverWaits } from "./takeover-clock.ts";
 import { onAbort } from "../host/async/cancellation.ts";
 import { warnOfErrors } from "../engine/urgent-log.ts";
 
@@ -18,6 +20,8 @@ export interface AttachOptions extends Pick<ProcessConnectionOptions, "directory
   readonly settings: EngineSettings;
   /** How long a node that has accepted the connection may take to respond. */
   readonly timeoutMs: number;
+  /** Its timer is all that keeps the process alive during that wait. */
+  readonly waitClock?: Clock;
   /** Ends the wait for that response early. */
   readonly signal?: AbortSignal | undefined;
   /** Omitted by a guest, which never runs the node. */
@@ -33,7 +37,7 @@ export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngi
   const clock = createNodeClock();
   const controller = new AbortController();
   const abort = (): void => controller.abort();
-  const timer = clock.setTimer(timeoutMs, abort);
+  const timer = (options.waitClock ?? clock).setTimer(timeoutMs, abort);
   const undo = onAbort(signal, abort);
   const opening = openProcessConnection({ directory, isSuccessor: successor !== undefined, signal: controller.signal, onDenied });
   const connection = await opening.finally(() => {
@@ -53,14 +57,24 @@ export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngi
     throw error;
   }
   // The port calls this only after the engine has opened.
-  const log = ({ level, message, fields }: LogRecord): void => internals.status.log(level, message, fields);
+  const log = ({ level, message, fields }: LogRecord, isUrgent?: boolean): void =>
+    internals.status.log(level, message, fields, isUrgent);
   const seals = successor?.options["discovery"] !== undefined && successor.options["backup.url"] !== undefined;
-  const port = new ProcessPort({ seals, directory, clock, connection, controller, successor, log });
+  const port = new ProcessPort({
+    seals,
+    directory,
+    clock,
+    connection,
+    controller,
+    successor,
+    log,
+    timeoutMs: settings.timeoutMs,
+  });
   const handOver = (closeOptions: EngineCloseOptions | undefined): boolean => {
     port.closing = { options: closeOptions, startedAt: internals.scope.deadline!.start() };
     return true;
   };
-  const engine = await openEmbeddedEngine(port, clock, {
+  const engine = await openEmbeddedEngine(port, withTakeoverWaits(clock, port), {
     ...settings,
     ...host.limits,
     peerCertificate: undefined,

@@ -69,6 +69,9 @@ export class AttachedData {
     if (isNewNode) this.#revision = Math.max(this.#revision, previous.revision);
     // Check the revision at which the node caught up. New writes may have raised the current one enough to hide a rollback.
     const { clusterId, caughtUpRevision = Number.POSITIVE_INFINITY } = connection.status;
+    // A process that exited may have sealed the cluster while this one was blocked. Its successor has every write.
+    const { ancestorId = this.#clusterId } = previous.status;
+    if (isNewNode && connection.status.ancestorId === ancestorId) this.#clusterId = clusterId;
     this.#checkCluster(clusterId);
     if (caughtUpRevision < this.#revision) throw this.#error(`revision ${caughtUpRevision}`, `revision ${this.#revision}`);
     if (isNewNode) this.#listNode();

@@ -3,7 +3,7 @@
  * `processes` subdirectory. It is separate from the node's lock on the data directory, which alone
  * protects the data, so that a loser starts no thread, and knows that a socket will appear.
  */
-import { closeSync, constants, existsSync, fchmodSync, lstatSync, openSync, rmdirSync, type Stats } from "node:fs";
+import { closeSync, constants, existsSync, fchmodSync, lstatSync, openSync, rmdirSync, rmSync, type Stats } from "node:fs";
 import { dirname } from "node:path";
 import { isMainThread } from "node:worker_threads";
 import { assert } from "../core/assert.ts";
@@ -12,6 +12,9 @@ import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
 import { openResolvedEngine } from "../engine/open-engine.ts";
 import type { ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
+import { addExitHandler } from "../host/process/node-exit.ts";
+import { ownProcessKey } from "../host/process/node-process-identity.ts";
+import { stopNodeAtExit } from "../node/threads/thread-port.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { retireDeadListener } from "../host/ipc/node-private-socket.ts";
 import { createNodeRandom } from "../host/node-random.ts";
@@ -128,6 +131,7 @@ export async function openHost(
   const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
   const description = {
     pid: process.pid,
+    processKey: ownProcessKey(),
     nodeId: randomId(createNodeRandom()),
     version: VERSION,
     options,
@@ -168,6 +172,19 @@ export async function openHost(
         }),
     };
   };
+  // If the directory has been moved, or the node has stopped, the path may lead to another host's socket.
+  const directoryId = readStats(directory)?.ino;
+  const ownsSocket = (): boolean => !current!.hasStopped!() && readStats(directory)?.ino === directoryId;
+  const handOver = (): boolean => {
+    // A successor that is exiting cannot read from its connection, but looks for this file (process-port.ts).
+    if (succession.hasSuccessor && ownsSocket()) bestEffort(() => rmSync(`${directory}/${NODE_SOCKET}`));
+    return succession.resign();
+  };
+  // Another thread may have to finish this opening, and needs the directory for that (exit-takeover.ts).
+  const removeExitHandler = addExitHandler("openings", function* (exit) {
+    yield;
+    if (current !== undefined && (resolved.discovery ?? resolved.backup) !== undefined) yield* stopNodeAtExit(exit, current);
+  });
   try {
     const sharing = {
       ...settings.sharing,
@@ -175,7 +192,7 @@ export async function openHost(
       hasSuccessor: () => succession.hasSuccessor,
       outlivesExit: () => (isMainThread ? succession.hasSuccessorElsewhere : succession.hasSuccessor),
       areSuccessorsStopping: () => succession.areAllStopping,
-      handOver: () => succession.resign(),
+      handOver,
       onRejoining,
     };
     const hosted = { ...resolved, node: { ...node, waitForDirMs }, settings: { ...settings, sharing }, openPort, standby };
@@ -192,5 +209,7 @@ export async function openHost(
   } catch (error) {
     election.release();
     throw error;
+  } finally {
+    removeExitHandler();
   }
 }

@@ -24,6 +24,11 @@ import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
 import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost, HOST_POLL_MS } from "./hosting.ts";
+import { addExitHandler } from "../host/process/node-exit.ts";
+import { watchForServer } from "../host/process/node-server-watch.ts";
+import { AwaitedPromise } from "../host/async/awaited-promise.ts";
+import { withUnrefTimers } from "../host/time/clock.ts";
+import { takeOverAtExit } from "./exit-takeover.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
 import { logOrWarn } from "../engine/urgent-log.ts";
 import { describeMissingNetwork } from "../discovery/platform/hosting-platform.ts";
@@ -42,6 +47,8 @@ import { IDENTITY_FILE } from "../storage/identity-file.ts";
 const HOST_WAIT_MS = 120_000;
 /** How long a process that cannot hold the data waits for a larger one to start, unless `waitForDirMs` is longer. */
 const LARGER_HOST_WAIT_MS = 10_000;
+/** With the default election timeout, a replica asks for its vote after this long in any case. */
+const SERVER_WATCH_MS = 10_000;
 /** Consecutive denials after which the host counts as another user's. A race to create the user's secret can cause a few. */
 const HOST_DENIALS_MAX = 20;
 /**
@@ -87,7 +94,11 @@ function acquireLocalEngines(directory: string): { readonly local: LocalEngines;
 }
 
 /** Adds the environment and the signals of the process to openSharedEngine(). */
-export async function openApplicationEngine(input?: OpenOptions): Promise<Engine> {
+export function openApplicationEngine(input?: OpenOptions): Promise<Engine> {
+  return new AwaitedPromise(openInProcess(input));
+}
+
+async function openInProcess(input: OpenOptions | undefined): Promise<Engine> {
   checkFlag(input?.handleSignals, "handleSignals");
   const handler = input?.handleSignals === true ? new SignalHandler() : undefined;
   const open = (options: OpenOptions | undefined): Promise<Engine> =>
@@ -98,7 +109,8 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
       warnIfWatched(resolved.node.directory, completed.log);
       const { directory } = resolved.node;
       const isNew = surroundings.dataDirSource === "default" && !hasStore(directory!);
-      const engine = await openSharedEngine(completed, resolved, handler);
+      const engine = await openSharedEngine(completed, allowForScript(completed, resolved), handler);
+      if (resolved.discovery !== undefined) await seekVoteOnListen(engine);
       const isAttached = internalsOf(engine)?.settings.sharing?.runsNode?.() === false;
       if (isNew && !isAttached && hasStore(directory!)) announceNewStore(directory!, completed.log);
       if (!isAttached && directory !== undefined) warnIfAlone(engine, completed, directory, surroundings);
@@ -112,6 +124,20 @@ export async function openApplicationEngine(input?: OpenOptions): Promise<Engine
 
 function hasStore(directory: string): boolean {
   return existsSync(join(directory, IDENTITY_FILE.name));
+}
+
+/** Any script may import the module that opens the engine (docs/decisions/199-let-scripts-join-quietly.md). */
+function allowForScript({ role }: EngineOptions, resolved: ResolvedOptions): ResolvedOptions {
+  const { node, discovery } = resolved;
+  if (discovery === undefined) return resolved;
+  return { ...resolved, node: { ...node, defersVote: role === undefined }, discovery: { ...discovery, unrefsWaits: true } };
+}
+
+async function seekVoteOnListen(engine: Engine): Promise<void> {
+  const embedded = await import("../engine/embedded-engine.ts");
+  if (!(engine instanceof embedded.EmbeddedEngine) || internalsOf(engine)!.status.node.role !== "learner") return;
+  const onClosed = watchForServer(SERVER_WATCH_MS, () => embedded.EmbeddedEngine.seekVote(engine));
+  embedded.EmbeddedEngine.addCloseHooks(engine, { onClosed });
 }
 
 /** Settles like Engine.open. */
@@ -166,7 +192,7 @@ async function openOrAttach(
   resolved: ResolvedOptions,
   described: NodeOptionValues,
 ): Promise<EmbeddedEngine> {
-  const clock = createNodeClock();
+  const clock = resolved.discovery?.unrefsWaits === true ? withUnrefTimers(createNodeClock()) : createNodeClock();
   // With discovery, the host itself may wait indefinitely for a cluster.
   const waitMs = resolved.discovery === undefined ? Math.max(HOST_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
@@ -190,7 +216,9 @@ async function openOrAttach(
   const preload = (): StandbyThread => preloadNodeThread(resolved.workerUrl);
   const findShortage = (): EngineError | undefined => findMemoryShortage(resolved.node);
   const largerHostDeadline = clock.now() + Math.max(LARGER_HOST_WAIT_MS, options.waitForDirMs ?? 0);
-  const successor = { name: options.name, options: described, takeOver, followsRecovery, preload, findShortage };
+  const closeAtExit: Successor["closeAtExit"] =
+    (resolved.discovery ?? resolved.backup) && ((exit) => takeOverAtExit(exit, directory, options));
+  const successor = { name: options.name, options: described, takeOver, followsRecovery, preload, findShortage, closeAtExit };
   let denials = 0;
   while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
     let isDenied = false;
@@ -200,7 +228,15 @@ async function openOrAttach(
       const { attachToHost } = await import("./attach.ts");
       const timeoutMs = deadline - clock.now();
       const onDenied = (): boolean => (isDenied = true);
-      const engine = await attachToHost({ directory, settings: resolved.settings, timeoutMs, signal, onDenied, successor });
+      const engine = await attachToHost({
+        directory,
+        settings: resolved.settings,
+        timeoutMs,
+        waitClock: clock,
+        signal,
+        onDenied,
+        successor,
+      });
       if (engine !== undefined) return engine;
     }
     denials = isDenied ? denials + 1 : 0;
@@ -210,12 +246,29 @@ async function openOrAttach(
     } catch (error) {
       return await openUnshared(resolved, error);
     }
-    if (election !== undefined) return await openHost(directory, election, resolved, described);
+    if (election !== undefined)
+      return await closeClaimAtExit(resolved, closeAtExit, (watched) => openHost(directory, election, watched, described));
     await new Promise<void>((resolve) => clock.setTimer(HOST_POLL_MS, resolve));
   }
   const at = String(options.dataDir);
   const holder = denials > 0 ? "of another user, or with other privileges" : `that has not responded for ${waitMs} ms`;
   throw new EngineError("IN_USE", `${at} is in use by a process ${holder}`, { resource: "dataDir", location: at });
+}
+
+/** Runs `open`. If the process exits after that has claimed a cluster, the next start need not wait for this one's disk. */
+async function closeClaimAtExit(
+  resolved: ResolvedOptions,
+  closeAtExit: Successor["closeAtExit"],
+  open: (resolved: ResolvedOptions) => Promise<EmbeddedEngine>,
+): Promise<EmbeddedEngine> {
+  if (resolved.discovery === undefined) return await open(resolved);
+  let hasClaimed = false;
+  const removeExitHandler = addExitHandler("takeovers", function* (exit) {
+    yield;
+    if (hasClaimed) yield* closeAtExit!(exit);
+  });
+  const discovery = { ...resolved.discovery, onClaiming: () => void (hasClaimed = true) };
+  return await open({ ...resolved, discovery }).finally(removeExitHandler);
 }
 
 /**

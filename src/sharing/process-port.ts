@@ -3,6 +3,8 @@
  * watches across takeovers, also in the process that takes over, which runs the node in a second,
  * hidden engine and attaches to it like any other.
  */
+// oxlint-disable-next-line no-restricted-imports -- an exit cannot wait for another thread to look
+import { existsSync } from "node:fs";
 import { dirname } from "node:path";
 import { assert, InvariantError } from "../core/assert.ts";
 import type { LogRecord } from "../client/settings.ts";
@@ -10,6 +12,8 @@ import { internalsOf } from "../engine/engine-internals.ts";
 import type { EngineCloseOptions, Engine } from "../engine/engine.ts";
 import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/time/clock.ts";
+import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
+import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { nodeStoppedError, removedError } from "../node/call-errors.ts";
@@ -24,24 +28,35 @@ import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { AttachedData } from "./attached-data.ts";
 import { physicalDataMemory } from "../host/memory/node-memory.ts";
+import type { TakeoverWaits } from "./takeover-clock.ts";
 
 /**
  * How long the other processes leave a takeover to the standby, which needs about 20 ms to win the
  * election. It adds to the pause if the standby is blocked or has died too.
  */
 const STANDBY_HEAD_START_MS = 50;
+/** The same for a process that has been told to stop, whose takeover would soon be followed by another. */
+const STOPPING_HEAD_START_MS = 1_000;
+/** How long calls wait for a takeover, on top of their timeouts (docs/decisions/200-wait-out-a-takeover.md). */
+const TAKEOVER_WAIT_MS_MAX = 120_000;
+/** A takeover normally takes a fraction of this. */
+const TAKEOVER_WARNING_MS = 5_000;
 /** How long a process with less memory than the last host leaves the takeover to others, because it may lower the quota. */
 const LARGER_HEAD_START_MS = 500;
 /** Delay after a failed takeover, during which another process may succeed, for example one with a newer version. */
 const TAKEOVER_RETRY_MS = 1_000;
 /** An attached engine stops its lease renewal thread after this long without leases. */
 const LEASE_THREAD_IDLE_MS = 30_000;
+/** Time for the node's thread to notice that an exiting process has disconnected. */
+const EXIT_DISCONNECT_MS = 50;
 
 export interface Successor {
   /** Starts the node in this process, or resolves with undefined if another is doing so. `onElected` may throw to prevent it. */
   takeOver(signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined>;
   /** Returns an error if this process has too little memory for the data. */
   findShortage(): EngineError | undefined;
+  /** Takes over from the exit listener, only to close the member. Undefined if there is nothing to leave, seal or flush. */
+  readonly closeAtExit: ((exit: Exit) => ExitSteps) | undefined;
   /** Loads the node's threads ahead of a takeover. */
   preload(): StandbyThread;
   /** Whether the replica rejoins after a recovery, in which case the next node may belong to a new cluster. */
@@ -58,7 +73,9 @@ export interface ProcessPortOptions {
   readonly controller: AbortController;
   /** Omitted by a guest such as the CLI, which also advertises no client addresses. */
   readonly successor: Successor | undefined;
-  log(record: LogRecord): void;
+  /** The default timeout of the engine's calls. */
+  readonly timeoutMs: number;
+  log(record: LogRecord, isUrgent?: boolean): void;
 }
 
 /**
@@ -69,7 +86,7 @@ function isPermanent(error: unknown): boolean {
   return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.resource);
 }
 
-export class ProcessPort implements NodePort {
+export class ProcessPort implements NodePort, TakeoverWaits {
   /** Passed on to the node's engine, if that is in this process when this one closes. */
   closing: { readonly options: EngineCloseOptions | undefined; readonly startedAt: number } | undefined;
   /** The hidden engine, once this process has taken over. */
@@ -91,6 +108,7 @@ export class ProcessPort implements NodePort {
   /** Why the node has stopped permanently. Like the host's engine, this one then stays failed. */
   #failure: EngineError | undefined;
   #keepAliveTimer: Timer | undefined;
+  #slowTakeover: Timer | undefined;
   /**
    * Whether a closing host has made this process responsible for the final close of the node, and no other
    * process has taken over.
@@ -107,11 +125,18 @@ export class ProcessPort implements NodePort {
     this.#connection = connection;
     this.#data = new AttachedData(dirname(directory), connection, options.successor);
     options.controller.signal.addEventListener("abort", () => this.#data.close());
+    if (options.successor?.closeAtExit !== undefined) {
+      const removeExitHandler = addExitHandler("takeovers", (exit) => this.#onProcessExit(exit));
+      options.controller.signal.addEventListener("abort", removeExitHandler);
+    }
     this.#adopt(connection);
-    this.#router = createLocalRouter({ clock, random: createNodeRandom() }, () => this.#connect(), {
+    // A guest cannot know that any process is left to take over.
+    const patience = options.successor && { maxMs: TAKEOVER_WAIT_MS_MAX, minTimeoutMs: this.minTimeoutMs };
+    this.#router = createLocalRouter({ clock, random: createNodeRandom(), patience }, () => this.#connect(), {
       onResponse: (response) => this.#onResponse(response),
       onUnreachable: () => {},
       onConnection: (_connection, isRestored) => {
+        this.#slowTakeover?.cancel();
         if (!isRestored) return;
         this.#receive([{ kind: "restored" }]);
         this.#leaseRenewer.loseAll();
@@ -133,6 +158,19 @@ export class ProcessPort implements NodePort {
     return this.member !== undefined;
   }
 
+  /** Less than the default, because the later steps of a call get only what remains of its timeout. */
+  get minTimeoutMs(): number {
+    return this.#options.timeoutMs / 2;
+  }
+
+  get waitedMs(): number {
+    return this.#router.waitedMs;
+  }
+
+  get isAwaitingNode(): boolean {
+    return this.#router.isPatient;
+  }
+
   onMessages(receive: (messages: readonly FromNode[]) => void): void {
     this.#receive = receive;
     receive([{ kind: "opened", status: this.#connection.status, shared: undefined }]);
@@ -150,6 +188,8 @@ export class ProcessPort implements NodePort {
     for (const message of this.#leaseRenewer.intercept(messages)) {
       if (message.kind === "close") void this.#close();
       else if (this.#failure !== undefined) this.#reject(message, this.#failure);
+      else if (message.kind === "prepareToStop") this.#prepareToStop();
+      else if (message.kind === "seekVote") this.#connection.send(message);
       else if (message.kind === "subscribeAuth") {
         this.#authSubscription = message;
         this.#connection.send(this.#authSubscription);
@@ -177,12 +217,40 @@ export class ProcessPort implements NodePort {
     this.#connection.announceStop();
   }
 
+  /** The node is affected only if it runs in this process. */
+  #prepareToStop(): void {
+    this.announceStop();
+    if (this.member === undefined) return;
+    const { calls } = internalsOf(this.member)!.context;
+    calls.send({ kind: "prepareToStop" });
+  }
+
   async terminate(): Promise<void> {
     this.#options.controller.abort();
     this.#leaseRenewer.close();
     this.#router.close();
     this.unref();
     await this.#closeMemberAfterTakeover();
+  }
+
+  /**
+   * A host that stops relies on the processes that are still connected. It removes its socket before it counts them, and this one
+   * disconnects before it looks for the socket. So either the host closes the member, or this process learns that it must.
+   */
+  *#onProcessExit(exit: Exit): ExitSteps {
+    const { directory, controller, successor } = this.#options;
+    const connection = this.#connection;
+    // An engine of this process that runs the node has a handler of its own.
+    const isHostedHere = this.isHost || (connection.isInHostProcess && !connection.isLost);
+    if (isHostedHere || connection.isReleased || this.#failure !== undefined) return;
+    this.#data.checkDirectory();
+    const hasLostNode = connection.isLost;
+    controller.abort();
+    yield;
+    if (!hasLostNode) yield* exit.sleep(EXIT_DISCONNECT_MS);
+    if (!hasLostNode && existsSync(`${directory}/${NODE_SOCKET}`)) return;
+    this.#data.checkFiles();
+    yield* successor!.closeAtExit!(exit);
   }
 
   #connect(): Promise<ProcessConnection> {
@@ -220,6 +288,7 @@ export class ProcessPort implements NodePort {
 
   #headStartOfOthersMs(): number {
     const { host, standby } = this.#connection;
+    if (this.#isStopping && standby === "other") return STOPPING_HEAD_START_MS;
     if (physicalDataMemory() < (host.memoryBytes ?? 0)) return LARGER_HEAD_START_MS;
     return standby === "other" ? STANDBY_HEAD_START_MS : 0;
   }
@@ -227,8 +296,8 @@ export class ProcessPort implements NodePort {
   #adopt(connection: ProcessConnection): void {
     this.#connection = connection;
     this.#hasReportedShortage = false;
-    this.#standby?.close();
     connection.onStandby = () => {
+      this.#standby?.close();
       if (!connection.isEnded && connection.standby === "self") this.#standby = this.#options.successor?.preload();
     };
     connection.onStandby();
@@ -245,9 +314,21 @@ export class ProcessPort implements NodePort {
     connection.monitor(withUnrefTimers(clock), (message) => log({ level: "warn", message, fields: {} }));
     for (const call of [this.#authSubscription, this.#announcement]) if (call !== undefined) connection.send(call);
     if (this.#isStopping) connection.announceStop();
+    void connection.ended.then(() => this.#warnIfTakeoverIsSlow());
     void connection.ended.then(() =>
       this.#onStatus(leaderlessStatus(connection.status, { kind: "starting", phase: "locking", progress: 0 })),
     );
+  }
+
+  #warnIfTakeoverIsSlow(): void {
+    const { clock, controller, directory, log } = this.#options;
+    const message =
+      `the takeover of ${dirname(directory)} is slow, and calls wait for it for up to ${TAKEOVER_WAIT_MS_MAX / 1_000} seconds; ` +
+      "much data, a busy machine, a blocked event loop or a missing quorum can cause that";
+    this.#slowTakeover?.cancel();
+    this.#slowTakeover = withUnrefTimers(clock).setTimer(TAKEOVER_WARNING_MS, () => {
+      if (this.isAwaitingNode && !controller.signal.aborted) log({ level: "warn", message, fields: {} }, true);
+    });
   }
 
   async #takeOver(successor: Successor): Promise<boolean> {

@@ -60,19 +60,29 @@ export function lockOnThisHost(directory: string, random: Random): Promise<DataD
   return lock(directory, random, "election");
 }
 
+/** How to release each lock that this thread holds or competes for, with its directory. */
+const releases = new Map<() => void, string>();
+
+/** Releases this thread's locks on a directory. Only the exit listener may call it, because their holders never run again. */
+export function releaseLocksAtExit(directory: string): void {
+  for (const [release, locked] of releases) if (locked === directory) release();
+}
+
 type Purpose = "data" | "election";
 
 async function lock(directory: string, random: Random, purpose: Purpose): Promise<DataDirectoryLock> {
   const undo: (() => void)[] = [];
   const release = (): void => {
     while (undo.length > 0) undo.pop()!();
+    releases.delete(release);
   };
+  releases.set(release, directory);
   try {
     const file = HAS_EXCLUSIVE_OPEN ? await openLock(directory, purpose) : undefined;
     // Removing the file cannot break the next holder's exclusive lock, because Windows then rejects the removal.
     if (IS_WINDOWS && file!.isExclusive) undo.push(() => removeLockFile(lockFileOf(directory)));
     if (file !== undefined) undo.push(file.close);
-    if (!IS_WINDOWS) undo.push(await lockSocket(directory, random, purpose === "data"));
+    if (!IS_WINDOWS) await lockSocket(directory, random, purpose === "data", undo);
     else if (!file!.isExclusive) undo.push(await lockPipe(directory));
     if (IS_WINDOWS && purpose === "data") undo.push(recordHolder(directory));
     return { isFallback: file?.isExclusive === false, release };

@@ -57,30 +57,29 @@ export async function lockPipe(directory: string): Promise<() => void> {
   return () => void server.close();
 }
 
-/** Resolves with a function that releases the lock. Rejects with IN_USE or the OS error. */
-export async function lockSocket(directory: string, random: Random, excludesOtherHosts: boolean): Promise<() => void> {
+/** Adds a function to `undo` at once, which ends the candidacy or releases the lock. Rejects with IN_USE or the OS error. */
+export async function lockSocket(
+  directory: string,
+  random: Random,
+  excludesOtherHosts: boolean,
+  undo: (() => void)[],
+): Promise<void> {
   const id = randomId(random);
   let isHeld = false;
   const server = createLockServer(() => (isHeld ? "holder" : "candidate"));
   const path = `${directory}/lock-${id}.sock`;
   const temporary = `lock-${id}.new`;
-  const release = (): void => {
+  undo.push(() => {
     server.close();
     for (const file of [`${directory}/${temporary}`, path, hostFileOf(path)]) removeLockFile(file);
-  };
-  try {
-    const address = openSocketAddress(directory, temporary);
-    await listen(server, address.path).finally(address.close);
-    giveSocketToOwner(`${directory}/${temporary}`);
-    if (excludesOtherHosts && isOnNetworkFileSystem(directory)) recordLockHost(hostFileOf(path));
-    renameSync(`${directory}/${temporary}`, path);
-    await waitForRivals(directory, id);
-    isHeld = true;
-    return release;
-  } catch (error) {
-    release();
-    throw error;
-  }
+  });
+  const address = openSocketAddress(directory, temporary);
+  await listen(server, address.path).finally(address.close);
+  giveSocketToOwner(`${directory}/${temporary}`);
+  if (excludesOtherHosts && isOnNetworkFileSystem(directory)) recordLockHost(hostFileOf(path));
+  renameSync(`${directory}/${temporary}`, path);
+  await waitForRivals(directory, id);
+  isHeld = true;
 }
 
 /** Looks for the holder without competing for the lock. */

@@ -33,6 +33,7 @@ async function createDeployment(context: TestContext) {
   const open = async (slot: number, options: Partial<EngineOptions> = {}): Promise<Engine> => {
     const engine = await Engine.open({
       dataDir: path.join(root, `data-${slot}`),
+      role: options.peer?.listen === false ? undefined : "voter",
       discovery: url,
       backup: { url },
       peer: { listen: `127.0.0.1:${ports[slot]}`, joinKey },

@@ -1,111 +1,90 @@
-/** A replica whose process exits without close(). It has half a second, so these tests depend on real time. */
+/** Processes that exit without close(). They have three seconds, so these tests depend on real time. */
 import assert from "node:assert/strict";
-import { test, type TestContext } from "node:test";
-import { pathToFileURL } from "node:url";
-import type { CliProcess } from "../../src/cli/test/processes.ts";
+import { readFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { Engine } from "d-engine";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
-import { readGenerations } from "../docs/framework-guides.ts";
-import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
-import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { startApplication, writeApplication } from "./stop-signals.ts";
+import { assertSealed, createFileStore, ENDINGS, ExitingProcess } from "./exiting-process.ts";
+import { AFTER_FIRST_MINUTE, startPostgres, startS3, replicaVariables, startReplica } from "./exiting-process.ts";
 
-const EXIT_ON_INPUT = `
-  await engine.lock("lock", { timeoutMs: 5_000, ttlMs: 60_000 });
-  void once(process.stdin, "data").then(async () => {
-    console.log("count", await engine.increment("count"));
-    const exitedAt = performance.now();
-    process.on("exit", () => console.log("delayed", Math.round(performance.now() - exitedAt)));
-    process.exit(3);
-  });`;
-const MAIN = `const engine = await Engine.open(); ${EXIT_ON_INPUT}`;
-const TOO_SLOW = /^d-engine: the last replica .* \(that takes more than half a second\)/;
+/** The lock would otherwise keep the process alive. */
+const LOCK = `void (await engine.unref().lock("lock", { timeoutMs: 5_000, ttlMs: 60_000 }))`;
+const WITH_POSTGRES = { skip: WITHOUT_POSTGRES };
 
-async function start(context: TestContext, cwd: string, url: string, variables = {}): Promise<CliProcess> {
-  const peer = `http://127.0.0.1:${(await freePorts(1))[0]}`;
-  const environment = { D_ENGINE_DISCOVERY: url, D_ENGINE_BACKUP_URL: url, D_ENGINE_LISTEN_PEER_URLS: peer };
-  const program = startApplication(context, cwd, { environment: { ...S3_ENVIRONMENT, ...environment, ...variables } });
-  await program.waitForOutput(/started/);
-  return program;
-}
-
-async function exit(context: TestContext, program: CliProcess): Promise<void> {
-  program.child.stdin!.write("\n");
-  assert.equal(await program.exited, 3, program.stderr);
-  const delayMs = Number(/delayed (\d+)/.exec(program.stdout)![1]);
-  context.diagnostic(`the exit took ${delayMs} ms`);
-  assert.ok(delayMs < 1_000);
-}
-
-/** The next replica has an empty disk. An overloaded machine may miss the limit, and then restarts with the same disk. */
-async function assertSealsAtExit(context: TestContext, url: string, code = MAIN, variables = {}): Promise<void> {
-  const cwd = writeApplication(code);
-  for (let count = 1; count <= 5; count++) {
-    const last = await start(context, cwd, url, variables);
-    await exit(context, last);
-    if (TOO_SLOW.test(last.stderr)) continue;
-    assert.match(last.stderr, /^(?:d-engine: created a store in .*\n)?$/);
-    const next = await start(context, writeApplication(code), url, variables);
-    await exit(context, next);
-    return assert.match(next.stdout, new RegExp(`count ${count + 1}`));
+test("on every kind of exit, the last replica releases its locks and seals", async (context) => {
+  const { url } = await startS3(context);
+  let last = await startReplica(context, url);
+  for (const ending of Object.values(ENDINGS)) {
+    await last.run(LOCK);
+    const count = await last.count();
+    await last.exit(ending);
+    last = await assertSealed(context, url, count);
   }
-  assert.fail("every exit was too slow");
-}
-
-test("process.exit() on the last replica releases its locks and seals a bucket", async (context) => {
-  const s3 = await startMemoryS3();
-  context.after(() => s3.close());
-  s3.delayMs = 20;
-  await assertSealsAtExit(context, s3.url);
-  assert.ok([...s3.objects.keys()].some((name) => name.endsWith("1_seal")));
 });
 
-test("process.exit() seals with two engines in the process, and with a ledger apart from the backup", async (context) => {
-  const [ledger, backup] = [temporaryDirectory(), temporaryDirectory()].map((directory) => pathToFileURL(directory).href);
-  await assertSealsAtExit(context, ledger!, `${MAIN} await Engine.open();`, { D_ENGINE_BACKUP_URL: backup });
-});
-
-test(
-  "process.exit() seals PostgreSQL through a URL, and says why not through a pool",
-  { skip: WITHOUT_POSTGRES },
-  async (context) => {
-    const server = await PostgresServer.start();
-    context.after(() => server.close());
-    await assertSealsAtExit(context, server.url);
-    assert.deepEqual((await readGenerations(server.url)).slice(0, 2), ["1_claim", "1_seal"]);
-    const other = await PostgresServer.start();
-    context.after(() => other.close());
-    const code = `const url = new (await import("pg")).default.Pool({ connectionString: process.env.D_ENGINE_DISCOVERY });
-    const engine = await Engine.open({ discovery: url, backup: { url } }); ${EXIT_ON_INPUT}`;
-    const program = await start(context, writeApplication(code), other.url);
-    await exit(context, program);
-    assert.match(program.stderr, /^d-engine: the last replica .*only on the application's thread.*empty disk/);
-  },
-);
+for (const [when, options] of [
+  ["in", ""],
+  ["after", AFTER_FIRST_MINUTE],
+] as const)
+  test(`one of two replicas that exit at once seals, ${when} the first minute`, WITH_POSTGRES, async (context) => {
+    for (const url of [await startPostgres(context), (await startS3(context)).url]) {
+      const pair = [await startReplica(context, url, {}, options), await startReplica(context, url, {}, options)];
+      await Promise.all(pair.map((replica) => replica.count()));
+      await Promise.all(pair.map((replica) => replica.exit()));
+      await assertSealed(context, url, 2);
+    }
+  });
 
 test("a replica that exits unsealed says what the next start needs, and resumes from its disk", async (context) => {
-  const s3 = await startMemoryS3();
-  context.after(() => s3.close());
-  const cwd = writeApplication(MAIN.replace("const exitedAt", `await once(process.stdin, "data"); $&`));
-  const last = await start(context, cwd, s3.url);
-  last.child.stdin!.write("\n");
-  await last.waitForOutput(/count 1/);
+  const s3 = await startS3(context);
+  const variables = await replicaVariables(s3.url);
+  const last = await ExitingProcess.start(context, variables);
+  await last.count();
   s3.fault = "slow";
-  await exit(context, last);
-  assert.match(last.stderr, TOO_SLOW);
-  assert.match(last.stderr, /A start with this data directory loses nothing\. So does a start on an empty disk/);
+  await last.waitUntilLeaseLapses();
+  // The requests that hang must not keep it alive.
+  await last.exit(
+    ENDINGS["an empty event loop"],
+    /A start with this data directory loses nothing\. So does a start on an empty disk/,
+  );
   s3.fault = undefined;
-  const next = await start(context, cwd, s3.url);
-  next.child.stdin!.write("\n");
-  await next.waitForOutput(/count 2/);
+  assert.equal(await (await ExitingProcess.start(context, variables)).count(), 2);
 });
 
-test("a voter of a pair that exits says so, and does not seal", async (context) => {
-  const s3 = await startMemoryS3();
-  context.after(() => s3.close());
-  await start(context, writeApplication("await Engine.open();"), s3.url);
-  const second = await start(context, writeApplication(MAIN), s3.url, { D_ENGINE_NAME: "b" });
-  await exit(context, second);
-  assert.match(second.stderr, /^d-engine: this replica is exiting without handing over its vote/);
-  assert.ok(![...s3.objects.keys()].some((name) => name.endsWith("_seal")));
+test("without discovery, an exit flushes the backup and the audit log", WITH_POSTGRES, async (context) => {
+  for (const url of [createFileStore(), await startPostgres(context)]) {
+    const audit = path.join(temporaryDirectory(), "audit.log");
+    const variables = { D_ENGINE_DATA_DIR: temporaryDirectory(), D_ENGINE_BACKUP_URL: url };
+    const writer = await ExitingProcess.start(context, variables, `audit: { to: ${JSON.stringify(audit)} }`);
+    await writer.exit([
+      `(async () => { for (let i = 1; i <= 50; i++) await engine.auth.addRole({ name: "r" + i }); await engine.put("k", "50"); process.exit(3); })()`,
+      3,
+    ]);
+    assert.equal(readFileSync(audit, "utf8").match(/"r\d+".*\}\n/g)?.length, 50);
+    const dataDir = temporaryDirectory();
+    await Engine.restore({ from: { url }, dataDir });
+    await using restored = await Engine.open({ dataDir });
+    assert.equal((await restored.get("k"))?.text(), "50");
+  }
+});
+
+test("the leader of a static cluster transfers the leadership as it exits", async (context) => {
+  const addresses = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const bootstrap = JSON.stringify({ n0: addresses[0], n1: addresses[1] });
+  const start = (listen: string, i: number): Promise<ExitingProcess> =>
+    ExitingProcess.start(
+      context,
+      { D_ENGINE_DATA_DIR: temporaryDirectory() },
+      `name: "n${i}", peer: { listen: "${listen}" }, bootstrap: ${bootstrap}`,
+    );
+  const pair = await Promise.all(addresses.map(start));
+  await Promise.all(pair.map((member) => member.waitUntilHealthy()));
+  const [leader, follower] = (await pair[0]!.run("engine.isLeader()")) ? pair : pair.toReversed();
+  const term = await leader!.run<number>("engine.leader().term");
+  await leader!.exit();
+  // One of two voters cannot win a pre-vote, so only a transfer raises its term.
+  await follower!.program.waitForOutput(new RegExp(`"term":${term + 1}`), 10_000);
 });

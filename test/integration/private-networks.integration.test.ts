@@ -39,6 +39,7 @@ test(
       ]);
       const options: EngineOptions = {
         dataDir: path.join(directory, String(number)),
+        role: "voter",
         discovery: pathToFileURL(path.join(directory, "bucket")).href,
         peer: { joinKey: "k".repeat(32) },
       };

@@ -47,7 +47,7 @@ test("a survivor of a recovery rejoins, with its attached engine, its server thr
   const url = pathToFileURL(path.join(root, "bucket")).href;
   const ports = await freePorts(5);
   const logs: string[] = [];
-  const open = async (slot: number, role?: "learner"): Promise<Engine> => {
+  const open = async (slot: number, role: "voter" | "learner" = "voter"): Promise<Engine> => {
     const engine = await Engine.open({
       dataDir: path.join(root, `data-${slot}`),
       discovery: url,

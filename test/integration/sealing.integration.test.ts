@@ -19,7 +19,14 @@ async function createDeployment(context: TestContext) {
   const [port] = await freePorts(1);
   const open = async (disk: string, options: Partial<EngineOptions> = {}): Promise<Engine> => {
     const peer = { listen: `127.0.0.1:${port}` };
-    const engine = await Engine.open({ dataDir: path.join(root, disk), discovery: url, backup: { url }, peer, ...options });
+    const engine = await Engine.open({
+      dataDir: path.join(root, disk),
+      role: "voter",
+      discovery: url,
+      backup: { url },
+      peer,
+      ...options,
+    });
     context.after(() => engine.close({ leave: false }).catch(() => {}));
     return engine;
   };

@@ -39,7 +39,7 @@ for (const [role, ending, status] of [
     context.after(() => s3.close());
     const pair: Contender[] = [];
     for (const [name, listen] of Object.entries(await freeAddresses(["n1", "n2"]))) {
-      const options = { ...engine, dataDir: engine.dataDir + name, discovery: s3.url, peer: { listen } };
+      const options = { ...engine, dataDir: engine.dataDir + name, role: "voter" as const, discovery: s3.url, peer: { listen } };
       pair.push(await contenders.start(name, { engine: options }, { env: S3_ENVIRONMENT }));
     }
     while (!(await pair[1]!.request<boolean>({ kind: "isVoter" }))) await sleep(10);

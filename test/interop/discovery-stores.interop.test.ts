@@ -50,6 +50,7 @@ async function createDeployment(context: TestContext) {
     slots.map((slot) => {
       const options: EngineOptions = {
         dataDir: path.join(root, `data-${slot}`),
+        role: "voter",
         discovery: url,
         backup: { url },
         peer: { listen: `127.0.0.1:${ports[slot]}`, joinKey: "k".repeat(32) },

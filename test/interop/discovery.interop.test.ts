@@ -64,6 +64,7 @@ async function createDeployment(context: TestContext, kind: "bucket" | "dns") {
       const dataDir = dataDirs[at] ?? path.join(root, name);
       const options: EngineOptions = {
         dataDir,
+        role: "voter",
         discovery: kind === "dns" ? `dns:${DNS_NAME}` : url,
         peer: { joinKey: "k".repeat(32) },
         backup: { url },

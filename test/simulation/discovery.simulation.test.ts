@@ -74,7 +74,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "the bucket is sealed without waiting for the upload",
     "a seal waits for the upload",
     /no progress/,
-    ["discovery/running/replica.ts", "!(await EmbeddedEngine.flushBackup(this.engine, options))", "false"],
+    ["discovery/running/member-departure.ts", "!(await flush(options))", "false"],
   ],
   [
     "the claimant does not check that the backup reaches the seal",

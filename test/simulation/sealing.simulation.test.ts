@@ -9,6 +9,7 @@ const ACTION = "discovery/startup/next-action.ts";
 const GENERATION = "discovery/startup/next-generation.ts";
 const STARTER = "discovery/startup/node-starter.ts";
 const REPLICA = "discovery/running/replica.ts";
+const DEPARTURE = "discovery/running/member-departure.ts";
 const AGE = "backup/restore/backup-age.ts";
 const LATER_WRITES = "backup/restore/later-writes.ts";
 
@@ -79,7 +80,14 @@ const MUTANTS = [
   ["any old disk attempts a repair", "a repair survives", /lacks its last writes/, ACTION, "!observed.hasSealed", "false"],
   ["repairs repeat at once", "repairs that do not help", /pile up/, DISCOVERY, "this.#repairedAt = clock.now();", ""],
   ["uploads are not hedged", "a stalled request", /no progress/, TERM, "() => this.#urgentFlushes > 0)", "() => false)"],
-  ["the ledger's seal is not hedged", "a stalled request", /no progress/, REPLICA, "hedge(this.#clock, ", "((send) => send())("],
+  [
+    "the ledger's seal is not hedged",
+    "a stalled request",
+    /no progress/,
+    DEPARTURE,
+    "hedge(this.#clock, ",
+    "((send) => send())(",
+  ],
   [
     "a flush waits for its listing",
     "a seal does not wait",

@@ -40,6 +40,7 @@ export class Replicas {
     proxy.setUp(true);
     const engine = await library.open({
       dataDir: path.join(temporaryDirectory(), "data"),
+      role: "voter",
       discovery: url,
       peer: { listen: `127.0.0.1:${real}`, advertise: `127.0.0.1:${advertised}`, joinKey },
       timeoutMs: 60_000,

@@ -42,6 +42,8 @@ export interface Bucket extends ObjectStore {
    * connections and time out by themselves, so a repeated one would only add to their queue.
    */
   readonly inspectDatabase?: (() => DatabaseState) | undefined;
+  /** From now on, requests do not keep the process alive. Those to a slow store may follow each other without a gap. */
+  unref?(): void;
   /** Aborts the requests in flight and releases the connections. */
   close(): void;
 }

@@ -108,6 +108,10 @@ export class PostgresBucket implements Bucket {
     return epoch;
   }
 
+  unref(): void {
+    this.#database.keepsProcessAlive = false;
+  }
+
   close(): void {
     this.#database.close();
   }

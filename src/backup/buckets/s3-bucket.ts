@@ -9,7 +9,7 @@ import { createHash } from "node:crypto";
 import type { IncomingHttpHeaders, OutgoingHttpHeaders } from "node:http";
 import { AwsV4Signer } from "aws4fetch";
 import { EngineError, messageOf } from "../../errors.ts";
-import { raceTimer, dateOf, type Clock } from "../../host/time/clock.ts";
+import { raceTimer, dateOf, withUnrefTimers, type Clock } from "../../host/time/clock.ts";
 import type { ProxyVariables } from "../../host/network/node-proxy.ts";
 import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
 import { isS3Region, type S3Credentials } from "../options.ts";
@@ -84,7 +84,8 @@ export class S3Bucket implements Bucket {
   readonly url: string;
   readonly endpoint: string;
   readonly #address: S3Address;
-  readonly #clock: Clock;
+  #isReferenced = true;
+  #clock: Clock;
   readonly #loadCredentials: () => Promise<S3Credentials>;
   readonly #connections: S3Connections;
   /** For each request in flight, the function that aborts it. */
@@ -181,6 +182,11 @@ export class S3Bucket implements Bucket {
     await this.#send({ method: "DELETE", name }, [404]);
   }
 
+  unref(): void {
+    this.#isReferenced = false;
+    this.#clock = withUnrefTimers(this.#clock);
+  }
+
   close(): void {
     this.#isClosed = true;
     for (const abort of this.#inFlight) abort(new Error("the client is closed"));
@@ -264,6 +270,7 @@ export class S3Bucket implements Bucket {
     return new Promise((resolve, reject) => {
       const connecting = new AbortController();
       const request = this.#connections.request(url, method, headers, connecting.signal);
+      if (!this.#isReferenced) request.on("socket", (socket) => socket.unref());
       const fail = (error: Error): void => {
         reject(error);
         request.destroy();

@@ -1,5 +1,5 @@
 /** Starts an engine's continuous backup: on its own thread, or on this one if the node runs inline. */
-import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_threads";
+import { MessageChannel, Worker, type MessagePort } from "node:worker_threads";
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { asEngineError, messageOf, toWire } from "../../errors.ts";
@@ -7,11 +7,11 @@ import type { Clock, Timer } from "../../host/time/clock.ts";
 import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
 import { unencryptedBackupWarning } from "../../protocol/backup-messages.ts";
 import type { NodePort } from "../../protocol/messages.ts";
-import { backupThreadFile, checkThreadFile } from "../../thread-files.ts";
+import { backupThreadFile, checkThreadFile, hasThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 import { createCredentialsLoader, resolveBucketAddress } from "../buckets/bucket-environment.ts";
 import { isPortableBucket, type ResolvedBackup } from "../options.ts";
-import type { BackupWorkerStart, FromBackupWorker, ToBackupWorker } from "./backup-worker.ts";
+import type { BackupWorkerStart, ExitNotice, FromBackupWorker, ToBackupWorker } from "./backup-thread-messages.ts";
 import { threadHeapLimits } from "../../host/memory/node-memory.ts";
 import type { UploadTarget } from "./create-uploader.ts";
 import type { FlushOptions } from "./upload-term.ts";
@@ -20,24 +20,29 @@ import type { Bucket } from "../buckets/bucket.ts";
 import type { BucketAddress } from "../buckets/open-bucket.ts";
 import { forwardBucket } from "./forwarded-bucket.ts";
 import type { S3Credentials, StoreSource } from "../../client/backup-access.ts";
-import type { MemberId } from "../../core/raft/configuration.ts";
 import { toThreadAddress } from "../buckets/thread-address.ts";
-import type { SealTemplate } from "./exit-seal.ts";
 
 /** Delay before a backup thread that has crashed is replaced. */
 const BACKUP_THREAD_RESTART_MS = 5_000;
+/** The thread cannot ask for credentials during an exit, so it gets them this often. AWS renews them five minutes early. */
+const CREDENTIALS_PUSH_MS = 240_000;
+const CLOSE_ADVICE = "await engine.close() before exiting";
 
-export interface ExitSealOptions {
-  readonly id: MemberId;
-  readonly template: SealTemplate;
-  /** Undefined if the ledger is in the backup's store. */
-  readonly ledgerSource: StoreSource | undefined;
-  readonly timeoutMs: number;
+export interface ExitWorker {
+  /** Sends an ExitNotice, and returns the other end of its port, or the reason why no thread can do the work. */
+  beginExit(plan: unknown): MessagePort | string;
+}
+
+interface ThreadOptions {
+  readonly thread: "worker" | "inline";
+  /** That of the node's thread, if it was moved. */
+  readonly workerUrl: URL | undefined;
+  readonly discovery?: { readonly storeSource: StoreSource | undefined } | undefined;
 }
 
 export interface RunningBackup {
-  /** Blocks while the backup thread seals the cluster. Returns why it has not, or undefined. Nothing may run afterward. */
-  sealAtExit?(options: ExitSealOptions): string | undefined;
+  /** Absent if the backup has no thread. */
+  readonly exitWorker?: ExitWorker;
   /** See Uploader.flush(). */
   flush(options?: FlushOptions): Promise<boolean>;
   stop(): void;
@@ -53,25 +58,22 @@ export interface BackupHost {
 
 /**
  * Does everything that can fail, so that it can run before the node opens, and returns the function that
- * starts the backup. `workerUrl` is that of the node's thread, if it was moved. Rejects with INVALID_ARGUMENT.
+ * starts the backup. Rejects with INVALID_ARGUMENT.
  */
 export async function prepareBackup(
   { location, policy }: ResolvedBackup,
-  { thread, workerUrl }: { readonly thread: "worker" | "inline"; readonly workerUrl: URL | undefined },
+  { thread, workerUrl, discovery }: ThreadOptions,
 ): Promise<(host: BackupHost) => RunningBackup> {
   const { url, encryptionKey, credentials } = location;
   // An engine that rejoins starts its backup again, so each start needs a bucket of its own.
   const open = await prepareBucket(url, "backup.url", credentials);
   let start: (bucket: Bucket, host: BackupHost) => RunningBackup;
   if (thread === "worker") {
-    const file =
-      workerUrl === undefined
-        ? backupThreadFile()
-        : new URL(`backup-worker${/\.\w+$/.exec(workerUrl.pathname)?.[0] ?? ""}`, workerUrl);
+    const file = locateThreadFile(workerUrl);
     checkThreadFile(file);
     const address = isPortableBucket(url) ? resolveBucketAddress(url) : undefined;
     const loadCredentials = createCredentialsLoader(credentials);
-    const target = { source: url, address, loadCredentials, encryptionKey, policy };
+    const target = { source: url, ledgerSource: discovery?.storeSource ?? url, address, loadCredentials, encryptionKey, policy };
     start = (bucket, host) => new BackupThread(file, { ...target, bucket }, host);
   } else {
     const { createUploader } = await import("./create-uploader.ts");
@@ -79,13 +81,44 @@ export async function prepareBackup(
   }
   return (host) => {
     const bucket = open(host.clock);
+    bucket.unref?.();
     const warning = unencryptedBackupWarning({ url: bucket.url, isEncrypted: encryptionKey !== undefined });
     if (warning !== undefined) host.log({ level: "warn", message: warning, fields: {} });
     return start(bucket, host);
   };
 }
 
+/** For an engine without a backup thread. It starts one only at the exit, and only to hand over the vote. */
+export function createExitWorker({ workerUrl }: ThreadOptions, { attach }: NodePort): ExitWorker {
+  const beginExit: ExitWorker["beginExit"] = (plan) => {
+    if (attach === undefined) return `it runs with thread: "inline"; ${CLOSE_ADVICE}`;
+    const file = locateThreadFile(workerUrl);
+    if (!hasThreadFile(file)) return `${file.href} is missing`;
+    return sendExitNotice(spawnBackupThread(file, attach(), undefined), plan, "it has no backup");
+  };
+  return { beginExit };
+}
+
+function locateThreadFile(workerUrl: URL | undefined): URL {
+  if (workerUrl === undefined) return backupThreadFile();
+  return new URL(`backup-worker${/\.\w+$/.exec(workerUrl.pathname)?.[0] ?? ""}`, workerUrl);
+}
+
+function spawnBackupThread(file: URL, nodePort: MessagePort, target: BackupWorkerStart["target"]): Worker {
+  const transferList = target?.address.kind === "forwarded" ? [nodePort, target.address.port] : [nodePort];
+  const workerData: BackupWorkerStart = { version: VERSION, nodePort, target };
+  const options = { workerData, transferList, execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
+  return new Worker(file, { ...options, resourceLimits: threadHeapLimits() });
+}
+
+function sendExitNotice(worker: Worker, plan: unknown, stores: ExitNotice["stores"]): MessagePort {
+  const { port1, port2: port } = new MessageChannel();
+  worker.postMessage({ kind: "exit", plan, stores, port } satisfies ExitNotice, [port]);
+  return port1;
+}
+
 interface ThreadTarget extends UploadTarget {
+  readonly ledgerSource: StoreSource;
   readonly source: StoreSource;
   /** With an address, the thread opens the bucket itself. */
   readonly address: BucketAddress | undefined;
@@ -93,12 +126,14 @@ interface ThreadTarget extends UploadTarget {
 }
 
 /** Keeps a backup thread running until it is stopped. It does not keep the process alive. */
-class BackupThread implements RunningBackup {
+class BackupThread implements RunningBackup, ExitWorker {
+  readonly exitWorker: ExitWorker = this;
   readonly #file: URL;
   readonly #target: ThreadTarget;
   readonly #host: BackupHost;
   #worker: Worker | undefined;
   #restart: Timer | undefined;
+  #credentialsPush: Timer | undefined;
   readonly #flushes: ((isComplete: boolean) => void)[] = [];
 
   constructor(file: URL, target: ThreadTarget, host: BackupHost) {
@@ -114,21 +149,20 @@ class BackupThread implements RunningBackup {
     return new Promise((resolve) => this.#flushes.push(resolve));
   }
 
-  sealAtExit({ ledgerSource = this.#target.source, ...request }: ExitSealOptions): string | undefined {
+  beginExit(plan: unknown): MessagePort | string {
     if (this.#worker === undefined) return "its backup has stopped";
-    const [backup, ledger] = [toThreadAddress(this.#target.source), toThreadAddress(ledgerSource)];
-    if (backup === undefined || ledger === undefined) return "its store is usable only on the application's thread";
-    const { port1, port2: result } = new MessageChannel();
-    const isDone = new Int32Array(new SharedArrayBuffer(4));
-    const addresses = { backup, ledger: ledgerSource === this.#target.source ? undefined : ledger };
-    this.#worker.postMessage({ kind: "seal", ...request, ...addresses, result, isDone } satisfies ToBackupWorker, [result]);
-    Atomics.wait(isDone, 0, 0, request.timeoutMs);
-    const response = receiveMessageOnPort(port1);
-    return response === undefined ? "that takes more than half a second" : (response.message as string | undefined);
+    const { source, ledgerSource } = this.#target;
+    const [backup, ledger] = [toThreadAddress(source), toThreadAddress(ledgerSource)];
+    const stores =
+      backup === undefined || ledger === undefined
+        ? `its store is usable only on the application's thread; pass a URL, or ${CLOSE_ADVICE}`
+        : { backup, ledger: ledgerSource === source ? undefined : ledger };
+    return sendExitNotice(this.#worker, plan, stores);
   }
 
   stop(): void {
     this.#restart?.cancel();
+    this.#credentialsPush?.cancel();
     void this.#worker?.terminate();
     this.#worker = undefined;
     this.#target.bucket.close();
@@ -138,10 +172,7 @@ class BackupThread implements RunningBackup {
     try {
       const nodePort = this.#host.attach!();
       const { bucket, address = forwardBucket(bucket), encryptionKey, policy } = this.#target;
-      const transferList = address.kind === "forwarded" ? [nodePort, address.port] : [nodePort];
-      const workerData: BackupWorkerStart = { version: VERSION, nodePort, address, encryptionKey, policy };
-      const options = { workerData, transferList, execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
-      const worker = new Worker(this.#file, { ...options, resourceLimits: threadHeapLimits() });
+      const worker = spawnBackupThread(this.#file, nodePort, { address, encryptionKey, policy });
       this.#worker = worker;
       worker.on("message", (message: FromBackupWorker) => this.#onMessage(message));
       worker.on("error", (error) => this.#worker === worker && this.#onFailed(error));
@@ -151,7 +182,8 @@ class BackupThread implements RunningBackup {
       });
       worker.unref();
       // The process may exit before the thread has asked for them.
-      if (address.kind === "s3") this.#sendCredentials();
+      const { source, ledgerSource } = this.#target;
+      if ([source, ledgerSource].some((url) => typeof url === "string" && url.startsWith("s3:"))) this.#sendCredentials();
     } catch (error) {
       this.#onFailed(error);
     }
@@ -170,6 +202,10 @@ class BackupThread implements RunningBackup {
   }
 
   #sendCredentials(): void {
+    if (this.#worker === undefined) return;
+    this.#credentialsPush?.cancel();
+    this.#credentialsPush = this.#host.clock.setTimer(CREDENTIALS_PUSH_MS, () => this.#sendCredentials());
+    this.#credentialsPush.unref?.();
     this.#target.loadCredentials().then(
       (credentials) => this.#post({ kind: "credentials", credentials }),
       (error: unknown) => this.#post({ kind: "noCredentials", error: toWire(asEngineError(error)) }),

@@ -63,7 +63,7 @@ interface CallHandlers {
 interface PendingCall extends Required<CallHandlers> {
   readonly timeoutMs: number;
   /** When to abandon the call, on the #responsiveMs clock. The node should have responded well before. */
-  readonly deadline: number;
+  deadline: number;
 }
 
 export interface CallsOptions {
@@ -74,6 +74,8 @@ export interface CallsOptions {
   readonly maxUserResultBytes?: number | undefined;
   /** The first call ID; defaults to 1. Threads that share a node must use distinct IDs. */
   readonly firstCall?: CallId | undefined;
+  /** As in NodePort. */
+  isAwaitingNode?(): boolean;
   post(messages: readonly ToNode[]): void;
 }
 
@@ -555,9 +557,11 @@ export class Calls extends CallSender {
   #failOverdueCalls(): void {
     this.#sweepTimer = undefined;
     this.#responsiveMs += Math.min(this.#options.clock.now() - this.#sweptAt, 2 * CALL_SWEEP_INTERVAL_MS);
+    const isAwaitingNode = this.#options.isAwaitingNode?.() === true;
     let areAllWaiting = true;
     for (const [id, call] of this.#calls) {
       areAllWaiting &&= call.isWaiting;
+      if (isAwaitingNode) call.deadline = this.#responsiveMs + call.timeoutMs + CALL_TIMEOUT_GRACE_MS;
       if (call.deadline > this.#responsiveMs) continue;
       this.#calls.delete(id);
       this.isNodeHung = true;

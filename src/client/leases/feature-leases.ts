@@ -8,18 +8,15 @@
  */
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Undo } from "../../host/async/cancellation.ts";
-import { addExitHandler, EXIT_WAIT_MS_MAX } from "../../host/process/node-exit.ts";
+import { addExitHandler, type Exit, type ExitSteps } from "../../host/process/node-exit.ts";
 import type { LeaseDeadline } from "../../protocol/leases/lease-deadline.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
 import type { LocalLease } from "./local-lease.ts";
 
-/**
- * How long an exiting member then stays in its cluster. The replicas that take over its work need a few writes, for example to
- * claim its jobs. Without its vote, those would wait for an election or for a pair's tiebreaker.
- */
-const EXIT_LINGER_MS = 200;
+/** How long an exit waits for the revocations. Without a quorum that is in vain, and a member needs the rest of the time. */
+const EXIT_REVOCATION_MS_MAX = 500;
 
 export interface FeatureLease {
   readonly id: LeaseId;
@@ -33,21 +30,19 @@ export interface FeatureLease {
 export class FeatureLeases {
   readonly #context: ClientContext;
   readonly #port: Pick<NodePort, "canRevokeAtExit">;
-  readonly #isNeededByPeers: () => boolean;
   readonly #leases = new Set<FeatureLease>();
   #removeExitHandler: Undo | undefined;
 
-  constructor(context: ClientContext, port: Pick<NodePort, "canRevokeAtExit">, isNeededByPeers: () => boolean) {
+  constructor(context: ClientContext, port: Pick<NodePort, "canRevokeAtExit">) {
     this.#context = context;
     this.#port = port;
-    this.#isNeededByPeers = isNeededByPeers;
   }
 
   /** Registers a lease. Call it before the grant is sent, and call the returned function once the lease has ended. */
   add(lease: FeatureLease): Undo {
     const { settings, isClosed } = this.#context;
     if (settings.releaseOnExit && this.#port.canRevokeAtExit === true && !isClosed)
-      this.#removeExitHandler ??= addExitHandler(() => this.#onExit());
+      this.#removeExitHandler ??= addExitHandler("leases", (exit) => this.#onExit(exit));
     this.#leases.add(lease);
     return () => void this.#leases.delete(lease);
   }
@@ -65,21 +60,13 @@ export class FeatureLeases {
     for (const { handle } of leases) handle?.onProcessExit();
     const isDone = new Int32Array(new SharedArrayBuffer(4));
     const revoked = leases.map(({ id, caller, handle }) => ({ id, caller, isGranted: handle !== undefined }));
-    calls.send({ kind: "revokeAtExit", leases: revoked, timeoutMs: EXIT_WAIT_MS_MAX, isDone });
+    calls.send({ kind: "revokeAtExit", leases: revoked, timeoutMs: EXIT_REVOCATION_MS_MAX, isDone });
     calls.flush();
     return isDone;
   }
 
-  #onExit(): (() => void) | undefined {
-    const { clock } = this.#context;
+  *#onExit(exit: Exit): ExitSteps {
     const isDone = this.giveUp();
-    if (isDone === undefined) return undefined;
-    const deadline = clock.now() + EXIT_WAIT_MS_MAX;
-    const lingerMs = this.#isNeededByPeers() ? EXIT_LINGER_MS : 0;
-    return () => {
-      Atomics.wait(isDone, 0, 0, deadline - clock.now());
-      // Nothing notifies the word again, so this sleeps.
-      Atomics.wait(isDone, 0, 1, Math.min(lingerMs, deadline - clock.now()));
-    };
+    if (isDone !== undefined) yield* exit.waitUntil(() => Atomics.load(isDone, 0) === 1, EXIT_REVOCATION_MS_MAX);
   }
 }

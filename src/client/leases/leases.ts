@@ -1,4 +1,5 @@
 /** Implements the lease calls. Leases held by this application are tracked in held-leases.ts. */
+import { timeoutClock } from "../../host/time/clock.ts";
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
 import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
@@ -66,7 +67,8 @@ export class LocalLeases implements Leases {
       throw overLimitError(message, "keepAliveLeases", KEEP_ALIVE_LEASES_MAX, RETRY_AFTER_RESOURCE_MS);
     }
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    const deadline = clock.now() + timeoutMs;
+    const callClock = timeoutClock(clock, timeoutMs);
+    const deadline = callClock.now() + timeoutMs;
     const slot = new LeaseDeadline();
     // Features always pass an ID, so `requestedId` is set.
     const entry: FeatureLease | undefined = isFeatureLease ? { id: requestedId!, caller: this.#caller, slot } : undefined;
@@ -82,7 +84,7 @@ export class LocalLeases implements Leases {
         // The response was slow, perhaps because of a failover. Nothing relies on the lease yet, so
         // restart its TTL.
         sentAt = readClocks(clock);
-        await this.#renew(granted.id, Math.max(1, deadline - clock.now()), signal);
+        await this.#renew(granted.id, Math.max(1, deadline - callClock.now()), signal);
         slot.extend(sentAt, ttlMs);
       }
       const renewal = keepAlive ? { sentAt: sentAt.now, maxAppLagMs, caller: this.#caller } : undefined;

@@ -58,8 +58,6 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   readonly discoveryLocation?: string | undefined;
   /** Returns whether auth is enabled or, for a remote client, whether it has credentials. */
   usesAuth(): boolean;
-  /** Gives up this member's vote before its process crashes. Returns undefined if there is nothing to do. */
-  resign?(): Promise<void> | undefined;
   /** Does what is harmless ahead of a stop whose time the application decides, such as moving leadership. */
   prepareToStop?(): void;
   /** Returns whether this client keeps the lease alive. */

@@ -5,7 +5,7 @@
  */
 import { mapKey } from "../../core/bytes.ts";
 import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
-import type { Timer } from "../../host/time/clock.ts";
+import { timeoutClock, type Clock, type Timer } from "../../host/time/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toLeaseId, toBytes, toKey } from "../calls/arguments.ts";
 import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue, timeoutError } from "../validation.ts";
@@ -30,7 +30,7 @@ interface KeyQueue {
   readonly waiters: Set<() => void>;
   /** Number of updates enqueued so far. */
   enqueuedCount: number;
-  /** When an update last succeeded. */
+  /** When an update last succeeded, on the clock of the default timeout. */
   advancedAt: number;
   /**
    * The last update's write, and the value of `enqueuedCount` when it was sent. Updates enqueued later
@@ -87,6 +87,7 @@ class QueuedUpdate {
   readonly #queue: KeyQueue;
   readonly #options: CheckedUpdate;
   readonly #timeoutMs: number;
+  readonly #clock: Clock;
   readonly #calledAt: number;
   readonly #position: number;
   /**
@@ -101,7 +102,8 @@ class QueuedUpdate {
     this.#queue = queue;
     this.#options = options;
     this.#timeoutMs = options.timeoutMs ?? scope.host.timeoutMs;
-    this.#calledAt = scope.host.clock.now();
+    this.#clock = timeoutClock(scope.host.clock, this.#timeoutMs);
+    this.#calledAt = this.#clock.now();
     this.#position = queue.enqueuedCount++;
   }
 
@@ -116,7 +118,8 @@ class QueuedUpdate {
       if (waiters.size > 1) await this.#cancellation.race(woken);
       assert(waiters.values().next().value === wake, "the updates of a key run one at a time, in order");
       const result = await this.#tryUntilWritten(key, change);
-      this.#queue.advancedAt = this.#scope.host.clock.now();
+      const { clock, timeoutMs } = this.#scope.host;
+      this.#queue.advancedAt = timeoutClock(clock, timeoutMs).now();
       return result;
     } finally {
       undo();
@@ -184,13 +187,13 @@ class QueuedUpdate {
    */
   #remainingMs(): number {
     const startedAt = this.#options.timeoutMs === undefined ? Math.max(this.#calledAt, this.#queue.advancedAt) : this.#calledAt;
-    return this.#timeoutMs - (this.#scope.host.clock.now() - startedAt);
+    return this.#timeoutMs - (this.#clock.now() - startedAt);
   }
 
   #armTimeout(): void {
     const remainingMs = Math.ceil(this.#remainingMs());
     if (remainingMs <= 0) this.#cancellation.cancel(() => this.#timeoutError());
-    else if (Number.isFinite(remainingMs)) this.#timer = this.#scope.host.clock.setTimer(remainingMs, () => this.#armTimeout());
+    else if (Number.isFinite(remainingMs)) this.#timer = this.#clock.setTimer(remainingMs, () => this.#armTimeout());
   }
 
   #timeoutError(): EngineError {

@@ -7,7 +7,7 @@
  * every write that preceded the read.
  */
 import { asEngineError, EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
-import type { Timer } from "../../host/time/clock.ts";
+import { timeoutClock, type Timer } from "../../host/time/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toTargetInterval } from "../calls/arguments.ts";
 import { checkNumber, checkSubscribeOptions, isKey, checkCallOptions, timeoutError } from "../validation.ts";
@@ -97,7 +97,9 @@ export class RangeCache {
     const undos = [
       wait.cancelWith(this.#cancellation),
       wait.cancelOnAbort(signal),
-      wait.cancelAfter(this.#scope.host.clock, timeoutMs, () => timeoutError(message, timeoutMs, "quorum")),
+      wait.cancelAfter(timeoutClock(this.#scope.host.clock, timeoutMs), timeoutMs, () =>
+        timeoutError(message, timeoutMs, "quorum"),
+      ),
     ];
     const reached = new Promise<void>((resolve) => {
       this.#waiters.set(resolve, revision);

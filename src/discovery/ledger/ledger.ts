@@ -4,7 +4,6 @@
  */
 import { formatVersionError, corruptDataError } from "../../storage/storage-errors.ts";
 import { checkListingSize, type Bucket } from "../../backup/buckets/bucket.ts";
-import type { SealTemplate } from "../../backup/upload/exit-seal.ts";
 import { parsedFields } from "../../core/ascii-json.ts";
 import { crc32 } from "../../core/checksum.ts";
 import { isCount } from "../../core/count.ts";
@@ -195,12 +194,6 @@ export class Ledger {
     assert(number >= 1 && seal.index >= 1, "a seal names a claimed generation and an entry of its log");
     const epoch = seal.epoch ?? (await this.bucket.readEpoch?.());
     await this.#create(nameOf(number, "seal"), { ...seal, epoch });
-  }
-
-  /** Lets the backup thread do what seal() does. */
-  describeSeal(number: number): SealTemplate {
-    const fields = { version: FORMAT_VERSION };
-    return { claimName: nameOf(number, "claim"), epoch: this.epoch, sealName: nameOf(number, "seal"), fields };
   }
 
   /** Only readTiebreaker() shows who won. */

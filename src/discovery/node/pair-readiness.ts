@@ -2,6 +2,8 @@
  * Delays the readiness of a replica that has caught up, until it has its vote in a pair. Once both replicas of a pair are ready,
  * a platform may kill either, so each must be able to continue alone by then. So must a new release. If the leader withholds a
  * vote, the replica serves without one.
+ *
+ * A replica that defers its vote serves from the start, and only its health check waits.
  */
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../../node/context/node-context.ts";
@@ -13,13 +15,19 @@ import type { ReleasePairing } from "./release-pairing.ts";
 const PAIR_READY_WAIT_TIMEOUTS = 2;
 
 export class PairReadiness {
+  /** As in NodeStatus. */
+  awaitsVote = false;
+  readonly #isDeferring: () => boolean;
+  #hasDeferred: boolean;
   readonly #context: NodeContext;
   readonly #ledger: LedgerLink;
   readonly #releases: ReleasePairing;
   /** When this member caught up, or -Infinity once it is ready. Undefined while it has not caught up. */
   #waitingSince: number | undefined;
 
-  constructor(context: NodeContext, ledger: LedgerLink, releases: ReleasePairing) {
+  constructor(context: NodeContext, ledger: LedgerLink, releases: ReleasePairing, isDeferring: () => boolean) {
+    this.#isDeferring = isDeferring;
+    this.#hasDeferred = isDeferring();
     this.#context = context;
     this.#ledger = ledger;
     this.#releases = releases;
@@ -27,6 +35,16 @@ export class PairReadiness {
 
   /** Call this in every iteration. */
   isWaiting(raft: Raft, hasCaughtUp: boolean, now: number): boolean {
+    // The waits count from when it asks.
+    if (this.#isDeferring()) this.#waitingSince = undefined;
+    const lacksVote = this.#lacksVote(raft, hasCaughtUp, now);
+    // Once it has had its chance, it is a replica like any other, for example after it has lost a tiebreak.
+    this.#hasDeferred &&= this.#isDeferring() || lacksVote || !hasCaughtUp;
+    this.awaitsVote = lacksVote && this.#hasDeferred;
+    return lacksVote && !this.#hasDeferred;
+  }
+
+  #lacksVote(raft: Raft, hasCaughtUp: boolean, now: number): boolean {
     const { discovered, electionTimeoutMs } = this.#context.options;
     this.#waitingSince = hasCaughtUp ? (this.#waitingSince ?? now) : undefined;
     if (discovered?.clusterId === undefined || this.#waitingSince === undefined) return false;

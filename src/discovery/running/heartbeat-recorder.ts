@@ -3,7 +3,7 @@
  * the cluster is running, renew the cluster lease, and expose outdated copies of its members' disks and a second leader.
  */
 import { assert } from "../../core/assert.ts";
-import type { EngineInternals } from "../../engine/engine-internals.ts";
+import type { NodeAccess } from "./node-access.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { LedgerReport } from "../ledger-messages.ts";
@@ -78,7 +78,7 @@ interface ReadLatency {
 }
 
 export class HeartbeatRecorder {
-  readonly #internals: EngineInternals;
+  readonly #internals: NodeAccess;
   readonly #options: HeartbeatRecorderOptions;
   readonly #clock: Clock;
   /** This replica's last heartbeat. */
@@ -94,7 +94,7 @@ export class HeartbeatRecorder {
   #readMs = Number.POSITIVE_INFINITY;
   #slowReads = 0;
 
-  constructor(internals: EngineInternals, options: HeartbeatRecorderOptions) {
+  constructor(internals: NodeAccess, options: HeartbeatRecorderOptions) {
     this.#internals = internals;
     this.#options = options;
     this.#clock = internals.context.clock;

@@ -7,12 +7,12 @@
  */
 import type { DatabaseState } from "../../backup/buckets/bucket.ts";
 import { EngineError, messageOf } from "../../errors.ts";
-import { type Clock, raceTimer } from "../../host/time/clock.ts";
+import { type Clock, raceTimer, withUnrefTimers } from "../../host/time/clock.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import { Wakeup } from "../../host/async/wakeup.ts";
 import type { LedgerReport } from "../ledger-messages.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
-import type { EngineInternals } from "../../engine/engine-internals.ts";
+import type { NodeAccess } from "./node-access.ts";
 import {
   DISCOVERY_CHECK_MS,
   DISCOVERY_POLL_MS_MAX,
@@ -51,9 +51,14 @@ export interface LedgerAgentOptions {
   readonly run: Promise<MemberRun | undefined>;
   /** As in HeartbeatRecord. */
   readonly author: string;
+  /** Set if an earlier agent of this node has found that the store must not break a tie. */
+  readonly distrustsStore?: boolean;
   /** Called, possibly several times, when the cluster has been fenced or has a successor, or for another `reason`. */
   onEnded(reason?: string): void;
 }
+
+/** What an agent on another thread needs to continue, as plain data. */
+export type LedgerAgentState = Omit<LedgerAgentOptions, "ledger" | "run" | "onEnded"> & { readonly run: MemberRun };
 
 export class LedgerAgent {
   /** Changes if an operator records the cluster again in a bucket that was lost. */
@@ -61,7 +66,7 @@ export class LedgerAgent {
   /** Bound to one epoch, and replaced when the bucket has failed over. */
   ledger: Ledger;
   readonly #options: LedgerAgentOptions;
-  readonly #internals: EngineInternals;
+  readonly #internals: NodeAccess;
   readonly #clock: Clock;
   readonly #heartbeats: HeartbeatRecorder;
   readonly #wakeups: Wakeup[] = [];
@@ -82,7 +87,7 @@ export class LedgerAgent {
   #database: Partial<DatabaseState> = {};
 
   /** Starts at once, because a restarted member may need the ledger to become ready. */
-  constructor(internals: EngineInternals, options: LedgerAgentOptions) {
+  constructor(internals: NodeAccess, options: LedgerAgentOptions) {
     assert(options.generation.number >= 1, "a node runs only in a claimed generation");
     this.generation = options.generation;
     this.ledger = new Ledger(options.ledger.bucket, options.epoch);
@@ -117,6 +122,17 @@ export class LedgerAgent {
     if (this.ledger.epoch !== undefined) void this.#repeat("reach the discovery database", () => this.#checkEpoch());
     if (this.ledger.bucket.inspectDatabase !== undefined)
       void this.#repeat("inspect the database", () => this.#inspectDatabase());
+  }
+
+  /** Returns undefined while this process may be a copy of the member. */
+  exportState(): LedgerAgentState | undefined {
+    const { recoversAutomatically, synchronousForMs, author } = this.#options;
+    const current = { generation: this.generation, epoch: this.ledger.epoch, distrustsStore: this.#distrustsStore };
+    return this.#run && { recoversAutomatically, synchronousForMs, author, ...current, run: this.#run };
+  }
+
+  get #distrustsStore(): boolean {
+    return this.#options.distrustsStore === true || this.#store?.isFlawed === true || this.#problems.has(CONFIRM_SHARING);
   }
 
   /** Whether the node has been stopped because a claim names another replica. */
@@ -168,11 +184,11 @@ export class LedgerAgent {
     for (const wakeup of this.#wakeups) wakeup.notify();
   }
 
-  get #calls(): EngineInternals["context"]["calls"] {
+  get #calls(): NodeAccess["context"]["calls"] {
     return this.#internals.context.calls;
   }
 
-  #log(...record: Parameters<EngineInternals["status"]["log"]>): void {
+  #log(...record: Parameters<NodeAccess["status"]["log"]>): void {
     const { status } = this.#internals;
     status.log(...record);
   }
@@ -222,7 +238,9 @@ export class LedgerAgent {
             wakeup.notify();
           },
         );
-      await (this.ledger.bucket.inspectDatabase === undefined ? raceTimer(this.#clock, patienceMs, attempt) : attempt);
+      await (this.ledger.bucket.inspectDatabase === undefined
+        ? raceTimer(withUnrefTimers(this.#clock), patienceMs, attempt)
+        : attempt);
       if (this.#problems.has(action)) await new Wakeup(this.#clock).wait(LEDGER_RETRY_MS);
       // The node needs a moment to react, and its next status says whether there is more to do.
       else await wakeup.wait(DISCOVERY_POLL_MS_MIN);
@@ -231,8 +249,7 @@ export class LedgerAgent {
 
   #claimTiebreaker(): number | Promise<void> {
     const tiebreak = this.#status.ledgerRequests?.tiebreak;
-    const isUntrusted = this.#store?.isFlawed === true || this.#problems.has(CONFIRM_SHARING);
-    if (tiebreak === undefined || isUntrusted) return Number.POSITIVE_INFINITY;
+    if (tiebreak === undefined || this.#distrustsStore) return Number.POSITIVE_INFINITY;
     assert(this.#run !== undefined, "a process that may be a copy claims no tiebreaker");
     return this.ledger.claimTiebreaker(this.generation.clusterId, tiebreak).then(() => this.#readWinner(tiebreak.tiebreaker));
   }

@@ -4,7 +4,7 @@
  * of the current member, and sees a recovery as connect() sees a restore.
  */
 import { asEngineError, EngineError, toWire } from "../../errors.ts";
-import type { Clock } from "../../host/time/clock.ts";
+import { TIMER_MS_MAX, type Clock, type Timer } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import { CALL_IDS_PER_THREAD } from "../../protocol/call-ids.ts";
 import { getResponseId } from "../../protocol/call-table.ts";
@@ -74,6 +74,9 @@ class RejoiningPort implements NodePort {
   #rejoining: Promise<void> | undefined;
   #failure: EngineError | undefined;
   #isReferenced = true;
+  /** Stands in for the node's thread while there is none to keep the process alive. */
+  #keepAliveTimer: Timer | undefined;
+  #isBetweenNodes = false;
   /** State that each new node must be given again. */
   readonly #replayed = new Map<ToNode["kind"], ToNode>();
   /** The application's watches and kept-alive leases. */
@@ -131,11 +134,19 @@ class RejoiningPort implements NodePort {
   ref(): void {
     this.#isReferenced = true;
     this.#node!.port.ref();
+    this.#updateKeepAlive();
   }
 
   unref(): void {
     this.#isReferenced = false;
     this.#node!.port.unref();
+    this.#updateKeepAlive();
+  }
+
+  #updateKeepAlive(): void {
+    this.#keepAliveTimer?.cancel();
+    const isNeeded = this.#isReferenced && this.#isBetweenNodes;
+    this.#keepAliveTimer = isNeeded ? this.#options.clock.setTimer(TIMER_MS_MAX, () => this.#updateKeepAlive()) : undefined;
   }
 
   terminate(): Promise<void> {
@@ -237,6 +248,8 @@ class RejoiningPort implements NodePort {
       await engine.close({ leave: false });
       await this.join(this.#closing.signal);
     };
+    this.#isBetweenNodes = true;
+    this.#updateKeepAlive();
     const joined = run();
     const { settings } = this.#options;
     settings.sharing?.onRejoining?.(joined);
@@ -249,6 +262,9 @@ class RejoiningPort implements NodePort {
       const reason = this.#failure.message;
       logOrWarn(settings.log, { level: "error", message, fields: { reason } }, `${message}: ${reason}`);
       return report({ kind: "failed", error: toWire(this.#failure) });
+    } finally {
+      this.#isBetweenNodes = false;
+      this.#updateKeepAlive();
     }
     this.#rejoining = undefined;
     const { port, shared, growth, status: current } = this.#node!;

@@ -4,20 +4,22 @@
  * (docs/decisions/091-seal-with-a-configuration-entry.md).
  */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
-import { hedge } from "../../backup/hedge.ts";
-import type { SealTemplate } from "../../backup/upload/exit-seal.ts";
 import type { FlushOptions } from "../../backup/upload/upload-term.ts";
 import { Wakeup } from "../../host/async/wakeup.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { type Clock, raceTimer } from "../../host/time/clock.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
-import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
+import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../../engine/embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../../engine/engine-internals.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
 import { LedgerAgent, type LedgerAgentOptions } from "./ledger-agent.ts";
 import type { Generation, Ledger, MemberRun } from "../ledger/ledger.ts";
+import type { PlannedDeparture } from "../../engine/member-exit.ts";
+import type { DeparturePlan } from "./exit-departure.ts";
+import { isOnlyVoter, MemberDeparture } from "./member-departure.ts";
+import { describeUnsealedExit } from "./unsealed-exit.ts";
 import { deleteResumedTimelines, pruneSealedTimelines } from "./sealed-timelines.ts";
 import type { StoreVerifier } from "../ledger/store-verifier.ts";
 import { assert } from "../../core/assert.ts";
@@ -28,8 +30,6 @@ const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
 const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
 /** How long it then waits for the deletion of a failed start's timeline, which begins with the base. */
 const DISCOVERY_DELETE_WAIT_MS = 500;
-/** How long an uncaught exception may wait for the replica to hand over its vote or seal. The application runs on meanwhile. */
-const DISCOVERY_RESIGN_MS_MAX = 5_000;
 
 export interface ReplicaContext extends Pick<LedgerAgentOptions, "epoch" | "recoversAutomatically" | "run" | "author"> {
   readonly node: NodeOptions;
@@ -53,10 +53,10 @@ export class Replica implements Departure {
   readonly #clock: Clock;
   readonly #wakeup: Wakeup;
   readonly #agent: LedgerAgent | undefined;
+  readonly #departure: MemberDeparture;
   #isStarted = false;
   #isStopped = false;
   #isLeaving = false;
-  #hasSealed = false;
   /** Whether the cluster has been fenced or has a successor. */
   #hasEnded = false;
   /** Identifies the configuration whose addresses this member has written, and the ledger that has them. */
@@ -72,7 +72,18 @@ export class Replica implements Departure {
     this.#clock = this.#internals.context.clock;
     this.#wakeup = new Wakeup(this.#clock);
     EmbeddedEngine.setDeparture(engine, this);
-    const { ledger, generation } = context;
+    const { ledger, generation, backup, node } = context;
+    const { settings } = this.#internals.context;
+    this.#departure = new MemberDeparture(this.#internals, {
+      ledger,
+      getGeneration: () => this.#agent!.generation,
+      flush: backup && ((options) => EmbeddedEngine.flushBackup(engine, options)),
+      address: node.peer!.advertise,
+      electionTimeoutMs: node.electionTimeoutMs,
+      callTimeoutMs: settings.timeoutMs,
+      isStarted: () => this.#isStarted,
+      isStopped: () => this.#isStopped,
+    });
     assert((ledger === undefined) === (generation === undefined), "a replica has a generation exactly if it has a ledger");
     if (ledger === undefined || generation === undefined) return;
     this.#agent = new LedgerAgent(this.#internals, {
@@ -110,16 +121,6 @@ export class Replica implements Departure {
     const { state } = this.status;
     const { node } = this.#context;
     return state.kind === "ready" && self?.role === "learner" && !self.promotable && !node.staysLearner;
-  }
-
-  /** Whether the cluster no longer depends on what this replica does, because it has ended or has gone on without it. */
-  get isDone(): boolean {
-    return this.#hasSealed || this.#hasEnded || this.#agent?.hasLost === true || this.status.state.kind === "removed";
-  }
-
-  /** Undefined without a backup. */
-  get sealTemplate(): SealTemplate | undefined {
-    return this.#context.backup && this.#agent?.ledger.describeSeal(this.#agent.generation.number);
   }
 
   /** If the node has lost a tiebreak while it was down, resolves only once it has failed. Rejects as the ledger does. */
@@ -180,39 +181,25 @@ export class Replica implements Departure {
     if (!this.#hasEnded) this.onStopped?.();
   }
 
-  resign(): Promise<void> | undefined {
-    if (this.#agent === undefined || this.#isLeaving || this.#context.node.staysLearner) return undefined;
+  planExit(): PlannedDeparture | undefined {
+    const agent = this.#agent?.exportState();
+    const mayBeCopy = this.#agent !== undefined && agent === undefined;
+    if (mayBeCopy || this.#departure.isComplete || this.#hasEnded || this.#agent?.hasLost === true) return undefined;
     this.onClosing();
-    return this.leave(DISCOVERY_RESIGN_MS_MAX, { staysMember: true });
+    const { peer, electionTimeoutMs } = this.#context.node;
+    const plan: DeparturePlan = { agent, address: peer!.advertise, electionTimeoutMs, isStarted: this.#isStarted };
+    return { plan, describeFailure: (reason) => describeUnsealedExit(this.status, reason, this.#context) };
   }
 
-  async leave(timeoutMs: number, { staysMember = false }: { readonly staysMember?: boolean } = {}): Promise<void> {
+  async leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true;
     if (this.engine.clusterId === "" || this.#agent?.hasLost === true) return;
+    if (await this.#departure.leave(timeoutMs)) return;
     const { settings } = this.#internals.context;
-    const deadline = this.#clock.now() + timeoutMs;
-    let reason = `not finished within closeTimeoutMs (${settings.closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
-    const attempt = async (): Promise<boolean> => {
-      while (!this.#isStopped) {
-        try {
-          await this.#leave(Math.max(1, deadline - this.#clock.now()), { staysMember });
-          return true;
-        } catch (error) {
-          reason = messageOf(error);
-          const { state, isSealed } = this.status;
-          if (state.kind === "removed") return true;
-          if (state.kind === "failed" || (isSealed !== true && EngineError.is(error, "REJECTED"))) throw error;
-        }
-        await new Promise<void>((resolve) => this.#clock.setTimer(DISCOVERY_POLL_MS_MIN, resolve));
-      }
-      reason = "the node has stopped";
-      return this.status.state.kind === "removed";
-    };
-    const left = Promise.race([attempt(), this.#waitForSealByPeer(deadline)]);
-    if (await raceTimer(this.#clock, timeoutMs, left).catch(() => false)) return;
-    if (this.#hasSealed) return;
-    const voters = this.#members.filter(({ role }) => role === "voter");
-    const isLast = voters.length === 1 && voters[0]!.id === this.engine.memberId;
+    const reason =
+      this.#departure.failure ??
+      `not finished within closeTimeoutMs (${settings.closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
+    const isLast = isOnlyVoter(this.status);
     if (isLast && this.#context.backup !== undefined) throw await reportSealFailure(this.#internals, reason);
     const message = isLast
       ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
@@ -220,60 +207,11 @@ export class Replica implements Departure {
     this.#log("warn", message, { reason });
   }
 
-  /**
-   * Resolves to true if the ledger has a seal while this member has no leader. It has then missed the seal, and nobody is left to
-   * confirm its departure. Otherwise it never settles.
-   */
-  #waitForSealByPeer(deadline: number): Promise<boolean> {
-    const agent = this.#agent;
-    return new Promise((resolve) => {
-      const poll = (): void => {
-        if (agent === undefined || this.#isStopped || this.#clock.now() >= deadline) return;
-        this.#clock.setTimer(DISCOVERY_POLL_MS_MIN, poll).unref?.();
-        if (this.status.leader !== undefined) return;
-        const onResult = (isSealed: boolean): void => (isSealed ? resolve(true) : undefined);
-        this.#context.ledger!.has(agent.generation.number, "seal").then(onResult, () => {}); // The next poll tries again.
-      };
-      poll();
-    });
-  }
-
-  /** Completes a seal that is in the log. It is idempotent, and waits for as long as the uploads fail. */
-  async finishSeal(options?: FlushOptions): Promise<void> {
-    const { ledger, backup } = this.#context;
-    const generation = this.#agent?.generation;
-    if (generation === undefined || backup === undefined) throw new Error("this replica has no backup settings");
-    assert(this.status.isSealed === true, "the ledger records a seal only after the log has it");
-    assert(!isDialOnly(this.#context.node), "only a replica that listens completes a seal");
-    const { calls, settings } = this.#internals.context;
-    // A linearizable read, after which the seal is committed and applied.
+  /** Completes the seal of an earlier process. See MemberDeparture.finishSeal(). */
+  async finishSeal(options: FlushOptions): Promise<void> {
+    const { settings } = this.#internals.context;
     await raceTimer(this.#clock, settings.timeoutMs, this.engine.waitReady());
-    const { index } = (await calls.members(settings.timeoutMs).reply).members;
-    if (!(await EmbeddedEngine.flushBackup(this.engine, options))) throw new Error("the upload was interrupted");
-    // An earlier process may have recorded this seal, and a failover may have lost that together with the successors.
-    const epoch = this.#isStarted ? undefined : generation.epoch;
-    await hedge(this.#clock, () => ledger!.seal(generation.number, { index, timeMs: Math.floor(this.#clock.wallNow()), epoch }));
-    this.#hasSealed = true;
-    this.#log("info", "sealed the backup; the next replica to start continues from it", {});
-  }
-
-  async #leave(timeoutMs: number, { staysMember }: { readonly staysMember: boolean }): Promise<void> {
-    const { node, ledger, backup } = this.#context;
-    const { calls } = this.#internals.context;
-    const { memberId: id, clusterId } = this.engine;
-    if (this.status.isSealed !== true)
-      await calls.changeMember({ what: "leave", id, seals: backup !== undefined }, timeoutMs).reply;
-    // The status may arrive after the response.
-    await calls.inspect(timeoutMs).reply;
-    if (this.status.isSealed === true && !isDialOnly(node)) await this.finishSeal();
-    if (staysMember) return;
-    // Nobody needs this member anymore. If the cleanup fails, the leader does it later.
-    // It is async because a call may throw at once, which would leave the other request without a handler.
-    const removeMember = async (): Promise<void> => {
-      if (this.status.isSealed !== true) await calls.changeMember({ what: "remove", id }, node.electionTimeoutMs).reply;
-    };
-    const cleanup = Promise.allSettled([ledger?.removeAddress(clusterId, node.peer!.advertise), removeMember()]);
-    await raceTimer(this.#clock, node.electionTimeoutMs, cleanup);
+    await this.#departure.finishSeal(options);
   }
 
   /** A seal removes all learners, so a replica that is meant to stay one rejoins. */

@@ -5,6 +5,7 @@
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";
+import { withUnrefTimers } from "../../host/time/clock.ts";
 import { Cancellation } from "../../host/async/cancellation.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { checkDialOnly } from "../../node/membership/identity/identity.ts";
@@ -16,7 +17,7 @@ import type { Replica } from "../running/replica.ts";
 import { checkBackupOwner } from "./backup-owner.ts";
 import { ClusterMonitor } from "./cluster-monitor.ts";
 import { expectedCluster, nextAction, nextActionWithoutLedger } from "./next-action.ts";
-import type { Action, ClaimReason, Facts, Observations, Read } from "./next-action.ts";
+import type { Action, ActionWithoutLedger, ClaimReason, Facts, Observations, Read } from "./next-action.ts";
 import { NextGeneration } from "./next-generation.ts";
 import { NodeStarter } from "./node-starter.ts";
 import { describeWait, foreignDirectoryError, isKeyMismatch, otherDeploymentError } from "./operator-advice.ts";
@@ -85,7 +86,7 @@ class ClusterDiscovery {
         delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
         const cancellation = new Cancellation();
         const undo = cancellation.cancelOnAbort(host.discovery.signal);
-        await cancellation.sleep(host.clock, delayMs);
+        await cancellation.sleep(host.discovery.unrefsWaits === true ? withUnrefTimers(host.clock) : host.clock, delayMs);
         undo();
       }
     }
@@ -95,6 +96,7 @@ class ClusterDiscovery {
     const { directory, self } = this.#context;
     const { hasOpenedNode } = this.#starter;
     const action = nextActionWithoutLedger({ identity, hasOpenedNode, hasBootstrapRequest: this.#context.hasBootstrapRequest() });
+    this.#checkResumes(action, identity);
     switch (action.kind) {
       case "open":
         return this.#starter.start(undefined, identity);
@@ -128,11 +130,21 @@ class ClusterDiscovery {
         hasRepairedRecently: host.clock.now() < this.#repairedAt + DISCOVERY_REPAIR_INTERVAL_MS,
       };
       const action = nextAction(observed);
+      this.#checkResumes(action, identity);
       if (action.kind !== "read") return this.#perform(ledger, action, observed, facts.sealedState);
       assert(!requested.has(action.what), "a step reads each fact at most once");
       requested.add(action.what);
       facts = { ...facts, ...(await this.#read(ledger, action.what, observed)) };
     }
+  }
+
+  /** An exiting process must not start or join a cluster. It repeats a claim, because its own may still be in flight. */
+  #checkResumes(action: Action | ActionWithoutLedger, identity: Identity | undefined): void {
+    if (this.#context.host.discovery.onlyResumes !== true) return;
+    const isMember = identity !== undefined && identity.phase !== "joining";
+    const isNeeded =
+      action.kind === "read" ? action.what !== "isBackupComplete" : ["open", "claim", "retry"].includes(action.kind);
+    if (!isMember || !isNeeded) throw new EngineError("ABORTED", "the directory has no member to resume", { reason: undefined });
   }
 
   async #read(ledger: Ledger, what: Read, observed: Observations): Promise<StepFacts> {

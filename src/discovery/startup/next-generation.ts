@@ -160,6 +160,7 @@ export class NextGeneration {
     await context.waitUnlessMisconfigured(store!.verifyForClaim());
     context.throwIfAborted();
     context.mayHaveCluster = true;
+    host.discovery.onClaiming?.();
     const number = (newest?.number ?? 0) + 1;
     const fields = { ...claim, address: self.peerAddress, nonce: randomId(host.random), epoch: this.#monitor.epoch };
     await waitOnFailure(this.#ledger.claim(number, fields));

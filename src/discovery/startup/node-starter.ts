@@ -22,6 +22,8 @@ import { toWait, Wait, waitOnFailure } from "./wait.ts";
 
 /** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
 const ADMISSION_POLL_MS = 10;
+/** How often a replica that has been waiting for seconds checks whether its node is ready. */
+const READY_POLL_MS = 50;
 
 /** A node that is open, but not ready yet. */
 interface Attempt {
@@ -192,7 +194,8 @@ export class NodeStarter {
     const { engine } = replica;
     for (let delayMs = 0; ;) {
       delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
-      await engine.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
+      if (host.discovery.unrefsWaits === true && delayMs === DISCOVERY_POLL_MS_MAX) await this.#waitUnreferenced(engine);
+      else await engine.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
       this.#context.throwIfAborted();
       const { state } = engine;
       if (state.kind === "failed") throw state.error;
@@ -207,6 +210,17 @@ export class NodeStarter {
       if (engine.leader() !== undefined) this.#monitor.onLeader();
       else if (await this.#isOutdated(attempt)) return false;
     }
+  }
+
+  /** Like waitReady(), but a process that does not need the engine can exit meanwhile. */
+  async #waitUnreferenced(engine: EmbeddedEngine): Promise<void> {
+    const { clock, discovery } = this.#context.host;
+    const { processRef } = internalsOf(engine)!.context;
+    const until = clock.now() + DISCOVERY_POLL_MS_MAX;
+    const isWaiting = (): boolean => ["starting", "noQuorum"].includes(engine.state.kind) && discovery.signal?.aborted !== true;
+    processRef.setMode("whileAwaited");
+    while (isWaiting() && clock.now() < until) await new Wakeup(clock).wait(READY_POLL_MS);
+    processRef.setMode("always");
   }
 
   #inspect({ replica, generation, join }: Attempt): WaitingNode {

@@ -19,7 +19,6 @@ import type { DiscoveryHost } from "./startup-context.ts";
 import { Ledger } from "../ledger/ledger.ts";
 import { watchRegions } from "../ledger/region-watch.ts";
 import { type MemberOpening, openRejoiningEngine } from "../running/rejoining-port.ts";
-import { watchExit } from "../running/exit-listener.ts";
 import type { Replica } from "../running/replica.ts";
 import { findUnsafeSettings } from "../platform/unsafe-settings.ts";
 import { prepareBucket } from "../../backup/buckets/bucket-source.ts";
@@ -38,7 +37,11 @@ export async function openReplica(resolved: ResolvedOptions, open: OpenMember): 
     random: createNodeRandom(),
     discover: (opening) => {
       const { signal, isRejoining } = opening;
-      return discover({ ...options, discovery: { ...discovery!, signal, isRejoining } }, (node) => open(node, opening));
+      // Nothing would tell the next node that the application is a service.
+      const member = isRejoining === true ? { ...options.node, defersVote: false } : options.node;
+      return discover({ ...options, node: member, discovery: { ...discovery!, signal, isRejoining } }, (node) =>
+        open(node, opening),
+      );
     },
   });
 }
@@ -98,8 +101,8 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
       log: (record, warning) => logOrWarn(settings.log, record, warning),
     });
     replica.onStopped = closeBuckets;
+    for (const each of [bucket, backup?.bucket]) each?.unref?.();
     warnOfErrors(internalsOf(replica.engine)!.status);
-    watchExit(replica, discovery);
     regions?.reportTo(replica.engine);
     return replica;
   } catch (error) {

@@ -118,6 +118,7 @@ export class WaitReporter {
       const reason = this.#last?.reason ?? "reading the store and opening the node";
       host.log({ level: "info", message, fields: { reason } });
     });
+    this.#silence.unref?.();
   }
 
   close(): void {
@@ -184,6 +185,7 @@ export class WaitReporter {
         schedule();
         this.report(cause);
       });
+      timer.unref?.();
     };
     schedule();
     return () => {

@@ -18,7 +18,7 @@ import type { AuditSettings } from "./audit-options.ts";
  * Batching window before a thread forwards its lines to the writer. Lines of this window are lost
  * if the process is killed.
  */
-const AUDIT_BATCH_MS = 10;
+export const AUDIT_BATCH_MS = 10;
 /** Slots of the counters shared by all threads: buffered bytes and dropped lines. */
 export const AUDIT_COUNT = { waitingBytes: 0, droppedLines: 1 } as const;
 
@@ -69,7 +69,7 @@ export class AuditLog {
   /** Records a call. The event is not retained. */
   record(event: AuditEvent): void {
     if (this.#isClosed || this.#isOmitted(event)) return;
-    this.#timer ??= this.#clock.setTimer(AUDIT_BATCH_MS, () => this.#flush());
+    this.#timer ??= this.#clock.setTimer(AUDIT_BATCH_MS, () => this.flush());
     const freeBytes = this.#freeBytesFor(event);
     const line = freeBytes > 0 ? formatAuditLine(this.#currentPrefix(), event) : "";
     const bytes = Buffer.byteLength(line);
@@ -98,7 +98,7 @@ export class AuditLog {
     return this.#rejectionsThisSecond > settings.maxRejectionsPerSecond ? 0 : settings.maxBufferBytes / 2 - usedBytes;
   }
 
-  #flush(): void {
+  flush(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
     Atomics.add(this.shared.counts, AUDIT_COUNT.waitingBytes, BigInt(this.#bytes));
@@ -111,7 +111,7 @@ export class AuditLog {
   async close(timeoutMs: number): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#flush();
+    this.flush();
     await this.sink.close(timeoutMs);
   }
 }

@@ -6,14 +6,18 @@
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/time/clock.ts";
+import { addExitHandler, printAtExit, type Exit, type ExitSteps } from "../../host/process/node-exit.ts";
+import { bestEffort } from "../../host/best-effort.ts";
 import { LineOutput } from "../../host/files/node-line-output.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import { formatAuditPrefix } from "./audit-line.ts";
-import { AUDIT_COUNT, AuditLog, type AuditSink, type SharedAudit } from "./audit-log.ts";
+import { AUDIT_BATCH_MS, AUDIT_COUNT, AuditLog, type AuditSink, type SharedAudit } from "./audit-log.ts";
 import type { AuditSettings } from "./audit-options.ts";
 
 /** Lines dropped within this window are reported together, so that the reports do not add to the backlog. */
 const AUDIT_DROP_REPORT_MS = 1_000;
+/** A blocked destination must not use up the time for closing or exiting. */
+export const AUDIT_FLUSH_MS_MAX = 1_000;
 
 /** Connects another thread to the writer. The port must be transferred. */
 export interface AuditLink {
@@ -38,8 +42,8 @@ export function createAuditLog({ link, ...settings }: ThreadAuditSettings, deps:
     return new AuditLog({ settings, counts }, sink, deps);
   }
   const counts = new BigInt64Array(new SharedArrayBuffer(Object.keys(AUDIT_COUNT).length * BigInt64Array.BYTES_PER_ELEMENT));
-  const writer = new AuditWriter({ settings, counts }, deps);
-  return new AuditLog({ settings, counts }, writer, deps);
+  const log: AuditLog = new AuditLog({ settings, counts }, new AuditWriter({ settings, counts }, deps, () => log.flush()), deps);
+  return log;
 }
 
 /** Returns the settings for an additional thread. `log` must belong to the writer thread. */
@@ -51,6 +55,7 @@ class AuditWriter implements AuditSink {
   readonly #counts: BigInt64Array;
   readonly #deps: AuditDependencies;
   readonly #output: LineOutput;
+  readonly #removeExitHandler: () => void;
   readonly #ports = new Set<MessagePort>();
   readonly #warnings = new LogRateLimiter();
   /** Number of dropped lines already reported in the audit log. */
@@ -59,7 +64,9 @@ class AuditWriter implements AuditSink {
   #isReportBuffered = false;
   #timer: Timer | undefined;
 
-  constructor({ settings, counts }: SharedAudit, deps: AuditDependencies) {
+  /** `flush` adds the lines that this thread is still batching. */
+  constructor({ settings, counts }: SharedAudit, deps: AuditDependencies, flush: () => void) {
+    this.#removeExitHandler = addExitHandler("members", (exit) => this.#onProcessExit(exit, flush));
     this.#counts = counts;
     this.#deps = deps;
     this.#output = new LineOutput(settings.to, {
@@ -113,7 +120,17 @@ class AuditWriter implements AuditSink {
     if (this.#warnings.record(message, this.#deps.clock.now()) > 0) this.#deps.warn(message, fields);
   }
 
-  async close(timeoutMs: number): Promise<void> {
+  *#onProcessExit(exit: Exit, flush: () => void): ExitSteps {
+    // Other threads post their batches meanwhile, and a write in flight ends.
+    if (this.#ports.size > 0 || this.#output.isWriting) yield* exit.sleep(2 * AUDIT_BATCH_MS);
+    flush();
+    this.#addLastLines();
+    const write = (): boolean | undefined => bestEffort(() => this.#output.flushAtExit());
+    yield* exit.waitUntil(() => write() !== false, AUDIT_FLUSH_MS_MAX);
+    if (write() !== true) printAtExit("audit log is incomplete");
+  }
+
+  #addLastLines(): void {
     for (const port of this.#ports) {
       for (let received = receiveMessageOnPort(port); received !== undefined; received = receiveMessageOnPort(port))
         this.add(received.message as string);
@@ -121,7 +138,12 @@ class AuditWriter implements AuditSink {
     }
     this.#timer?.cancel();
     this.#reportDrops();
+  }
+
+  async close(timeoutMs: number): Promise<void> {
+    this.#addLastLines();
     const unwrittenLines = await this.#output.close(timeoutMs);
+    this.#removeExitHandler();
     if (unwrittenLines + this.#droppedLines > 0)
       this.#deps.warn("audit log is incomplete", { droppedLines: this.#droppedLines, unwrittenLines });
   }

@@ -7,7 +7,7 @@ import { REQUIRES_ADMIN, type RequiredPermission } from "../../core/kv/auth/auth
 import { getUserQuota } from "../../core/kv/auth/user-quota.ts";
 import { withCaller, type CommandBatch } from "../../core/kv/commands/command.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
-import { TIMER_MS_MAX, type Clock } from "../../host/time/clock.ts";
+import { timeoutClock, TIMER_MS_MAX, type Clock } from "../../host/time/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../protocol/messages.ts";
 import {
   isLongLivedCall,
@@ -248,7 +248,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
 
   #admitWithin(timeoutMs: number, required: readonly RequiredPermission[], mustCatchUp: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
-      const timer = this.#clock.setTimer(Math.min(timeoutMs, TIMER_MS_MAX), () => {
+      const timer = timeoutClock(this.#clock, timeoutMs).setTimer(Math.min(timeoutMs, TIMER_MS_MAX), () => {
         const message = `timed out after ${timeoutMs} ms waiting for the leader to confirm the user's permissions`;
         reject(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "leader" }));
       });

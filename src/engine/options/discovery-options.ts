@@ -35,6 +35,12 @@ export interface ResolvedDiscovery {
   /** Whether the engine stays open when its cluster ends (discovery/running/rejoining-port.ts), and whether that has happened. */
   readonly rejoins: boolean;
   readonly isRejoining?: boolean | undefined;
+  /** Whether the process may exit while discovery waits. Whoever needs the result must then keep it alive. */
+  readonly unrefsWaits?: boolean;
+  /** Whether discovery aborts unless the directory's member can simply be run again (sharing/exit-takeover.ts). */
+  readonly onlyResumes?: boolean;
+  /** Called before a generation is claimed. From then on, a cluster may exist that only this process can seal. */
+  readonly onClaiming?: () => void;
   readonly signal: AbortSignal | undefined;
   readonly platform: HostingPlatform | undefined;
 }

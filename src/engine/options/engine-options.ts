@@ -185,7 +185,11 @@ export interface EngineOptions {
   readonly ifQuorumLost?: "wait" | "recover" | undefined;
   /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */
   readonly signal?: AbortSignal | undefined;
-  /** "learner" prevents a joining node from being promoted. Defaults to "voter". */
+  /**
+   * "learner" prevents a joining node from being promoted. With `discovery`, "voter" makes Engine.open wait for the vote. By
+   * default the process may be a script, so it asks for its vote only once it listens on a port, calls health() or ref(), or
+   * has run for ten seconds.
+   */
   readonly role?: "voter" | "learner" | undefined;
   /**
    * What a member does when it restarts with an empty directory. With "fail" (the default), it

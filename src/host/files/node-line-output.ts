@@ -8,7 +8,7 @@
  * A regular file is reopened for each write, so it can be rotated, truncated or deleted at any time
  * without a signal.
  */
-import { close, closeSync, constants, fstat, open, statSync, write } from "node:fs";
+import { close, closeSync, constants, fstat, open, statSync, write, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { openSync } from "./node-files.ts";
@@ -48,6 +48,9 @@ export class LineOutput {
   #isTorn = false;
   #file: { readonly descriptor: number; readonly isRegular: boolean } | undefined;
   #writeLoop: Promise<void> | undefined;
+  /** Whether libuv's pool has the rest of `#writing`. It finishes that write even during an exit. */
+  #isSubmitted = false;
+  #restAtExit: Buffer | undefined;
   #isClosed = false;
 
   constructor(destination: string, listener: LineOutputListener) {
@@ -75,6 +78,31 @@ export class LineOutput {
     return [this.#writing.toString(), ...this.#queued].join("").split("\n").length - 1;
   }
 
+  /** Whether a write is in libuv's pool, whose end nothing reports during an exit. */
+  get isWriting(): boolean {
+    return this.#isSubmitted;
+  }
+
+  /** Writes the remaining lines from the exit listener. Returns false while a pipe is full. Throws the system error. */
+  flushAtExit(): boolean {
+    this.#isClosed = true;
+    const current = this.#isSubmitted ? [] : [Buffer.from(this.#isTorn ? "\n" : ""), this.#writing.subarray(this.#partialBytes)];
+    this.#restAtExit ??= Buffer.concat([...current, Buffer.from(this.#queued.join(""))]);
+    try {
+      while (this.#restAtExit.length > 0) {
+        this.#file ??= {
+          descriptor: this.#destination === STANDARD_OUTPUT ? 1 : openSync(this.#destination, FLAGS, MODE),
+          isRegular: false,
+        };
+        this.#restAtExit = this.#restAtExit.subarray(writeSync(this.#file.descriptor, this.#restAtExit));
+      }
+      return true;
+    } catch (error) {
+      if (systemErrorCode(error) === "EAGAIN") return false;
+      throw error;
+    }
+  }
+
   async #run(): Promise<void> {
     do {
       if (this.#writing.length === 0) this.#writing = Buffer.from(this.#queued.splice(0).join(""));
@@ -89,7 +117,9 @@ export class LineOutput {
     const descriptor = this.#destination === STANDARD_OUTPUT ? 1 : await this.#open();
     if (this.#isTorn) await promisify(write)(descriptor, "\n");
     this.#isTorn = false;
-    const { bytesWritten } = await promisify(write)(descriptor, this.#writing.subarray(this.#partialBytes));
+    this.#isSubmitted = true;
+    const written = promisify(write)(descriptor, this.#writing.subarray(this.#partialBytes));
+    const { bytesWritten } = await written.finally(() => (this.#isSubmitted = false));
     const end = this.#partialBytes + bytesWritten;
     const completeBytes = this.#writing.subarray(0, end).lastIndexOf(NEWLINE) + 1;
     this.#writing = this.#writing.subarray(completeBytes);

@@ -3,14 +3,49 @@
  * rejection or an empty event loop. No promise or timer runs by then, but other threads do, so this one can block on them.
  */
 import { writeSync } from "node:fs";
+import { receiveMessageOnPort, type MessagePort } from "node:worker_threads";
+import { createNodeClock } from "../time/node-clock.ts";
 import { bestEffort } from "../best-effort.ts";
 import type { Undo } from "../async/cancellation.ts";
 
-/** Maximum delay of an exit. Each handler counts it from its start, so their waits do not add up. */
-export const EXIT_WAIT_MS_MAX = 500;
+/** Maximum delay of an exit by all handlers together. We promise three seconds, and Node.js needs a moment to end our threads. */
+export const EXIT_WAIT_MS_MAX = 2_850;
+/** How often a waiting handler checks on the other threads. */
+const EXIT_POLL_MS = 1;
 
-/** Starts the work, and may return a function that blocks until it is done. All handlers start before any blocks. */
-export type ExitHandler = () => (() => void) | undefined;
+/** A handler starts its work at once. After its first yield, it continues only when those of earlier stages have finished. */
+const EXIT_STAGES = ["leases", "members", "openings", "takeovers"] as const;
+
+/** Work that yields whenever it must wait, so that the handlers of one stage wait at the same time. */
+export type ExitSteps<Result = void> = Generator<void, Result, void>;
+
+interface ExitHandler {
+  readonly stage: (typeof EXIT_STAGES)[number];
+  run(exit: Exit): ExitSteps;
+}
+
+/** The waits of one exit, all of which end by its deadline. */
+export class Exit {
+  readonly #clock = createNodeClock();
+  /** On the monotonic clock, which the threads of a process share. */
+  readonly deadline: number = this.#clock.now() + EXIT_WAIT_MS_MAX;
+
+  *waitUntil(isDone: () => boolean, timeoutMs: number = EXIT_WAIT_MS_MAX): ExitSteps {
+    const until = Math.min(this.deadline, this.#clock.now() + timeoutMs);
+    while (!isDone() && this.#clock.now() < until) yield;
+  }
+
+  sleep(ms: number): ExitSteps {
+    return this.waitUntil(() => false, ms);
+  }
+
+  /** Returns undefined if no message arrives in time. */
+  *receive<Message>(port: MessagePort): ExitSteps<{ readonly message: Message } | undefined> {
+    let received: { readonly message: Message } | undefined;
+    yield* this.waitUntil(() => (received = receiveMessageOnPort(port)) !== undefined);
+    return received;
+  }
+}
 
 /** All copies of this module share one listener, because Node.js warns about more than ten. */
 const REGISTRY = Symbol.for("d-engine.exitHandlers");
@@ -33,11 +68,19 @@ function findRegistry(): Registry {
 function runHandlers(): void {
   const registry = findRegistry();
   registry.isRunning = true;
-  for (const wait of [...registry.handlers].map((handler) => bestEffort(handler))) if (wait !== undefined) bestEffort(wait);
+  const exit = new Exit();
+  const advance = ({ steps }: { readonly steps: ExitSteps }): boolean => bestEffort(() => steps.next().done) === false;
+  const started = [...registry.handlers].map(({ stage, run }) => ({ stage, steps: run(exit) })).filter(advance);
+  const neverNotified = new Int32Array(new SharedArrayBuffer(4));
+  for (const stage of EXIT_STAGES) {
+    let waiting = started.filter((handler) => handler.stage === stage);
+    while ((waiting = waiting.filter(advance)).length > 0) Atomics.wait(neverNotified, 0, 0, EXIT_POLL_MS);
+  }
   registry.isRunning = false;
 }
 
-export function addExitHandler(handler: ExitHandler): Undo {
+export function addExitHandler(stage: ExitHandler["stage"], run: ExitHandler["run"]): Undo {
+  const handler = { stage, run };
   const { handlers, listener } = findRegistry();
   if (handlers.size === 0) process.on("exit", listener);
   handlers.add(handler);
@@ -48,7 +91,7 @@ export function addExitHandler(handler: ExitHandler): Undo {
 
 /** Bypasses process.stderr, which needs the event loop in a worker thread, and for a pipe on some systems. */
 export function printAtExit(message: string): void {
-  writeSync(2, `d-engine: ${message}\n`);
+  bestEffort(() => writeSync(2, `d-engine: ${message}\n`));
 }
 
 export function isInExitHandler(): boolean {

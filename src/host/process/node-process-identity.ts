@@ -35,6 +35,12 @@ export function ownProcessIdentity(): ProcessIdentity {
   return own;
 }
 
+/** The same in all threads of a process. A PID would not do, because the first process of every container has PID 1. */
+export function ownProcessKey(): string {
+  const { scope, pid } = ownProcessIdentity();
+  return `${scope || hostname()} ${pid}`;
+}
+
 /** "exited" is certain. A process is "unknown" if it belongs to another container, boot or host. */
 export function checkProcess({ scope, pid, startTime }: ProcessIdentity): ProcessState {
   const self = ownProcessIdentity();

@@ -18,6 +18,8 @@ export interface Clock {
   elapsedNow?(): number;
   /** Returns the total time for which this thread's event loop has not been idle. Absent if time is virtual. */
   busyMs?(): number;
+  /** See timeoutClock(). Absent if all time counts. */
+  forTimeout?(timeoutMs: number): Clock;
   /** Calls `callback` once, no earlier than `delayMs` from now. */
   setTimer(delayMs: number, callback: () => void): Timer;
   /** Calls `callback` once at the end of this event-loop iteration, after all ready input has been delivered. */
@@ -54,6 +56,11 @@ export function raceTimer<T>(clock: Clock, ms: number, work: Promise<T>): Promis
     const timer = clock.setTimer(ms, () => resolve(undefined));
     work.finally(() => timer.cancel()).then(resolve, reject);
   });
+}
+
+/** Returns the clock that measures a call's timeout. In an attached engine, it stands still during a takeover. */
+export function timeoutClock(clock: Clock, timeoutMs: number): Clock {
+  return clock.forTimeout?.(timeoutMs) ?? clock;
 }
 
 /** Returns a clock whose timers do not keep the process alive. */

@@ -47,6 +47,8 @@ export interface NodeOptions extends RetentionPolicy {
   readonly release?: string | undefined;
   /** The platform's settings under which a routine stop loses the cluster. */
   readonly unsafeSettings?: readonly string[] | undefined;
+  /** Whether a joining node may be a script, and asks for a vote only after "seekVote" or its probation. */
+  readonly defersVote?: boolean | undefined;
   /** Whether a joining node remains a learner instead of becoming a voter. */
   readonly staysLearner: boolean;
   /** Whether this node may replace a member of the same name that has lost its disk. */

@@ -41,6 +41,8 @@ export type NodeCall =
   | "backupTail"
   | "backupReport"
   | "ledgerReport"
+  | "seekVote"
+  | "prepareToStop"
   | "attach"
   | "cancel"
   | "close";

@@ -104,6 +104,8 @@ export interface PlacementFrame {
   readonly uptimeMs: number | undefined;
   /** Whether the sender has started without a cluster. */
   readonly isNew: boolean;
+  /** Whether its process has received a stop signal. */
+  readonly isStopping: boolean;
 }
 
 export function encodePlacement(placement: PlacementFrame): readonly Uint8Array[] {
@@ -111,12 +113,13 @@ export function encodePlacement(placement: PlacementFrame): readonly Uint8Array[
 }
 
 export function decodePlacement(frame: Uint8Array): PlacementFrame {
-  const { zone, release, uptimeMs, isNew } = decodeJsonFrame(frame);
+  const { zone, release, uptimeMs, isNew, isStopping } = decodeJsonFrame(frame);
   return {
     zone: isMemberName(zone) ? zone : undefined,
     release: typeof release === "string" ? release : undefined,
     uptimeMs: isCount(uptimeMs) ? uptimeMs : undefined,
     isNew: isNew === true,
+    isStopping: isStopping === true,
   };
 }
 

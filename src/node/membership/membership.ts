@@ -100,7 +100,7 @@ export class Membership {
   readonly #joinRequests: JoinRequests;
   readonly #leaderSearch: LeaderSearch;
   readonly #probation: Probation;
-  readonly #domains: FailureDomains;
+  readonly domains: FailureDomains;
   readonly #detector: TiebreakDetector;
   /** Until when a run that may be a copy waits for a peer to admit it, or to reject it as a twin. */
   #admissionUntil = 0;
@@ -135,16 +135,25 @@ export class Membership {
     this.#detector = new TiebreakDetector(context, liveness);
     const ledger = (this.ledger = new LedgerLink(context, this.#detector));
     this.#probation = new Probation(context, liveness, ledger);
+    const isBackupLagging = (): boolean => options.isBackupLagging();
     const isNew = options.identity.phase !== "active";
-    const domains = (this.#domains = new FailureDomains(context, { liveness, ledger, probation: this.#probation, isNew }));
+    const domains = (this.domains = new FailureDomains(context, {
+      liveness,
+      ledger,
+      probation: this.#probation,
+      isNew,
+      isJoining: options.identity.phase === "joining",
+      isBackupLagging,
+    }));
     this.readiness = new Readiness(context, ledger, liveness);
-    this.pairReadiness = new PairReadiness(context, ledger, domains.releases);
+    this.pairReadiness = new PairReadiness(context, ledger, domains.releases, () => domains.isDeferringVote);
     this.#changes = new MemberChanges(context, {
       liveness,
       ledger,
       probation: this.#probation,
       needsPair: (raft, now) => domains.releases.needsPair(raft, now),
-      isBackupLagging: () => options.isBackupLagging(),
+      seeksVote: (id) => domains.seeksVote(id),
+      isBackupLagging,
       levels: this.levels,
       repair: (raft) => this.#corruptionCheck.repair(raft),
       advertisedAddress: (id) => this.#admission.advertisedAddress(id),
@@ -221,14 +230,14 @@ export class Membership {
       onUp: (peer, hello) => {
         this.peerProblems.onConnected(peer);
         this.liveness.onConnected(peer, clock.now());
-        this.#domains.onConnectionChanged(peer);
+        this.domains.onConnectionChanged(peer);
         twins.onConnected(hello);
         this.#admissionUntil = 0;
         events.onUp(peer, hello);
       },
       onDown: (peer, reason) => {
         this.liveness.onDisconnected(peer);
-        this.#domains.onConnectionChanged(peer);
+        this.domains.onConnectionChanged(peer);
         twins.onDisconnected(peer);
         events.onDown(peer, reason);
       },

@@ -98,23 +98,36 @@ export class ProcessListener {
   }
 }
 
-/** The attached processes that can be the standby. Only the one that attached first is, because a standby costs memory. */
+/** The attached processes that can be the standby. Only one is, because a standby costs memory. */
 class StandbyCandidates {
   readonly #processes = new Set<AttachedProcess>();
+  #standby: AttachedProcess | undefined;
 
   add(candidate: AttachedProcess): void {
     this.#processes.add(candidate);
-    candidate.notifyStandby(this.#processes.size === 1 ? "self" : "other");
+    this.choose();
+    if (candidate !== this.#standby) candidate.notifyStandby("other");
   }
 
   remove(candidate: AttachedProcess): void {
-    if (this.#processes.delete(candidate)) this.#processes.values().next().value?.notifyStandby("self");
+    if (this.#processes.delete(candidate)) this.choose();
+  }
+
+  /** Prefers the oldest process that has not been told to stop. */
+  choose(): void {
+    const processes = [...this.#processes];
+    const best = processes.find(({ isStopping }) => !isStopping) ?? processes[0];
+    if (best === this.#standby) return;
+    this.#standby?.notifyStandby("other");
+    this.#standby = best;
+    best?.notifyStandby("self");
   }
 }
 
 type ConnectionNode = ListenerNode & { readonly candidates: StandbyCandidates };
 
 class AttachedProcess implements AttachmentPort {
+  isStopping = false;
   readonly #socket: Socket;
   readonly #description: HostDescription;
   readonly #succession: Succession;
@@ -122,7 +135,6 @@ class AttachedProcess implements AttachmentPort {
   #attachment: Attachment | undefined;
   #isSuccessor = false;
   #isElsewhere = false;
-  #isStopping = false;
   #isWelcomed = false;
   #isAccepted = false;
 
@@ -184,7 +196,7 @@ class AttachedProcess implements AttachmentPort {
     if (this.#socket.writableNeedDrain) this.#socket.pause();
   }
 
-  #onHello({ kind, protocol, isSuccessor, pid }: ProcessHello): void {
+  #onHello({ kind, protocol, isSuccessor, canStandBy, processKey }: ProcessHello): void {
     if (kind !== "hello" || this.#isWelcomed) {
       this.#socket.destroy();
       return;
@@ -199,18 +211,19 @@ class AttachedProcess implements AttachmentPort {
       return;
     }
     this.#isSuccessor = isSuccessor;
-    this.#isElsewhere = isSuccessor && pid !== this.#description.pid;
+    this.#isElsewhere = isSuccessor && processKey !== this.#description.processKey;
     if (this.#isElsewhere) this.#succession.countElsewhere(1);
     this.#isWelcomed = true;
     // An engine in the host's own process cannot be the standby, because it would die with the host.
-    if (pid !== undefined && pid !== this.#description.pid) this.#node.candidates.add(this);
+    if (canStandBy && this.#isElsewhere) this.#node.candidates.add(this);
     this.#attachIfDue();
   }
 
   #onStopping(): void {
-    if (!this.#isSuccessor || this.#isStopping) return;
-    this.#isStopping = true;
+    if (!this.#isSuccessor || this.isStopping) return;
+    this.isStopping = true;
     this.#succession.countStopping(1);
+    this.#node.candidates.choose();
   }
 
   /** Returns false if the host already relies on this process to take over. */
@@ -220,7 +233,7 @@ class AttachedProcess implements AttachmentPort {
     if (this.#isElsewhere) this.#succession.countElsewhere(-1);
     // In this order, the host never sees this process as a successor that stays.
     const isReleased = this.#succession.remove();
-    if (this.#isStopping) this.#succession.countStopping(-1);
+    if (this.isStopping) this.#succession.countStopping(-1);
     return isReleased;
   }
 

@@ -5,6 +5,7 @@
  */
 import { extname } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
+import { EXIT_WAIT_MS_MAX, type Exit, type ExitSteps } from "../../host/process/node-exit.ts";
 import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
 import { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import { getTransferList } from "./attached-port.ts";
@@ -44,7 +45,8 @@ export function openNodeThread(
   const mailboxes = { writes: createMailboxMemory(), responses: createMailboxMemory() };
   const writes = new Mailbox(mailboxes.writes);
   const responses = new Mailbox(mailboxes.responses);
-  const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, listener, mailboxes };
+  const hasStopped = new Int32Array(new SharedArrayBuffer(4));
+  const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, listener, mailboxes, hasStopped };
   const worker = standby?.activate(start) ?? spawnNodeThread(file, start, options);
   let reason: string | undefined;
   let onExit: ((reason: string | undefined) => void) | undefined;
@@ -63,6 +65,7 @@ export function openNodeThread(
       onExit = callback;
     },
     canRevokeAtExit: true,
+    hasStopped: () => Atomics.load(hasStopped, 0) === 1 || worker.threadId === -1,
     ref: () => worker.ref(),
     unref: () => worker.unref(),
     terminate: async () => {
@@ -76,6 +79,13 @@ export function openNodeThread(
     },
     acceptProcesses: () => worker.postMessage({ acceptProcesses: true } satisfies AcceptRequest, []),
   };
+}
+
+/** Closes a node from the exit listener, unless it runs on this thread. */
+export function* stopNodeAtExit(exit: Exit, port: NodePort): ExitSteps {
+  if (port.hasStopped === undefined) return;
+  port.post([{ kind: "close", timeoutMs: EXIT_WAIT_MS_MAX }]);
+  yield* exit.waitUntil(port.hasStopped);
 }
 
 /** Loads the threads of a node and its disk for a later openNodeThread(). Without `options`, they suit any. */

@@ -28,6 +28,8 @@ export interface WorkerStart {
   readonly listener: ProcessListenerOptions | undefined;
   /** Shared memory for the mailboxes between this thread and its parent. */
   readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly responses: SharedArrayBuffer };
+  /** A shared word, for NodePort.hasStopped(). */
+  readonly hasStopped: Int32Array;
 }
 
 /** The startup data of a standby thread, whose first message is a WorkerStart. */
@@ -63,7 +65,7 @@ if (parentPort !== null) {
 }
 
 function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThread): void {
-  const { version, options, diskWorkerUrl, listener, mailboxes } = start;
+  const { version, options, diskWorkerUrl, listener, mailboxes, hasStopped } = start;
   // The mailboxes are used only after the version check, because another version may not have them.
   let responses: Mailbox | undefined;
   let node: Node | undefined;
@@ -79,7 +81,9 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
       return;
     }
     attachments.deliver(messages);
-    if (messages.some(({ kind }) => kind === "closed")) closeParentPort(port);
+    if (!messages.some(({ kind }) => kind === "closed")) return;
+    Atomics.store(hasStopped, 0, 1);
+    closeParentPort(port);
   };
   const open = async (): Promise<Node> => {
     checkThreadVersion(version);

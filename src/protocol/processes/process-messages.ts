@@ -19,8 +19,9 @@ export interface ProcessHello {
   readonly protocol: number;
   /** Whether it runs the node when the host stops. The CLI and lease renewal threads do not. */
   readonly isSuccessor: boolean;
-  /** Set by a successor that can be the standby. */
-  readonly pid?: number | undefined;
+  readonly canStandBy: boolean;
+  /** See ownProcessKey(). */
+  readonly processKey: string;
 }
 
 /** Notifies a successor whether it is the standby, which preloads the node's threads and takes over first. */
@@ -32,6 +33,7 @@ export interface StandbyNotice {
 /** What a node reports about itself to attaching processes. */
 export interface HostDescription {
   readonly pid: number;
+  readonly processKey: string;
   /** Differs for each start of the node. */
   readonly nodeId: string;
   readonly version: string;
@@ -89,6 +91,7 @@ export const SHARED_CALLS: { readonly [K in CallKind]?: Shape } = {
   threadReport: { sender: "number", reads: "number", delayMs: "number" },
   hash: { ...UNARY, revision: "number" },
   snapshot: { ...UNARY, snapshot: "number" },
+  seekVote: {},
   close: {},
 };
 

@@ -4,6 +4,7 @@ import { readBatchSession } from "../../core/batch.ts";
 import { EngineError, fromWire, invalidArgument, messageOf, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import { connectPrivately } from "../../host/ipc/node-private-socket.ts";
+import { ownProcessKey } from "../../host/process/node-process-identity.ts";
 import { RUNTIME } from "../../host/node-runtime.ts";
 import { PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
@@ -81,11 +82,12 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   /** Which successor the node has chosen as its standby, if any. */
   standby: StandbyNotice["standby"] | undefined;
   onStandby: (() => void) | undefined;
+  /** Whether the node has acknowledged close(). */
+  isReleased = false;
   readonly #socket: Socket;
   readonly #onHandshake: (error?: EngineError) => void;
   #firstCall = 0;
   #isCorked = false;
-  #isReleased = false;
   #silentIntervals = 0;
   /** The node's own status, while `status` reports its silence. */
   #statusBeforeSilence: NodeStatus | undefined;
@@ -108,13 +110,21 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     this.ended = new Promise((resolve) =>
       socket.once("close", () => {
         this.end(noEndpointError(reason));
-        resolve(this.#isReleased);
+        resolve(this.isReleased);
       }),
     );
     // A standby thread relies on Node.js to queue messages while it has no listener.
-    // oxlint-disable-next-line no-restricted-globals -- the handshake identifies the process
-    const pid = isSuccessor && RUNTIME === "Node.js" ? process.pid : undefined;
-    this.#write({ kind: "hello", protocol: PROCESS_PROTOCOL, isSuccessor, pid });
+    const canStandBy = isSuccessor && RUNTIME === "Node.js";
+    this.#write({ kind: "hello", protocol: PROCESS_PROTOCOL, isSuccessor, canStandBy, processKey: ownProcessKey() });
+  }
+
+  get isInHostProcess(): boolean {
+    return this.host.processKey === ownProcessKey();
+  }
+
+  /** Unlike `isEnded`, this is not true yet while the node acknowledges close(). */
+  get isLost(): boolean {
+    return this.#socket.destroyed;
   }
 
   get limits(): MemberLimits {
@@ -192,18 +202,18 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     this.revision = Math.max(this.revision, frame.revision);
     if (message.kind === "welcome") {
       this.host = message;
+      this.#socket.unref();
       if (message.protocol !== PROCESS_PROTOCOL) this.#onHandshake(incompatibleError(message));
     } else if (message.kind === "opened") {
       this.status = message.status;
       this.#firstCall = message.firstCall!;
-      this.#socket.unref();
       this.#onHandshake();
     } else if (message.kind === "standby") {
       if (this.standby === message.standby) return;
       this.standby = message.standby;
       this.onStandby?.();
     } else if (message.kind === "openFailed") this.#onHandshake(fromWire(message.error));
-    else if (message.kind === "closed") this.#isReleased = true;
+    else if (message.kind === "closed") this.isReleased = true;
     else if (message.kind === "status") this.#setStatus(message.status);
     else if (message.kind === "authUpdate") this.onNotice?.({ ...message, call: this.#fromNodeId(message.call) });
     else if ("call" in message) this.emit({ ...message, call: this.#fromNodeId(message.call) });

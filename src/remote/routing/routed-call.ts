@@ -28,7 +28,7 @@ export class RoutedCall implements DeadlineItem {
   readonly call: UnaryNodeCall;
   readonly reply: (reply: FromNode) => void;
   /** When the call times out. */
-  readonly timeoutAt: number;
+  timeoutAt: number;
   /** When the router expires it: slightly later, if a member may still report the reason. */
   deadline: number;
   heapIndex = -1;

@@ -40,6 +40,11 @@ export const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
 export interface RouterOptions extends ConnectionManagerOptions {
   /** Whether the calls are an application's own, and bypass a server's validation and authentication. */
   readonly isTrusted?: boolean;
+  /**
+   * Makes calls outlast a lost connection. Up to `maxMs` without one does not count toward a timeout of `minTimeoutMs` or more.
+   * Whoever sets a shorter one would rather fail than wait.
+   */
+  readonly patience?: { readonly maxMs: number; readonly minTimeoutMs: number } | undefined;
 }
 
 export interface RouterListener {
@@ -51,7 +56,7 @@ export interface RouterListener {
 }
 
 export class Router implements ConnectionConsumer {
-  readonly #options: ConnectionManagerOptions;
+  readonly #options: RouterOptions;
   readonly #listener: RouterListener;
   readonly #connectionManager: ConnectionManager;
   readonly #session: ClientSession;
@@ -77,6 +82,9 @@ export class Router implements ConnectionConsumer {
   #reopenTimer: Timer | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
   #nextInternalCallId = INTERNAL_CALL_ID_FIRST;
+  /** When the connection was lost, while there is none. */
+  #lostAt: number | undefined;
+  #earlierWaitsMs = 0;
   #isOpeningSession = false;
   #isTokenRejected = false;
   /** The user of the latest connection. A session may be used only by the user who opened it. */
@@ -89,6 +97,7 @@ export class Router implements ConnectionConsumer {
   constructor(options: RouterOptions, listener: RouterListener) {
     this.#options = options;
     this.#listener = listener;
+    this.#lostAt = options.clock.now();
     this.#session = new ClientSession(options.clock, options.isTrusted);
     this.#connectionManager = new ConnectionManager(options, this);
   }
@@ -113,6 +122,39 @@ export class Router implements ConnectionConsumer {
   /** Whether the application waits for a response. Lease renewals and long polls do not count. */
   get isAwaited(): boolean {
     return this.#calls.size > this.#internalCalls;
+  }
+
+  /** Whether timeouts are suspended. See RouterOptions.patience. */
+  get isPatient(): boolean {
+    return this.#options.clock.now() < this.#patientUntil;
+  }
+
+  /** The total time for which they have been suspended. */
+  get waitedMs(): number {
+    const endedAt = Math.min(this.#options.clock.now(), this.#patientUntil);
+    return this.#earlierWaitsMs + Math.max(0, endedAt - (this.#lostAt ?? 0));
+  }
+
+  get #patientUntil(): number {
+    const { patience } = this.#options;
+    return patience === undefined || this.#lostAt === undefined ? Number.NEGATIVE_INFINITY : this.#lostAt + patience.maxMs;
+  }
+
+  #outlastsOutage({ call }: RoutedCall): boolean {
+    return this.isPatient && call.timeoutMs >= this.#options.patience!.minTimeoutMs;
+  }
+
+  /** Each call starts afresh, because a blocked thread may have noticed the loss only after the call's timeout. */
+  #resumeTimeouts(): void {
+    const now = this.#options.clock.now();
+    for (const routed of this.#calls.values()) {
+      if (!this.#outlastsOutage(routed)) continue;
+      routed.timeoutAt = now + routed.call.timeoutMs;
+      this.#deadlines.schedule(routed, routed.timeoutAt);
+    }
+    this.#earlierWaitsMs = this.waitedMs;
+    this.#lostAt = undefined;
+    this.#armTimer();
   }
 
   get canSwitch(): boolean {
@@ -215,7 +257,7 @@ export class Router implements ConnectionConsumer {
   #checkAdmission(routed: RoutedCall): EngineError | undefined {
     if (this.#failure !== undefined) return this.#failure;
     const { connection, lastError, unavailableMs } = this.#connectionManager;
-    if (unavailableMs > routed.call.timeoutMs) {
+    if (unavailableMs > routed.call.timeoutMs && !this.#outlastsOutage(routed)) {
       if (connection === undefined) return lastError;
       const message = `no reachable member has had a leader for ${Math.round(unavailableMs)} ms`;
       if (routed.needsLeader) return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
@@ -438,6 +480,7 @@ export class Router implements ConnectionConsumer {
   }
 
   onConnectionLost(error: EngineError): void {
+    this.#lostAt = this.#options.clock.now();
     this.#isTokenRejected = false;
     const rejected = this.#resetRecovery.onConnectionLost(error, this.#inFlight);
     for (const routed of this.#inFlight) {
@@ -449,6 +492,7 @@ export class Router implements ConnectionConsumer {
   }
 
   onConnection(connection: MemberConnection, isRestored: boolean): void {
+    this.#resumeTimeouts();
     if (connection.user !== this.#user) this.#session.reset();
     this.#user = connection.user;
     if (isRestored) {
@@ -492,6 +536,10 @@ export class Router implements ConnectionConsumer {
   #expire(): void {
     const now = this.#options.clock.now();
     for (let due = this.#deadlines.first; due !== undefined && due.deadline <= now; due = this.#deadlines.first) {
+      if (this.#outlastsOutage(due)) {
+        this.#deadlines.schedule(due, this.#patientUntil);
+        continue;
+      }
       const isSent = this.#inFlight.has(due);
       if (isSent && due.deadline === due.timeoutAt) {
         // Start the grace period now: if this thread was blocked, the response may already be in

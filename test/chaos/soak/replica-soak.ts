@@ -93,7 +93,9 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
   const replicas = (await freePorts(3)).map((port, at): Replica => {
     const [name, group] = [`replica ${at + 1}`, new MemoryCgroup(CONTAINER_MIB)];
     const dataDir = path.join(root, String(at + 1));
-    const args = [JSON.stringify({ dataDir, discovery: s3.url, backup, peer: { listen: `127.0.0.1:${port}`, joinKey } })];
+    const args = [
+      JSON.stringify({ dataDir, role: "voter", discovery: s3.url, backup, peer: { listen: `127.0.0.1:${port}`, joinKey } }),
+    ];
     const program = new URL("replica-process.js", import.meta.url);
     const process = new NodeProcess<SoakCommand>(name, {
       program,

@@ -1,4 +1,5 @@
 /** The reads and commands of one cache. Names have one character per byte. */
+import { timeoutClock } from "../../../host/time/clock.ts";
 import { LeasedRecords } from "../../../client/leased-records.ts";
 import { rejectionError } from "../../../client/calls/rejection-errors.ts";
 import type { LeasedRecord } from "../../../client/data/reads.ts";
@@ -74,11 +75,12 @@ export class CacheCalls {
     const { context } = this.#calls;
     const signal = call?.signal;
     const timeoutMs = context.timeout(call?.timeoutMs, signal);
-    const deadline = context.clock.now() + timeoutMs;
+    const clock = timeoutClock(context.clock, timeoutMs);
+    const deadline = clock.now() + timeoutMs;
     let { outcome, number } = await this.run(command, call, (result) => result);
     try {
       for (let steps = 1; outcome === "again";) {
-        const remainingMs = Math.min(timeoutMs, Math.ceil(deadline - context.clock.now()));
+        const remainingMs = Math.min(timeoutMs, Math.ceil(deadline - clock.now()));
         if (remainingMs <= 0) throw timeoutError(`the cache did not finish within ${timeoutMs} ms`, timeoutMs, "queue");
         if (command.kind === "deletePrefix") steps = Math.min(2 * steps, DELETE_STEPS_IN_FLIGHT_MAX);
         const step = async (): Promise<CacheResult> => this.run(command, { signal, timeoutMs: remainingMs }, (result) => result);

@@ -1,4 +1,5 @@
 /** Implements Channel. A channel has a key, which is never stored, so that permissions and limits on keys apply to it. */
+import { timeoutClock } from "../../../host/time/clock.ts";
 import type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "../api.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { CallOptions } from "../../../client/kv.ts";
@@ -68,7 +69,7 @@ export class NamedChannel<In, Out> implements Channel<In, Out> {
     const undoAbort = wait.cancelOnAbort(signal, (reason) => {
       return new EngineError("ABORTED", "publish was aborted", { reason }, { ...outcome, cause: reason });
     });
-    const undoTimeout = wait.cancelAfter(this.#scope.host.clock, timeoutMs, () => {
+    const undoTimeout = wait.cancelAfter(timeoutClock(this.#scope.host.clock, timeoutMs), timeoutMs, () => {
       return new EngineError("TIMEOUT", `publish timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }, outcome);
     });
     try {

@@ -2,6 +2,7 @@
  * Batches a client's messages and sends them in order, one window at a time. What is published while a window is in flight
  * joins the next one, so batches grow with the load, and a lone message does not wait.
  */
+import { timeoutClock } from "../../../host/time/clock.ts";
 import type { InternalCalls } from "../../../client/internal-calls.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
 import { EngineError, overLimitError, withOverallTimeout } from "../../../errors.ts";
@@ -119,7 +120,7 @@ export class Publisher implements ScopedResource {
     let batch = this.#queue.at(-1);
     const maxBytes = Math.min(this.#window.bytes, PUBLISHER_BATCH_BYTES_MAX, maxRequestBytes);
     if (startsBatch || batch?.key !== key || batch.timeoutMs !== timeoutMs || !batch.hasSpace(bytes, maxBytes)) {
-      batch = this.#enqueue(new PendingBatch(key, timeoutMs, clock.now()));
+      batch = this.#enqueue(new PendingBatch(key, timeoutMs, timeoutClock(clock, timeoutMs).now()));
     }
     batch.fields.push(message);
     batch.bytes += 4 + bytes;
@@ -132,7 +133,9 @@ export class Publisher implements ScopedResource {
     const { clock, random, maxRequestBytes } = this.#scope.host;
     const parts = splitMessage(randomId(random), typeof message === "string" ? Buffer.from(message) : message, maxRequestBytes);
     try {
-      await Promise.all(parts.map((part) => this.#enqueue(new PendingBatch(key, timeoutMs, clock.now(), part)).accepted));
+      await Promise.all(
+        parts.map((part) => this.#enqueue(new PendingBatch(key, timeoutMs, timeoutClock(clock, timeoutMs).now(), part)).accepted),
+      );
     } catch (error) {
       if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
       throw unsupportedByMember("publish", "a message of this size needs version 1.0.0-rc.3 on the member");
@@ -166,7 +169,7 @@ export class Publisher implements ScopedResource {
       while (count < Math.min(this.#queue.length, PUBLISHER_CALLS_MAX) && bytes < this.#window.bytes)
         bytes += this.#queue[count++]!.bytes;
       const sentAt = clock.now();
-      const outcomes = await Promise.all(this.#queue.splice(0, count).map((batch) => this.#send(batch, sentAt)));
+      const outcomes = await Promise.all(this.#queue.splice(0, count).map((batch) => this.#send(batch)));
       if (!outcomes.includes(false)) this.#window.onAcknowledged(bytes, clock.now() - sentAt);
     }
     assert(this.#pendingBytes === 0, "an idle publisher holds no messages");
@@ -176,8 +179,9 @@ export class Publisher implements ScopedResource {
   }
 
   /** Settles the batch, and resolves with whether it was accepted. */
-  async #send(batch: PendingBatch, now: number): Promise<boolean> {
+  async #send(batch: PendingBatch): Promise<boolean> {
     const { timeoutMs, createdAt } = batch;
+    const now = timeoutClock(this.#scope.host.clock, timeoutMs).now();
     const remainingMs = Math.ceil(timeoutMs - (now - createdAt));
     try {
       if (remainingMs < 0) throw timeoutError(`publish timed out after ${timeoutMs} ms`, timeoutMs, "queue");

@@ -14,7 +14,7 @@ import type { Consume, Take, LimiterCommand, LimiterResults, CounterCommand } fr
 import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
 import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
-import type { Clock } from "../../../host/time/clock.ts";
+import { timeoutClock, type Clock } from "../../../host/time/clock.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;
@@ -96,9 +96,9 @@ export abstract class BaseLimiter {
   async resetAll(options: CallOptions = {}): Promise<number> {
     checkOptions(options, CALL_OPTIONS, "options");
     const command = { kind: "resetAll", key: new Uint8Array(0) } as const;
-    const startedAt = this.clock.now();
+    const remaining = this.startTimeout(options);
     let total = 0;
-    for (let call = options; ; call = this.remaining(options, startedAt)) {
+    for (let call = options; ; call = remaining()) {
       const { keys, hasMore } = await this.run(command, call, (result) => result);
       total += keys;
       if (!hasMore) return total;
@@ -167,19 +167,21 @@ export abstract class BaseLimiter {
   }
 
   async #previewAndRun<T>(hit: Consume | Take, options: CallOptions, finish: (result: LimiterResult) => T): Promise<T> {
-    const startedAt = this.clock.now();
+    const remaining = this.startTimeout(options);
     const result = await this.#preview(hit, options);
     if (result.outcome !== "done") return finish(result);
-    return await this.run(hit, this.remaining(options, startedAt), finish);
+    return await this.run(hit, remaining(), finish);
   }
 
   protected read(key: string, options: CallOptions, consistency?: "eventual"): Promise<LimiterResult> {
     return this.#preview({ kind: "get", key: encodeKey(key), maxKeys: this.maxKeys }, options, consistency);
   }
 
-  /** Returns the options of a call's next request. */
-  protected remaining({ signal, timeoutMs = this.scope.host.timeoutMs }: CallOptions, startedAt: number): CallOptions {
-    return { signal, timeoutMs: Math.max(0, Math.ceil(timeoutMs - (this.clock.now() - startedAt))) };
+  /** Starts a call's timeout. The function returns the options of the call's next request. */
+  protected startTimeout({ signal, timeoutMs = this.scope.host.timeoutMs }: CallOptions): () => CallOptions {
+    const clock = timeoutClock(this.clock, timeoutMs);
+    const startedAt = clock.now();
+    return () => ({ signal, timeoutMs: Math.max(0, Math.ceil(timeoutMs - (clock.now() - startedAt))) });
   }
 
   protected isPresumedFull(): boolean {

@@ -65,9 +65,9 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
 
   /** Reads the key's count from this client's member, which needs no quorum. Resolves with the options of the next request. */
   async #refreshCount(key: string, options: CallOptions): Promise<CallOptions> {
-    const startedAt = this.clock.now();
+    const remaining = this.startTimeout(options);
     this.#shares!.observe(key, await super.read(key, options, "eventual"));
-    return this.remaining(options, startedAt);
+    return remaining();
   }
 
   protected override async read(key: string, options: CallOptions): Promise<LimiterResult> {
@@ -130,12 +130,13 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
     if (this.memory.unwritten.get(this.prefix, key) === undefined && !this.isPresumedFull())
       return await this.refund(key, 1, options);
     const startedAt = this.clock.now();
+    const remaining = this.startTimeout(options);
     const stored = await this.#readStored(key, options);
     const unwritten = this.memory.unwritten.get(this.prefix, key);
     if (unwritten !== undefined && unwritten.cost > 0) unwritten.cost--;
     else if (stored.windowId !== 0) {
       const command = { kind: "refund", key: encodeKey(key), amount: 1 } as const;
-      const refunded = await this.run(command, this.remaining(options, startedAt), (result) => result);
+      const refunded = await this.run(command, remaining(), (result) => result);
       this.#reconcile(key, refunded, startedAt);
       return this.#withUnwritten(key, refunded);
     }
@@ -144,12 +145,11 @@ export class WindowLimiter extends BaseLimiter implements RateLimiter {
 
   async #readAndCount(key: string, hit: CountedHit, options: CallOptions): Promise<LimiterResult> {
     const { clock } = this.scope.host;
-    const startedAt = clock.now();
+    const remaining = this.startTimeout(options);
     const stored = await this.#readStored(key, options);
     if (stored.outcome === "full") return stored;
     const unwritten = this.memory.unwritten.get(this.prefix, key);
-    if (unwritten === undefined || !canDefer(hit, stored, unwritten))
-      return await this.#writeHit(key, hit, this.remaining(options, startedAt));
+    if (unwritten === undefined || !canDefer(hit, stored, unwritten)) return await this.#writeHit(key, hit, remaining());
     unwritten.cost += hit.cost;
     const extendedMs = extensionMs(hit, stored.used + unwritten.cost);
     if (extendedMs > 0) unwritten.heldUntil = clock.now() + extendedMs;

@@ -4,6 +4,7 @@
  * succeed only if the key is absent or attached to this process's lease, so two processes never
  * fight over a key.
  */
+import { timeoutClock } from "../../../host/time/clock.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
@@ -27,10 +28,11 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
   if (onError !== undefined) checkCallback(onError, "onError");
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
-  const deadline = host.clock.now() + timeoutMs;
+  const clock = timeoutClock(host.clock, timeoutMs);
+  const deadline = clock.now() + timeoutMs;
   const lease = await client.lease(toFeatureLease(host, { ttlMs, maxAppLagMs, timeoutMs, signal }));
   try {
-    const remainingMs = Math.max(1, Math.ceil(deadline - host.clock.now()));
+    const remainingMs = Math.max(1, Math.ceil(deadline - clock.now()));
     const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
     return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, maxAppLagMs }, revision }, onError);
   } catch (error) {

@@ -4,6 +4,8 @@
  *   - While two releases overlap, each of them is a failure domain, and gets one vote (release-pairing.ts).
  *   - Otherwise the leader swaps a voter with a learner whose availability zone has at least two voters fewer. Every swap
  *     makes the spread more even, so the swaps end. Members that declare no zone are left alone.
+ *   - A member that may be a script reports nothing yet, and so gets a vote only in place of a voter that is lost or leaves.
+ *   - A leader whose process has been told to stop transfers the leadership, once, to a voter that has not.
  */
 import type { MemberId } from "../../../core/raft/configuration.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
@@ -23,31 +25,57 @@ interface Dependencies {
   readonly ledger: LedgerLink;
   /** Whether this node has started without a cluster. */
   readonly isNew: boolean;
+  /** Whether it joins one, rather than creating it. */
+  readonly isJoining: boolean;
+  isBackupLagging(): boolean;
 }
 
 export class FailureDomains implements PolledComponent {
   readonly releases: ReleasePairing;
+  isDeferringVote: boolean;
   readonly #context: NodeContext;
   readonly #dependencies: Dependencies;
-  readonly #own: MemberPlacement;
+  #own: MemberPlacement;
   /** What the connected peers have reported. */
   readonly #reported = new Map<MemberId, MemberPlacement>();
   #reportedIndex = 0;
   #reportAt = 0;
   #checkAt = 0;
+  #wantsTransfer = false;
 
   constructor(context: NodeContext, dependencies: Dependencies) {
     this.#context = context;
     this.#dependencies = dependencies;
     const { zone, release } = context.options;
-    this.#own = { zone, release, isNew: dependencies.isNew, startedAt: context.environment.clock.now() };
+    this.#own = { zone, release, isNew: dependencies.isNew, isStopping: false, startedAt: context.environment.clock.now() };
+    this.isDeferringVote = context.options.defersVote === true && dependencies.isJoining;
     this.releases = new ReleasePairing(context, { ...dependencies, placementOf: (id) => this.#placementOf(id) });
   }
 
+  seekVote(): void {
+    this.isDeferringVote = false;
+    this.#reportAt = 0;
+  }
+
+  seeksVote(id: MemberId): boolean {
+    return this.#context.options.discovered === undefined || this.#reported.has(id);
+  }
+
+  prepareToStop(): void {
+    if (this.#own.isStopping) return;
+    const { environment, options } = this.#context;
+    this.#own = { ...this.#own, isStopping: true };
+    this.#wantsTransfer = true;
+    this.#reportAt = 0;
+    // Voters that were signaled at the same time say so meanwhile.
+    this.#checkAt = environment.clock.now() + options.heartbeatMs;
+  }
+
   onPlacement(from: MemberId, frame: Uint8Array, now: number): void {
-    if (this.#reported.has(from)) return;
+    const known = this.#reported.get(from);
     const { uptimeMs = now - this.#own.startedAt, ...placement } = decodePlacement(frame);
-    this.#reported.set(from, { ...placement, startedAt: now - uptimeMs });
+    this.#reported.set(from, { ...placement, startedAt: known?.startedAt ?? now - uptimeMs });
+    if (known !== undefined) return;
     // The peer may have been unable to receive the last report.
     this.#reportAt = this.#checkAt = 0;
   }
@@ -60,7 +88,7 @@ export class FailureDomains implements PolledComponent {
 
   isIdle(raft: Raft): boolean {
     const { discovered, zone } = this.#context.options;
-    const hasDomains = discovered !== undefined || zone !== undefined || this.#reported.size > 0;
+    const hasDomains = discovered !== undefined || zone !== undefined || this.#reported.size > 0 || this.#own.isStopping;
     return raft.leader === undefined || raft.configuration.members.length === 1 || !hasDomains;
   }
 
@@ -76,6 +104,7 @@ export class FailureDomains implements PolledComponent {
     // A new replica is not ready until its release has a vote.
     this.#checkAt = now + (raft.configuration.learners.length > 0 ? options.heartbeatMs : options.electionTimeoutMs);
     if (phase !== "open" || !raft.ready || !isConfigurationSettled(raft)) return;
+    if (this.#wantsTransfer && this.#transferBeforeStop(raft, now)) return;
     const overlap = this.releases.findOverlap(raft, now);
     if (overlap === undefined) return this.#balanceZones(raft, now);
     const step = this.releases.formPair(raft, overlap, now);
@@ -83,12 +112,24 @@ export class FailureDomains implements PolledComponent {
     if (step === "transfer") this.#checkAt = now + RELEASE_READY_WAIT_TIMEOUTS * options.electionTimeoutMs;
   }
 
+  /** Returns whether a transfer has started. It is not repeated, because a failed one holds back writes. */
+  #transferBeforeStop(raft: Raft, now: number): boolean {
+    const { liveness, isBackupLagging } = this.#dependencies;
+    const stays = (id: MemberId): boolean => this.#placementOf(id)?.isStopping !== true;
+    const target = raft.configuration.incoming.find((id) => stays(id) && liveness.isPromotable(raft, id, now));
+    if (target === undefined || isBackupLagging() || raft.transferLeadership(target) !== undefined) return false;
+    this.#wantsTransfer = false;
+    return true;
+  }
+
   #report({ id: self, configuration: { members, incoming }, configurationIndex }: Raft, now: number): void {
     const { options, send } = this.#context;
     this.#reportAt = now + options.electionTimeoutMs;
     this.#reportedIndex = configurationIndex;
     const { startedAt, ...placement } = this.#own;
-    const { liveness } = this.#dependencies;
+    const { liveness, probation } = this.#dependencies;
+    this.isDeferringVote &&= !incoming.includes(self) && probation.remainingMs(self, now) > 0;
+    if (this.isDeferringVote) return;
     for (const { id } of members) {
       const isEitherVoter = incoming.includes(self) || incoming.includes(id);
       if (id !== self && isEitherVoter && liveness.isConnected(id))

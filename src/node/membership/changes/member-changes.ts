@@ -75,6 +75,7 @@ interface Dependencies {
   readonly probation: Probation;
   readonly isBackupLagging: () => boolean;
   needsPair(raft: Raft, now: number): boolean;
+  seeksVote(id: MemberId): boolean;
   /** Starts repairing this member's data. Returns true if it is correct. */
   repair(raft: Raft): boolean;
   /** Returns the address that a member itself advertised. */
@@ -138,7 +139,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       const replaced = members.find((member) => member.name === name && member.id !== by);
       if (replaced === undefined) {
         if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, liveness);
-        if (promotable) candidates.push(by);
+        if (promotable && this.#dependencies.seeksVote(by)) candidates.push(by);
       } else if (!liveness.isResponding(raft, replaced.id)) {
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
       } else if (this.#context.options.discovered !== undefined && (replaced.id === raft.id || hasCaughtUp(raft, replaced.id))) {

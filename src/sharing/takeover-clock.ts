@@ -1,0 +1,28 @@
+/** Keeps a takeover out of the timeouts of calls that take several steps (docs/decisions/200-wait-out-a-takeover.md). */
+import type { Clock, Timer } from "../host/time/clock.ts";
+
+/** How often a timer that is due, but for a takeover, checks again at most. */
+const SUSPENDED_POLL_MS_MIN = 20;
+
+export interface TakeoverWaits {
+  /** The total time for which calls have waited for a node. */
+  readonly waitedMs: number;
+  /** Shorter timeouts do not wait. */
+  readonly minTimeoutMs: number;
+}
+
+/** Adds Clock.forTimeout(). */
+export function withTakeoverWaits(clock: Clock, waits: TakeoverWaits): Clock {
+  const now = (): number => clock.now() - waits.waitedMs;
+  const setTimer = (delayMs: number, callback: () => void): Timer => {
+    const dueAt = now() + delayMs;
+    const check = (): void => {
+      if (now() >= dueAt) callback();
+      else timer = clock.setTimer(Math.max(SUSPENDED_POLL_MS_MIN, dueAt - now()), check);
+    };
+    let timer = clock.setTimer(delayMs, check);
+    return { cancel: () => timer.cancel() };
+  };
+  const suspendable = { ...clock, now, setTimer };
+  return { ...clock, forTimeout: (timeoutMs) => (timeoutMs >= waits.minTimeoutMs ? suspendable : clock) };
+}
