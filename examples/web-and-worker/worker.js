@@ -25,9 +25,11 @@ const worker = new Worker("reports", writeReport, {
 worker.on("ready", () => log("waiting for jobs"));
 worker.on("error", (error) => console.error(error));
 
+async function stop() {
+  await worker.close(); // Waits for the running jobs, however long they take.
+  process.exit(0);
+}
+
 for (const signal of ["SIGINT", "SIGTERM"]) {
-  process.on(signal, async () => {
-    await worker.close(); // Waits for the running jobs, however long they take.
-    process.exit(0);
-  });
+  process.on(signal, () => void stop());
 }

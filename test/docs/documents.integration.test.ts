@@ -1,11 +1,11 @@
 /**
  * Compiles and runs the code of the guides and reference pages.
- * The README's code runs in the quick tier, the outbox's needs PostgreSQL, and replacing-redis.interop.test.ts has that guide's.
+ * The README's code runs in the quick tier, the outbox's needs PostgreSQL, and replacing-redis.interop.test.ts has that with Keyv.
  */
 import { test } from "node:test";
-import { DOCUMENTS, assertCompiles, createApplication, extractBlocks, runBlocks } from "./documents.ts";
+import { DOCUMENTS, PAGES_WITH_KEYV, assertCompiles, createApplication, extractBlocks, runBlocks } from "./documents.ts";
 
-const PAGES = DOCUMENTS.filter((name) => name !== "docs/guides/replacing-redis.md");
+const PAGES = DOCUMENTS.filter((name) => !PAGES_WITH_KEYV.includes(name));
 
 test("every TypeScript block in the documentation compiles", () => {
   assertCompiles(PAGES.flatMap(extractBlocks));

@@ -157,3 +157,6 @@ export async function runBlocks(
   assert.equal(await program.exited, 0, `${program.stdout}\n${program.stderr}`);
   assert.doesNotMatch(program.stderr, /DEngineWarning/, "background work failed");
 }
+
+/** Their code imports Keyv, which only the interop tier installs. */
+export const PAGES_WITH_KEYV: readonly string[] = ["docs/guides/replacing-redis.md", "docs/guides/web-and-worker.md"];

@@ -2,7 +2,7 @@
 import { cpSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { assertCompiles, createApplication, extractBlocks, runBlocks } from "./documents.ts";
+import { assertCompiles, createApplication, extractBlocks, PAGES_WITH_KEYV, runBlocks } from "./documents.ts";
 
 const { BULLMQ_LIBRARIES, KEYV_LIBRARIES } = process.env;
 const skip = (BULLMQ_LIBRARIES === undefined || KEYV_LIBRARIES === undefined) && "run scripts/install-peers.sh bullmq keyv";
@@ -13,12 +13,12 @@ function copyPackages(peer: string, application: string, names: readonly string[
     cpSync(path.join(peer, "node_modules", name), path.join(application, "node_modules", name), { recursive: true });
 }
 
-test("the code in docs/guides/replacing-redis.md compiles and runs", { skip, timeout: 120_000 }, async (context) => {
+test("the code of the guides that use Keyv compiles and runs", { skip, timeout: 120_000 }, async (context) => {
   const application = createApplication();
   copyPackages(BULLMQ_LIBRARIES!, application, ["@nestjs/bullmq", "@nestjs/bull-shared", "tslib"]);
   copyPackages(KEYV_LIBRARIES!, application, ["@nestjs/cache-manager", "cache-manager", "keyv"]);
   copyPackages(KEYV_LIBRARIES!, application, ["@cacheable/utils", "@keyv/serialize", "hashery", "hookified"]);
-  const blocks = extractBlocks("docs/guides/replacing-redis.md");
+  const blocks = PAGES_WITH_KEYV.flatMap(extractBlocks);
   assertCompiles(blocks, application);
   await runBlocks(context, blocks, {}, application);
 });

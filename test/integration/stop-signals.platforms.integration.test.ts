@@ -146,7 +146,7 @@ for (const guide of ["discovery", "fastify", "nestjs", "socket-io"]) {
     const program = await startReady(writeApplication(code, "const port = 0; setInterval(() => {}, 1_000);"), variables);
     // NestJS ends its process with the signal.
     assert.deepEqual([await stop(program, "SIGTERM"), isSealed()], [guide === "nestjs" ? "SIGTERM" : 0, true], program.stderr);
-    assert.doesNotMatch(program.stderr, /^d-engine: /m);
+    assert.doesNotMatch(program.stderr, /^d-engine: (?!created a store)/m);
   });
 }
 

@@ -8,7 +8,8 @@ import { EngineError, messageOf } from "../../errors.ts";
 import { Cancellation, onAbort } from "../../host/async/cancellation.ts";
 import { raceTimer } from "../../host/time/clock.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
-import { addStoppable, onceIdle, printStopProblem, type Stoppable } from "../../host/process/node-stop-signals.ts";
+import { printAtExit } from "../../host/process/node-exit.ts";
+import { addStoppable, onceIdle, type Stoppable } from "../../host/process/node-stop-signals.ts";
 import { sweepIdleConnections } from "../../host/network/idle-connections.ts";
 import { closedError } from "./feature-errors.ts";
 import { scopeOf, type Scope } from "./scope.ts";
@@ -118,7 +119,7 @@ export class SignalHandler implements Stoppable, SignalHandling {
     onceIdle({
       onIdle: () => void this.#cleanUp(),
       onExit: () => {
-        if (this.#cleanups.length > 0) printStopProblem(SKIPPED_CLEANUP);
+        if (this.#cleanups.length > 0) printAtExit(SKIPPED_CLEANUP);
       },
     });
   }
@@ -147,7 +148,7 @@ export class SignalHandler implements Stoppable, SignalHandling {
     this.#clock.setTimer(partMs, () => this.#cleanupOver.cancelWith(this.#graceOver));
     const running = await this.#cleanUp();
     if ((await raceTimer(this.#clock, partMs, Promise.all(running))) === undefined)
-      printStopProblem("an onShutdown function has not finished in time; it must stop when its signal aborts");
+      printAtExit("an onShutdown function has not finished in time; it must stop when its signal aborts");
   }
 
   /** Like destructors, the functions run in reverse order. Once time is up, they no longer wait for each other. */
@@ -170,11 +171,11 @@ export class SignalHandler implements Stoppable, SignalHandling {
   }
 
   async #closeServer(close: () => unknown): Promise<void> {
-    const undo = this.#graceOver.onCancel(() => printStopProblem("a server has not closed within the grace period"));
+    const undo = this.#graceOver.onCancel(() => printAtExit("a server has not closed within the grace period"));
     try {
       await close();
     } catch (error) {
-      printStopProblem(`failed to close a server: ${describeError(error)}`);
+      printAtExit(`failed to close a server: ${describeError(error)}`);
     }
     undo();
   }
@@ -185,7 +186,7 @@ export class SignalHandler implements Stoppable, SignalHandling {
       await cleanup({ signal });
     } catch (error) {
       const isAbort = signal.aborted && (error === signal.reason || (error as Error | undefined)?.cause === signal.reason);
-      if (!isAbort) printStopProblem(`an onShutdown function failed: ${describeError(error)}`);
+      if (!isAbort) printAtExit(`an onShutdown function failed: ${describeError(error)}`);
     }
   }
 

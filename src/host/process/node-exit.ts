@@ -56,17 +56,13 @@ interface Registry {
   isRunning: boolean;
 }
 
-function findRegistry(): Registry {
-  return ((globalThis as { [REGISTRY]?: Registry })[REGISTRY] ??= {
-    handlers: new Set(),
-    listener: runHandlers,
-    isRunning: false,
-  });
-}
+const globals = globalThis as { [REGISTRY]?: Registry };
 
 /** An exception would change the exit status, and skip the application's own listeners. */
 function runHandlers(): void {
-  const registry = findRegistry();
+  const registry = globals[REGISTRY];
+  // An earlier listener may have closed the last client.
+  if (registry === undefined) return;
   registry.isRunning = true;
   const exit = new Exit();
   const advance = ({ steps }: { readonly steps: ExitSteps }): boolean => bestEffort(() => steps.next().done) === false;
@@ -81,19 +77,21 @@ function runHandlers(): void {
 
 export function addExitHandler(stage: ExitHandler["stage"], run: ExitHandler["run"]): Undo {
   const handler = { stage, run };
-  const { handlers, listener } = findRegistry();
+  const { handlers, listener } = (globals[REGISTRY] ??= { handlers: new Set(), listener: runHandlers, isRunning: false });
   if (handlers.size === 0) process.on("exit", listener);
   handlers.add(handler);
   return () => {
-    if (handlers.delete(handler) && handlers.size === 0) process.off("exit", listener);
+    if (!handlers.delete(handler) || handlers.size > 0) return;
+    process.off("exit", listener);
+    delete globals[REGISTRY];
   };
 }
 
-/** Bypasses process.stderr, which needs the event loop in a worker thread, and for a pipe on some systems. */
+/** Never throws. It bypasses warnings and process.stderr, which may need another iteration of the event loop. */
 export function printAtExit(message: string): void {
   bestEffort(() => writeSync(2, `d-engine: ${message}\n`));
 }
 
 export function isInExitHandler(): boolean {
-  return findRegistry().isRunning;
+  return globals[REGISTRY]?.isRunning === true;
 }

@@ -47,7 +47,7 @@ export function isBuildStep({ buildStep }: { readonly buildStep?: boolean | unde
 
 /** Ends the process with status 1. Only for one that would otherwise look healthy, and do nothing. */
 export function exitWithFailure(message: string): never {
-  bestEffort(() => printAtExit(message));
+  printAtExit(message);
   // oxlint-disable-next-line no-restricted-properties -- docs/guides/your-process.md lists the callers
   process.exit(1);
 }

@@ -11,7 +11,6 @@
 import { isatty } from "node:tty";
 import { isMainThread } from "node:worker_threads";
 import { messageOf } from "../../errors.ts";
-import { bestEffort } from "../best-effort.ts";
 import { DUPLICATE_SIGNAL_WINDOW_MS } from "../limits.ts";
 import { raceTimer } from "../time/clock.ts";
 import { createNodeClock } from "../time/node-clock.ts";
@@ -53,15 +52,10 @@ const globals = globalThis as { [REGISTRY]?: StopSignals };
 
 /** Adds to the process's only instance, so that it exits once. That exists, and listens, only while it is not empty. */
 export function addStoppable(stoppable: Stoppable): StopSignals {
-  if (!isMainThread) printStopProblem("handleSignals has no effect in a worker thread; call close() when the process stops");
+  if (!isMainThread) printAtExit("handleSignals has no effect in a worker thread; call close() when the process stops");
   const signals = (globals[REGISTRY] ??= new ProcessStopSignals());
   signals.add(stoppable);
   return signals;
-}
-
-/** A process warning is printed on a later tick, by when the process may have exited. Ctrl+C may have closed the pipe. */
-export function printStopProblem(message: string): void {
-  bestEffort(() => printAtExit(message));
 }
 
 /** Calls `onIdle` when the event loop is first empty, and `onExit` when the process exits, whether or not it was. */
@@ -131,7 +125,7 @@ class ProcessStopSignals implements StopSignals {
 
   #leaveToApplication(signal: NodeJS.Signals): void {
     const hint = `still serving after ${signal}: the application listens for that signal, so it decides when the process ends`;
-    this.#hintTimer = setTimeout(() => printStopProblem(hint), STILL_SERVING_HINT_DELAY_MS).unref();
+    this.#hintTimer = setTimeout(() => printAtExit(hint), STILL_SERVING_HINT_DELAY_MS).unref();
     for (const stoppable of this.#stoppables) stoppable.prepare();
   }
 
@@ -139,7 +133,7 @@ class ProcessStopSignals implements StopSignals {
     this.isStopping = true;
     clearTimeout(this.#hintTimer);
     if (isInteractive && !this.isWatched)
-      setTimeout(() => printStopProblem("closing; press Ctrl+C again to abort running work"), STOP_HINT_DELAY_MS);
+      setTimeout(() => printAtExit("closing; press Ctrl+C again to abort running work"), STOP_HINT_DELAY_MS);
     const hurry = this.#hurry.signal;
     const stoppables = [...this.#stoppables];
     const finished = Promise.all(stoppables.map((each) => each.finishWork(hurry)));
@@ -153,7 +147,7 @@ class ProcessStopSignals implements StopSignals {
 
   #reportFailure(message: string): void {
     this.#hasFailed = true;
-    printStopProblem(message);
+    printAtExit(message);
   }
 }
 
