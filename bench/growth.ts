@@ -1,6 +1,6 @@
 /**
  * Measures how memory, a restart and the start of a new replica grow with the data, beside Redis with connect-redis's layout
- * and BullMQ. Needs Linux, and the peers "redis" and "rc.2" of scripts/install-peers.sh.
+ * and BullMQ. Needs Linux, and the peer "redis" of scripts/install-peers.sh.
  */
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
@@ -11,7 +11,6 @@ import type { EngineOptions } from "d-engine";
 import { Redis } from "ioredis";
 import { freeAddresses } from "../src/host/test/free-addresses.ts";
 import { CLI } from "../test/support/paths.ts";
-import { findPeer } from "../test/support/postgres.ts";
 import { NodeProcess } from "../test/support/process-cluster.ts";
 import { createJob, createSession, createSessionId, DAY_MS, repeatInBatches } from "./growth-data.ts";
 import type { GrowthCommand } from "./growth-member.ts";
@@ -29,7 +28,6 @@ interface Costs {
 }
 
 const DIST = path.resolve(CLI, "../..");
-const PREVIOUS_DIST = findPeer("D_ENGINE_PREVIOUS_DIST", "rc.2");
 /** The pause between the last write and the measurement of memory. */
 const SETTLE_MS = 5_000;
 const COLUMNS = { memoryMib: "memory, MiB", restartMs: "restart, ms", joinMs: "new replica, ms", joinPeakMib: "its peak, MiB" };
@@ -76,26 +74,20 @@ function medianCosts(costs: readonly Costs[]): Costs {
   return { memoryMib: of("memoryMib"), restartMs: of("restartMs"), joinMs: of("joinMs"), joinPeakMib: of("joinPeakMib") };
 }
 
-/** Measures the latency of puts on the replica that serves a transfer, beside 1.0.0-rc.2. */
-export async function measureTransferLatency({ directoryPrefix, quick, print, goals }: BenchContext): Promise<void> {
-  if (PREVIOUS_DIST === undefined) return print("\ntransfer: skipped; run scripts/install-peers.sh rc.2");
-  const p99Ms = { ours: [] as number[], previous: [] as number[] };
+/** Measures the latency of puts on the replica that serves a transfer. */
+export async function measureTransferLatency({ directoryPrefix, quick, print }: BenchContext): Promise<void> {
+  const p99Ms: number[] = [];
   for (let turn = 0; turn < (quick ? 1 : 3); turn++)
-    for (const side of ["ours", "previous"] as const)
-      await withReplicas(directoryPrefix, side === "ours" ? DIST : PREVIOUS_DIST, async (first, second) => {
-        await first.start();
-        await first.request({ kind: "write", count: quick ? 50_000 : 200_000 });
-        await sleep(SETTLE_MS);
-        await first.request({ kind: "startProbe" });
-        await second.start();
-        const latencies = (await first.request<number[]>({ kind: "stopProbe" })).toSorted((a, b) => a - b);
-        p99Ms[side].push(latencies[Math.floor(latencies.length * 0.99)]!);
-      });
-  print(
-    `\np99 of puts while a new replica starts: ${round(median(p99Ms.ours))} ms; 1.0.0-rc.2 ${round(median(p99Ms.previous))} ms`,
-  );
-  const ratios = p99Ms.ours.map((ms, turn) => ms / p99Ms.previous[turn]!);
-  goals.push(summarize("p99 during a transfer vs. 1.0.0-rc.2", ratios, { unit: "x", required: 1, comparison: "atMost" }));
+    await withReplicas(directoryPrefix, DIST, async (first, second) => {
+      await first.start();
+      await first.request({ kind: "write", count: quick ? 50_000 : 200_000 });
+      await sleep(SETTLE_MS);
+      await first.request({ kind: "startProbe" });
+      await second.start();
+      const latencies = (await first.request<number[]>({ kind: "stopProbe" })).toSorted((a, b) => a - b);
+      p99Ms.push(latencies[Math.floor(latencies.length * 0.99)]!);
+    });
+  print(`\np99 of puts while a new replica starts: ${round(median(p99Ms))} ms`);
 }
 
 type Replica = NodeProcess<GrowthCommand>;

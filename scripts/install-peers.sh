@@ -14,7 +14,6 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 root=$PWD
 cache=$root/.peers
 peer_sources=$root/test/interop/peers
-rc2_commit=869aded6494c0e47c02be3c4443384a2885b3100
 
 # The peers are never debugged or profiled, and they compile faster without DWARF and inlining.
 export GOFLAGS="${GOFLAGS-} -modcacherw -trimpath '-gcflags=all=-dwarf=false -l' -ldflags=-w" GOGC=400
@@ -61,7 +60,6 @@ chromium    apt-get
 proxies     apt-get
 monitoring  apt-get
 spin        apt-get
-rc.2        git
 "
 
 # A recipe runs in its peer's empty directory and calls this with NAME=VALUE pairs.
@@ -182,17 +180,6 @@ install_shutdown() {
 install_nextjs() {
   npm install --prefix . --ignore-scripts --no-audit --no-fund next@16.5.3 react@19.3.1 react-dom@19.3.1
   provide "NEXTJS=$PWD"
-}
-
-# d-engine 1.0.0-rc.2, from this repository's history. Its optional peer dependencies resolve to the repository's own.
-install_rc.2() {
-  mkdir checkout
-  git -C "$root" archive "$rc2_commit" | tar --extract --directory checkout
-  node checkout/scripts/run.mjs build
-  npm prune --prefix checkout --omit=dev --ignore-scripts --no-audit --no-fund
-  mv checkout/{package.json,dist,node_modules} .
-  rm -rf checkout
-  provide "D_ENGINE_PREVIOUS_DIST=$PWD/dist"
 }
 
 install_tinyproxy() {
@@ -372,10 +359,6 @@ install() {
   if [[ -f $directory/env && -f $directory/stamp && $(<"$directory/stamp") == "$stamp" ]]; then return 0; fi
   if ! command -v "$needs" >/dev/null; then
     echo "peer $peer: skipped, because $needs is not installed"
-    return 0
-  fi
-  if [[ $peer == rc.2 ]] && ! git cat-file -e "$rc2_commit" 2>/dev/null; then
-    echo "peer $peer: skipped, because this clone lacks its commit; if it is shallow, run git fetch --unshallow"
     return 0
   fi
   rm -rf "$directory"

@@ -26,6 +26,7 @@ CREATE TABLE IF NOT EXISTS d_engine.d_engine_outbox (
   job bytea NOT NULL,
   added_at timestamptz NOT NULL DEFAULT pg_catalog.clock_timestamp(),
   xid xid8 NOT NULL DEFAULT pg_catalog.pg_current_xact_id(),
+  format smallint NOT NULL DEFAULT 1,
   UNIQUE (outbox, held_in, position),
   UNIQUE (xid, position)
 );

@@ -37,7 +37,7 @@ export interface ObjectContents {
 export const NO_KEY_ID = "plain";
 
 const MAGIC = Buffer.from("dbko");
-const VERSION = 4;
+const VERSION = 5;
 const HEADER_BYTES = 8;
 const SALT_BYTES = 32;
 const TAG_BYTES = 16;

@@ -17,7 +17,6 @@ import { ProcessRef } from "./process-ref.ts";
 import { Lifecycle, type LifecycleOptions } from "./lifecycle.ts";
 import type { ClientSettings } from "./settings.ts";
 import { LocalWatches } from "./watches/watches.ts";
-import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
 
 export interface ClientCoreOptions extends Pick<LifecycleOptions, "finishClosing">, Partial<Pick<LifecycleOptions, "onClosing">> {
   readonly port: Omit<NodePort, "onMessages" | "onExit">;
@@ -50,7 +49,7 @@ export class ClientCore {
         postOrFail(port, messages, (failure) => this.receive(failure));
       },
     });
-    calls.featureLevel = featureLevelIn(opened.status.members);
+    calls.featureLevel = opened.status.members.featureLevel;
     const context = new ClientContext({ calls, clock, settings, processRef: new ProcessRef(port) });
     this.context = context;
     const status = new StatusTracker(context, opened.status);
@@ -82,7 +81,7 @@ export class ClientCore {
     const { calls } = this.context;
     switch (message.kind) {
       case "status": {
-        calls.featureLevel = featureLevelIn(message.status.members);
+        calls.featureLevel = message.status.members.featureLevel;
         calls.isNodeHung = false;
         const failure = this.status.onStatus(message.status, this.lifecycle.isClosing);
         // A failed node sends nothing more to watches.
@@ -109,9 +108,4 @@ export class ClientCore {
         calls.receive(message);
     }
   }
-}
-
-/** A member of 1.0.0-rc.2 reports level 1 until it has a cluster. */
-function featureLevelIn({ featureLevel }: { readonly featureLevel: number }): number {
-  return Math.max(FEATURE_LEVEL_MIN, featureLevel);
 }

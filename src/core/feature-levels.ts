@@ -7,7 +7,7 @@
  * A new feature needs two changes:
  *
  *   1. An item at the end of FEATURE_LEVELS that describes what the level adds.
- *   2. A level check wherever the feature takes effect: `if (featureLevel >= 3)`.
+ *   2. A level check wherever the feature takes effect: `if (featureLevel >= 2)`.
  *
  * Code that applies an entry checks the entry's level (Entry.featureLevel), and code that writes or
  * sends checks the configuration's. Neither may check the level that this build supports. A new
@@ -20,15 +20,13 @@ export interface FeatureLevel {
   readonly since: string;
 }
 
-/** The lowest level that this build reads, and at which it takes part in a cluster. Level 1 was never published. */
-export const FEATURE_LEVEL_MIN = 2;
+/** The lowest level that this build reads, and at which it takes part in a cluster. */
+export const FEATURE_LEVEL_MIN = 1;
 
 /** The first item is FEATURE_LEVEL_MIN. Released levels never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // The baseline: everything that docs/formats.md does not mark with a level.
-  { since: "1.0.0-rc.2" },
-  // Flows, the commands of BullMQ's backend, caches, and one rule for space in place of fixed shares.
-  { since: "1.0.0-rc.3" },
+  { since: "1.0.0" },
 ];
 
 /** The highest level that this build supports. */

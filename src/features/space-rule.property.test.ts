@@ -45,18 +45,23 @@ const SESSIONS: Kind = {
   add(batch, prefix, name) {
     const id = bytesOf(name);
     const session = { id, ttlMs: 1_000, expected: id, generation: id, cookie: id, data: DATA };
-    batch.record(WEB_SESSION_COMMAND_SET, prefix, { kind: "create", ...session });
+    batch.record(WEB_SESSION_COMMAND_SET, prefix, {
+      kind: "add",
+      contents: "unindexed",
+      user: new Uint8Array(0),
+      expectedCookie: new Uint8Array(0),
+      wasEmpty: false,
+      ...session,
+    });
   },
 };
 const KINDS = [JOBS, LIMITS, SESSIONS];
 
 class Store {
   readonly machine: KvMachine = newMachine();
-  readonly #featureLevel: number;
   #names = 0;
 
-  constructor(featureLevel: number) {
-    this.#featureLevel = featureLevel;
+  constructor() {
     this.apply((batch) => {
       batch.setStorageQuota(QUOTA);
       batch.grantLease(LEASE, 86_400_000);
@@ -65,7 +70,7 @@ class Store {
 
   apply(build: (batch: CommandBatch) => void): ResultReader {
     const { machine } = this;
-    machine.begin({ ...nextEntry(machine, build), featureLevel: this.#featureLevel }, true);
+    machine.begin(nextEntry(machine, build), true);
     while (!machine.step(1_000));
     return new ResultReader(machine.results());
   }
@@ -111,13 +116,13 @@ class Store {
 }
 
 test("any kind may use what is free", () => {
-  for (const kind of KINDS) assert.ok(new Store(3).flood(kind, 5) > 0.7 * QUOTA);
-  for (const bytes of new Store(3).finishJobs(300)) assert.ok(bytes > QUOTA / 5);
+  for (const kind of KINDS) assert.ok(new Store().flood(kind, 5) > 0.7 * QUOTA);
+  for (const bytes of new Store().finishJobs(300)) assert.ok(bytes > QUOTA / 5);
 });
 
 test("floods of all other kinds leave a kind its minimum, and keys an eighth", () => {
   for (const victim of KINDS) {
-    const store = new Store(3);
+    const store = new Store();
     store.finishJobs(300);
     for (const kind of KINDS) if (kind !== victim) store.flood(kind, 40);
     const bytes = store.flood(victim, 8);
@@ -129,35 +134,17 @@ test("floods of all other kinds leave a kind its minimum, and keys an eighth", (
 
 test("finished jobs are evicted before anything is rejected", () => {
   for (const kind of KINDS) {
-    const store = new Store(3);
+    const store = new Store();
     store.finishJobs(300);
-    assert.ok(store.flood(kind) > 0.99 * new Store(3).flood(kind));
+    assert.ok(store.flood(kind) > 0.99 * new Store().flood(kind));
   }
 });
 
 test("a burst that outruns eviction takes no other kind's minimum", () => {
-  const store = new Store(3);
+  const store = new Store();
   store.finishJobs(300);
   store.apply((batch) => {
     for (let at = 0; at < 2_000; at++) SESSIONS.add(batch, bytesOf("burst/"), String(at));
   });
   assert.ok(store.machine.usedBytes <= (7 / 8) * QUOTA - JOBS.minBytes - LIMITS.minBytes + 2_000);
-});
-
-test("at feature level 2, each kind gets the same bytes as in 1.0.0-rc.2", () => {
-  const sizes = [0, 0.6, 0.8].map((keysShare) => {
-    const store = new Store(2);
-    store.apply((batch) => {
-      for (const key of "ab") batch.put(bytesOf(key), new Uint8Array(Math.floor((keysShare * QUOTA) / 2)));
-    });
-    const finished = store.finishJobs(150);
-    const flooded = [SESSIONS, LIMITS, JOBS].flatMap((kind) => [store.flood(kind), store.flood(kind, 3)]);
-    return [...finished, ...flooded, store.machine.usedBytes];
-  });
-  // From running this test on that release.
-  assert.deepEqual(sizes, [
-    [130_324, 260_983, 174_564, 240_585, 130_732, 227_632, 647_214, 1_045_407, 1_805_863],
-    [130_324, 260_983, 157_779, 239_466, 25_438, 59_570, 7_218, 12_030, 1_833_759],
-    [0, 154_851, 0, 0, 644, 644, 0, 0, 1_834_325],
-  ]);
 });

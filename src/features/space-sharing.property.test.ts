@@ -15,7 +15,11 @@ const KINDS: Readonly<Record<string, (batch: CommandBatch, prefix: Uint8Array, n
     batch.record(LIMITER_COMMAND_SET, prefix, { kind: "consume", key, maxKeys: 1e9, cost: 1, max: 5, windowMs: 1_000 }),
   "session store": (batch, prefix, id) =>
     batch.record(WEB_SESSION_COMMAND_SET, prefix, {
-      kind: "create",
+      kind: "add",
+      contents: "unindexed",
+      user: new Uint8Array(0),
+      expectedCookie: new Uint8Array(0),
+      wasEmpty: false,
       id,
       ttlMs: 1_000,
       expected: id,

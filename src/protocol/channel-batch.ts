@@ -7,7 +7,6 @@
  * Among the batches that a subscriber receives, an empty one marks a gap.
  *
  * A message that is too large for one call is published in parts, which the publisher's member joins into one *large* batch.
- * The mark makes a part a malformed batch for 1.0.0-rc.2, which therefore never takes it for a message.
  *
  *   u32 length | key | u32 PART_MARK | 16 bytes: the message's random ID | u32 index | u32 count | bytes
  */
@@ -16,7 +15,7 @@ import type { MessagePart } from "../core/message-parts.ts";
 
 /** Maximum size of one message. */
 export const CHANNEL_MESSAGE_BYTES_MAX: number = 16 << 20;
-/** Maximum size of a message that is published whole. It is all that 1.0.0-rc.2 accepts. */
+/** Maximum size of a message that is published whole. */
 export const CHANNEL_WHOLE_MESSAGE_BYTES_MAX: number = 1 << 20;
 /** Maximum size of a channel's key, or of a bound of a subscription. Every member stores those of all subscriptions. */
 export const CHANNEL_KEY_BYTES_MAX = 320;

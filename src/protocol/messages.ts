@@ -367,7 +367,7 @@ export interface NodeInspection {
   /** Logical bytes including history, which is what the quota counts. */
   readonly dataBytes: number;
   readonly maxDataBytes: number;
-  /** The size of all caches, and SpaceBudget.poolIndexBytes. Neither etcd nor 1.0.0-rc.2 reports them. */
+  /** The size of all caches, and SpaceBudget.poolIndexBytes. etcd does not report them. */
   readonly cacheBytes?: number | undefined;
   readonly poolIndexBytes?: number | undefined;
   /** Total size of the log and state files. */

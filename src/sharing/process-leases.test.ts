@@ -12,8 +12,7 @@ const skip = process.platform === "win32" && "symbolic links need a privilege on
 test("a process's record is kept while it cannot be read, and dropped if it is empty", { skip }, async (context) => {
   const cluster = await openCluster(context);
   const directory = temporaryDirectory();
-  // The second is named as by 1.0.0-rc.2.
-  const [unreadable, empty] = [`leases-${"a".repeat(32)}`, `leases-${"b".repeat(32)}.json`];
+  const [unreadable, empty] = [`leases-${"a".repeat(32)}`, `leases-${"b".repeat(32)}`];
   // Not even root can read a link to itself.
   symlinkSync(unreadable, path.join(directory, unreadable));
   writeFileSync(path.join(directory, empty), "");

@@ -41,8 +41,7 @@ const EXIT_CHECK_MS_MAX = 1_000;
 const LEASE_IDS_PER_SECRET = 2 ** 24;
 /** Maximum number of concurrent revocations, so that they leave capacity for the application's calls. */
 const REVOCATIONS_IN_FLIGHT_MAX = 256;
-/** 1.0.0-rc.2 added the extension, which makes nodemon restart the application. */
-const RECORD_NAME = /^leases-([\da-f]{32})(?:\.json)?$/;
+const RECORD_NAME = /^leases-([\da-f]{32})$/;
 
 const recordName = (secret: string): string => `leases-${secret}`;
 

@@ -2,7 +2,7 @@
  * Reads an untrusted bbolt database by walking its trees. Each page is visited at most once and
  * entries may not overlap, so the work is linear in the size of the file.
  */
-import { formatVersionError, corruptFileError } from "../storage/storage-errors.ts";
+import { corruptFileError } from "../storage/storage-errors.ts";
 import { EngineError } from "../errors.ts";
 import { compareBytes, mapKey } from "../core/bytes.ts";
 import * as format from "./format.ts";
@@ -39,8 +39,6 @@ const uint64LE = (view: DataView, at: number): number => view.getUint32(at + 4, 
 export function readBboltMeta(start: Uint8Array): BboltMeta {
   if (start.length < format.META_BYTES) throw corruptSnapshotError(start.length, "a meta page", "end of file");
   const view = viewOf(start);
-  if (view.getUint32(0, true) === format.DEVELOPMENT_MAGIC)
-    throw formatVersionError("the snapshot", { found: 1, supported: format.SNAPSHOT_FILE_VERSION });
   if (view.getUint32(16, true) !== format.BBOLT_MAGIC)
     throw corruptSnapshotError(16, "the magic number of a snapshot", "other bytes");
   const pageBytes = view.getUint32(24, true);

@@ -21,9 +21,7 @@ export const REVISION_SEPARATOR = 0x5f;
 export const TOMBSTONE_MARK = 0x74;
 
 /** The version of the extra bucket, stored in its description. */
-export const SNAPSHOT_FILE_VERSION = 4;
-/** "dbak", the start of the files that development builds wrote. They are incompatible rather than corrupt. */
-export const DEVELOPMENT_MAGIC = 0x6b_61_62_64;
+export const SNAPSHOT_FILE_VERSION = 5;
 
 export const EXTRA_BUCKET = "d-engine";
 /** The keys of the extra bucket. The two that end in a slash are followed by a chunk number. */

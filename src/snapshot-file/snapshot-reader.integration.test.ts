@@ -76,9 +76,9 @@ test("a snapshot of another format version or a higher feature level is INCOMPAT
     return loadSnapshot(Readable.from([readAll(writer)]), undefined, true);
   };
   assert.equal((await inspect({})).description.compactRevision, 4);
-  await assert.rejects(inspect({ version: undefined }), { code: "INCOMPATIBLE", message: /earlier development build/ });
-  await assert.rejects(inspect({ version: 3 }), { code: "INCOMPATIBLE", message: /earlier development build/ });
-  await assert.rejects(inspect({ version: 5 }), { code: "INCOMPATIBLE", message: /later version/ });
+  await assert.rejects(inspect({ version: undefined }), { code: "INCOMPATIBLE", message: /earlier release candidate/ });
+  await assert.rejects(inspect({ version: 4 }), { code: "INCOMPATIBLE", message: /earlier release candidate/ });
+  await assert.rejects(inspect({ version: 6 }), { code: "INCOMPATIBLE", message: /later version/ });
   await assert.rejects(inspect({ featureLevel: 99 }), { code: "INCOMPATIBLE", message: /feature level 99/ });
 });
 

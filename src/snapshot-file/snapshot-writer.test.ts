@@ -22,7 +22,7 @@ test("a slice of the key scan visits fewer keys when their histories are long", 
     compactRevision,
     index: 1,
     clockMs,
-    featureLevel: 2,
+    featureLevel: 1,
     writtenBy: "",
   };
   const writer = new SnapshotFileWriter(view, description);

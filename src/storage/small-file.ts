@@ -11,7 +11,7 @@ import { withOpenFile, type FileSystem } from "../host/files/file-system.ts";
 import { corruptFileError, formatVersionError } from "./storage-errors.ts";
 
 /** The identity file is read before anything is modified, so this is also the version of the whole data directory. */
-const VERSION = 4;
+const VERSION = 5;
 export const SMALL_FILE_HEADER_BYTES = 16;
 
 export interface SmallFile {

@@ -1,6 +1,6 @@
 /** Maps file errors and corruption to the errors that callers see. */
 import { EngineError, incompatibleError } from "../errors.ts";
-import { FEATURE_LEVEL, FEATURE_LEVEL_MIN, isSupportedLevel } from "../core/feature-levels.ts";
+import { FEATURE_LEVEL, isSupportedLevel } from "../core/feature-levels.ts";
 import { FileError } from "../host/files/file-system.ts";
 import { VERSION } from "../version.ts";
 
@@ -72,24 +72,21 @@ export function corruptDataError(message: string, path: string, expected: string
 }
 
 const OLDER_DATA_ADVICE =
-  "An earlier development build wrote it, such as 1.0.0-rc.1, and there is no migration. Start with an empty data directory " +
-  "and backup location. To keep the keys, though not jobs or web sessions, start that build and run `d-engine export`, " +
-  "and then `d-engine import` with this one";
+  "An earlier release candidate wrote it, and there is no migration. Start with an empty data directory, and with empty " +
+  "locations for discovery and backup. To keep the keys, though not jobs or web sessions, start that candidate and run " +
+  "`d-engine export`, and then `d-engine import` with this version";
 
 /** Throws INCOMPATIBLE unless this build supports the level. The caller must not have modified the data. */
 export function checkFeatureLevel(data: string, level: number, writtenBy?: string): void {
   if (!isSupportedLevel(level)) throw featureLevelError(data, level, writtenBy);
 }
 
-/** Returns the error for data whose feature level is too old or too new. `writtenBy` is the version that wrote it, if known. */
+/** Returns the error for data whose feature level is too new. `writtenBy` is the version that wrote it, if known. */
 export function featureLevelError(data: string, level: number, writtenBy = "a later version"): EngineError<"INCOMPATIBLE"> {
   const message =
-    level < FEATURE_LEVEL_MIN
-      ? `${data} has feature level ${level}, but d-engine ${VERSION} requires at least ${FEATURE_LEVEL_MIN}. ${OLDER_DATA_ADVICE}`
-      : `${data} requires feature level ${level}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. ` +
-        `It was written by ${writtenBy}; use that version or later`;
-  const supported = level < FEATURE_LEVEL_MIN ? FEATURE_LEVEL_MIN : FEATURE_LEVEL;
-  return incompatibleError(message, "feature level", String(level), String(supported));
+    `${data} requires feature level ${level}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. ` +
+    `It was written by ${writtenBy}; use that version or later`;
+  return incompatibleError(message, "feature level", String(level), String(FEATURE_LEVEL));
 }
 
 /** Returns the error for data in another format than this version's. The caller must not have modified the data. */

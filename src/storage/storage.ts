@@ -57,7 +57,7 @@ export interface StoreHeader {
    * and the pages hold only the rest of the state.
    */
   readonly isSnapshot: boolean;
-  /** The approximate size of the records, for progress reports. 1.0.0-rc.2 does not write it. */
+  /** The approximate size of the records, for progress reports. A snapshot store has none. */
   readonly recordBytes?: number;
   /** The number of keys, for sizing their index, if it is known. */
   readonly keys?: number | undefined;

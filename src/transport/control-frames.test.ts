@@ -21,7 +21,7 @@ const hello: Hello = {
   bootId: 0xffff_ffff,
   minProtocol: 1,
   maxProtocol: 3,
-  featureLevel: 2,
+  featureLevel: 1,
   electionTimeoutMs: 1000,
 };
 

@@ -1,4 +1,4 @@
-/** An outbox in a database that it shares: with other deployments, roles, tenants, long transactions and an earlier version. */
+/** An outbox in a database that it shares: with other deployments, roles, tenants and long transactions. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -15,28 +15,12 @@ import {
   transact,
   until,
   untilBacklog,
-  type OutboxFixture,
 } from "../support/outbox-fixture.ts";
 import { POSTGRES_PASSWORD, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const TABLE = "d_engine.d_engine_outbox";
 const PREFIX = "__d-engine/outboxes/default/";
-const RC2_COLUMNS = `id uuid PRIMARY KEY DEFAULT gen_random_uuid(), outbox text NOT NULL, position bigint GENERATED ALWAYS AS IDENTITY,
-  queue text NOT NULL, lane text NOT NULL CHECK (lane <> ''), held_in text NOT NULL DEFAULT '', job bytea NOT NULL,
-  added_at timestamptz NOT NULL DEFAULT clock_timestamp(), UNIQUE (outbox, held_in, position)`;
-
-/** Leaves a row as 1.0.0-rc.2 would have, an hour ago. Returns its ID. The fixture's outbox must be closed. */
-async function addRc2Row({ pool, engine, commit }: OutboxFixture, schema: string, data: string): Promise<string> {
-  await pool.query(
-    `CREATE SCHEMA IF NOT EXISTS ${schema}; CREATE TABLE IF NOT EXISTS ${schema}.d_engine_outbox (${RC2_COLUMNS})`,
-  );
-  await commit(engine.queue("q"), data);
-  const { rows } = await pool.query<{ id: string }>(`WITH moved AS (DELETE FROM ${TABLE} RETURNING *)
-    INSERT INTO ${schema}.d_engine_outbox (outbox, queue, lane, job, added_at)
-    SELECT '["","default"]', queue, lane, job, now() - interval '1 hour' FROM moved RETURNING id`);
-  return rows[0]!.id;
-}
 
 describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   const suite = createOutboxSuite({ shared_preload_libraries: "pg_stat_statements", autovacuum: "off" });
@@ -109,45 +93,28 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual(await payloadsOf(engine.queue("q")), [1]);
   });
 
-  test("relays the rows of 1.0.0-rc.2 in any schema, once and first, and only in the cluster that ran it", async (context) => {
-    const fixture = await setUp(context);
-    const { pool, outbox, warnings, errors, open, openEngine } = fixture;
+  test("rejects the table of an earlier candidate, and leaves it untouched", async (context) => {
+    const { pool, engine, outbox, commit, open } = await setUp(context);
     await outbox.close();
-    const relayed = await addRc2Row(fixture, "public", "relayed");
-    await addRc2Row(fixture, "public", "pending");
-    await addRc2Row(fixture, "tenant", "tenant");
-    const staging = await openEngine();
-    const other = await open(staging);
-    await until(() => warnings.some((warning) => /leaves rows in "tenant".d_engine_outbox alone/.test(warning)));
-    await other.close();
-
-    const engine = await openEngine();
-    await engine.put(`${PREFIX}turn`, "of a crashed replica");
-    await engine.put(`${PREFIX}receipts/0`, relayed);
-    const upgraded = await open(engine);
-    await transact(pool, (tx) => upgraded.add(tx, engine.queue("q"), "new"));
-    await untilBacklog(upgraded);
-    assert.deepEqual(
-      [await payloadsOf(engine.queue("q")), await payloadsOf(staging.queue("q")), errors],
-      [["pending", "tenant", "new"], [], []],
-    );
-    assert.equal(await countRows(pool, "public.d_engine_outbox"), 0);
+    await commit(engine.queue("q"), "pending");
+    await pool.query(`ALTER TABLE ${TABLE} DROP format`);
+    const { rows } = await pool.query(`TABLE ${TABLE}`);
+    await assert.rejects(open(engine), { code: "INCOMPATIBLE", message: /earlier release candidate.*DROP TABLE/ });
+    assert.deepEqual([(await pool.query(`TABLE ${TABLE}`)).rows, await payloadsOf(engine.queue("q"))], [rows, []]);
   });
 
-  test("upgrades the table of 1.0.0-rc.2 if tableSchema names it, or gives the SQL to its owner", async (context) => {
-    const fixture = await setUp(context);
-    const { database, pool, outbox, open, openEngine } = fixture;
-    await outbox.close();
-    await addRc2Row(fixture, "public", "pending");
-    const engine = await openEngine();
-    await engine.put(`${PREFIX}turn`, "of a crashed replica");
-    await pool.query(`CREATE ROLE guest LOGIN PASSWORD '${POSTGRES_PASSWORD}'; GRANT ALL ON public.d_engine_outbox TO guest`);
-    const asGuest = { database: postgresUrl(suite.server.port, { user: "guest", database }), tableSchema: "public" };
-    await assert.rejects(open(engine, asGuest), { code: "PERMISSION_DENIED", message: /As its owner, run: ALTER TABLE/ });
-    const upgraded = await open(engine, { tableSchema: "public" });
-    await transact(pool, (tx) => upgraded.add(tx, engine.queue("q"), "new"));
-    await untilBacklog(upgraded);
-    assert.deepEqual(await payloadsOf(engine.queue("q")), ["pending", "new"]);
+  test("restores the key of its deployment after a deletion, and follows a change of it", async (context) => {
+    const { pool, engine, outbox } = await setUp(context);
+    const key = "__d-engine/outboxes/default/deployment";
+    const value = (await engine.get(key))!.text();
+    await engine.delete(key);
+    await until(async () => (await engine.get(key))?.text() === value);
+    await engine.put(key, JSON.stringify({ id: "changed" }));
+    await transact(pool, async (tx) => {
+      await outbox.add(tx, engine.queue("q"), "of another replica");
+      await tx.query(`UPDATE d_engine.d_engine_outbox SET outbox = '["","default","changed"]' WHERE xid = pg_current_xact_id()`);
+    });
+    await until(async () => (await payloadsOf(engine.queue("q"))).includes("of another replica"));
   });
 
   for (const [kind, isAnalyzed] of [

@@ -11,7 +11,6 @@ import { serve } from "d-engine/server";
 import { createTestCluster } from "d-engine/testing";
 import pg from "pg";
 import { z } from "zod";
-import { createUnfinishedUpgrade } from "../fixtures/unfinished-upgrade.ts";
 import { copyPackage } from "../support/edited-package.ts";
 import {
   createOutboxSuite,
@@ -26,7 +25,7 @@ import {
 import { PgBouncer, POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const PREFIX = "__d-engine/outboxes/default/v2/";
+const PREFIX = "__d-engine/outboxes/default/";
 
 describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   const suite = createOutboxSuite();
@@ -55,21 +54,6 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     const { state, priority, maxAttempts } = (await queue.get(id))!;
     assert.deepEqual([state, priority, maxAttempts, await payloadsOf(queue)], ["delayed", 3, 7, [{ to: "ann" }]]);
     assert.equal((await queue.getSettings()).maxBacklog, 10);
-  });
-
-  test("holds BullMQ's rows until an upgrade is finished, and relays the others meanwhile", async (context) => {
-    const { pool, engine, outbox, errors, closers, commit } = await setUp(context, { dataDir: createUnfinishedUpgrade() });
-    setDefaultBackendFactory(createBackendFactory(engine));
-    const queue = new Queue("bull", { connection: {} });
-    closers.push(() => queue.close());
-    await transact(pool, (tx) => outbox.add(tx, queue, "early", 1));
-    await untilBacklog(outbox, 1);
-    assert.match(errors[0]!.message, /is held.*finishUpgrade/);
-    await commit(engine.queue("native"), 2);
-    await until(async () => (await payloadsOf(engine.queue("native"))).length === 1);
-    await engine.cluster.finishUpgrade();
-    await untilBacklog(outbox);
-    assert.deepEqual([await queue.getWaitingCount(), errors.length], [1, 1]);
   });
 
   test("adds BullMQ's jobs with their queue's defaults, if the transaction commits", async (context) => {

@@ -1,7 +1,4 @@
-/**
- * Socket.IO on three processes, which must behave the same on Redis and on d-engine. D_ENGINE_PREVIOUS_DIST names the `dist`
- * directory of an earlier release, which then runs beside this one.
- */
+/** Socket.IO on three processes, which must behave the same on Redis and on d-engine. */
 import assert from "node:assert/strict";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
@@ -17,7 +14,6 @@ import type { SocketIoCommand } from "./socket-io-replica.ts";
 type Replica = NodeProcess<SocketIoCommand>;
 
 const program = new URL("socket-io-replica.js", import.meta.url);
-const PREVIOUS = process.env["D_ENGINE_PREVIOUS_DIST"];
 const USERS = ["ann", "bob", "cy"];
 
 /** Each returns the options of the three processes. */
@@ -51,10 +47,9 @@ async function connectUser(context: TestContext, replica: Replica, user: string,
   return events;
 }
 
-async function deploy(context: TestContext, options: readonly object[], lastEnv: Record<string, string> = {}) {
+async function deploy(context: TestContext, options: readonly object[]) {
   const replicas = USERS.map(
-    (name, at) =>
-      new NodeProcess<SocketIoCommand>(name, { program, args: [JSON.stringify(options[at])], env: at === 2 ? lastEnv : {} }),
+    (name, at) => new NodeProcess<SocketIoCommand>(name, { program, args: [JSON.stringify(options[at])] }),
   );
   context.after(() => Promise.all(replicas.map((replica) => replica.kill())));
   await Promise.all(replicas.map((replica) => replica.start()));
@@ -124,25 +119,3 @@ test("a paused member makes requests fail rather than omit its sockets", TEST_TI
   second.signal("SIGCONT");
   await waitUntil(async () => String(await first.request({ kind: "ask", timeoutMs: 2_000 })) === "3,3,2,7");
 });
-
-test(
-  "a server of the previous release takes part",
-  { ...TEST_TIMEOUT, skip: PREVIOUS === undefined && "1.0.0-rc.2 is not built: run scripts/install-peers.sh rc.2" },
-  async (context) => {
-    const {
-      replicas: [first, second, old],
-      events,
-    } = await deploy(context, await BACKENDS["three members"](), { SOCKET_IO_PACKAGE: PREVIOUS! });
-    await connectUser(context, old, "cy", "/document");
-    await connectUser(context, first, "ann", "/document");
-    assert.deepEqual(await first.request({ kind: "ask", namespace: "/document" }), [2, 2, 1, 5]);
-    await old.request({ kind: "block", ms: 2_500 });
-    assert.match(String(await first.request({ kind: "ask" })), /^3,3,/);
-    await second.request({ kind: "inflate", bytes: 12 << 20 });
-    await first.request({ kind: "burst", events: 20_000, bytes: 1_000, from: "emitter" });
-    await waitUntil(() => events.every(({ length }) => length === 200));
-    assert.match(String(await old.request({ kind: "ask" })), /^3,3,/);
-    await old.request({ kind: "burst", events: 1, bytes: 1, from: "server" });
-    await waitUntil(() => events.every(({ length }) => length === 201));
-  },
-);

@@ -2,11 +2,8 @@
  * A Socket.IO server and an emitter, on d-engine or on Redis.
  *
  *   node socket-io-replica.js OPTIONS        the options of Engine.open or connect(), or { redisPort }, as JSON
- *
- * SOCKET_IO_PACKAGE names the `dist` directory of another release, whose engine and adapter it then runs.
  */
 import { createRequire } from "node:module";
-import { pathToFileURL } from "node:url";
 import { createAdapter as createRedisAdapter } from "@socket.io/redis-adapter";
 import type { SocketIoAdapter, SocketIoEmitter } from "d-engine/socket.io";
 import { Redis } from "ioredis";
@@ -25,7 +22,6 @@ export type SocketIoCommand =
   | CommonCommand;
 
 const options = JSON.parse(process.argv[2]!);
-const dist = process.env["SOCKET_IO_PACKAGE"];
 
 async function open(): Promise<{ readonly adapter: unknown; readonly emitter: SocketIoEmitter }> {
   if (options.redisPort !== undefined) {
@@ -33,10 +29,10 @@ async function open(): Promise<{ readonly adapter: unknown; readonly emitter: So
     const { Emitter } = createRequire(`${process.env["REDIS_STORES"]}/`)("@socket.io/redis-emitter");
     return { adapter: createRedisAdapter(connect(), connect()), emitter: new Emitter(connect()) };
   }
-  const { Engine, connect } = await import(dist === undefined ? "d-engine" : pathToFileURL(`${dist}/index.js`).href);
-  const adapters = await import(dist === undefined ? "d-engine/socket.io" : pathToFileURL(`${dist}/socket.io.js`).href);
+  const { Engine, connect } = await import("d-engine");
+  const adapters = await import("d-engine/socket.io");
   const client = await (options.endpoints === undefined ? Engine.open(options) : connect(options));
-  return { adapter: adapters.createAdapter(client), emitter: adapters.createEmitter?.(client) };
+  return { adapter: adapters.createAdapter(client), emitter: adapters.createEmitter(client) };
 }
 
 const { server, port, emitter } = await serveCommands(async () => {

@@ -12,7 +12,6 @@ import { serve } from "d-engine/server";
 import { createTestCluster } from "d-engine/testing";
 import { RESUMES_LEASE } from "../../src/client/internal-calls.ts";
 import { workControlOf } from "../../src/client/work-control.ts";
-import { createUnfinishedUpgrade } from "../fixtures/unfinished-upgrade.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { waitUntil } from "./applications.ts";
 
@@ -113,19 +112,6 @@ test("a client that fails to open fails the calls, and what is no client is reje
   bullmq.worker(async () => {});
   await assert.rejects(bullmq.queue().add("job", {}), /the disk is full/);
   assert.throws(() => createBackendFactory({ host: "localhost" } as never), { code: "INVALID_ARGUMENT" });
-});
-
-test("a worker and its events that start before an upgrade is finished work afterward, without a restart", async (context) => {
-  const fixture = new Fixture(context);
-  const engine = await fixture.open({ dataDir: createUnfinishedUpgrade() });
-  const bullmq = fixture.on(engine);
-  const events = bullmq.events();
-  bullmq.worker(async () => "done");
-  await waitUntil("the worker has said what it waits for", () => fixture.errors.length > 0);
-  assert.match(fixture.errors[0]!.message, /finishUpgrade/);
-  await engine.cluster.finishUpgrade();
-  const job = await bullmq.queue().add("late", {});
-  assert.equal(await job.waitUntilFinished(events, 30_000), "done");
 });
 
 test("another major version of BullMQ is rejected", async (context) => {

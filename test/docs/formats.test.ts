@@ -240,6 +240,7 @@ test("identities and pre-bootstrap requests match the documentation", () => {
   const request = {
     member: { id: MEMBER_B, name: "n1", peerAddress: "a:1", clientAddresses: [], incarnation: MEMBER_A, promotable: false },
     list: listDigest({ n2: "b:1", n1: "a:1" }, undefined),
+    protocol: 6,
     featureLevel: 1,
     waitsFor: "a cluster bootstrapped with n1=a:1, n2=b:1",
     holds: MEMBER_A,

@@ -152,7 +152,7 @@ test("large results that were lost with their host are returned in full", TIMEOU
 });
 
 test("a version with another protocol cannot attach, and fails the engines that it strands", TIMEOUT, async (t) => {
-  const newer = await importCopy(NEXT_VERSION, ["protocol: 4,", "protocol: 5,"], ["protocol !== 4", "protocol !== 5"]);
+  const newer = await importCopy(NEXT_VERSION, ["protocol: 5,", "protocol: 6,"], ["protocol !== 5", "protocol !== 6"]);
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
   const message = /process \d+ runs the node with d-engine \S+, which cannot share a data directory with 99\.0\.0/;
@@ -376,7 +376,7 @@ test("a build step gets an engine that touches no directory, joins no cluster an
   assert.ok(!existsSync(dataDir));
 });
 
-/** Speaks the protocol as version 1.0.0-rc.2 does. A change that breaks these messages needs a new PROCESS_PROTOCOL. */
+/** Speaks the protocol as version 1.0.0 does. A change that breaks these messages needs a new PROCESS_PROTOCOL. */
 class RawClient {
   readonly socket: Socket;
   readonly #received: Record<string, unknown>[] = [];
@@ -407,11 +407,11 @@ class RawClient {
   }
 }
 
-test("the node serves the messages of version 1.0.0-rc.2, and survives those that it does not know", TIMEOUT, async (t) => {
+test("the node serves the messages of version 1.0.0, and survives those that it does not know", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
   await host.put("k", "v");
-  const hello = { kind: "hello", protocol: 4, isSuccessor: false };
+  const hello = { kind: "hello", protocol: 5, isSuccessor: false };
   const client = await RawClient.open(dataDir);
   let call = (await client.request(hello, "opened"))["firstCall"] as number;
   const fresh = { consistency: "linearizable", minRevision: 0, timeoutMs: 60_000 };
@@ -438,7 +438,7 @@ test("the node serves the messages of version 1.0.0-rc.2, and survives those tha
   await client.request({ kind: "close" }, "closed");
 
   const newer = await RawClient.open(dataDir);
-  assert.equal((await newer.request({ ...hello, protocol: 5 }, "welcome"))["protocol"], 4);
+  assert.equal((await newer.request({ ...hello, protocol: 6 }, "welcome"))["protocol"], 5);
   await until(() => newer.socket.closed);
   const foreignId = Buffer.concat([
     encodeProcessFrame(hello),

@@ -1,15 +1,20 @@
 /**
- * Upgrades real processes of 1.0.0-rc.2 to this build, while they write, lock, run jobs, log users in and out, and count hits.
- * D_ENGINE_PREVIOUS_DIST names that release's `dist` directory, which `scripts/install-peers.sh rc.2` builds.
+ * Upgrades real processes of this build to an imitation of the next release, which has one more feature level. Meanwhile they
+ * write, lock, run jobs, log users in and out, and count hits.
  */
 import assert from "node:assert/strict";
+import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Engine, EngineError, type EngineOptions, type FeatureLevelState } from "d-engine";
+import { pathToFileURL } from "node:url";
+import type * as Package from "d-engine";
+import type { EngineOptions, FeatureLevelState } from "d-engine";
 import { FEATURE_LEVEL } from "../../src/core/feature-levels.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 import { until } from "../../src/host/test/until.ts";
 import { checkHolds } from "../chaos/soak/soak-checks.ts";
+import { NEXT_LEVEL, NEXT_VERSION } from "../simulation/mutants/next-version.ts";
+import { copyPackage } from "../support/edited-package.ts";
 import { S3_ENVIRONMENT, startMemoryS3, type MemoryS3 } from "../support/memory-s3.ts";
 import { repoPath } from "../support/paths.ts";
 import { NodeProcess, type Leadership } from "../support/process-cluster.ts";
@@ -18,13 +23,11 @@ import type { LoadEvent, ReplicaCommand, StoredState } from "./release-upgrade-p
 
 type Replica = NodeProcess<ReplicaCommand>;
 
-const PREVIOUS = process.env["D_ENGINE_PREVIOUS_DIST"]!;
-const PREVIOUS_LEVEL = 2;
-const CURRENT = repoPath("dist");
-const OPTIONS = {
-  timeout: 600_000,
-  skip: !PREVIOUS && "1.0.0-rc.2 is not built: run scripts/install-peers.sh rc.2, after git fetch --unshallow in a shallow clone",
-};
+const PREVIOUS = repoPath("dist");
+const NEXT = path.join(temporaryDirectory(), "dist");
+copyPackage(path.dirname(NEXT), [['{ since: "1.0.0" }', `{ since: "1.0.0" }, { since: "${NEXT_VERSION}" }`]]);
+const { Engine, EngineError } = (await import(pathToFileURL(path.join(NEXT, "index.js")).href)) as typeof Package;
+const OPTIONS = { timeout: 600_000 };
 const SECRET = "a-key-of-a-test-which-protects-nothing";
 const CALL_KINDS = ["write", "job", "parkedJob", "hit", "login", "logout", "hold"] as const;
 /** After each step, every replica completes this many calls of each kind. */
@@ -121,7 +124,7 @@ class Deployment {
     }
   }
 
-  /** Restores a copy of the bucket with this build, once it covers all that has been acknowledged so far. */
+  /** Restores a copy of the bucket with the next release, once it covers all that has been acknowledged so far. */
   async checkBackup({ isExact }: { readonly isExact: boolean }): Promise<void> {
     const events = [...this.#events];
     const revision = await this.#anyReplica().request<number>({ kind: "mark" });
@@ -141,7 +144,7 @@ class Deployment {
       return result !== undefined && result.source.revision >= revision;
     });
     await Engine.restore(restore);
-    const restored = await this.#open(CURRENT, { dataDir: restore.dataDir });
+    const restored = await this.#open(NEXT, { dataDir: restore.dataDir });
     assertContains(await restored.request({ kind: "read" }), events, { isExact });
     await restored.close();
   }
@@ -151,8 +154,8 @@ class Deployment {
     const first = this.#anyReplica();
     const levels = (): Promise<FeatureLevelState> => first.request({ kind: "featureLevels" });
     await waitUntil(async () => (await levels()).heldBackBy.length === 0);
-    assert.equal((await levels()).cluster, PREVIOUS_LEVEL);
-    assert.equal(await first.request({ kind: "finishUpgrade" }), FEATURE_LEVEL);
+    assert.equal((await levels()).cluster, FEATURE_LEVEL);
+    assert.equal(await first.request({ kind: "finishUpgrade" }), NEXT_LEVEL);
     await this.expectProgress();
 
     for (const replica of this.replicas.keys()) await replica.request({ kind: "stopLoad" });
@@ -161,9 +164,7 @@ class Deployment {
     for (const replica of this.replicas.keys())
       assertContains(await replica.request({ kind: "read" }), this.#events, { isExact: true });
     await this.checkBackup({ isExact: true });
-    this.#context.diagnostic(
-      JSON.stringify({ counts: { "calls acknowledged in upgrades from 1.0.0-rc.2": this.#events.length } }),
-    );
+    this.#context.diagnostic(JSON.stringify({ counts: { "calls acknowledged in upgrades": this.#events.length } }));
   }
 
   #commonOptions(): EngineOptions {
@@ -180,7 +181,7 @@ class Deployment {
   }
 
   async #open(dist: string, options: EngineOptions): Promise<Replica> {
-    const replica = new NodeProcess<ReplicaCommand>(`${dist === CURRENT ? "new" : "old"} replica ${++this.#starts}`, {
+    const replica = new NodeProcess<ReplicaCommand>(`${dist === NEXT ? "new" : "old"} replica ${++this.#starts}`, {
       program: new URL("release-upgrade-process.js", import.meta.url),
       args: [dist, JSON.stringify(options)],
       env: S3_ENVIRONMENT,
@@ -197,36 +198,36 @@ async function replaceInPlace(deployment: Deployment, options: readonly EngineOp
   await deployment.checkBackup({ isExact: false });
   for (const [at, [replica, own]] of [...deployment.replicas].entries()) {
     await deployment.stop(replica);
-    await deployment.start(CURRENT, own);
+    await deployment.start(NEXT, own);
     if (at === 0) await deployment.rotateLeader();
   }
   await deployment.finish();
 }
 
-test("three members of 1.0.0-rc.2 upgrade one at a time under load, and their backup is restored", OPTIONS, async (context) => {
+test("three members upgrade one at a time under load, and their backup is restored", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   await replaceInPlace(deployment, await deployment.fixedOptions());
 });
 
-test("a pair of 1.0.0-rc.2 upgrades one replica at a time under load, and its backup is restored", OPTIONS, async (context) => {
+test("a pair upgrades one replica at a time under load, and its backup is restored", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   await replaceInPlace(deployment, await deployment.discoveryOptions(2));
 });
 
-test("a pair of 1.0.0-rc.2 is replaced by empty replicas, each starting before an old one stops", OPTIONS, async (context) => {
+test("a pair is replaced by empty replicas, each starting before an old one stops", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));
   for (const replica of new Set(deployment.replicas.keys())) {
-    await deployment.start(CURRENT, ...(await deployment.discoveryOptions(1)));
+    await deployment.start(NEXT, ...(await deployment.discoveryOptions(1)));
     await deployment.stop(replica);
   }
   await deployment.finish();
 });
 
-test("empty replicas continue from the backup that a pair of 1.0.0-rc.2 has sealed", OPTIONS, async (context) => {
+test("empty replicas continue from the backup that a pair has sealed", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));
   for (const replica of new Set(deployment.replicas.keys())) await deployment.stop(replica);
-  await deployment.start(CURRENT, ...(await deployment.discoveryOptions(2)));
+  await deployment.start(NEXT, ...(await deployment.discoveryOptions(2)));
   await deployment.finish();
 });

@@ -134,7 +134,7 @@ export class ObjectTable {
       this.advice = describeMisplaced(used[0]!, own, hasOwn ? undefined : (schema ?? DEFAULT_TABLE_SCHEMA));
       return (this.#name = used[0]);
     }
-    // The default table is no more likely to be current: after a rollback, 1.0.0-rc.2 starts a cluster in another one.
+    // The default table is no more likely to be current: an earlier configuration may have left it behind.
     if (used.length > 1 && (schema === undefined || !used.includes(own)))
       throw invalidArgument(argument, describeAmbiguous(used, { isReadable: true }));
     if (used.length === 0 && unreadable.length > 0 && schema === undefined)
@@ -162,7 +162,7 @@ function describeMisplaced(found: string, own: string, newSchema: string | undef
       : `CREATE SCHEMA IF NOT EXISTS "${newSchema}"; ALTER TABLE ${found} SET SCHEMA "${newSchema}";`;
   return (
     `schema tools and other roles may reach ${found}. Set tableSchema to keep it there. ` +
-    `Or, once no replica of 1.0.0-rc.2 can start, run this as their role, even while the replicas run: ${move}`
+    `Or run this as their role, even while the replicas run: ${move}`
   );
 }
 

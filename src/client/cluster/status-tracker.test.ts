@@ -6,7 +6,7 @@ import type { ClientContext } from "../calls/client-context.ts";
 import type { LogRecord } from "../settings.ts";
 import { StatusTracker } from "./status-tracker.ts";
 
-const members = { members: [], leader: undefined, index: 1, featureLevel: 2 };
+const members = { members: [], leader: undefined, index: 1, featureLevel: 1 };
 
 const createStatus = (kind: string, term: number, leader?: string): NodeStatus =>
   ({ state: { kind }, term, leader, ready: kind === "ready", members }) as unknown as NodeStatus;

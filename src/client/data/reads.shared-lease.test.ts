@@ -30,7 +30,7 @@ const status: NodeStatus = {
   term: 1,
   leader: "00000000000000aa",
   ready: true,
-  members: { members: [], leader: "00000000000000aa", index: 1, featureLevel: 2 },
+  members: { members: [], leader: "00000000000000aa", index: 1, featureLevel: 1 },
   durable: true,
   spaceAlarms: [],
   corruptMembers: [],

@@ -86,7 +86,7 @@ function hubMessages(
   build(batch);
   const { count } = batch;
   machine.begin(
-    { index: 1, term: 1, clockMs: 0, featureLevel: 2, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count },
+    { index: 1, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count },
     false,
   );
   while (!machine.step(100));
@@ -222,7 +222,7 @@ test("if a reset restarts before it finishes, the reader receives only the secon
   const batch = new CommandBatch();
   for (const key of ["a", "b", "c"]) batch.put(new TextEncoder().encode(key), new Uint8Array(10));
   machine.begin(
-    { index: 1, term: 1, clockMs: 0, featureLevel: 2, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count: 3 },
+    { index: 1, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count: 3 },
     false,
   );
   while (!machine.step(100));

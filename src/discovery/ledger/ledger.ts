@@ -105,7 +105,7 @@ export interface Generation extends GenerationClaim {
 }
 
 const GENERATIONS = "discovery/generations/";
-const FORMAT_VERSION = 4;
+const FORMAT_VERSION = 5;
 
 /** Every method rejects as the bucket does, or with CORRUPT or INCOMPATIBLE for an object that it cannot read. */
 export class Ledger {

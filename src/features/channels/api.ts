@@ -58,7 +58,6 @@ export interface Channel<In = unknown, Out = In> {
    * Resolves once this client's member has accepted the message, whether or not anyone receives it. Rejects with
    * INVALID_ARGUMENT above 16 MiB, with INVALID_VALUE if the codec or schema rejects it, and with OVERLOADED while 8 MiB of this
    * client's messages are pending, or 24 MiB if one of them exceeds 1 MiB. Such a message arrives whole or not at all.
-   * Subscribers on a member of 1.0.0-rc.2 get a gap instead, and publishing through one rejects with UNSUPPORTED.
    */
   publish(message: In, options?: CallOptions): Promise<void>;
   /** The publisher's own subscriptions receive its messages too. */

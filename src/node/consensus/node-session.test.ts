@@ -114,7 +114,7 @@ class Member {
       const { index, term } = entry;
       const commands = header === undefined ? undefined : payload.subarray(BATCH_HEADER_BYTES);
       this.kv.begin(
-        { index, term, clockMs, featureLevel: 2, commands, count: header?.commands ?? 0, session: header?.session },
+        { index, term, clockMs, featureLevel: 1, commands, count: header?.commands ?? 0, session: header?.session },
         true,
       );
       while (!this.kv.step(100));

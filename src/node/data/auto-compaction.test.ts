@@ -23,7 +23,7 @@ function create(): KvMachine {
 
 function apply(machine: KvMachine, clockMs: number, batch: Pick<StateBatch, "record" | "commands">): void {
   const commands = batch.record.subarray(BATCH_PREFIX_BYTES);
-  machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs, featureLevel: 2, commands, count: batch.commands }, false);
+  machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs, featureLevel: 1, commands, count: batch.commands }, false);
   while (!machine.step(1_000));
 }
 

@@ -21,7 +21,7 @@ function begin(machine: KvMachine, build: (batch: CommandBatch) => void): void {
   build(batch);
   const { count } = batch;
   const commands = batch.finish().subarray(BATCH_PREFIX_BYTES);
-  machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 1_000, featureLevel: 2, commands, count }, false);
+  machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 1_000, featureLevel: 1, commands, count }, false);
 }
 
 function machineWith(keys: number): KvMachine {

@@ -23,7 +23,7 @@ function put(machine: KvMachine, count: number): void {
       index: machine.appliedIndex + 1,
       term: 1,
       clockMs: 0,
-      featureLevel: 2,
+      featureLevel: 1,
       commands: batch.finish().subarray(BATCH_PREFIX_BYTES),
       count,
     },
@@ -62,7 +62,7 @@ test("a snapshot chunk is read on demand, and the snapshot's revision stays read
   assert.deepEqual(posted.pop(), {
     kind: "snapshot",
     call: 1,
-    description: { revision, sequence: 0, compactRevision, index, clockMs, featureLevel: 2, writtenBy: VERSION },
+    description: { revision, sequence: 0, compactRevision, index, clockMs, featureLevel: 1, writtenBy: VERSION },
     bytes: new Uint8Array(0),
     last: false,
   });
@@ -127,7 +127,7 @@ test("concurrent snapshots are limited, and an unread snapshot is abandoned", ()
       index: machine.appliedIndex + 1,
       term: 1,
       clockMs: 0,
-      featureLevel: 2,
+      featureLevel: 1,
       commands: batch.finish().subarray(BATCH_PREFIX_BYTES),
       count: 1,
     },

@@ -26,7 +26,7 @@ function apply(machine: KvMachine, fill: (batch: CommandBatch) => void, count: n
       index: machine.appliedIndex + 1,
       term: 1,
       clockMs: 0,
-      featureLevel: 2,
+      featureLevel: 1,
       commands: batch.finish().subarray(BATCH_PREFIX_BYTES),
       count,
     },

@@ -26,7 +26,7 @@ function put(machine: KvMachine): void {
   const batch = new CommandBatch();
   batch.put(Uint8Array.of(1), Uint8Array.of(2));
   const commands = batch.finish().subarray(BATCH_PREFIX_BYTES);
-  machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 2, commands, count: 1 }, false);
+  machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 1, commands, count: 1 }, false);
   while (!machine.step(10));
 }
 

@@ -14,7 +14,15 @@ import { decodeJoinRequest } from "./join-frames.ts";
 
 const ID = "0123456789abcdef";
 const member = { id: ID, name: "n1", peerAddress: "127.0.0.1:1", clientAddresses: [], incarnation: ID, promotable: false };
-const request: BootstrapRequest = { member, list: ID, backup: "digest 0", featureLevel: 2, waitsFor: "a cluster", holds: ID };
+const request: BootstrapRequest = {
+  member,
+  list: ID,
+  backup: "digest 0",
+  protocol: 6,
+  featureLevel: 1,
+  waitsFor: "a cluster",
+  holds: ID,
+};
 
 test("requests and responses round-trip", () => {
   assert.deepEqual(decodeBootstrapRequest(encodeBootstrapRequest(request)), request);

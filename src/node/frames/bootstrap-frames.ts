@@ -2,6 +2,7 @@
  * The JSON request and responses that members exchange until their cluster is bootstrapped
  * (membership/formation/bootstrap.ts). Decoders never throw and return undefined for malformed input.
  */
+import { isCount } from "../../core/count.ts";
 import { isStartRevision } from "../../core/kv/snapshots/bootstrap-state.ts";
 import { isFeatureLevel, isMemberId } from "../../core/raft/configuration-codec.ts";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
@@ -21,6 +22,8 @@ export interface BootstrapRequest {
   readonly backup?: string | undefined;
   /** The lowest revision at which its backup may start, if the members have to agree on one. */
   readonly startRevision?: number | undefined;
+  /** Its version of the peer protocol, or 0 if it names none. */
+  readonly protocol: number;
   /** The highest feature level that it supports (core/feature-levels.ts). */
   readonly featureLevel: number;
   /** Human-readable description of the cluster that it is waiting for. */
@@ -54,14 +57,24 @@ export function encodeBootstrapRequest(request: BootstrapRequest): Uint8Array {
 }
 
 export function decodeBootstrapRequest(bytes: Uint8Array): BootstrapRequest | undefined {
-  const { member, list, token, backup, startRevision, featureLevel, waitsFor, holds } = decodeFields(bytes);
+  const { member, list, token, backup, startRevision, protocol = 0, featureLevel, waitsFor, holds } = decodeFields(bytes);
   const record = decodeApplicantRecord(member);
   if (record === undefined || !isMemberId(list) || !isFeatureLevel(featureLevel) || !isText(waitsFor)) return undefined;
   if ((backup !== undefined && !isText(backup)) || (holds !== undefined && !isMemberId(holds))) return undefined;
-  if (token !== undefined && !isMemberId(token)) return undefined;
+  if (!isCount(protocol) || (token !== undefined && !isMemberId(token))) return undefined;
   const start = decodeStart(startRevision);
   return (
-    start && { member: record, list, ...(token === undefined ? {} : { token }), backup, ...start, featureLevel, waitsFor, holds }
+    start && {
+      member: record,
+      list,
+      ...(token === undefined ? {} : { token }),
+      backup,
+      ...start,
+      protocol,
+      featureLevel,
+      waitsFor,
+      holds,
+    }
   );
 }
 

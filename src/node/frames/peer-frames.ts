@@ -12,7 +12,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 /** Maximum size of a JSON message from a peer, which is parsed synchronously on the node's thread. */
 const PEER_JSON_BYTES_MAX = 1 << 20;
 /** The version of the peer protocol. Handshakes and join requests carry it. */
-export const PEER_PROTOCOL = 5;
+export const PEER_PROTOCOL = 6;
 
 export const FRAME_FORWARD = 32;
 export const FRAME_FORWARD_ACK = 33;

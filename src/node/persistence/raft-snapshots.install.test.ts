@@ -30,7 +30,7 @@ function entryAt(index: number): Entry {
   const record = batch.finish();
   writeBatchHeader(record, { origin: LEADER, bootId: 1, sequence: index, commands: 1 });
   assert.ok(record.byteLength > BATCH_PREFIX_BYTES);
-  return sealEntry(record, { index, term: 2, clockMs: index, kind: "command", featureLevel: 2 });
+  return sealEntry(record, { index, term: 2, clockMs: index, kind: "command", featureLevel: 1 });
 }
 
 /** Returns the leader's snapshot of the state after these entries. */
@@ -42,7 +42,7 @@ function snapshotBytes(entries: readonly Entry[]): Uint8Array {
         index: entry.index,
         term: entry.term,
         clockMs: entry.clockMs,
-        featureLevel: 2,
+        featureLevel: 1,
         commands: entryPayload(entry).subarray(BATCH_HEADER_BYTES),
         count: 1,
       },

@@ -124,7 +124,7 @@ async function apply(node: SimulatedNode, draw: Draw): Promise<void> {
   const generated = randomEntry(draw, node.clockMs);
   const index = node.machine.kv.appliedIndex + 1;
   await node.storage.append({ vote: undefined, entries: [entry(index, 1, 200)] });
-  node.machine.kv.begin({ index, term: 1, featureLevel: 2, ...generated }, false);
+  node.machine.kv.begin({ index, term: 1, featureLevel: 1, ...generated }, false);
   while (!node.machine.kv.step(3));
   node.hashes.set(index, describeState(node.machine.kv));
   if (draw(3) > 0) node.machine.kv.maintain(draw(2) === 0 ? 5 : 1_000);
@@ -189,7 +189,7 @@ async function reopen(node: SimulatedNode, seed: number, context: string): Promi
   // A real node would replay the rest of its log. Here, a different entry replaces it.
   if (storage.lastIndex > index) await storage.append({ vote: undefined, entries: [entry(index + 1, 1, 30)] });
   if (storage.lastIndex > index) {
-    machine.kv.begin({ index: index + 1, term: 1, clockMs: node.clockMs, featureLevel: 2, commands: undefined, count: 0 }, false);
+    machine.kv.begin({ index: index + 1, term: 1, clockMs: node.clockMs, featureLevel: 1, commands: undefined, count: 0 }, false);
     while (!machine.kv.step(100));
     node.hashes.set(index + 1, describeState(machine.kv));
   }
@@ -240,7 +240,7 @@ test("an idle node stores a tail of its log that is too short for a batch under 
   const storedAfter = async (entryBytes: number, isIdle: boolean): Promise<number> => {
     const index = node.machine.kv.appliedIndex + 1;
     await node.storage.append({ vote: undefined, entries: [entry(index, 1, entryBytes)] });
-    node.machine.kv.begin({ index, term: 1, clockMs: 0, featureLevel: 2, commands: undefined, count: 0 }, false);
+    node.machine.kv.begin({ index, term: 1, clockMs: 0, featureLevel: 1, commands: undefined, count: 0 }, false);
     while (!node.machine.kv.step(100));
     node.writer.poll(isIdle);
     await node.writer.settled();
@@ -258,7 +258,7 @@ test("loading many scattered keys yields while it builds their index", async () 
   for (let at = 0; at < count; at++) batch.put(text(String(random.uint32())), text(""));
   const commands = batch.finish().subarray(ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES);
   await node.storage.append({ vote: undefined, entries: [entry(2, 1, 200)] });
-  node.machine.kv.begin({ index: 2, term: 1, clockMs: 0, featureLevel: 2, commands, count }, false);
+  node.machine.kv.begin({ index: 2, term: 1, clockMs: 0, featureLevel: 1, commands, count }, false);
   while (!node.machine.kv.step(1_000));
   node.writer.poll();
   await node.writer.settled();
@@ -304,7 +304,7 @@ async function applyAndStore(node: SimulatedNode, entryBytes: number, batch = ne
   const { count } = batch;
   const commands = batch.finish().subarray(ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES);
   await node.storage.append({ vote: undefined, entries: [entry(index, 1, entryBytes)] });
-  node.machine.kv.begin({ index, term: 1, clockMs: 0, featureLevel: 2, commands, count }, false);
+  node.machine.kv.begin({ index, term: 1, clockMs: 0, featureLevel: 1, commands, count }, false);
   while (!node.machine.kv.step(1_000));
   node.writer.poll();
   await node.writer.settled();

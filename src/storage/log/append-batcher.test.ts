@@ -8,7 +8,7 @@ const waiter = { resolve: (): void => {}, reject: (): void => {} };
 function createWrite(index: number, bytes: number): LogWrite {
   return {
     vote: undefined,
-    entries: [{ index, term: 1, clockMs: 0, kind: "command", featureLevel: 2, record: new Uint8Array(bytes) }],
+    entries: [{ index, term: 1, clockMs: 0, kind: "command", featureLevel: 1, record: new Uint8Array(bytes) }],
   };
 }
 

@@ -23,7 +23,7 @@ const hello = (memberId: string, bootId: number): Hello => ({
   bootId,
   minProtocol: 1,
   maxProtocol: 1,
-  featureLevel: 2,
+  featureLevel: 1,
   peerAddress: `${memberId}:1`,
   electionTimeoutMs: 1000,
 });

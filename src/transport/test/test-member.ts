@@ -28,7 +28,7 @@ export function createTestHello(number: number, overrides: Partial<Hello> = {}):
     bootId: 7,
     minProtocol: 1,
     maxProtocol: 1,
-    featureLevel: 2,
+    featureLevel: 1,
     peerAddress: "",
     electionTimeoutMs: 1000,
     ...overrides,

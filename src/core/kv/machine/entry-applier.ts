@@ -117,7 +117,7 @@ export class EntryApplier {
     this.#evictionEnd = context.data.evictable.sequence + MAINTENANCE_WRITES_MAX;
     this.#callers.open(entry.callers);
     context.index = entry.index;
-    context.featureLevel = context.data.budget.featureLevel = entry.featureLevel;
+    context.featureLevel = entry.featureLevel;
     context.clockMs = Math.max(context.clockMs, entry.clockMs);
     if (entry.wallMs !== undefined) context.data.markTime(entry.wallMs, context.clockMs, context.revision);
     context.wantsResult = wantsResults;

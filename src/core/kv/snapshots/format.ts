@@ -24,7 +24,7 @@
  *   record   u8 9 | kv
  *            the unversioned records, in key order. Their revisions are sequence numbers.
  *   evictable u8 10 | kv
- *            the evictable records, likewise. Since feature level 3, and never in a backup.
+ *            the evictable records, likewise. They are never in a backup.
  *   end      u8 5 | u8 0 | u16 0 | f64 bases | f64 events
  *            | u32 CRC-32 of everything before this record
  *

@@ -4,10 +4,7 @@
  * Records leave the last eighth of the quota free for keys. Each kind of record has a minimum, which neither keys nor other kinds
  * can take. Any kind may use what is left, the *pool*. Evictable kinds only borrow it, up to a quarter each, so they shrink as
  * the others grow.
- *
- * Below feature level 3, each kind has a fixed share instead, as in 1.0.0-rc.2.
  */
-import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import type { UnversionedStore } from "./unversioned-store.ts";
 import { principalOf, type Caller } from "../auth/caller.ts";
 
@@ -42,8 +39,6 @@ export interface SpaceKind {
   readonly isEvictable?: true;
   /** Set if a leader with less memory must not evict it by lowering the quota. */
   readonly survivesTakeover?: true;
-  /** Its limit at feature level 2. */
-  readonly fixedShare: number;
 }
 
 /** Returns the 16-bit hash under which a user's records are counted, or 0 for the application. Users may collide. */
@@ -65,11 +60,6 @@ function ration(freeBytes: number, totalBytes: number): number {
 }
 
 export class SpaceBudget {
-  /**
-   * The level of the last entry, which is set before that decides anything. Until a restored state has applied one, its previews
-   * assume the newest rule.
-   */
-  featureLevel: number = FEATURE_LEVEL;
   readonly kinds: SpaceKind[] = [];
   readonly #store: UnversionedStore;
   readonly #keys: KeyUsage;
@@ -81,13 +71,9 @@ export class SpaceBudget {
     this.#keys = keys;
   }
 
-  get hasFixedShares(): boolean {
-    return this.featureLevel < 3;
-  }
-
   /** The unused part of all minimums, which the leader withholds from keys. A store that never had a record withholds nothing. */
   get reservedBytes(): number {
-    if (this.hasFixedShares || this.#store.sequence === 0) return 0;
+    if (this.#store.sequence === 0) return 0;
     return this.#unusedMinimums();
   }
 
@@ -98,7 +84,7 @@ export class SpaceBudget {
 
   /** What the indexes of keys take from the pool. */
   get poolIndexBytes(): number {
-    return this.hasFixedShares ? 0 : Math.max(0, this.#keys.indexBytes - this.share(FREE_INDEX_QUOTA_SHARE));
+    return Math.max(0, this.#keys.indexBytes - this.share(FREE_INDEX_QUOTA_SHARE));
   }
 
   /** How much the records may still grow before they reach the space that is left to keys. It can be negative. */
@@ -132,21 +118,18 @@ export class SpaceBudget {
 
   /** Returns how much an evictable kind may hold now. */
   maxBytes(kind: SpaceKind): number {
-    if (this.hasFixedShares) return this.share(kind.fixedShare);
     const poolBytes = this.headroomBytes - this.#unusedMinimums() + this.#borrowedBytes();
     return this.share(kind.minShare) + Math.floor(Math.max(0, poolBytes) * EVICTABLE_POOL_SHARE);
   }
 
   /** Returns how much a kind can grow without any eviction. It can be negative. */
   spareBytes(kind: SpaceKind): number {
-    if (this.hasFixedShares) return this.headroomBytes;
     // Keys that are older than the first record, or a quota that has been lowered, may have taken the minimum.
     return Math.min(this.#unusedMinimum(kind) + Math.max(0, this.headroomBytes - this.#unusedMinimums()), this.unusedQuotaBytes);
   }
 
   /** Returns how much a kind that is not evictable may grow. It can be negative. */
   freeBytes(kind: SpaceKind): number {
-    if (this.hasFixedShares) return Math.min(this.share(kind.fixedShare) - this.usedBytes(kind), this.headroomBytes);
     // Eviction follows in later entries. A burst that outruns it has to wait, or it would take the others' minimums.
     const hasSpace = this.headroomBytes > this.#unusedMinimums();
     return this.spareBytes(kind) + (hasSpace ? this.#borrowedBytes() : 0);
@@ -163,10 +146,6 @@ export class SpaceBudget {
 
   #rationedBytes(kind: SpaceKind): number {
     const usedBytes = this.usedBytes(kind);
-    if (this.hasFixedShares) {
-      const totalBytes = this.share(kind.fixedShare);
-      return Math.min(ration(totalBytes - usedBytes, totalBytes), this.headroomBytes);
-    }
     const freeBytes = this.freeBytes(kind);
     return ration(freeBytes, Math.min(usedBytes + freeBytes, this.share(RATIONED_QUOTA_SHARE)));
   }

@@ -1,7 +1,6 @@
 /** The reads and commands of one cache. Names have one character per byte. */
 import { timeoutClock } from "../../../host/time/clock.ts";
 import { LeasedRecords } from "../../../client/leased-records.ts";
-import { rejectionError } from "../../../client/calls/rejection-errors.ts";
 import type { LeasedRecord } from "../../../client/data/reads.ts";
 import { malformedLookupError, type InternalCalls } from "../../../client/internal-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
@@ -13,7 +12,7 @@ import { EngineError, withOverallTimeout } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { LOOKUP_QUERY_BYTES_MAX } from "../../../protocol/call-table.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
-import { CACHE_LEVEL, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
+import type { CacheCommand, CacheResult } from "../commands/cache-command.ts";
 import { readCacheLookup, type CacheLookup, type CacheLookupResult } from "../state/cache-lookups.ts";
 import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "../state/cache-records.ts";
 
@@ -46,25 +45,11 @@ export class CacheCalls {
     });
   }
 
-  /** Whether the cluster is known to have finished its upgrade from 1.0.0-rc.2. */
-  get isSupported(): boolean {
-    return this.#calls.context.calls.featureLevel >= CACHE_LEVEL;
-  }
-
-  /** Resolves with what `read` returns. Rejects with UNSUPPORTED during that upgrade. May throw instead of rejecting. */
+  /** Resolves with what `read` returns. May throw instead of rejecting. */
   run<T>(command: CacheCommand, call: CallOptions | undefined, read: (result: CacheResult) => T): Promise<T> {
-    const calls = this.#calls;
-    if (this.isSupported) {
-      const result = calls.run(CACHE_COMMAND_SET, this.#prefix, command, call, read);
-      if (command.kind === "set") calls.context.calls.onCostlyWork(1);
-      return result;
-    }
-    const kept = command.kind === "set" ? { ...command, value: new Uint8Array(command.value) } : command;
-    const signal = call?.signal;
-    const { context } = calls;
-    return context.withFeatureLevel(CACHE_LEVEL, { signal, timeoutMs: context.timeout(call?.timeoutMs, signal) }, (timeoutMs) =>
-      calls.run(CACHE_COMMAND_SET, this.#prefix, kept, { signal, timeoutMs: Math.max(1, timeoutMs) }, read),
-    );
+    const result = this.#calls.run(CACHE_COMMAND_SET, this.#prefix, command, call, read);
+    if (command.kind === "set") this.#calls.context.calls.onCostlyWork(1);
+    return result;
   }
 
   /**
@@ -100,13 +85,7 @@ export class CacheCalls {
 
   async lookUp(query: CacheLookup, call: CallOptions | undefined): Promise<CacheLookupResult> {
     const options = { signal: call?.signal, timeoutMs: call?.timeoutMs, consistency: "lease" } as const;
-    try {
-      return readCacheLookup(await this.#calls.lookUp(this.#prefix, query, options)) ?? malformedLookupError();
-    } catch (error) {
-      // A member of 1.0.0-rc.2 takes the query for a malformed one.
-      if (!EngineError.is(error, "INVALID_ARGUMENT") || error.details.argument !== "query") throw error;
-      throw rejectionError({ code: "unsupported", max: 0, lease: undefined });
-    }
+    return readCacheLookup(await this.#calls.lookUp(this.#prefix, query, options)) ?? malformedLookupError();
   }
 
   /** Long keys and large values take several lookups. */

@@ -13,8 +13,7 @@ import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { blameArgument } from "../../../errors.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
-import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
-import { closedError, isAwaitingUpgrade } from "../../../client/scope/feature-errors.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { CacheLoader } from "../api.ts";
 import { CACHE_CLAIM_MS } from "../limits.ts";
 import type { CacheItem } from "../state/cache-records.ts";
@@ -43,7 +42,6 @@ interface Flight {
 
 /** By prefix and name. Bounded by the limit on a client's resources. */
 const flightsByClient = new WeakMap<SenderContext, Map<string, Flight>>();
-const upgradeWarnings = new LogRateLimiter();
 let lastCall = 0;
 
 export class CacheLoads {
@@ -113,17 +111,8 @@ export class CacheLoads {
 
   /** Resolves with undefined if the key has a value or a claim, and with 0 if the cache cannot store either. */
   async #claim(key: Uint8Array): Promise<number | undefined> {
-    try {
-      const { outcome, number } = await this.#calls.run({ kind: "claim", key, claim: 0 }, undefined, (result) => result);
-      return outcome === "exists" ? undefined : number;
-    } catch (error) {
-      if (!isAwaitingUpgrade(error)) throw error;
-      const { clock, log } = this.#scope.host;
-      const message = "getOrLoad caches nothing until the cluster's upgrade is finished: call cluster.finishUpgrade";
-      const times = upgradeWarnings.record(this.#prefix, clock.now());
-      if (times > 0) log?.({ level: "warn", message, fields: { times } });
-      return 0;
-    }
+    const { outcome, number } = await this.#calls.run({ kind: "claim", key, claim: 0 }, undefined, (result) => result);
+    return outcome === "exists" ? undefined : number;
   }
 
   /** `claim` is 0 if there is none. */

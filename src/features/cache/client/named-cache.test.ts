@@ -5,7 +5,6 @@ import type { Cache } from "../api.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 import { CACHE_DELETE_STEP_ENTRIES } from "../state/cache-machine.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
-import { FEATURE_LEVEL_MIN } from "../../../core/feature-levels.ts";
 
 async function keysOf(cache: Cache, prefix: string, limit: number): Promise<string[]> {
   const keys: string[] = [];
@@ -158,14 +157,6 @@ test("a cache works in a namespace, needs permissions, and counts toward no limi
     () => open("readwrite", "other").get("a"),
   ])
     await assert.rejects(call(), { code: "PERMISSION_DENIED" });
-});
-
-test("writes that must first confirm the cluster's feature level keep their own values", async (context) => {
-  const engine = (await openCluster(context, { nodes: 1 })).engine("n1");
-  const cache = engine.cache("c");
-  scopeOf(engine).internalCalls.context.calls.featureLevel = FEATURE_LEVEL_MIN;
-  await Promise.all([cache.set("a", "first"), cache.set("b", "other")]);
-  assert.deepEqual(await cache.getMany(["a", "b"]), ["first", "other"]);
 });
 
 test("a lookup of names ignores the fields of a listing, whatever they hold", async (context) => {

@@ -77,7 +77,7 @@ export class ReadReporter {
 
   async #send(reads: Reads): Promise<void> {
     const { hits, misses, names } = reads;
-    if (reads.isPaused || hits + misses === 0 || !this.#calls.isSupported) return;
+    if (reads.isPaused || hits + misses === 0) return;
     const keys = Array.from(names, (name) => ({ key: mapKeyToBytes(name) }));
     names.clear();
     Object.assign(reads, { hits: 0, misses: 0, bytes: 0 });

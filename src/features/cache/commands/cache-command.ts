@@ -15,8 +15,6 @@ import {
 } from "../../../core/kv/declarations/layout.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_REPORT_KEYS_MAX, CACHE_TTL_MS_MAX, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 
-export const CACHE_LEVEL = 3;
-
 /** Append-only. */
 export const CACHE_FORMATS = ["text", "json", "bytes"] as const;
 export type CacheFormat = (typeof CACHE_FORMATS)[number];
@@ -98,7 +96,7 @@ function decodeResult(view: DataView, at: number, length: number): CacheResult |
 
 /** The audit log has the cache, but never a key or a value. */
 const COMMON = {
-  featureLevel: CACHE_LEVEL,
+  featureLevel: 1,
   result: (result: ResultBody) => result.decodeBody(decodeResult),
   permissions: "readWrite",
 } as const;

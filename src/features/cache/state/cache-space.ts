@@ -3,7 +3,7 @@ import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
 import type { SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
 
 /** It names no types, because a backup lacks the caches, so no other kind's space may depend on their size. */
-export const CACHES: SpaceKind = { name: "caches", types: [], minShare: 1 / 64, isEvictable: true, fixedShare: 0 };
+export const CACHES: SpaceKind = { name: "caches", types: [], minShare: 1 / 64, isEvictable: true };
 
 /**
  * Returns the logical bytes that all caches may hold now: what nothing else uses, or their minimum. Where that has not been

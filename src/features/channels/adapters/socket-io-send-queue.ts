@@ -1,7 +1,7 @@
 /**
  * Cuts the messages of a Socket.IO server or emitter into parts, and publishes them in order. emit() cannot be awaited, and a
  * channel drops what a subscriber is slow to read, so a burst waits here until the servers have read its beginning. Each part is
- * a message of the channel, so that a large event is paced too, may exceed a channel's limit, and reaches 1.0.0-rc.2.
+ * a message of the channel, so that a large event is paced too, and may exceed a channel's limit.
  *
  * Each part has a header: the IDs of the sender and, for a response, of the receiving adapter, then the number of this part
  * and of all parts, each a u16. A header with no parts reports that the sender has failed to publish something.

@@ -5,13 +5,12 @@
 import { timeoutClock } from "../../../host/time/clock.ts";
 import type { InternalCalls } from "../../../client/internal-calls.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
-import { EngineError, overLimitError, withOverallTimeout } from "../../../errors.ts";
+import { overLimitError, withOverallTimeout } from "../../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 import type { Scope, ScopedResource } from "../../../client/scope/scope.ts";
 import { FLOW_WINDOW_BYTES_MIN } from "../limits.ts";
 import { splitMessage, type MessagePart } from "../../../core/message-parts.ts";
 import { randomId } from "../../../host/random.ts";
-import { unsupportedByMember } from "../../../client/calls/rejection-errors.ts";
 import { timeoutError } from "../../../client/validation.ts";
 import { assert } from "../../../core/assert.ts";
 import {
@@ -132,14 +131,9 @@ export class Publisher implements ScopedResource {
   async #addParts(key: string, message: string | Uint8Array, timeoutMs: number): Promise<void> {
     const { clock, random, maxRequestBytes } = this.#scope.host;
     const parts = splitMessage(randomId(random), typeof message === "string" ? Buffer.from(message) : message, maxRequestBytes);
-    try {
-      await Promise.all(
-        parts.map((part) => this.#enqueue(new PendingBatch(key, timeoutMs, timeoutClock(clock, timeoutMs).now(), part)).accepted),
-      );
-    } catch (error) {
-      if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
-      throw unsupportedByMember("publish", "a message of this size needs version 1.0.0-rc.3 on the member");
-    }
+    await Promise.all(
+      parts.map((part) => this.#enqueue(new PendingBatch(key, timeoutMs, timeoutClock(clock, timeoutMs).now(), part)).accepted),
+    );
   }
 
   #enqueue(batch: PendingBatch): PendingBatch {

@@ -53,7 +53,6 @@ export async function addAtomically(client: Primitives, entries: readonly FlowEn
   const advice = "add a parent with fewer or smaller children at a time";
   if (adds.length + releases.length > TXN_OPS_CEILING)
     throw invalidArgument("flow", `may have about ${TXN_OPS_CEILING} jobs, got ${adds.length}: ${advice}`);
-  await entries[0]!.calls.requireExtendedCommands(options);
   try {
     const { results } = await retryIfEntryIsFull(() => client.txn({ success: [...adds, ...releases] }, options));
     return results.slice(0, adds.length).map(({ id }) => id);

@@ -7,7 +7,7 @@ import { EngineError } from "../../../errors.ts";
 import type { JobState, QueueCounts, QueueActivity } from "../api.ts";
 import type { AckAndClaimResult, AckResult } from "../commands/ack-and-claim-result.ts";
 import type { QueueCommand, AddCommand, AckAndClaim, QueueResults, Ack } from "../commands/queue-command.ts";
-import { EXTENDED_COMMANDS, type ExtendedCommand, type Outcome } from "../commands/extended-commands.ts";
+import type { ExtendedCommand, Outcome } from "../commands/extended-commands.ts";
 import type { ExtendedLookup, ExtendedLookupResults } from "../state/extended-lookups.ts";
 import { decodeEventPage, type EventPage, type EventPosition } from "../state/queue-events.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
@@ -43,8 +43,6 @@ export function toQueueCounts({ waitingSince, ...counts }: JobCounts): QueueCoun
   return waitingSince === undefined ? counts : { ...counts, oldestWaitingAt: dateOf(waitingSince) };
 }
 
-const EXTENDED_LEVEL = EXTENDED_COMMANDS.addJob.featureLevel;
-
 /** By caller and queue prefix. Each function claims for its worker, and returns false if the worker cannot do so right now. */
 const idleWorkers = new WeakMap<InternalCalls, Map<string, Set<() => boolean>>>();
 
@@ -79,19 +77,8 @@ export class QueueCalls {
     return this.#send(command, options, (result) => result === true);
   }
 
-  /** Rejects with UNSUPPORTED until an upgrade from 1.0.0-rc.2 has been finished. */
-  async requireExtendedCommands(options?: CallOptions): Promise<void> {
-    const { context } = this.#calls;
-    if (!this.hasExtendedCommands) await context.withFeatureLevel(EXTENDED_LEVEL, context.checkCall(options), async () => {});
-  }
-
-  get hasExtendedCommands(): boolean {
-    return this.#calls.context.calls.featureLevel >= EXTENDED_LEVEL;
-  }
-
   runExtended(command: ExtendedCommand, options?: CallOptions): Promise<Outcome> {
-    if (this.hasExtendedCommands) return this.#send(command, options, (outcome) => outcome);
-    return this.requireExtendedCommands(options).then(() => this.runExtended(command, options));
+    return this.#send(command, options, (outcome) => outcome);
   }
 
   add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {

@@ -1,5 +1,5 @@
 /**
- * The commands of a queue that feature level 3 adds: those of flows, and those on which BullMQ's backend is built. Most of the
+ * The commands of a queue beyond the basic ones: those of flows, and those on which BullMQ's backend is built. Most of the
  * latter carry `nowMs`, because BullMQ measures delays and stamps jobs with the caller's clock (decision 182).
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
@@ -231,7 +231,7 @@ function isJobValid({ id, key, parent, metadata, waitsForChildren }: ExtendedJob
 }
 
 const CHANGE = {
-  featureLevel: 3,
+  featureLevel: 1,
   result: (result: ResultBody) => (result.truncated ? undefined : result.decodeBody(decodeOutcome)),
   resultBytes: () => OUTCOME_BYTES_MAX,
   permissions: "write",

@@ -135,7 +135,7 @@ export interface AckAndClaim {
 
 export type QueueCommand = BaseCommand | ExtendedCommand;
 
-/** The commands up to feature level 2. */
+/** The basic commands. */
 export type BaseCommand = WithSettings &
   (
     | ({ readonly kind: "add" } & NewJob)
@@ -344,7 +344,7 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
     report: {
       ...CHANGE,
       code: 23,
-      featureLevel: 2,
+      featureLevel: 1,
       layout: { settings: NO_SETTINGS, lease: LEASE, ...ACK },
       isValid: isAckValid,
       result: (result) => (result.truncated ? undefined : readAckAndClaimResult(result.body())?.ackResults[0]),
@@ -354,7 +354,7 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
     confirm: {
       ...CHANGE,
       code: 24,
-      featureLevel: 2,
+      featureLevel: 1,
       layout: { settings: NO_SETTINGS, lease: LEASE, isConfirmed: FLAG },
       audit: { operation: "WorkerConfirm", fields: OF_WORKER },
       countsTowardRate: false,
@@ -362,7 +362,7 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
     retryEdited: {
       ...CHANGE,
       code: 25,
-      featureLevel: 2,
+      featureLevel: 1,
       layout: { ...JOB, payload: bytesField(0, JOB_PAYLOAD_BYTES_MAX) },
       audit: { operation: "JobRetryEdited", fields: OF_JOB },
       growth: "record",
@@ -454,14 +454,14 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
     pauseSchedule: {
       ...CHANGE,
       code: 15,
-      featureLevel: 2,
+      featureLevel: 1,
       layout: { settings: NO_SETTINGS, name: ID, isPaused: FLAG },
       audit: { operation: "SchedulePause", fields: OF_NAME },
     },
     runSchedule: {
       ...CHANGE,
       code: 16,
-      featureLevel: 2,
+      featureLevel: 1,
       layout: { settings: NO_SETTINGS, name: ID, jobId: ID },
       audit: { operation: "ScheduleRun", fields: OF_NAME },
       growth: "record",

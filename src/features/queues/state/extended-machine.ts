@@ -1,4 +1,4 @@
-/** Applies the commands of feature level 3 (commands/extended-commands.ts). */
+/** Applies the extended commands (commands/extended-commands.ts). */
 import { EMPTY_BYTES } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import {

@@ -1,5 +1,5 @@
 /**
- * The end of a job's record, which only the jobs of flows and of BullMQ have (feature level 3):
+ * The end of a job's record, which only the jobs of flows and of BullMQ have:
  *
  *   bytes metadata | f64 delayMs | u32 attemptsStarted | bytes lock | f64 lockedUntil | bytes workerName | bytes logs
  *   | bytes parent | u8 ifFailed | f64 family | u32 childBytes | bytes failedChild

@@ -7,9 +7,12 @@ import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { RunEnd } from "../commands/extended-commands.ts";
 import { QUEUE_BATCH_JOBS_MAX, RETENTION_SLACK_MS } from "../limits.ts";
 import { maxAgeMs, maxRetained, type JobTransitions } from "./job-transitions.ts";
-import { COMPLETED_JOBS, FAILED_JOBS, hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
+import { hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+
+/** The part of a user or prefix limit that each list of a queue's finished jobs may take. Replicated. */
+const USAGE_SHARES = { failed: 1 / 8, other: 1 / 16 };
 
 export class JobRetention {
   readonly #store: QueueStore;
@@ -55,7 +58,7 @@ export class JobRetention {
     if (!store.data.usageCounters.isActive) return;
     const limits = store.usageLimitsOf(queue, user);
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
-      const { fixedShare: share } = list === records.FAILED ? FAILED_JOBS : COMPLETED_JOBS;
+      const share = list === records.FAILED ? USAGE_SHARES.failed : USAGE_SHARES.other;
       const isExceeded = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
         store.count(queue, list) > share * maxKeys || store.records.bytesOf(queue.id + list) > share * maxBytes;
       for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded); i++)

@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
 import { ResultReader } from "../../../core/kv/results/result.ts";
 import { apply, newMachine, nextEntry } from "../../../core/kv/test/apply-helpers.ts";
 import { readAckAndClaimResult } from "../commands/ack-and-claim-result.ts";
@@ -13,9 +12,9 @@ import { canceledRunId } from "./queue-records.ts";
 test("a job that has the reserved ID of its own token does not let a progress report for a missing job stop the member", () => {
   const machine = newMachine();
   const lease = "0000000000000001";
-  const run = (command: QueueCommand, featureLevel = FEATURE_LEVEL): ResultReader => {
+  const run = (command: QueueCommand): ResultReader => {
     const entry = nextEntry(machine, (batch) => batch.record(QUEUE_COMMAND_SET, mapKeyToBytes("q/"), command));
-    for (machine.begin({ ...entry, featureLevel }, true); !machine.step(1_000););
+    for (machine.begin(entry, true); !machine.step(1_000););
     const results = new ResultReader(machine.results());
     assert.ok(results.next());
     return results;
@@ -29,10 +28,8 @@ test("a job that has the reserved ID of its own token does not let a progress re
   assert.equal(claims[0]?.token, token);
 
   run(addCommand("waiting"));
-  const report = (id: Uint8Array, level?: number) =>
-    run({ kind: "progress", lease, id, token, value: mapKeyToBytes("1") }, level).rejection?.code;
+  const report = (id: Uint8Array) => run({ kind: "progress", lease, id, token, value: mapKeyToBytes("1") }).rejection?.code;
   assert.equal(report(mapKeyToBytes("absent")), "claimLost");
   assert.equal(report(canceledRunId(token)), undefined);
   assert.equal(report(mapKeyToBytes("waiting")), "claimLost");
-  assert.equal(report(mapKeyToBytes("waiting"), 2), undefined, "1.0.0-rc.2 applies this, so every member of its level must");
 });

@@ -227,14 +227,14 @@ export class QueueAdmission {
 
   /**
    * findClaimed() also finds a run under the reserved ID of its token, whatever ID the caller names. Any client can add a job
-   * with such an ID, so a valid claim does not prove that the named job is the claimed one. Level 2 checks only that it exists.
+   * with such an ID, so a valid claim does not prove that the named job is the claimed one.
    */
   #checkProgress(prefix: Uint8Array, report: ProgressReport): CommandRejection | undefined {
     const store = this.#store;
     const rejection = this.#checkClaim(prefix, report.lease, report);
     if (rejection !== undefined) return rejection;
     const ref = store.findJob(prefix, report.id);
-    const isClaimed = ref !== 0 && (store.context.featureLevel < 3 || store.job(ref).token === report.token);
+    const isClaimed = ref !== 0 && store.job(ref).token === report.token;
     return isClaimed ? undefined : { code: "claimLost" };
   }
 

@@ -7,14 +7,12 @@ export const UNFINISHED_JOBS: SpaceKind = {
   name: "unfinished jobs",
   types: [records.TYPE_UNFINISHED_JOB, records.TYPE_QUEUE, records.TYPE_WORKER, records.TYPE_QUEUE_METADATA, records.TYPE_CHILD],
   minShare: 1 / 32,
-  fixedShare: 5 / 8,
 };
 export const COMPLETED_JOBS: SpaceKind = {
   name: "completed jobs",
   types: [records.TYPE_COMPLETED_JOB],
   minShare: 1 / 64,
   isEvictable: true,
-  fixedShare: 1 / 16,
 };
 export const FAILED_JOBS: SpaceKind = {
   name: "failed jobs",
@@ -22,8 +20,9 @@ export const FAILED_JOBS: SpaceKind = {
   minShare: 1 / 64,
   isEvictable: true,
   survivesTakeover: true,
-  fixedShare: 1 / 8,
 };
+/** If all queues together may take less than this share of the quota, a rejection blames the other data. Replicated. */
+const UNCROWDED_SHARE = 5 / 8;
 /** Workers are guaranteed space only until they take this share together, because anyone can create many queues. Replicated. */
 const GUARANTEED_WORKERS_SHARE = 1 / 64;
 
@@ -44,7 +43,7 @@ export function spareQueueBytes(budget: SpaceBudget, usedBytes: number): number 
 /** Returns whether other data, rather than other queues, limits the space of a queue. */
 export function isCrowded(budget: SpaceBudget): boolean {
   const maxBytes = budget.usedBytes(UNFINISHED_JOBS) + budget.freeBytes(UNFINISHED_JOBS);
-  return maxBytes < budget.share(UNFINISHED_JOBS.fixedShare);
+  return maxBytes < budget.share(UNCROWDED_SHARE);
 }
 
 /** Returns whether there is space for a worker that its queue needs, which even a full store has. */
@@ -55,14 +54,11 @@ export function admitsWorker({ budget, unversioned }: MvccStore, bytes: number):
 
 /** Returns whether a result can be retained. An entry can complete more jobs than it evicts, so eviction alone is no limit. */
 export function admitsResult(budget: SpaceBudget, bytes: number): boolean {
-  const spareBytes = budget.hasFixedShares ? budget.headroomBytes : budget.unusedQuotaBytes;
-  return bytes <= Math.min(2 * budget.maxBytes(COMPLETED_JOBS) - budget.usedBytes(COMPLETED_JOBS), spareBytes);
+  return bytes <= Math.min(2 * budget.maxBytes(COMPLETED_JOBS) - budget.usedBytes(COMPLETED_JOBS), budget.unusedQuotaBytes);
 }
 
-/** With fixed shares, completed jobs also keep no more space than remains free. */
 export function hasExcessCompletedJobs({ budget }: MvccStore): boolean {
-  const usedBytes = budget.usedBytes(COMPLETED_JOBS);
-  return usedBytes > budget.maxBytes(COMPLETED_JOBS) || (budget.hasFixedShares && usedBytes > budget.headroomBytes);
+  return budget.usedBytes(COMPLETED_JOBS) > budget.maxBytes(COMPLETED_JOBS);
 }
 
 export function hasExcessFailedJobs({ budget }: MvccStore): boolean {

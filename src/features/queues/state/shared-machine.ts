@@ -1,4 +1,4 @@
-/** The parts of QueueMachine, where they are documented, on which the commands of feature level 3 are built. */
+/** The parts of QueueMachine, where they are documented, on which the extended commands are built. */
 import type { ByteWriter } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { Ack } from "../commands/queue-command.ts";

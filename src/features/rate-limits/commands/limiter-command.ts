@@ -170,7 +170,7 @@ export const LIMITER_COMMANDS: CommandSetDeclaration<LimiterCommand, LimiterResu
       result: (result) => result.decodeBody(readResetAllResultAt),
       audit: { operation: "RateLimitResetAll" },
     },
-    takeShare: { ...SHARING, code: 8, featureLevel: 2, layout: KEYED, result: (result) => result.decodeBody(readShareResultAt) },
-    report: { ...SHARING, code: 9, featureLevel: 2, layout: { ...KEYED, windowId: POSITIVE, cost: POSITIVE } },
+    takeShare: { ...SHARING, code: 8, featureLevel: 1, layout: KEYED, result: (result) => result.decodeBody(readShareResultAt) },
+    report: { ...SHARING, code: 9, featureLevel: 1, layout: { ...KEYED, windowId: POSITIVE, cost: POSITIVE } },
   },
 };

@@ -44,7 +44,6 @@ const COUNTER_SPACE: SpaceKind = {
   name: "rate-limit counters",
   types: [COUNTERS.headType, COUNTERS.entryType],
   minShare: 1 / 64,
-  fixedShare: 1 / 8,
 };
 
 /** One per state machine. In its methods, `nowMs` is on the window clock. */

@@ -36,7 +36,7 @@ export interface ScheduleOrigin {
 interface StoredRecord extends ScheduleMarks {
   readonly timetable?: Timetable;
   readonly cluster?: string;
-  /** 1.0.0-rc.2 neither writes nor reads this, and takes any other `cluster` for a restore. */
+  /** The `ancestorId` of the writer's cluster, if it has one. */
   readonly ancestor?: string;
 }
 

@@ -28,13 +28,8 @@ export interface WebSessionLabel {
 }
 
 export interface PlainSessionCommand extends WebSessionBody {
-  /**
-   * "touch" sets the cookie and the deadline of a live session of the `expected` generation, so it cannot undo a logout.
-   *
-   * This version never sends "create" and "update", which are "add" and "replace" without a label. 1.0.0-rc.2 sends them while
-   * its member has no cluster yet, so its logs and backups can contain them.
-   */
-  readonly kind: "create" | "update" | "touch" | "destroy";
+  /** "touch" sets the cookie and the deadline of a live session of the `expected` generation, so it cannot undo a logout. */
+  readonly kind: "touch" | "destroy";
   readonly id: Uint8Array;
   readonly ttlMs: number;
   readonly expected: Uint8Array;
@@ -144,19 +139,17 @@ export const WEB_SESSION_COMMANDS: CommandSetDeclaration<WebSessionCommand, WebS
   isLeased: true,
   rejections: {},
   commands: {
-    create: { ...SAVING, code: 0, featureLevel: 1, audit: { operation: "WebSessionCreate" } },
-    update: { ...SAVING, code: 1, featureLevel: 1, audit: { operation: "WebSessionUpdate" } },
     // In a full store, users stay logged in, and can log out.
-    touch: { ...SAVING, code: 2, featureLevel: 1, audit: { operation: "WebSessionTouch" }, growth: "none" },
-    destroy: { ...REMOVING, code: 3, featureLevel: 1, audit: { operation: "WebSessionDestroy" } },
-    clear: { ...REMOVING, code: 4, featureLevel: 1, result: resultOf(CLEAR_RESULT), audit: { operation: "WebSessionClear" } },
-    add: { ...LABELED, code: 5, featureLevel: 2, audit: { operation: "WebSessionCreate" } },
-    replace: { ...LABELED, code: 6, featureLevel: 2, audit: { operation: "WebSessionUpdate" } },
-    extend: { ...LABELED, code: 7, featureLevel: 2, audit: { operation: "WebSessionTouch" }, growth: "none" },
+    touch: { ...SAVING, code: 0, featureLevel: 1, audit: { operation: "WebSessionTouch" }, growth: "none" },
+    destroy: { ...REMOVING, code: 1, featureLevel: 1, audit: { operation: "WebSessionDestroy" } },
+    clear: { ...REMOVING, code: 2, featureLevel: 1, result: resultOf(CLEAR_RESULT), audit: { operation: "WebSessionClear" } },
+    add: { ...LABELED, code: 3, featureLevel: 1, audit: { operation: "WebSessionCreate" } },
+    replace: { ...LABELED, code: 4, featureLevel: 1, audit: { operation: "WebSessionUpdate" } },
+    extend: { ...LABELED, code: 5, featureLevel: 1, audit: { operation: "WebSessionTouch" }, growth: "none" },
     destroyByUser: {
       ...REMOVING,
-      code: 8,
-      featureLevel: 2,
+      code: 6,
+      featureLevel: 1,
       layout: { user: bytesField(1, RECORD_NAME_BYTES_MAX), except: NAME },
       result: resultOf(DESTROY_BY_USER_RESULT),
       audit: { operation: "WebSessionDestroyByUser" },

@@ -32,12 +32,12 @@ const FIELDS = {
   data: text("", "d", "d", "dd"),
 };
 const plain: fc.Arbitrary<PlainSessionCommand | ClearCommand> = fc.record({
-  kind: fc.constantFrom("create", "create", "update", "update", "touch", "touch", "touch", "destroy", "clear"),
+  kind: fc.constantFrom("touch", "touch", "touch", "destroy", "clear"),
   ...FIELDS,
 });
 const labeled: fc.Arbitrary<LabeledSessionCommand> = fc
   .record({
-    kind: fc.constantFrom("add", "add", "replace", "extend", "extend"),
+    kind: fc.constantFrom("add", "add", "add", "replace", "replace", "extend", "extend"),
     ...FIELDS,
     contents: fc.constantFrom("indexed", "indexed", "indexed", "empty", "unindexed"),
     user: text("", "u", "u", "ua"),
@@ -47,7 +47,7 @@ const labeled: fc.Arbitrary<LabeledSessionCommand> = fc
   .map((each) => (each.contents === "indexed" ? each : { ...each, user: bytesOf("") }));
 const command: fc.Arbitrary<WebSessionCommand> = fc.oneof(
   { weight: 4, arbitrary: plain },
-  { weight: 4, arbitrary: labeled },
+  { weight: 8, arbitrary: labeled },
   fc.record({ kind: fc.constant("destroyByUser"), user: text("u", "ua"), except: text("", "a", "g") }),
 );
 const step = fc.record({
@@ -82,10 +82,10 @@ function runModel(sessions: Map<string, ModelSession>, next: WebSessionCommand, 
     user: "contents" in next && next.contents !== "unindexed" ? mapKey(next.user) : undefined,
   };
   if (kind === "clear") sessions.clear();
-  else if (kind === "create" || kind === "add") sessions.set(id, saved);
+  else if (kind === "add") sessions.set(id, saved);
   else if (kind === "destroy") return sessions.delete(id) ? "done" : "missed";
   else if (old?.generation !== mapKey(next.expected)) return "missed";
-  else if (kind === "update" || kind === "replace") sessions.set(id, saved);
+  else if (kind === "replace") sessions.set(id, saved);
   else if (next.kind === "extend") {
     if (old.cookie !== mapKey(next.expectedCookie) || old.data !== saved.data) return "changed";
     sessions.set(id, { ...saved, generation: old.generation, user: old.user ?? saved.user });
@@ -159,10 +159,10 @@ test("web sessions agree with a model, through snapshots, and leave nothing behi
 });
 
 for (const [from, to] of [
-  ["update", "create"],
-  ["touch", "update"],
+  ["replace", "add"],
+  ["replace", "touch"],
   ["extend", "replace"],
-  ["add", "create"],
+  ["add", "replace"],
 ] as const) {
   test(`the model rejects a store that treats "${from}" as "${to}"`, () => {
     const mutant = agreesWithModel((each) => (each.kind === from ? ({ ...each, kind: to } as WebSessionCommand) : each));
@@ -177,8 +177,8 @@ test("the model rejects a store that ignores which session to spare", () => {
 
 test("an entry of touches copies a bounded number of bytes", () => {
   const machine = newMachine();
-  const large = { ...fc.sample(plain, 1)[0]!, expected: bytesOf("g"), generation: bytesOf("g"), ttlMs: 1_000 };
-  run(machine, "s/", WEB_SESSION_COMMAND_SET.pack({ ...large, kind: "create", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
+  const large = { ...fc.sample(labeled, 1)[0]!, expected: bytesOf("g"), generation: bytesOf("g"), ttlMs: 1_000 };
+  run(machine, "s/", WEB_SESSION_COMMAND_SET.pack({ ...large, kind: "add", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
   apply(machine, (batch) => {
     for (let at = 0; at < 600; at++)
       batch.record(WEB_SESSION_COMMAND_SET, bytesOf("s/"), { ...large, kind: "touch", ttlMs: 2_000 << (at % 2) });

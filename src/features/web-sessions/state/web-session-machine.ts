@@ -46,18 +46,16 @@ const SESSION_SPACE: SpaceKind = {
   name: "sessions",
   types: [WEB_SESSIONS.headType, WEB_SESSIONS.entryType],
   minShare: 1 / 32,
-  fixedShare: 1 / 8,
 };
 /**
  * The part of the space available to a store up to which it accepts new sessions, and up to which existing ones may grow. New
  * sessions stop first, so that a flood spares existing ones. Replicated.
  */
-const STORE_SHARES = { new: 4 / 5, newAtLevel2: 2 / 3, existing: 7 / 8 };
+const STORE_SHARES = { new: 4 / 5, existing: 7 / 8 };
 /** The part of a store's space, up to the minimum of all sessions, in which a new empty session evicts no other. Replicated. */
 const EMPTY_SESSIONS_SHARE = 1 / 4;
 /** How long a store remembers that it has evicted a session, which is longer than a request takes. Replicated. */
 const EVICTION_MEMORY_MS = 600_000;
-const UNLABELED: WebSessionLabel = { contents: "unindexed", user: EMPTY_BYTES };
 
 /** Reads the sessions with these IDs, or else the next ones in the order of their IDs. Names have one character per byte. */
 export interface WebSessionLookup {
@@ -106,7 +104,7 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     const outcome = this.#run(prefix, command);
     if (typeof outcome === "object") return context.rejectExcess(outcome);
     if (!context.wantsResult) return;
-    const isNew = command.kind === "create" || command.kind === "add";
+    const isNew = command.kind === "add";
     const maxBytes = outcome === "full" ? this.usageOf(prefix, isNew, this.#userHash).maxBytes : 0;
     WEB_SESSION_RESULT.write(this.#result, { outcome, maxBytes });
     context.respond(true, this.#result);
@@ -124,11 +122,8 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     const live = stored !== undefined && stored.deadline > nowMs ? stored : undefined;
     const isExpected = live !== undefined && equalBytes(live.generation, command.expected);
     switch (command.kind) {
-      case "create":
       case "add":
-        return this.#save(prefix, ref, { ...UNLABELED, ...command });
-      case "update":
-        return isExpected ? this.#save(prefix, ref, { ...UNLABELED, ...command }) : "missed";
+        return this.#save(prefix, ref, command);
       case "replace": {
         const mayBeEvicted = ref === 0 && command.wasEmpty && this.#evictionMemoryMs(prefix) > 0;
         return isExpected || mayBeEvicted ? this.#save(prefix, ref, command) : "missed";
@@ -192,7 +187,7 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
     assert(bytes >= 0, "a store's size is never negative");
     const { budget } = this.#data;
     const availableBytes = budget.availableBytes(SESSION_SPACE, userHash);
-    const share = STORE_SHARES[isNew ? (budget.hasFixedShares ? "newAtLevel2" : "new") : "existing"];
+    const share = STORE_SHARES[isNew ? "new" : "existing"];
     return {
       sessions: exists ? records.countOf(list, list + INDEXED_SESSIONS) : 0,
       emptySessions: exists ? records.countOf(list + EMPTY_SESSIONS) : 0,

@@ -257,7 +257,7 @@ test("one rejection is enough if the cluster continues to have a leader", () => 
 
 test("members with a different list, state machine or backup reject each other and report what they are waiting for", () => {
   const [a] = openAll();
-  const restored = { digest: "0123456789abcdef 7", index: 9, clockMs: 5, featureLevel: 2 };
+  const restored = { digest: "0123456789abcdef 7", index: 9, clockMs: 5, featureLevel: 1 };
   const others: readonly (readonly [Identity, string])[] = [
     [createIdentity({ name: "b", bootstrap: { a: "a:1", b: "b:1" } }, random), "a cluster bootstrapped with a=a:1, b=b:1"],
     [

@@ -36,7 +36,7 @@
  * highest, and each member raises its state to that before it becomes active (start-revision.ts).
  */
 import { assert } from "../../../core/assert.ts";
-import { FEATURE_LEVEL, FEATURE_LEVEL_MIN, isSupportedLevel } from "../../../core/feature-levels.ts";
+import { FEATURE_LEVEL, isSupportedLevel } from "../../../core/feature-levels.ts";
 import { asEngineError, type EngineError } from "../../../errors.ts";
 import type { Clock, Timer } from "../../../host/time/clock.ts";
 import { randomId, type Random } from "../../../host/random.ts";
@@ -48,13 +48,13 @@ import {
   type BootstrapResponse,
   type BootstrapRequest,
 } from "../../frames/bootstrap-frames.ts";
+import { PEER_PROTOCOL } from "../../frames/peer-frames.ts";
 import { sortedInitialMembers, formatBootstrapList, listDigest, tokenDigest } from "../identity/bootstrap-list.ts";
 import { hasJoined, initialRecord } from "../identity/identity.ts";
 import { createInitialBase, isSameInitialBase } from "../identity/initial-base.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { withStartRevision } from "../identity/start-revision.ts";
 import type { BootstrapLogger } from "./bootstrap-logger.ts";
-import { describeLevelMismatch } from "../changes/feature-levels.ts";
 
 /** The backoff between polls of another initial member. Any change resets it. */
 const BOOTSTRAP_POLL_MS_MIN = 20;
@@ -186,9 +186,11 @@ export class ClusterBootstrap {
       const isSelf = member.name === ownRequest.member.name;
       return { kind: "other", reason: isSelf ? `this is ${member.name} itself` : `it is waiting for ${ownRequest.waitsFor}` };
     }
-    if (request.featureLevel < FEATURE_LEVEL_MIN) {
-      this.#options.logger.onClusterMismatch(member.name, "it runs an earlier development build; run the same version on it");
-      return { kind: "other", reason: describeLevelMismatch(FEATURE_LEVEL_MIN, request.featureLevel) };
+    // The members of such a cluster could never connect to each other.
+    if (request.protocol !== PEER_PROTOCOL) {
+      const reason = "it uses another peer protocol; run the same version of d-engine on all members";
+      this.#options.logger.onClusterMismatch(member.name, reason);
+      return { kind: "other", reason };
     }
     // A member without a token matches any token.
     if (request.token !== undefined && ownRequest.token !== undefined && request.token !== ownRequest.token)
@@ -215,6 +217,7 @@ export class ClusterBootstrap {
       token: tokenDigest(this.#options.bootstrapToken),
       backup: restored?.digest,
       startRevision: restored?.startRevision,
+      protocol: PEER_PROTOCOL,
       featureLevel: FEATURE_LEVEL,
       waitsFor: describeCluster(this.#identity),
       holds: phase === "pending" ? clusterId : undefined,

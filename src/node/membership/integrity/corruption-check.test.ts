@@ -26,7 +26,7 @@ function apply(kv: KvMachine, build: (batch: CommandBatch) => void): void {
   build(batch);
   const { count } = batch;
   const commands = batch.finish().subarray(BATCH_PREFIX_BYTES);
-  kv.begin({ index: kv.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 2, commands, count }, false);
+  kv.begin({ index: kv.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 1, commands, count }, false);
   while (!kv.step(1_000));
 }
 

@@ -182,7 +182,6 @@ async function change<T>(queue: QueueClient, id: string, plan: Plan<T>): Promise
 }
 
 async function applyPlan<T>(queue: QueueClient, key: string, plan: Plan<T>): Promise<T> {
-  await queue.calls.requireExtendedCommands();
   for (let tries = 0; tries < CHANGE_TRIES_MAX; tries++) {
     const kv = await queue.client.get(key, queue.options);
     const { result, ops } = await plan(kv?.json() as Scheduler | undefined);

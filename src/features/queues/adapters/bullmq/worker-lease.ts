@@ -121,7 +121,6 @@ export class WorkerLease extends Supervisor {
 
   async #acquire(): Promise<Lease> {
     if (this.#lost !== undefined) return await this.#resume(this.#lost);
-    await this.#queue.calls.requireExtendedCommands();
     const lease = await this.#hold({});
     try {
       await this.#register(lease);

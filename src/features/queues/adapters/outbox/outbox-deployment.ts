@@ -9,34 +9,32 @@ export interface Deployment {
   readonly id: string;
   /** The `discoveryLocation` of its replicas, once one that has it has opened the outbox. */
   readonly location?: string | undefined;
-  /** Whether its cluster has run this outbox with 1.0.0-rc.2, whose rows name no deployment. */
-  readonly inheritsRows: boolean;
 }
 
 /** Creates the deployment's key if it is missing, or if it was copied from a deployment at another location. */
 export function claimDeployment(client: Client, prefix: string, location: string | undefined): Promise<Deployment> {
-  return update(client, prefix, async (stored) => {
-    if (stored === undefined) return { id: randomUuid(), location, inheritsRows: await hasKeysOfRc2(client, prefix) };
+  return update(client, prefix, (stored) => {
+    if (stored === undefined) return { id: randomUuid(), location };
     if (location === undefined || location === stored.location) return stored;
-    return stored.location === undefined ? { ...stored, location } : { id: randomUuid(), location, inheritsRows: false };
+    return stored.location === undefined ? { ...stored, location } : { id: randomUuid(), location };
   });
 }
 
 /** Returns what the key says now. If it is gone, as after a restore of an early backup, it gets `known` back. */
 export function refreshDeployment(client: Client, prefix: string, known: Deployment): Promise<Deployment> {
-  return update(client, prefix, async (stored) => stored ?? known);
+  return update(client, prefix, (stored) => stored ?? known);
 }
 
 async function update(
   client: Client,
   prefix: string,
-  choose: (stored: Deployment | undefined) => Promise<Deployment>,
+  choose: (stored: Deployment | undefined) => Deployment,
 ): Promise<Deployment> {
   const key = `${prefix}deployment`;
   // Each repetition means that another replica has written the key, after which all agree.
   for (let kv = await client.get(key); ;) {
     const stored = parseDeployment(kv?.text());
-    const chosen = await choose(stored);
+    const chosen = choose(stored);
     if (chosen === stored) return chosen;
     const { succeeded, results } = await client.txn({
       compare: [{ key, modRevision: kv?.modRevision ?? 0 }],
@@ -46,11 +44,6 @@ async function update(
     if (succeeded) return chosen;
     [kv] = results;
   }
-}
-
-/** It has left `turn` if it has ever relayed a row, and has candidates in `relay/` while it runs. */
-async function hasKeysOfRc2(client: Client, prefix: string): Promise<boolean> {
-  return (await client.get(`${prefix}turn`)) !== undefined || (await client.count({ prefix: `${prefix}relay/` })) > 0;
 }
 
 function parseDeployment(text: string | undefined): Deployment | undefined {

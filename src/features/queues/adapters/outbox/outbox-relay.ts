@@ -11,7 +11,6 @@
  */
 import type { Supervisor } from "../../../../client/supervision/supervisor.ts";
 import type { JobOp, Op } from "../../../../client/transaction.ts";
-import { isAwaitingUpgrade } from "../../../../client/scope/feature-errors.ts";
 import { toRecordPrefix } from "../../../../client/scope/record-names.ts";
 import { EngineError, invalidArgument } from "../../../../errors.ts";
 import { randomId } from "../../../../host/random.ts";
@@ -165,14 +164,12 @@ export class OutboxRelay {
     try {
       const ops = rows.map((row) => toJobOp(row, this.#outbox.scope.namespace));
       const calls = new QueueCalls(this.#outbox.scope.internalCalls, toRecordPrefix(rows[0]!.queue));
-      if (!calls.hasExtendedCommands && rows.some(({ job }) => QUEUE_COMMAND_SET.read(job)?.kind === "addJob"))
-        await calls.requireExtendedCommands();
       const added = this.#commit([{ put: key, value: ids.join(",") }, ...ops]);
       calls.claimIfIdle();
       await added;
     } catch (error) {
       if (!EngineError.is(error) || error.mayHaveApplied) throw error;
-      if (!ROW_REJECTIONS.has(error.code) && !isAwaitingUpgrade(error)) throw error;
+      if (!ROW_REJECTIONS.has(error.code)) throw error;
       this.#spareKeys.unshift(key);
       return error;
     }

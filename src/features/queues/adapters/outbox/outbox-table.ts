@@ -85,8 +85,6 @@ export interface OutboxTableOptions {
   readonly name: string;
   /** The value of the column `outbox`. */
   readonly owner: string;
-  /** A table of 1.0.0-rc.2 has no column `xid`, and so no cursor. */
-  readonly hasXid: boolean;
 }
 
 /** The rows of one owner in one table. */
@@ -94,16 +92,14 @@ export class OutboxTable {
   readonly name: string;
   readonly owner: string;
   readonly #database: Queryable;
-  readonly #hasXid: boolean;
   #cursor: OutboxCursor | undefined;
   /** Scans run one at a time, so that none undoes what another has learned. */
   #lastScan: Promise<unknown> = Promise.resolve();
 
-  constructor(database: Queryable, { name, owner, hasXid }: OutboxTableOptions) {
+  constructor(database: Queryable, { name, owner }: OutboxTableOptions) {
     this.name = name;
     this.owner = owner;
     this.#database = database;
-    this.#hasXid = hasXid;
   }
 
   /** Returns the oldest rows that are not held. */
@@ -121,7 +117,7 @@ export class OutboxTable {
 
   /** Takes the lane for each row's ID. The new `xid` shows the rows to every replica's cursor. */
   async hold(lanes: ReadonlyMap<string, string>): Promise<void> {
-    const text = `UPDATE ${this.name} SET held_in = held.value${this.#hasXid ? ", xid = DEFAULT" : ""}
+    const text = `UPDATE ${this.name} SET held_in = held.value, xid = DEFAULT
       FROM pg_catalog.json_each_text($1::text::json) held WHERE id = held.key::uuid`;
     await this.#database.query(text, [JSON.stringify(Object.fromEntries(lanes))]);
   }
@@ -161,7 +157,7 @@ export class OutboxTable {
       const rows = await select(cursor);
       const next = toCursor(rows[0]!);
       if (cursor !== undefined && !isSameHistory(cursor, next)) return await run(undefined);
-      if (this.#hasXid) this.#cursor = next;
+      this.#cursor = next;
       return rows;
     };
     const scan = this.#lastScan.then(() => run(isFull ? undefined : this.#cursor));

@@ -50,11 +50,6 @@ const OUTBOX_SAMPLE_MS = 10_000;
 const OUTBOX_LAG_WARNING_MS = 60_000;
 /** Each replica reads the whole table at its start, and then at intervals that double up to this. */
 const OUTBOX_SWEEP_MS_MAX = 600_000;
-/**
- * Holds the turn, the receipts and the election. Those of 1.0.0-rc.2 are beside it, because its replicas would replace a receipt
- * without deleting the rows in our table.
- */
-const RELAY_KEYS = "v2/";
 /** What the relay's transaction adds to a job: the receipt, the turn and four keys. */
 const OUTBOX_TXN_OVERHEAD_BYTES = 2_048;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", "tableSchema", ...BACKGROUND_OPTIONS]);
@@ -194,9 +189,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
     // A replica that cannot reach the database must not be elected, nor read a megabyte of receipts for each attempt.
     const table = this.#table;
     await table.delete([]);
-    const relay = new OutboxRelay(this, table, this.#prefix + RELAY_KEYS);
-    // Those rows are older than ours.
-    await this.#relayInherited();
+    const relay = new OutboxRelay(this, table, this.#prefix);
     const tenure = new Cancellation();
     const campaign = this.#client
       .election(this.#electionName)
@@ -261,24 +254,15 @@ class PostgresOutbox extends Supervisor implements Outbox {
     const { id } = this.#deployment;
     this.#deployment = await refreshDeployment(this.#client, this.#prefix, this.#deployment);
     if (this.#deployment.id !== id) this.#table = this.#createTable(this.#table.name);
-    if (this.isRunning()) await this.#relayInherited();
-  }
-
-  /** A problem with an old table must not hold up the current one. */
-  async #relayInherited(): Promise<void> {
-    if (!this.#deployment.inheritsRows) return;
-    await this.#strayRows.relayInherited(this.#prefix).catch((error: unknown) => {
-      if (!this.shutdown.stopping.isCancelled()) this.warn(`cannot relay the rows of 1.0.0-rc.2: ${messageOf(error)}`, {});
-    });
   }
 
   #createTable(name: string): OutboxTable {
     const owner = JSON.stringify([this.scope.namespace, this.name, this.#deployment.id]);
-    return new OutboxTable(this.#database, { name, owner, hasXid: true });
+    return new OutboxTable(this.#database, { name, owner });
   }
 
   get #electionName(): string {
-    return `${this.#prefix}${RELAY_KEYS}relay`;
+    return `${this.#prefix}relay`;
   }
 
   protected override async cleanUp(): Promise<void> {
@@ -364,7 +348,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
   }
 
   async #reportStrayRows(): Promise<void> {
-    await this.#strayRows.report(this.#table, this.#deployment.inheritsRows).catch((error: unknown) => {
+    await this.#strayRows.report(this.#table).catch((error: unknown) => {
       if (!this.shutdown.stopping.isCancelled()) this.warn(`cannot look for rows that nobody relays: ${messageOf(error)}`, {});
     });
   }
