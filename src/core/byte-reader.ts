@@ -61,9 +61,25 @@ export class ByteReader {
     return this.#advance(8) ? this.#view.getFloat64(this.#at - 8, true) : 0;
   }
 
+  /** Reads what ByteWriter.varint() wrote. */
+  varint(): number {
+    let byte = this.u8();
+    let value = byte & 0x7f;
+    for (let shift = 7; byte > 0x7f && shift < 32; shift += 7) {
+      byte = this.u8();
+      value += (byte & 0x7f) * 2 ** shift;
+    }
+    this.check(byte <= 0x7f && value <= 0xffff_ffff);
+    return value;
+  }
+
   /** Reads what ByteWriter.bytes() wrote, as a view of the input. */
   bytes(maxLength: number = Number.POSITIVE_INFINITY): Uint8Array {
-    const length = this.u32();
+    return this.raw(this.u32(), maxLength);
+  }
+
+  /** Reads `length` bytes, as a view of the input. */
+  raw(length: number, maxLength: number): Uint8Array {
     this.check(length <= maxLength);
     if (length === 0 || !this.#advance(length)) return EMPTY_BYTES;
     return new Uint8Array(this.#view.buffer, this.#view.byteOffset + this.#at - length, length);

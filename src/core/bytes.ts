@@ -177,6 +177,13 @@ export class ByteWriter {
     this.length += 8;
   }
 
+  /** Writes a u32 in one to five bytes, as unsigned LEB128. */
+  varint(value: number): void {
+    let rest = value;
+    for (; rest > 0x7f; rest >>>= 7) this.u8(rest | 0x80);
+    this.u8(rest);
+  }
+
   raw(bytes: Uint8Array): void {
     this.reserve(bytes.length);
     copyBytes(bytes, this.#buffer, this.length);

@@ -173,10 +173,10 @@ test("what is too large is rejected with advice, and a job keeps its newest log 
   const job = await queue.add("job", "x".repeat(MIB - 2), { attempts: 3 });
   await assert.rejects(job.updateProgress({ text: "x".repeat(70_000) }), tooLarge);
   await assert.rejects(job.log("x".repeat(20_000)), tooLarge);
-  for (let row = 0; row < 10; row++) await job.log(String(row).repeat(10_000));
+  for (let row = 0; row < 70; row++) await job.log(String(row).padEnd(16_000));
   assert.deepEqual(
-    (await queue.getJobLogs(job.id!)).logs.map((row) => row[0]),
-    [..."456789"],
+    (await queue.getJobLogs(job.id!)).logs.map(Number),
+    Array.from({ length: 64 }, (_, at) => 6 + at),
   );
 
   await new Promise((resolve) => bullmq.worker(async ({ data }) => `${data} and more`).on("failed", resolve));
@@ -428,4 +428,53 @@ test("an add without permission is denied, and fails no other call of its batch"
   // The add reaches its batch after some microtasks.
   for (let at = 0; at < 30; at++) puts.push(engine.put(await Promise.resolve(`key ${at}`), ""));
   await Promise.all([denied, ...puts]);
+});
+
+test("BullMQ's calls leave the settings of an existing queue alone", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  const [bullmq, ours] = [fixture.on(engine), engine.queue("q")];
+  await ours.add(null);
+  const settings = await ours.getSettings();
+  await bullmq.queue().add("job", {});
+  await bullmq.worker(null).waitUntilReady();
+  assert.deepEqual(await ours.getSettings(), settings);
+});
+
+test("both kinds of worker share a queue's rate limit", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  const [bullmq, ours] = [fixture.on(engine), engine.queue("q")];
+  await ours.configure({ rateLimit: { max: 3, windowMs: 3_600_000 } });
+  for (let i = 0; i < 6; i++) await ours.add(null);
+  const theirs = bullmq.worker(null);
+  await (await theirs.getNextJob("token"))!.moveToCompleted(null, "token", false);
+  fixture.own(ours.work({ concurrency: 6 }, () => {}));
+  await waitUntil("the limit is reached", async () => (await ours.counts()).completed >= 3);
+  assert.equal(await theirs.getNextJob("token", { block: false }), undefined);
+  assert.equal((await ours.counts()).waiting, 3);
+});
+
+test("an add that is deduplicated leaves a canceled job with its ID alone", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  const [queue, ours] = [fixture.on(engine).queue(), engine.queue("q")];
+  await ours.cancel((await ours.add(null, { id: "canceled" })).id);
+  for (const jobId of ["holder", "canceled"]) await queue.add("job", {}, { jobId, deduplication: { id: "key" } });
+  assert.equal((await ours.get("canceled"))?.state, "canceled");
+});
+
+test("a burst of log rows keeps its order, lets other queues pass, and precedes the end of its job", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open());
+  const [queue, other] = [bullmq.queue(), bullmq.queue("other")];
+  await queue.add("job", {});
+  const job = (await bullmq.worker(null).getNextJob("token"))!;
+  const rows = Array.from({ length: 4_000 }, (_, at) => `row ${at}`);
+  let stored = 0;
+  for (const row of rows) void job.log(row).then(() => stored++);
+  await other.add("job", {});
+  assert.ok(stored < rows.length / 2, `the add has waited for ${stored} rows`);
+  await job.moveToCompleted(null, "token", false);
+  assert.deepEqual(await queue.getJobLogs(job.id!), { logs: rows, count: rows.length });
 });

@@ -12,7 +12,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "features/queues/state/stalled-jobs.ts",
-        find: "else this.requeueStalled(queue, ref, job, worker.info);",
+        find: "else this.#requeueStalled(queue, ref, job, worker.info);",
         replace: "else store.deleteJob(queue, ref);",
       },
     ],
@@ -68,7 +68,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "features/queues/state/queue-machine.ts",
-        find: "store.listener?.onQueueChanged(queue.prefixText, undefined);",
+        find: "this.maintenance.afterAdd(queue, command);",
         replace: "return succeeded;",
       },
     ],
@@ -78,9 +78,9 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job concurrency",
     edits: [
       {
-        file: "features/queues/state/queue-machine.ts",
-        find: "globalConcurrency - this.store.count",
-        replace: "globalConcurrency + 1 - this.store.count",
+        file: "features/queues/state/job-claims.ts",
+        find: "globalConcurrency - this.#store.count",
+        replace: "globalConcurrency + 1 - this.#store.count",
       },
       WITHOUT_ASSERTIONS,
     ],
@@ -117,9 +117,9 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "debounce",
     edits: [
       {
-        file: "features/queues/state/job-transitions.ts",
-        find: "if (isBlocked) this.block(queue, id, job, waitMs);",
-        replace: "if (isBlocked) return current;",
+        file: "features/queues/state/job-adds.ts",
+        find: "return this.#follow(queue, id, added, plan.key);",
+        replace: "return { isAdded: false, id: plan.key.job };",
       },
     ],
   },
@@ -127,13 +127,13 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     name: "the cancellation of a running job is not stored",
     violates: "cancellation",
     edits: [
-      { file: "features/queues/state/queue-machine.ts", find: "{ ...job, list: queue.id + records.CANCELING }", replace: "job" },
+      { file: "features/queues/state/job-changes.ts", find: "{ ...job, list: queue.id + records.CANCELING }", replace: "job" },
     ],
   },
   {
     name: "a job's progress is not stored",
     violates: "checkpoint",
-    edits: [{ file: "features/queues/state/queue-machine.ts", find: "job.progress = value;", replace: "" }],
+    edits: [{ file: "features/queues/state/job-changes.ts", find: "store.saveProgress(queue, ref, job, value);", replace: "" }],
   },
   {
     name: "a schedule adds no job for a late occurrence",

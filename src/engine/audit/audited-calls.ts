@@ -223,7 +223,7 @@ function describeCommand(reader: command.CommandReader): CallDescription {
 /** Records only the fields that the command's declaration names. */
 function describeFields(decoded: object | undefined, labels: Readonly<Record<string, string>>): CallDescription["about"] {
   const entries = Object.entries(decoded === undefined ? {} : labels).map(([field, label]) => {
-    const value = (decoded as Record<string, string | Uint8Array>)[field]!;
+    const value = (decoded as Record<string, string | Uint8Array | undefined>)[field] ?? "";
     return [label, typeof value === "string" ? value : (decodeText(value) ?? "")] as const;
   });
   return entries.length === 0 ? undefined : Object.fromEntries(entries);

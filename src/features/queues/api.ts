@@ -209,7 +209,7 @@ export interface QueueJobContext {
   /** If this attempt fails, the job fails without using its remaining attempts. */
   disableRetries(): void;
   /**
-   * Stores JSON of at most 4 KiB as the job's progress, or throws INVALID_VALUE. Calls are coalesced, and need not be awaited.
+   * Stores JSON of at most 64 KiB as the job's progress, or throws INVALID_VALUE. Calls are coalesced, and need not be awaited.
    * The promise resolves once this value or a later one is durable, and rejects if the attempt no longer owns the job.
    * While the queue is out of space, progress is dropped with a warning.
    */

@@ -10,11 +10,8 @@ export const QUEUE_WAIT_MS = 20_000;
 export const JOB_KEY_BYTES_MAX: number = 2 * JOB_ID_BYTES_MAX + 2;
 /** It leaves space for the rest of the command within the default request size. Replicated. */
 export const JOB_PAYLOAD_BYTES_MAX: number = 1 << 20;
-/**
- * A larger payload has a record of its own, so that a claim does not rewrite it. It is dropped when its job completes.
- * Replicated.
- */
-export const JOB_INLINE_PAYLOAD_BYTES_MAX = 1_024;
+/** A larger value of a job, such as its payload, has a record of its own, so that a claim does not rewrite it. Replicated. */
+export const JOB_INLINE_BYTES_MAX = 1_024;
 /** Maximum size of the options that only workers interpret, such as the backoff and the trace context. Replicated. */
 export const JOB_OPTIONS_BYTES_MAX = 512;
 /** Maximum size of a job's name as a JSON string, with its quotes. The other options can take 260 bytes. */
@@ -22,11 +19,14 @@ export const JOB_NAME_BYTES_MAX = 240;
 export const JOB_RESULT_BYTES_MAX = 65_536;
 /** Maximum size of an error, and of a stack trace. It allows for 2,000 characters that JSON must escape. Replicated. */
 export const JOB_ERROR_BYTES_MAX = 16_384;
-/** Maximum size of a job's progress. Each report rewrites the job's record. Replicated. */
-export const JOB_PROGRESS_BYTES_MAX = 4_096;
-/** Maximum size of the options of a BullMQ job. Replicated. */
+/** Maximum size of a job's progress. Replicated. */
+export const JOB_PROGRESS_BYTES_MAX = 65_536;
+/** Maximum size of what a library stores with a job, such as its own options. Replicated. */
 export const JOB_METADATA_BYTES_MAX = 16_384;
-/** Maximum size of a BullMQ job's progress, of its log, and of its stack traces, and of a published event. Replicated. */
+/** Maximum size of a row of a job's log, and of all its rows with the overhead of their records. Replicated. */
+export const JOB_LOG_ROW_BYTES_MAX = 16_384;
+export const JOB_LOG_BYTES_MAX: number = 1 << 20;
+/** Maximum size of a job's stack traces, and of a published event. Replicated. */
 export const JOB_TEXT_BYTES_MAX = 65_536;
 /** Maximum size of a schedule's payload, which is rewritten for each occurrence, and of its timetable. Replicated. */
 export const SCHEDULE_PAYLOAD_BYTES_MAX = 65_536;
@@ -50,7 +50,7 @@ export const QUEUE_BATCH_JOBS_MAX = 256;
  */
 export const QUEUE_BATCHES_IN_FLIGHT_MAX = 2;
 /**
- * The size of the claims in one result. The minimum holds any job without its payload and progress. Sessions cache these
+ * The size of the claims in one result. The minimum holds any abridged job. Sessions cache these
  * results. Replicated.
  */
 export const QUEUE_CLAIM_BYTES_MIN = 2_400;

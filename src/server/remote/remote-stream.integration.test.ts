@@ -189,7 +189,7 @@ test("corrupted requests never crash the member", async (context) => {
     ...[
       { kind: "job", id: "k" },
       { kind: "jobs", lists: [0, 3], after: [0, 0, 1], limit: 9 },
-      { kind: "claimable", lease: WORKER, capacity: 1, wantsSuspect: true },
+      { kind: "claimable", lease: WORKER, capacity: 1, wantsPoisonJobs: true },
       { kind: "worker", lease: WORKER },
     ].map((query) => ({ lookup: { key: KEY, query: bytes(JSON.stringify(query)), wait_ms: 50 }, timeout_ms: 1_100 })),
     openSessionRequest(4),

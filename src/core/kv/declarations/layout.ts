@@ -17,6 +17,20 @@ export type Layout<T> = { readonly [Name in Exclude<keyof T, "kind">]: Codec<T[N
 
 export const FLAG: Codec<boolean> = { read: (reader) => reader.flag(), write: (writer, value) => writer.u8(Number(value)) };
 
+/** A flag that a sender may omit, which means false. */
+export const OPTIONAL_FLAG: Codec<boolean | undefined> = { read: FLAG.read, write: (writer, value) => writer.u8(value ? 1 : 0) };
+
+/** `u8 1` followed by the field, or `u8 0` for undefined. */
+export function optionalField<T>(field: Codec<T>): Codec<T | undefined> {
+  return {
+    read: (reader) => (reader.flag() ? field.read(reader) : undefined),
+    write(writer, value) {
+      writer.u8(value === undefined ? 0 : 1);
+      if (value !== undefined) field.write(writer, value);
+    },
+  };
+}
+
 /** Two u32, high word first. A command with a field named `lease` requires permission to use that lease. */
 export const LEASE: Codec<string> = {
   read(reader) {

@@ -11,7 +11,8 @@ import { KeyWriter, type WritePosition } from "./key-writer.ts";
 import { SessionDeduplicator } from "./session-deduplicator.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import { FeatureDispatcher } from "./feature-dispatcher.ts";
-import type { RecordContext } from "../state/feature-machine.ts";
+import { UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../limits.ts";
+import { ENTRY_WRITTEN_BYTES_MAX, type RecordContext } from "../state/feature-machine.ts";
 import { FEATURE_LEVEL_MIN } from "../../feature-levels.ts";
 
 export class CommandContext implements WritePosition, RecordContext {
@@ -37,7 +38,7 @@ export class CommandContext implements WritePosition, RecordContext {
   /** Total size of the values that this entry's puts have kept. */
   keptBytes = 0;
   /** The store's counters at the start of the entry. Only their growth is the same on all members. */
-  #supersededBefore = 0;
+  #sequenceBefore = 0;
   #writtenBefore = 0;
 
   constructor(data: MvccStore) {
@@ -49,16 +50,18 @@ export class CommandContext implements WritePosition, RecordContext {
 
   beginEntry(): void {
     this.keptBytes = 0;
-    this.#supersededBefore = this.data.unversioned.supersededBytes;
+    this.#sequenceBefore = this.data.unversioned.sequence;
     this.#writtenBefore = this.data.unversioned.writtenBytes;
   }
 
-  get supersededBytes(): number {
-    return this.data.unversioned.supersededBytes - this.#supersededBefore;
+  /** The memory that this entry's records take until it ends. A deletion counts too, because it leaves a tombstone. */
+  get writtenBytes(): number {
+    const { writtenBytes, sequence } = this.data.unversioned;
+    return writtenBytes - this.#writtenBefore + (sequence - this.#sequenceBefore) * UNVERSIONED_RECORD_OVERHEAD_BYTES;
   }
 
-  get writtenBytes(): number {
-    return this.data.unversioned.writtenBytes - this.#writtenBefore;
+  get isEntryFull(): boolean {
+    return this.writtenBytes >= ENTRY_WRITTEN_BYTES_MAX;
   }
 
   get wallMs(): number {

@@ -35,6 +35,8 @@ import { LEASE_ID_BYTES } from "../table/lease-id.ts";
 export const EXPIRED_KEYS_MAX = 1_000;
 /** An entry starts no further step of maintenance after this many writes, which take a few milliseconds. Replicated. */
 export const MAINTENANCE_WRITES_MAX = 1_000;
+/** Nor after writing this much, so that most of its budget is left to its commands. Replicated. */
+const MAINTENANCE_BYTES_MAX = 4 << 20;
 
 /**
  * A committed entry. `commands` is undefined if it has none, in which case it still advances the
@@ -190,7 +192,8 @@ export class EntryApplier {
     const id = this.#expiredKeys < EXPIRED_KEYS_MAX ? data.leases.due(clockMs) : undefined;
     if (id !== undefined) return this.#beginRemoval(id, "expiry");
     const { cost } = features;
-    this.#expiryDone = data.unversioned.sequence >= this.#maintenanceEnd || !features.runMaintenanceStep();
+    const isSpent = data.unversioned.sequence >= this.#maintenanceEnd || this.#context.writtenBytes >= MAINTENANCE_BYTES_MAX;
+    this.#expiryDone = isSpent || !features.runMaintenanceStep();
     this.#unchargedCost = features.cost - cost;
   }
 

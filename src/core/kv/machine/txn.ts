@@ -193,6 +193,7 @@ export class TxnExecutor implements PreviousSink {
     this.#context.writer?.rewind();
     const { root } = this.#planner;
     this.#frames = [{ plan: root, at: 0, nested: 0, resultAt: -1 }];
+    if (phase === "check") this.#context.records?.beginTxn();
     if (phase === "run") this.#results?.u32(root.ops.length);
   }
 
@@ -252,6 +253,7 @@ export class TxnExecutor implements PreviousSink {
         return rejection === undefined ? this.#onCapacityChecked() : this.#reject({ code: rejection });
       }
       default:
+        this.#context.records?.endTxn();
         this.#phase = "done";
     }
   }

@@ -10,10 +10,10 @@ import type { RecordRef } from "../table/table.ts";
 import type { Caller } from "../auth/caller.ts";
 
 /**
- * An entry does no optional work once it has superseded or written this many bytes of records, which stay in memory until it
+ * An entry does no optional work once it has written this many bytes of records, which stay in memory until it
  * ends. Otherwise, short commands that rewrite the same large records could exhaust the memory. Replicated.
  */
-export const ENTRY_SUPERSEDED_BYTES_MAX: number = 16 << 20;
+export const ENTRY_WRITTEN_BYTES_MAX: number = 16 << 20;
 
 /** The state at the current entry and command. */
 export interface RecordContext {
@@ -32,9 +32,8 @@ export interface RecordContext {
   readonly caller: Caller | undefined;
   /** The caller, if it is a user of the auth store. */
   readonly user: string | undefined;
-  /** The size of the records that this entry has superseded, and written. */
-  readonly supersededBytes: number;
-  readonly writtenBytes: number;
+  /** Whether the entry has written ENTRY_WRITTEN_BYTES_MAX. */
+  readonly isEntryFull: boolean;
   /** Whether respond() has an effect, so that the body is worth encoding. */
   readonly wantsResult: boolean;
   respond(succeeded: boolean, body: ByteWriter): void;
@@ -66,11 +65,15 @@ export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
 
 /** The machine of the feature whose commands a transaction may contain. All of them are checked before any runs. */
 export interface TxnMachine<Command extends RecordCommand = RecordCommand> {
+  /** Precedes the first check of each transaction. */
+  beginTxn(): void;
   checkInTxn(prefix: Uint8Array, command: Command): CommandRejection | undefined;
   /** Returns what the command counts toward user and prefix limits, and a key that they apply to. */
   growthInTxn(prefix: Uint8Array, command: Command): (StorageUsage & { readonly key: Uint8Array }) | undefined;
   /** Returns whether the command had an effect, or the ID of the existing record that has absorbed it. */
   runInTxn(prefix: Uint8Array, command: Command): boolean | Uint8Array;
+  /** Follows the last operation of a transaction that has run. */
+  endTxn(): void;
 }
 
 /** Validates a feature's records while a snapshot is restored. */

@@ -118,6 +118,11 @@ export class UnversionedStore implements UnversionedScalars {
     return readHeader(this.table!.slabView(ref), this.table!.valueOffset(ref));
   }
 
+  /** Returns one field of header(), for less. */
+  flags(ref: RecordRef): number {
+    return this.table!.slabView(ref).getUint8(this.table!.valueOffset(ref) + 1);
+  }
+
   /** Returns a reader of the record's value, which the next call reuses. */
   read(ref: RecordRef): ByteReader {
     const table = this.table!;

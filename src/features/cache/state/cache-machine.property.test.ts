@@ -6,7 +6,7 @@ import { buildEdited, type Edit } from "../../../../test/simulation/mutants/muta
 import { propertyRuns, unlessShort } from "../../../../test/support/depth.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
+import { ENTRY_WRITTEN_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
 import { apply, newMachine, restore, serialize } from "../../../core/kv/test/apply-helpers.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
 import { CACHE_VALUE_BYTES_MAX } from "../limits.ts";
@@ -61,7 +61,7 @@ test("an entry of short commands copies a bounded amount of values", () => {
   });
   const outcomes = [];
   while (results.next()) outcomes.push(CACHE_COMMAND_SET.declarationOf("expire").result(results)!.outcome);
-  assert.equal(outcomes.indexOf("again"), ENTRY_SUPERSEDED_BYTES_MAX / CACHE_VALUE_BYTES_MAX);
+  assert.equal(outcomes.indexOf("again"), ENTRY_WRITTEN_BYTES_MAX / CACHE_VALUE_BYTES_MAX);
   assert.equal(outcomes.at(-1), "again");
 });
 

@@ -2,9 +2,10 @@
  * Stores the entries of all caches, and evicts them (decision 183). Reads do not reach the log, so clients report which entries
  * they have read.
  */
+import { assert } from "../../../core/assert.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter, mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX, type FeatureMachine, type RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import { ENTRY_WRITTEN_BYTES_MAX, type FeatureMachine, type RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { entryListOf, ExpiringEntries } from "../../../core/kv/unversioned/expiring-entries.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
@@ -148,7 +149,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
         return DONE;
       }
       case "take":
-        return this.#take(prefix, ref);
+        return this.#take(prefix, key, ref);
     }
   }
 
@@ -174,13 +175,14 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
   #claim(prefix: Uint8Array, ref: RecordRef, key: Uint8Array, renewed: number): CacheResult {
     if (renewed !== 0 && !this.#hasClaim(ref, renewed)) return MISSED;
     if (renewed === 0 && (this.#isLive(ref, records.VALUES) || this.#isLive(ref, records.CLAIMS))) return EXISTS;
+    assert(!this.#isLive(ref, records.VALUES), "a claim never replaces a live value");
     const claim = renewed === 0 ? this.#store.sequence + 1 : renewed;
     const entry = { position: records.CLAIMS, deadline: this.#deadlineOf(CACHE_CLAIM_MS), flags: 0, body: packNumbers(claim) };
     return this.#write(prefix, key, ref, entry) ? { outcome: "done", number: claim } : MISSED;
   }
 
   /** Like a deletion, it ends a claim. */
-  #take(prefix: Uint8Array, ref: RecordRef): CacheResult {
+  #take(prefix: Uint8Array, key: Uint8Array, ref: RecordRef): CacheResult {
     if (!this.#isLive(ref, records.VALUES)) {
       if (ref !== 0) this.#entries.delete(prefix, ref);
       return MISSED;
@@ -188,6 +190,10 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     const copy = this.#copy(ref);
     if (copy === undefined) return AGAIN;
     this.#entries.delete(prefix, ref);
+    assert(
+      this.#entries.find(prefix, key) === 0 && this.#order.find(prefix, key) === 0,
+      "a value is taken once, and leaves no trace",
+    );
     const number = this.#store.sequence;
     const entry = { ...copy, position: records.INTERNAL, deadline: this.#deadlineOf(TAKEN_MS) };
     return this.#write(prefix, mapKeyToBytes(takenName(number)), 0, entry) ? { outcome: "done", number } : MISSED;
@@ -241,6 +247,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
       this.evictions++;
       return false;
     }
+    assert(position === records.VALUES || deadline !== records.NO_DEADLINE, "only a value can stay forever");
     const bytesBefore = store.bytes;
     const userHash = userHashOf(this.#context.caller) || APPLICATION_HASH;
     const writer = this.#entries.begin(prefix, position, deadline, userHash, flags);
@@ -249,6 +256,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     else store.replace(ref, writer.written());
     if (ref !== 0 && !this.#isCrowded(capacityBytes)) return true;
     const list = this.#entries.listOf(prefix);
+    assert(list !== format.NO_LIST, "a cache with an entry has its lists");
     this.#order.onWritten(prefix, name, list, userHash, ref === 0);
     const excessBytes = store.bytes - Math.max(bytesBefore, capacityBytes);
     if (excessBytes <= 0) return true;
@@ -264,9 +272,11 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
       const recency = this.#order.next(write);
       if (recency === 0) break;
       const { prefix, name } = format.splitRecordKey(store.key(recency).slice());
+      const bytesLeft = store.bytes;
       store.delete(recency);
       const ref = this.#entries.find(prefix, name);
       if (ref !== 0) this.#entries.delete(prefix, ref);
+      assert(store.bytes < bytesLeft, "each eviction frees space, so evicting ends");
       this.evictions++;
     }
     return bytesBefore - store.bytes;
@@ -281,7 +291,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
   #copy(ref: RecordRef): Pick<NewEntry, "flags" | "body"> | undefined {
     const { index } = this.#context;
     if (this.#copied.index !== index) this.#copied = { index, bytes: 0 };
-    if (this.#copied.bytes >= ENTRY_SUPERSEDED_BYTES_MAX) return undefined;
+    if (this.#copied.bytes >= ENTRY_WRITTEN_BYTES_MAX) return undefined;
     const body = this.#bodyOf(ref).slice();
     this.#copied.bytes += body.length;
     return { flags: this.#store.header(ref).flags, body };

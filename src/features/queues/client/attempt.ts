@@ -9,19 +9,19 @@ import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
 import { maxAckBytes, workerOwner, type WorkerContext } from "./dispatcher.ts";
-import { ITERATION_ID_PREFIX } from "../commands/job-reference.ts";
 import * as codec from "./job-codec.ts";
 import { retryDelayMs } from "./retry-backoff.ts";
 import { startProcessSpan } from "./queue-spans.ts";
 import { JOB_DELAY_RANGE, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import { toValueIssues } from "../../../client/schema.ts";
-import type { Claim, AckResult } from "../commands/ack-and-claim-result.ts";
-import type { RunOutcome, Ack } from "../commands/queue-command.ts";
+import type { Claim } from "./claimed-job.ts";
+import { type AckResult, isDeclined } from "../commands/ack-and-claim-result.ts";
 import { encodeLossless } from "./lossless-json.ts";
 import { canceledRunId } from "../state/queue-records.ts";
 import { ProgressReporter } from "./progress-reporter.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
+import type { RunOutcome, Ack } from "../commands/run-commands.ts";
 
 /** The delays before a job that a worker's schema has rejected is offered again. */
 const QUEUE_DEFERRAL_BACKOFF = { delayMs: 1_000, factor: 2, maxDelayMs: 60_000, jitter: 0.25 };
@@ -54,11 +54,7 @@ type HandlerOutcome =
   | { readonly kind: "threw" | "mismatch"; readonly error: unknown }
   | { readonly kind: "skipped"; readonly input?: RunInput };
 
-interface RunInput {
-  readonly payload: Uint8Array;
-  readonly progress: Uint8Array;
-  readonly childFailure?: EngineError | undefined;
-}
+type RunInput = Pick<Claim, "payload" | "progress" | "failedChild">;
 
 export class Attempt {
   readonly claim: Claim;
@@ -86,7 +82,7 @@ export class Attempt {
     this.#host = tenure.worker.scope.host;
     this.#options = codec.decodeOptions(claim.options);
     this.#name = codec.jobNameOf(this.id, this.#options);
-    if (this.id.startsWith(ITERATION_ID_PREFIX) && /:\d{13}$/.test(this.id))
+    if (claim.isPinned)
       this.#worker.warn("is a BullMQ scheduler's, which only BullMQ's Worker continues; upsert it again", { jobId: this.id });
   }
 
@@ -99,7 +95,7 @@ export class Attempt {
       if (claim.wasStalled && !isExhausted) this.#reportStall("it runs again");
       // A failed job may not be retained, so its payload is read for onFailed beforehand.
       if ((!isExhausted || this.#worker.onFailed !== undefined) && !this.cancellation.isCancelled()) {
-        const input = claim.payload === undefined ? await this.#readInput() : (claim as RunInput);
+        const input = claim.isAbridged ? await this.#readInput() : claim;
         outcome = isExhausted ? { kind: "skipped", input } : await this.#invoke(input);
       }
     } finally {
@@ -157,15 +153,15 @@ export class Attempt {
   async #readInput(): Promise<RunInput> {
     const { queue } = this.#worker;
     const found = await this.#retry(() => queue.calls.getJob(this.claim.id));
-    if (found?.record.token === this.claim.token)
-      return { payload: found.payload, progress: found.record.progress, childFailure: codec.childFailureOf(found.record) };
+    if (found?.record.token === this.claim.token) return found.record;
     const moved = await this.#retry(() => queue.calls.getJob(canceledRunId(this.claim.token)));
     if (moved === undefined) throw codec.stallError(this.id, "its claim ended before it started", this.claim.token);
     this.markCanceled();
-    return { payload: codec.NO_BYTES, progress: codec.NO_BYTES };
+    return this.claim;
   }
 
-  async #invoke({ payload, progress, childFailure }: RunInput): Promise<HandlerOutcome> {
+  async #invoke({ payload, progress, failedChild }: RunInput): Promise<HandlerOutcome> {
+    const childFailure = codec.childFailureOf(failedChild);
     const { id } = this;
     const { queue, handler } = this.#worker;
     try {
@@ -239,7 +235,7 @@ export class Attempt {
     if (this.#staged === undefined) return void (await this.#acknowledge("complete", 0, result));
     const { queue } = this.#worker;
     const acks = [this.#toAck("complete", 0, result, codec.NO_BYTES)];
-    const ackAndClaim = { lease: this.#tenure.lease.id, serial: 0, acks, maxJobs: 0, maxBytes: 0, wantsPoisonJobs: false };
+    const ackAndClaim = { lease: this.#tenure.lease.id, acks, maxJobs: 0, maxBytes: 0, line: "ready" } as const;
     const { compare, success } = this.#staged;
     const txn = { compare, success: [queue.calls.toOp(this.id, { kind: "ackAndClaim", ...ackAndClaim }), ...success] };
     try {
@@ -307,7 +303,7 @@ export class Attempt {
 
   async #acknowledge(outcome: RunOutcome, delayMs = 0, value = codec.NO_BYTES, stack = codec.NO_BYTES): Promise<AckResult> {
     const result = await this.#tenure.acknowledge(this.#toAck(outcome, delayMs, value, stack));
-    if (result !== "lost" && result !== "released") this.#worker.count(result, this.#name);
+    if (result !== "lost" && result !== "released" && !isDeclined(result)) this.#worker.count(result, this.#name);
     return result;
   }
 

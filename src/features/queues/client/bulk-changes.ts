@@ -6,7 +6,6 @@ import { JOB_PAGE_JOBS_MAX } from "../limits.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import { EngineError } from "../../../errors.ts";
 import type { QueueCommand } from "../commands/queue-command.ts";
-import { retryIfEntryIsFull } from "./queue-calls.ts";
 import { listJobPage } from "./queue-pages.ts";
 
 /**
@@ -23,7 +22,7 @@ export async function changeAll(
   if (where !== undefined) checkCallback(where, "where");
   const call = { signal, timeoutMs };
   const change = (job: JobInfo): Promise<boolean> =>
-    retryIfEntryIsFull(() => queue.calls.run(toCommand(toBytes(job.id, "id")), call)).catch((error: unknown) => {
+    queue.calls.run(toCommand(toBytes(job.id, "id")), call).catch((error: unknown) => {
       if (EngineError.is(error, "REJECTED") && ["superseded", "scheduled"].includes(error.details.reason)) return false;
       throw error;
     });

@@ -4,7 +4,7 @@ import { toBytes } from "../../../client/calls/arguments.ts";
 import { checkNumber, checkOptions, checkName } from "../../../client/validation.ts";
 import type { AddOptions } from "../api.ts";
 import { JOB_DELAY_RANGE, JOB_DELAY_MS_MAX } from "../limits.ts";
-import { KEY_MODES, type NewJob } from "../commands/queue-command.ts";
+import { KEY_MODES, type NewJob } from "../commands/job-commands.ts";
 
 /** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
 const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
@@ -23,7 +23,7 @@ const KNOWN_OF_MODES = {
 export function toKeyArguments(options: AddOptions): KeyArguments {
   const { unique, throttle, debounce } = options;
   if (unique === undefined && throttle === undefined && debounce === undefined) return NO_KEY;
-  const [mode, other] = KEY_MODES.filter((each) => options[each] !== undefined);
+  const [mode, other] = (["unique", "throttle", "debounce"] as const).filter((each) => options[each] !== undefined);
   if (other !== undefined) throw invalidArgument(other, `cannot be combined with ${mode}`);
   checkOptions(options[mode!], KNOWN_OF_MODES[mode!], mode!);
   checkName(options[mode!]?.key as string, `${mode}.key`);

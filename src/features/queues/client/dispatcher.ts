@@ -19,11 +19,18 @@ import {
   QUEUE_WAIT_MS,
   WORKER_OWNER_LENGTH_MAX,
 } from "../limits.ts";
-import { CLAIM_FIXED_BYTES, type Claim, type AckAndClaimResult, type AckResult } from "../commands/ack-and-claim-result.ts";
-import type { Ack } from "../commands/queue-command.ts";
+import { type Claim, decodeClaim } from "./claimed-job.ts";
+import {
+  CLAIM_FIXED_BYTES,
+  type AckAndClaimResult,
+  type AckResult,
+  type EncodedClaim,
+} from "../commands/ack-and-claim-result.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { assert } from "../../../core/assert.ts";
+import type { Ack } from "../commands/run-commands.ts";
+import { JOB_SECTIONS_BYTES_MAX } from "../state/job-record.ts";
 
 /** From this concurrency on, a worker pipelines its batches. Smaller ones would gain less than their extra syncs cost. */
 export const QUEUE_PIPELINE_CONCURRENCY_MIN = 32;
@@ -32,7 +39,7 @@ const QUEUE_ACK_BYTES_MAX = 256 << 10;
 /** The part of `limits.maxRequestBytes` that is left for the queue's prefix and the headers of an ackAndClaim. */
 const QUEUE_REQUEST_MARGIN_BYTES = 4_096;
 /** The size of an ack without its byte arrays. */
-const ACK_FIXED_BYTES = 29;
+const ACK_FIXED_BYTES = 33;
 
 /** What a worker's tenures and attempts need from it. */
 export interface WorkerContext extends Pick<Supervisor, "scope" | "report" | "warn" | "repeat"> {
@@ -163,7 +170,7 @@ export class Dispatcher {
     if (stopping.isCancelled() || this.isolation.plan(running) !== "jobs") return Number.POSITIVE_INFINITY;
     const waiting = (this.#waiting = new Cancellation());
     const undo = waiting.cancelWith(stopping);
-    const query = { kind: "claimable", lease: lease.id, capacity, wantsSuspect: !this.isolation.hasPoisonJobs } as const;
+    const query = { kind: "claimable", lease: lease.id, capacity, wantsPoisonJobs: !this.isolation.hasPoisonJobs } as const;
     try {
       const options = { waitMs: QUEUE_WAIT_MS, signal: waiting.signal };
       // Otherwise the handlers would run in the AsyncLocalStorage context of whichever request has added a job.
@@ -215,13 +222,14 @@ export class Dispatcher {
     const lease = host.lease.id;
     const pending = this.#takePending();
     const acks = pending.map(({ ack }) => ack);
-    const expectedBytes = Math.ceil(1.25 * maxJobs * this.#claimBytes);
+    const expectedBytes = Math.ceil(1.25 * maxJobs * this.#claimBytes) + JOB_SECTIONS_BYTES_MAX;
     const maxBytes = Math.min(QUEUE_CLAIM_BYTES_MAX, Math.max(QUEUE_CLAIM_BYTES_MIN, expectedBytes));
     const isOvertaking = this.#inFlight++ > 0;
     this.#claiming += maxJobs;
     this.#isWoken &&= maxJobs === 0;
     try {
-      const sent = queue.calls.ackAndClaim({ lease, serial: ++this.#serial, acks, maxJobs, maxBytes, wantsPoisonJobs });
+      const line = wantsPoisonJobs ? "poison" : "ready";
+      const sent = queue.calls.ackAndClaim({ kind: "ackAndClaim", lease, serial: ++this.#serial, acks, maxJobs, maxBytes, line });
       if (isOvertaking) await Promise.allSettled([sent, previous]);
       const result = await sent;
       for (const [at, { resolve }] of pending.entries()) resolve(result.ackResults[at]!);
@@ -240,7 +248,9 @@ export class Dispatcher {
     host.notify();
   }
 
-  #onResult({ ackResults, claims, hasMore, hasPoisonJobs }: AckAndClaimResult, wantsPoisonJobs: boolean): void {
+  #onResult(result: AckAndClaimResult, wantsPoisonJobs: boolean): void {
+    const { ackResults, hasMore, hasPoisonJobs } = result;
+    const claims = result.claims.map(decodeClaim);
     this.#hasMore = hasMore;
     this.isolation.hasPoisonJobs = hasPoisonJobs;
     // The next registration requeues these claims together with the earlier ones that are in doubt.
@@ -251,7 +261,7 @@ export class Dispatcher {
     if (claims.length === 0 && ackResults.length === 0) this.#worker.count("wastedClaims");
     if (claims.length === 0) return;
     this.#lastToken = claims.at(-1)!.token;
-    this.#claimBytes = claims.reduce((sum, claim) => sum + sizeOf(claim), 0) / claims.length;
+    this.#claimBytes = result.claims.reduce((sum, claim) => sum + sizeOf(claim), 0) / claims.length;
     this.#host.start(claims);
   }
 
@@ -272,9 +282,7 @@ export class Dispatcher {
   }
 }
 
-/** A payload that did not fit counts as the largest that could. */
-function sizeOf({ id, group, options, payload, progress }: Claim): number {
-  return (
-    CLAIM_FIXED_BYTES + id.length + group.length + options.length + progress.length + (payload?.length ?? QUEUE_CLAIM_BYTES_MAX)
-  );
+/** A job that did not fit counts as the largest that could. */
+function sizeOf({ id, isAbridged, record }: EncodedClaim): number {
+  return CLAIM_FIXED_BYTES + id.length + (isAbridged ? QUEUE_CLAIM_BYTES_MAX : record.length);
 }

@@ -1,11 +1,8 @@
 /** Adds a tree of jobs in one transaction. */
 import type { CallOptions } from "../../../client/common-types.ts";
 import type { Primitives } from "../../../client/primitives.ts";
-import type { JobOp } from "../../../client/transaction.ts";
-import { mapKey } from "../../../core/bytes.ts";
 import { TXN_OPS_CEILING } from "../../../core/limits.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
-import type { AddJobCommand } from "../commands/extended-commands.ts";
 import { encodeJobReference } from "../commands/job-reference.ts";
 import { checkChoice, checkOptions, describeValue } from "../../../client/validation.ts";
 import type { AddOptions, FlowChild, FlowJob } from "../api.ts";
@@ -14,11 +11,10 @@ import type { PreparedJob } from "./producer.ts";
 import type { QueueContext } from "./queue-context.ts";
 import { POLICY_OPTIONS } from "./queue-options.ts";
 import { retryIfEntryIsFull, type QueueCalls } from "./queue-calls.ts";
+import type { AddCommand } from "../commands/job-commands.ts";
 
 const KNOWN_ROOT: ReadonlySet<string> = new Set([...POLICY_OPTIONS, "data", "id", "name", "delayMs", "group", "children"]);
 const KNOWN_CHILD: ReadonlySet<string> = new Set([...KNOWN_ROOT, "queue", "ifFailed"]);
-/** The fields of "addJob" that only BullMQ uses. */
-const PLAIN_JOB = { kind: "addJob", metadata: NO_BYTES, nowMs: 0, keyRules: 0, isLifo: false } as const;
 
 /** The part of JobQueue that a flow needs. */
 interface FlowQueue {
@@ -31,31 +27,22 @@ interface PendingJob {
   readonly queue: FlowQueue;
   readonly id: string | undefined;
   readonly parent: Uint8Array;
-  readonly mayExist: boolean;
 }
 
 export interface FlowEntry {
   readonly calls: QueueCalls;
-  readonly command: AddJobCommand;
-  /** Whether the caller has chosen its ID. A job with that ID may have completed already. */
-  readonly mayExist: boolean;
+  readonly command: AddCommand;
 }
 
 /** A parent must precede its children. Resolves with the ID of each job, or of the one that has made it unnecessary. */
 export async function addAtomically(client: Primitives, entries: readonly FlowEntry[], options: CallOptions): Promise<string[]> {
-  const unsureParents = new Set(entries.filter(({ mayExist }) => mayExist).map(({ command }) => mapKey(command.parent)));
   const adds = entries.map(({ calls, command }) => calls.toOp(decodeId(command.id), command));
-  const releases = entries.flatMap(({ calls, command: { id, waitsForChildren } }): JobOp[] =>
-    waitsForChildren && unsureParents.has(mapKey(encodeJobReference(calls.key, id)))
-      ? [calls.toOp(decodeId(id), { kind: "releaseParent", id })]
-      : [],
-  );
   const advice = "add a parent with fewer or smaller children at a time";
-  if (adds.length + releases.length > TXN_OPS_CEILING)
-    throw invalidArgument("flow", `may have about ${TXN_OPS_CEILING} jobs, got ${adds.length}: ${advice}`);
+  if (adds.length > TXN_OPS_CEILING)
+    throw invalidArgument("flow", `may have ${TXN_OPS_CEILING} jobs, got ${adds.length}: ${advice}`);
   try {
-    const { results } = await retryIfEntryIsFull(() => client.txn({ success: [...adds, ...releases] }, options));
-    return results.slice(0, adds.length).map(({ id }) => id);
+    const { results } = await retryIfEntryIsFull(() => client.txn({ success: adds }, options));
+    return results.map(({ id }) => id);
   } catch (error) {
     if (!EngineError.is(error, "INVALID_ARGUMENT") || error.details.argument !== "value") throw error;
     throw invalidArgument("flow", `is added with one request, and exceeds limits.maxRequestBytes: raise that, or ${advice}`);
@@ -64,7 +51,7 @@ export async function addAtomically(client: Primitives, entries: readonly FlowEn
 
 /** Implements Queue.addFlow(). */
 export async function addFlow(root: FlowQueue, { scope }: QueueContext, flow: FlowJob, options: CallOptions): Promise<string> {
-  const pending: PendingJob[] = [{ job: flow, queue: root, id: undefined, parent: NO_BYTES, mayExist: false }];
+  const pending: PendingJob[] = [{ job: flow, queue: root, id: undefined, parent: NO_BYTES }];
   const entries: FlowEntry[] = [];
   const contexts = new Set<QueueContext>();
   const validations: Promise<void>[] = [];
@@ -81,14 +68,12 @@ export async function addFlow(root: FlowQueue, { scope }: QueueContext, flow: Fl
     if (prepared?.context.scope.internalCalls !== scope.internalCalls)
       throw invalidArgument("queue", "must be a Queue of the same client, or of one of its namespaces");
     const { id, command, validation, context } = prepared;
-    const mayExist = defaults.mayExist || job.id !== undefined;
-    const ties = { waitsForChildren: children.length > 0, parent, ifFailed, isParentNew: true };
-    entries.push({ calls: context.calls, command: { ...command, ...PLAIN_JOB, ...ties }, mayExist });
+    const link = parent.length === 0 ? undefined : { reference: parent, ifFailed, isNew: true };
+    entries.push({ calls: context.calls, command: { ...command, waitsForChildren: children.length > 0, parent: link } });
     contexts.add(context);
     if (validation !== undefined) validations.push(validation);
     const reference = encodeJobReference(context.key, command.id);
-    for (const [at, child] of children.entries())
-      pending.push({ job: child, queue, id: `${id}.${at}`, parent: reference, mayExist });
+    for (const [at, child] of children.entries()) pending.push({ job: child, queue, id: `${id}.${at}`, parent: reference });
   }
   await Promise.all(validations);
   const [id] = await addAtomically(scope.client, entries, options);

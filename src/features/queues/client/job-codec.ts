@@ -13,7 +13,7 @@ import { parseStoredError, stackOf, toStoredError } from "../../../client/superv
 import { checkPolicy } from "./queue-options.ts";
 import { KEY_GROUP_SEPARATOR } from "./deduplication-options.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
-import { CANCELING, decodeErrors, isWaitingForChildren, listOf, type JobRecord } from "../state/queue-records.ts";
+import { CANCELING, decodeErrors, isWaitingForChildren, listOf } from "../state/queue-records.ts";
 import { JOB_ERROR_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
@@ -125,14 +125,14 @@ export function describeReference(reference: Uint8Array): Pick<JobChild, "queue"
 }
 
 /** Returns the error with which a parent must fail instead of running, if any. */
-export function childFailureOf({ extension }: JobRecord): EngineError | undefined {
-  const child = extension && describeReference(extension.failedChild);
+export function childFailureOf(failedChild: Uint8Array): EngineError | undefined {
+  const child = failedChild.length === 0 ? undefined : describeReference(failedChild);
   if (child === undefined) return undefined;
   const message = `its child ${child.id} of queue ${child.queue} has failed or was removed`;
   return new EngineError("REJECTED", message, { reason: "childFailed" });
 }
 
-export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson = false): JobInfo {
+export function toJobInfo({ id: idBytes, record }: FoundJob, keepsJson = false): JobInfo {
   const { priority, attemptsMade, stalls, startedAt, finishedAt } = record;
   const id = decodeId(idBytes);
   const state = STATES_OF_LISTS[listOf(record)]!;
@@ -159,7 +159,7 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson 
     id,
     ...(jobName !== undefined && { name: jobName }),
     state,
-    data: decodeValue(payload, keepsJson)?.value,
+    data: decodeValue(record.payload, keepsJson)?.value,
     priority,
     addedAt: dateOf(record.addedAt),
     dueAt: state === "delayed" && !isWaitingForChildren(record) ? dateOf(record.dueAt) : undefined,
@@ -169,8 +169,8 @@ export function toJobInfo({ id: idBytes, record, payload }: FoundJob, keepsJson 
     group: decodeName(record.group),
     key: decodeName(record.key.subarray(1, keyEnd < 0 ? undefined : keyEnd)),
     isCanceling: listOf(record) === CANCELING,
-    ...(record.extension?.parent.length && { parent: describeReference(record.extension.parent) }),
-    ...(record.extension?.family && { hasChildren: true as const }),
+    ...(record.parent.length > 0 && { parent: describeReference(record.parent) }),
+    ...(record.family !== 0 && { hasChildren: true as const }),
     progress: decodeValue(record.progress, keepsJson)?.value,
     maxAttempts: record.maxAttempts,
     attemptsMade,

@@ -109,7 +109,7 @@ test("careless progress reports are coalesced, the last one is stored, and a lat
   let report!: (progress: unknown) => Promise<void>;
   queue.work((_, { setProgress }) => {
     for (let i = 1; i <= 10_000; i++) void setProgress(i);
-    assert.throws(() => setProgress("x".repeat(5_000)), { code: "INVALID_VALUE" });
+    assert.throws(() => setProgress("x".repeat(70_000)), { code: "INVALID_VALUE" });
     report = setProgress;
   });
   const { id } = await queue.add(null);
@@ -242,14 +242,14 @@ test("retryAll() repeats the retries that did not fit into a log entry", async (
   const [queue, other] = [engine.queue("q"), engine.queue("other")];
   await queue.cancel((await queue.add(null)).id);
   const { id } = await other.add("x".repeat(1_000), { id: "large" });
-  const worker = other.work(async (_, { setProgress, snooze }) => (await setProgress("x".repeat(4_000)), snooze(60_000)));
-  await untilCount(cluster, other, "delayed", 1);
-  await worker.close();
   let flood: Promise<PromiseSettledResult<boolean>[]> | undefined;
   const where = (): boolean => {
-    flood = Promise.allSettled(Array.from({ length: 3_400 }, (_, at) => (at % 2 === 0 ? other.cancel(id) : other.retry(id))));
+    flood = Promise.allSettled(Array.from({ length: 14_000 }, (_, at) => (at % 2 === 0 ? other.cancel(id) : other.retry(id))));
     return true;
   };
   assert.equal(await queue.retryAll({ state: "canceled", where }), 1);
-  assert.equal((await flood!).at(-1)!.status, "rejected");
+  assert.ok(
+    (await flood!).every(({ status }) => status === "fulfilled"),
+    "single calls are repeated too",
+  );
 });

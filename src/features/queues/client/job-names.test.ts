@@ -1,10 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ByteReader } from "../../../core/byte-reader.ts";
-import { appendError, decodeJob, JOB_FIXED_BYTES } from "../state/queue-records.ts";
+import { appendError } from "../state/queue-records.ts";
 import { JOB_NAME_BYTES_MAX, JOB_DELAY_MS_MAX, JOB_OPTIONS_BYTES_MAX } from "../limits.ts";
 import { openCluster, untilCount } from "../test/queue-fixture.ts";
 import { encodeOptions, encodeValue, NO_BYTES, toJobInfo } from "./job-codec.ts";
+import { decodeJob, JOB_FIXED_BYTES } from "../state/job-record.ts";
 
 test("a job has the name with which it was added, or that of its schedule", async (context) => {
   const cluster = await openCluster(context);
@@ -43,7 +44,7 @@ test("a stored name that is no string is ignored, and the last of several stacks
   const failure = { startedAt: 1, failedAt: 2, cause: encodeValue({ name: "Error", message: "no" }) };
   const record = { ...blank, errors: appendError(NO_BYTES, failure), stack: encodeValue(["first", "last"]) };
   for (const options of [encodeValue({ name: {} }), encodeValue(null), Buffer.from("{")]) {
-    const { name, errors } = toJobInfo({ id: Buffer.from("j"), version: 1, record: { ...record, options }, payload: NO_BYTES });
+    const { name, errors } = toJobInfo({ id: Buffer.from("j"), version: 1, record: { ...record, options } });
     assert.deepEqual([name, errors[0]!.stack], [undefined, "last"]);
   }
 });

@@ -64,11 +64,12 @@ import { Worker } from "./worker.ts";
 import { JOB_DELAY_MS_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX } from "../limits.ts";
 import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 import type { Recurrence } from "../../../client/recurrence.ts";
-import { packScheduleDefinition, type QueueCommand } from "../commands/queue-command.ts";
+import { packScheduleDefinition, type QueueCommand, type OpeningCommand } from "../commands/queue-command.ts";
 import type { BackgroundOptions, BackgroundWork } from "../../../client/background-work.ts";
 import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
 import { DECLARED_NAMES_KEY, ScheduleSet, takeOverIfDeclared, readDeclaredNames, type ScheduleWriter } from "./schedule-set.ts";
 import { dateOf } from "../../../host/time/clock.ts";
+import { BLOCKED, CANCELED, DELAYED, FAILED } from "../state/queue-records.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
 const KNOWN_RETRY: ReadonlySet<string> = new Set(["data", ...CALL_OPTIONS]);
@@ -81,6 +82,8 @@ const REMOVABLE_STATES = JOB_STATES.filter((state) => state !== "active");
 /** Each replica compares all of them with the stored ones every few seconds. */
 const DECLARED_SCHEDULES_MAX = 256;
 const ALL_LISTS = 0xffff_ffff;
+const RETRY = { kind: "requeue", lists: (1 << FAILED) | (1 << CANCELED), resetsStarts: true, startsOver: true } as const;
+const PROMOTION = { kind: "requeue", lists: (1 << BLOCKED) | (1 << DELAYED) } as const;
 
 export class JobQueue implements Queue {
   readonly name: string;
@@ -184,10 +187,10 @@ export class JobQueue implements Queue {
   async retry(id: string, options: CallOptions & { readonly data?: unknown } = {}): Promise<boolean> {
     checkOptions(options, KNOWN_RETRY, "options");
     const { data, ...call } = options;
-    if (data === undefined) return await this.#run({ kind: "retry", id: toJobId(id) }, call);
+    if (data === undefined) return await this.#run({ ...RETRY, id: toJobId(id) }, call);
     const idBytes = toJobId(id);
     const { payload } = await this.#producer.toTemplate(id, data, {});
-    return await this.#run({ kind: "retryEdited", id: idBytes, payload }, call);
+    return await this.#run({ ...RETRY, id: idBytes, payload }, call);
   }
 
   async remove(id: string, options: CallOptions & { readonly state?: JobState | undefined } = {}): Promise<boolean> {
@@ -200,7 +203,7 @@ export class JobQueue implements Queue {
   async retryAll(options: BulkOptions & { readonly state?: JobState | undefined } = {}): Promise<number> {
     checkOptions(options, KNOWN_BULK, "options");
     checkChoice(options.state, "state", ["failed", "canceled"]);
-    return await changeAll(this.#queue, options.state ?? "failed", options, (id) => ({ kind: "retry", id }));
+    return await changeAll(this.#queue, options.state ?? "failed", options, (id) => ({ ...RETRY, id }));
   }
 
   async removeAll(options: BulkOptions & { readonly state: JobState }): Promise<number> {
@@ -214,7 +217,7 @@ export class JobQueue implements Queue {
   }
 
   async promote(id: string, options?: CallOptions): Promise<boolean> {
-    return await this.#run({ kind: "promote", id: toJobId(id) }, options);
+    return await this.#run({ ...PROMOTION, id: toJobId(id) }, options);
   }
 
   async pause(options?: CallOptions): Promise<void> {
@@ -369,7 +372,7 @@ export class JobQueue implements Queue {
   }
 
   /** Also stores the settings in the queue's options. Sending them later could undo this command's. */
-  async #runWithSettings(command: QueueCommand, options: CallOptions | undefined): Promise<boolean> {
+  async #runWithSettings(command: OpeningCommand, options: CallOptions | undefined): Promise<boolean> {
     const result = await this.#run({ ...command, settings: { ...this.#queue.unsavedSettings, ...command.settings } }, options);
     this.#queue.unsavedSettings = undefined;
     return result;

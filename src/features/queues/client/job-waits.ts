@@ -11,7 +11,7 @@ import type { QueueContext } from "./queue-context.ts";
 import { QUEUE_WAIT_MS } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
-import { CANCELING, listOf } from "../state/queue-records.ts";
+import { CANCELING, listOf, COMPLETED } from "../state/queue-records.ts";
 import { closingIterator } from "../../../client/views/closing-iterator.ts";
 import { toJobId } from "./queue-pages.ts";
 
@@ -56,13 +56,13 @@ async function* followJob(
     const read = (waitMs: number, version?: number): Promise<FoundJob> => wait.hold(wait.read(waitMs, version).catch(orFinished));
     yield toJobInfo(found);
     while (!isFinished(found)) {
-      const { version, payload, record } = found;
+      const { version, record } = found;
       do found = await read(QUEUE_WAIT_MS, version);
       while (found.version === version);
       // A wait omits a large payload, which a debounced add can replace whenever the job is not running.
-      if (found.payload.length === 0) {
-        if (record.key.length === 0) found = { ...found, payload };
-        else if (found.record.extraBytes > 0) found = await read(0);
+      if (found.record.payload.length === 0) {
+        if (record.key.length === 0) found = { ...found, record: { ...found.record, payload: record.payload } };
+        else if (listOf(found.record) !== COMPLETED) found = await read(0);
       }
       yield toJobInfo(found);
     }

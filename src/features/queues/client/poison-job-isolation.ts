@@ -9,7 +9,7 @@
  * turns, and a poison job that has no stall left keeps the turn until it ends.
  */
 import type { FeatureHost } from "../../../client/scope/scope.ts";
-import type { Claim } from "../commands/ack-and-claim-result.ts";
+import type { Claim } from "./claimed-job.ts";
 
 /**
  * How long a worker claims nothing else so that a poison job can run alone: once for its running jobs to end, and once more

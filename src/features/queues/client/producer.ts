@@ -14,9 +14,10 @@ import { toKeyArguments } from "./deduplication-options.ts";
 import { checkNotNamed } from "./misplaced-arguments.ts";
 import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
-import type { JobTemplate, AddCommand } from "../commands/queue-command.ts";
 import { encodeLossless } from "./lossless-json.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
+import type { AddCommand } from "../commands/job-commands.ts";
+import type { JobTemplate } from "../commands/job-layouts.ts";
 
 /** Default number of attempts, enough to outlast a brief failure of a dependency. */
 const QUEUE_ATTEMPTS_DEFAULT = 3;

@@ -6,9 +6,8 @@ import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import { EngineError } from "../../../errors.ts";
 import type { JobState, QueueCounts, QueueActivity } from "../api.ts";
 import type { AckAndClaimResult, AckResult } from "../commands/ack-and-claim-result.ts";
-import type { QueueCommand, AddCommand, AckAndClaim, QueueResults, Ack } from "../commands/queue-command.ts";
-import type { ExtendedCommand, Outcome } from "../commands/extended-commands.ts";
-import type { ExtendedLookup, ExtendedLookupResults } from "../state/extended-lookups.ts";
+import type { QueueCommand, QueueResults } from "../commands/queue-command.ts";
+import type { DetailLookup, DetailLookupResults } from "../state/detail-lookups.ts";
 import { decodeEventPage, type EventPage, type EventPosition } from "../state/queue-events.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
@@ -24,6 +23,8 @@ import {
 } from "../state/queue-lookups.ts";
 import { dateOf } from "../../../host/time/clock.ts";
 import { decodeText, decodeJson } from "../../../host/text.ts";
+import type { AddCommand, AddedJob } from "../commands/job-commands.ts";
+import type { AckAndClaim, Ack } from "../commands/run-commands.ts";
 
 /** The state of the jobs in each of a queue's lists (features/queues/state/queue-records.ts). */
 export const STATES_OF_LISTS: readonly JobState[] = [
@@ -74,17 +75,24 @@ export class QueueCalls {
 
   /** Resolves with whether the command had an effect. */
   run(command: QueueCommand, options?: CallOptions): Promise<boolean> {
-    return this.#send(command, options, (result) => result === true);
+    return retryIfEntryIsFull(() => this.#send(command, options, (result) => result === true || result === "done"));
   }
 
-  runExtended(command: ExtendedCommand, options?: CallOptions): Promise<Outcome> {
-    return this.#send(command, options, (outcome) => outcome);
+  /** Resolves with the command's own result. */
+  send<Kind extends QueueCommand["kind"]>(
+    command: QueueCommand & { readonly kind: Kind },
+    options?: CallOptions,
+  ): Promise<QueueResults[Kind]> {
+    return retryIfEntryIsFull(() => this.#send<Kind, QueueResults[Kind]>(command, options, (result) => result));
   }
 
   add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {
-    const added = this.#send(command, options, (other) =>
-      other === true ? { id, added: true } : { id: decodeText(other) || id, added: false },
-    );
+    const read = ({ isAdded, id: other }: AddedJob): AddResult => ({
+      id: isAdded ? id : decodeText(other) || id,
+      added: isAdded,
+    });
+    const send = (): Promise<AddResult> => this.#send(command, options, read);
+    const added = command.key.length === 0 ? send() : retryIfEntryIsFull(send);
     if (command.delayMs === 0) this.claimIfIdle();
     return added;
   }
@@ -105,8 +113,9 @@ export class QueueCalls {
   }
 
   /** Rejects with `mayHaveApplied` if the result is lost. */
-  ackAndClaim({ lease, serial, acks, maxJobs, maxBytes, wantsPoisonJobs }: AckAndClaim): Promise<AckAndClaimResult> {
-    return this.#send({ kind: "ackAndClaim", lease, serial, acks, maxJobs, maxBytes, wantsPoisonJobs }, undefined, (result) => {
+  ackAndClaim(command: AckAndClaim & { readonly kind: "ackAndClaim" }, options?: CallOptions): Promise<AckAndClaimResult> {
+    const { acks, maxBytes } = command;
+    return this.#send(command, options, (result) => {
       if (result?.ackResults.length === acks.length) return result;
       const details = { limit: "responseBytes", max: maxBytes, retryAfterMs: 0 };
       throw new EngineError("OVERLOADED", "the claimed jobs could not be returned", details, { mayHaveApplied: true });
@@ -114,7 +123,7 @@ export class QueueCalls {
   }
 
   report(lease: string, ack: Ack): Promise<AckResult> {
-    return this.#send({ kind: "report", lease, ...ack }, undefined, (result) => result);
+    return this.send({ kind: "report", lease, ...ack });
   }
 
   /** Returns an operation for a transaction, whose result says whether the command had an effect. */
@@ -181,10 +190,10 @@ export class QueueCalls {
     return this.#lookUpJson(query, options);
   }
 
-  lookUp<Kind extends keyof ExtendedLookupResults>(
-    query: ExtendedLookup & { readonly kind: Kind },
+  lookUp<Kind extends keyof DetailLookupResults>(
+    query: DetailLookup & { readonly kind: Kind },
     options?: CallOptions,
-  ): Promise<ExtendedLookupResults[Kind]> {
+  ): Promise<DetailLookupResults[Kind]> {
     return this.#lookUpJson(query, options);
   }
 
@@ -209,7 +218,7 @@ export class QueueCalls {
       const result = this.#calls.run(QUEUE_COMMAND_SET, this.key, command, options, read);
       const { calls } = this.#calls.context;
       if ("acks" in command) calls.onCostlyWork(command.acks.length);
-      else if (command.kind === "add" || command.kind === "addJob" || command.kind === "pull") calls.onCostlyWork(1);
+      else if (command.kind === "add") calls.onCostlyWork(1);
       return result;
     } catch (error) {
       return Promise.reject(error as Error);

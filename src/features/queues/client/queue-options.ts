@@ -13,9 +13,9 @@ import type { AddOptions, JobPolicy, JobRateLimit, QueueOptions, QueueSettings, 
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { JOB_DELAY_RANGE, JOB_DELAY_MS_MAX, JOB_NAME_BYTES_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
 import { checkSchema } from "../../../client/schema.ts";
-import { KEY_MODES } from "../commands/queue-command.ts";
 import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
 import { checkBackoff } from "./retry-backoff.ts";
+import { KEY_MODES } from "../commands/job-commands.ts";
 
 /** Upper limit of a worker's `concurrency`. */
 const QUEUE_CONCURRENCY_MAX = 100_000;
@@ -48,6 +48,7 @@ export function toStoredSettings(settings: QueueSettings): Partial<StoredSetting
   const failed = toRetention(keepFailed, "keepFailed", failedMaxCount, failedMaxAgeMs);
   const stored = Object.entries({
     globalConcurrency: toLimit(globalConcurrency, "globalConcurrency"),
+    hasFixedWindow: rateLimit && 0,
     rateMax: rateLimit?.max,
     rateWindowMs: rateLimit?.windowMs,
     groupConcurrency: toLimit(groupConcurrency, "groupConcurrency"),

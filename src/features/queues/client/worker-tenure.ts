@@ -9,8 +9,9 @@ import { closedError } from "../../../client/scope/feature-errors.ts";
 import { Attempt, type AttemptTenure } from "./attempt.ts";
 import { Dispatcher, type DispatcherHost, type WorkerContext } from "./dispatcher.ts";
 import { QUEUE_BATCH_JOBS_MAX, QUEUE_WAIT_MS } from "../limits.ts";
-import type { Claim, AckResult } from "../commands/ack-and-claim-result.ts";
-import type { Ack } from "../commands/queue-command.ts";
+import type { Claim } from "./claimed-job.ts";
+import type { AckResult } from "../commands/ack-and-claim-result.ts";
+import type { Ack } from "../commands/run-commands.ts";
 
 /** A worker returns to the event loop after starting handlers for this long, so that finished jobs are recorded. */
 const QUEUE_START_SLICE_MS = 20;

@@ -1,7 +1,19 @@
 /** The fields that several commands of a queue share. */
-import { bytesField, integerField, u32Field, type Codec, type Layout } from "../../../core/kv/declarations/layout.ts";
+import {
+  bytesField,
+  integerField,
+  u32Field,
+  type Codec,
+  type Layout,
+  OPTIONAL_FLAG,
+  choiceField,
+  optionalField,
+} from "../../../core/kv/declarations/layout.ts";
 import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, JOB_OPTIONS_BYTES_MAX, JOB_PRIORITY_MAX } from "../limits.ts";
-import { readSettings, writeSettings, type StoredSettings } from "./queue-settings.ts";
+import { readSettings, writeSettings, type StoredSettings, SETTINGS_BYTES_MAX } from "./queue-settings.ts";
+import { ByteReader } from "../../../core/byte-reader.ts";
+import type { CommandTraits, RecordDeclaration, ResultBody } from "../../../core/kv/declarations/command-set.ts";
+import { WALL_MS_MAX } from "../../../core/limits.ts";
 
 export interface JobTemplate {
   /** Empty if the job belongs to none. */
@@ -13,38 +25,36 @@ export interface JobTemplate {
   readonly maxStalls: number;
 }
 
-export interface NewJob extends JobTemplate {
-  readonly id: Uint8Array;
-  /** The name of its deduplication key (deduplication-keys.ts), or empty. */
-  readonly key: Uint8Array;
-  /** For how long after this add its key may absorb later ones: a throttle drops them, and a debounce is postponed by them. */
-  readonly keyWindowMs: number;
-  readonly delayMs: number;
-}
-
-/** Every command has this field. */
-export interface WithSettings {
+/** The fields of the commands that create their queue if it does not exist. */
+export interface QueueOpening {
+  /** Changes that the application has asked for. */
   readonly settings?: Partial<StoredSettings> | undefined;
+  /** The result of packSettings(). These take the place of the defaults in a new queue, and never change an existing one. */
+  readonly initialSettings?: Uint8Array | undefined;
+  /** The queue reports events from now on (queue-events.ts). They cost time and memory, so it does not until someone asks. */
+  readonly wantsEvents?: boolean | undefined;
 }
 
-/** `u8 1` and an f64 per setting, which is NaN if it is unchanged, or else `u8 0`. */
-export function settingsField(isValid: (isPresent: boolean) => boolean): Codec<WithSettings["settings"]> {
-  return {
-    read(reader) {
-      const settings = reader.flag() ? readSettings(reader) : undefined;
-      reader.check(isValid(settings !== undefined));
-      return settings;
-    },
-    write(writer, settings) {
-      writer.u8(Number(settings !== undefined));
-      if (settings !== undefined) writeSettings(writer, settings);
-    },
-  };
+export interface CallerClock {
+  /** The caller's wall clock, which then stamps the jobs and measures their delays instead of the cluster's. */
+  readonly nowMs?: number | undefined;
 }
 
-export const OPTIONAL_SETTINGS: Codec<WithSettings["settings"]> = settingsField(() => true);
-/** A full store admits the commands that cannot create a queue, so they must not change one either. */
-export const NO_SETTINGS: Codec<WithSettings["settings"]> = settingsField((isPresent) => !isPresent);
+/**
+ * Where a job goes among those of its priority. Without a placement, a job that has waited before regains its position.
+ * "frontIfPlain" is the back for a job with a priority. "delayed" is the back, by way of the delayed jobs even without a delay.
+ */
+const PLACEMENTS = ["back", "front", "frontIfPlain", "delayed"] as const;
+export type JobPlacement = (typeof PLACEMENTS)[number];
+
+export const OPENING: Layout<QueueOpening> = {
+  settings: optionalField({ read: readSettings, write: writeSettings }),
+  initialSettings: optionalField(bytesField(0, SETTINGS_BYTES_MAX)),
+  wantsEvents: OPTIONAL_FLAG,
+};
+export const CALLER_TIME: Codec<number | undefined> = optionalField(integerField(0, WALL_MS_MAX));
+export const PLACEMENT: Codec<JobPlacement | undefined> = optionalField(choiceField(PLACEMENTS));
+export const ID_OR_EMPTY: Codec<Uint8Array> = bytesField(0, JOB_ID_BYTES_MAX);
 export const ID: Codec<Uint8Array> = bytesField(1, JOB_ID_BYTES_MAX);
 export const COUNT: Codec<number> = integerField(0);
 export const COUNT_OR_INFINITY: Codec<number> = integerField(0, Number.POSITIVE_INFINITY);
@@ -52,7 +62,31 @@ export const DELAY: Codec<number> = integerField(0, JOB_DELAY_MS_MAX);
 const SIGNED_PRIORITY = integerField(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX);
 /** Negative zero would be stored with other bytes. */
 export const PRIORITY: Codec<number> = { ...SIGNED_PRIORITY, read: (reader) => SIGNED_PRIORITY.read(reader) | 0 };
-export const JOB: Layout<WithSettings & Pick<NewJob, "id">> = { settings: NO_SETTINGS, id: ID };
+
+type SharedTraits = "featureLevel" | "result" | "permissions" | "growth" | "countsTowardRate";
+
+/** What most commands declare. The result is whether it had an effect. A full store admits it, so that it can be drained. */
+export const CHANGE: Pick<RecordDeclaration<unknown, boolean>, SharedTraits> = {
+  featureLevel: 1,
+  result: ({ succeeded }) => succeeded,
+  permissions: "write",
+  growth: "none",
+  countsTowardRate: true,
+};
+
+/** Returns the decoder of a result whose body has this codec. */
+export function typedResult<T>(codec: Codec<T>): (result: ResultBody) => T | undefined {
+  const reader = new ByteReader();
+  const decode = (view: DataView, at: number, length: number): T | undefined => {
+    const value = codec.read(reader.openAt(view, at, length));
+    return reader.close() ? value : undefined;
+  };
+  return (result) => (result.truncated ? undefined : result.decodeBody(decode));
+}
+
+export function auditOfJob(operation: string): CommandTraits["audit"] {
+  return { operation, fields: { id: "job" } };
+}
 
 export function templateLayout(maxPayloadBytes: number): Layout<JobTemplate> {
   return {

@@ -1,5 +1,4 @@
 /** Names a job of any queue: `the queue's prefix | u8 0xff | the job's ID`. No prefix contains that byte. */
-import { mapKey } from "../../../core/bytes.ts";
 import { RECORD_PREFIX_BYTES_MAX } from "../../../core/limits.ts";
 import { JOB_ID_BYTES_MAX } from "../limits.ts";
 
@@ -26,11 +25,4 @@ export function decodeJobReference(reference: Uint8Array): JobAddress | undefine
   const prefix = reference.subarray(0, at);
   const id = reference.subarray(at + 1);
   return id.length > 0 && id.length <= JOB_ID_BYTES_MAX ? { prefix, id } : undefined;
-}
-
-/** BullMQ reserves this prefix for the IDs of its schedulers' jobs. */
-export const ITERATION_ID_PREFIX = "repeat:";
-
-export function isIterationId(id: Uint8Array): boolean {
-  return mapKey(id.subarray(0, ITERATION_ID_PREFIX.length)) === ITERATION_ID_PREFIX;
 }

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
-import { readExtended } from "../state/extended-lookups.ts";
+import { readDetail } from "../state/detail-lookups.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { decodeFoundJobs, isQueueLookup, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
 import { QueueCommandGenerator } from "../test/queue-commands.ts";
@@ -16,9 +16,10 @@ const LOOKUPS: readonly QueueLookup[] = [
   { kind: "job", id: "j1", version: 1 },
   { kind: "jobs", lists: [0, 0, 2, 4, 7], after: [0, 0, 0], limit: 2, isReversed: true },
   { kind: "worker", lease: LEASE, version: 0 },
-  { kind: "claimable", lease: LEASE, capacity: 1, wantsSuspect: false },
+  { kind: "claimable", lease: LEASE, capacity: 1, wantsPoisonJobs: false },
   { kind: "ranges", ranges: [[0, 0, 7]], offset: 1, limit: 2 },
   { kind: "children", id: "flow0", state: "pending", offset: 0, limit: 2 },
+  { kind: "log", id: "j1", start: 0, end: -1 },
   ...(["groups", "schedules", "workers"] as const).map((kind) => ({ kind, from: "", limit: 1 })),
 ];
 
@@ -41,7 +42,7 @@ test("corrupt commands or records of queues cause no exception, endless maintena
 
 test("a lookup with any JSON in one of its fields is rejected, or served within its limit", () => {
   const random = new SimRandom(3);
-  const { queues } = simulate({ seed: 1, steps: 100, target: "records", isExtended: true }).features;
+  const { queues } = simulate({ seed: 1, steps: 100, target: "records", isMixed: true }).features;
   const { store } = queues;
   const texts = ["", "1", "\ud800", "\u20ac", "0".repeat(16), ...LOOKUPS.map(({ kind }) => kind)];
   const values: unknown[] = [...EDGE_NUMBERS, ...texts, null, true, {}, [], [[]], [5, 5], [0, 0, 0]];
@@ -53,7 +54,8 @@ test("a lookup with any JSON in one of its fields is rejected, or served within 
     if (!isQueueLookup(query)) continue;
     if (query.kind === "job") store.findJob(OWNER, mapKeyToBytes(query.id));
     else if (query.kind === "worker" || query.kind === "claimable") readWorkerState(store, OWNER, query.lease);
-    else if (query.kind === "ranges" || query.kind === "children") readExtended(queues, store.findQueue(OWNER), query, 0);
+    else if (query.kind === "ranges" || query.kind === "children" || query.kind === "log")
+      readDetail(queues, store.findQueue(OWNER), query, 0);
     else if ("limit" in query) {
       const queue = store.findQueue(OWNER);
       const page =

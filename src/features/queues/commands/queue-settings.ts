@@ -1,6 +1,6 @@
 /** The settings that are stored with a queue. Each is a number, and Infinity means no limit. */
-import type { ByteReader } from "../../../core/byte-reader.ts";
-import type { ByteWriter } from "../../../core/bytes.ts";
+import { ByteReader } from "../../../core/byte-reader.ts";
+import { ByteWriter } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import { JOB_DELAY_MS_MAX } from "../limits.ts";
 
@@ -22,8 +22,12 @@ export interface GroupLimits extends RateSettings {
 }
 
 export interface StoredSettings extends RateSettings {
-  /** 1 or 0. */
+  /** 1 or 0, like the next two. */
   readonly paused: number;
+  /** Whether a window of the rate limit begins with its first claim, and ends for all claims at once. Otherwise it slides. */
+  readonly hasFixedWindow: number;
+  /** Whether only claims promote delayed jobs, each by its caller's clock. Otherwise the cluster's timer does. */
+  readonly promotesOnClaim: number;
   readonly globalConcurrency: number;
   readonly maxBacklog: number;
   readonly completedMaxCount: number;
@@ -39,6 +43,8 @@ export interface StoredSettings extends RateSettings {
 /** In the order of their encoding. */
 export const DEFAULT_SETTINGS: StoredSettings = {
   paused: 0,
+  hasFixedWindow: 0,
+  promotesOnClaim: 0,
   globalConcurrency: Number.POSITIVE_INFINITY,
   rateMax: Number.POSITIVE_INFINITY,
   rateWindowMs: 1,
@@ -54,29 +60,52 @@ export const DEFAULT_SETTINGS: StoredSettings = {
 
 const NAMES = Object.keys(DEFAULT_SETTINGS) as readonly (keyof StoredSettings)[];
 
+export const SETTINGS_BYTES_MAX: number = 4 + 8 * NAMES.length;
+
 /** Returns whether `settings` already has every value of `changes`. */
 export function includesSettings(settings: StoredSettings, changes: Partial<StoredSettings>): boolean {
   return NAMES.every((name) => changes[name] === undefined || changes[name] === settings[name]);
 }
 
+/** A u32 with a bit for each setting that is present, followed by an f64 for each of those. */
 export function writeSettings(writer: ByteWriter, settings: Partial<StoredSettings>): void {
-  for (const name of NAMES) writer.f64(settings[name] ?? Number.NaN);
+  const maskAt = writer.length;
+  let mask = 0;
+  writer.u32(0);
+  for (let bit = 0; bit < NAMES.length; bit++) {
+    const value = settings[NAMES[bit]!];
+    if (value === undefined) continue;
+    mask |= 1 << bit;
+    writer.f64(value);
+  }
+  writer.setU32(maskAt, mask);
 }
 
 /** Returns the settings that are present. An invalid one invalidates the reader. */
 export function readSettings(reader: ByteReader): Partial<StoredSettings> {
-  return readNumbers(reader, NAMES);
-}
-
-function readNumbers<Name extends string>(reader: ByteReader, names: readonly Name[]): Partial<Record<Name, number>> {
-  const settings: Partial<Record<Name, number>> = {};
-  for (const name of names) {
-    const value = reader.f64();
-    if (Number.isNaN(value)) continue;
-    reader.check(isValidSetting(name, value));
-    settings[name] = value;
+  const settings: Partial<Record<keyof StoredSettings, number>> = {};
+  const mask = reader.u32();
+  reader.check(mask >>> NAMES.length === 0);
+  for (const [bit, name] of NAMES.entries()) {
+    if ((mask & (1 << bit)) === 0) continue;
+    settings[name] = reader.f64();
+    reader.check(isValidSetting(name, settings[name]));
   }
   return settings;
+}
+
+export function packSettings(settings: Partial<StoredSettings>): Uint8Array {
+  const writer = new ByteWriter();
+  writeSettings(writer, settings);
+  return writer.take();
+}
+
+/** Returns the settings with which a queue starts. `packed` overrides the defaults, unless it is malformed. */
+export function toInitialSettings(packed: Uint8Array | undefined): StoredSettings {
+  if (packed === undefined) return DEFAULT_SETTINGS;
+  const reader = new ByteReader().open(packed);
+  const settings = readSettings(reader);
+  return reader.close() ? { ...DEFAULT_SETTINGS, ...settings } : DEFAULT_SETTINGS;
 }
 
 const GROUP_LIMITS = ["concurrency", "rateMax", "rateWindowMs"] as const;
@@ -86,13 +115,19 @@ export function writeGroupLimits(writer: ByteWriter, limits: Partial<GroupLimits
 }
 
 export function readGroupLimits(reader: ByteReader): Partial<GroupLimits> {
-  const limits = readNumbers(reader, GROUP_LIMITS);
+  const limits: Partial<Record<keyof GroupLimits, number>> = {};
+  for (const name of GROUP_LIMITS) {
+    const value = reader.f64();
+    if (Number.isNaN(value)) continue;
+    reader.check(isValidSetting(name, value));
+    limits[name] = value;
+  }
   reader.check((limits.rateMax === undefined) === (limits.rateWindowMs === undefined));
   return limits;
 }
 
 function isValidSetting(name: string, value: number): boolean {
-  if (name === "paused") return value === 0 || value === 1;
+  if (name === "paused" || name === "hasFixedWindow" || name === "promotesOnClaim") return value === 0 || value === 1;
   if (name === "rateWindowMs" || name === "groupRateWindowMs") return isCount(value) && value > 0 && value <= JOB_DELAY_MS_MAX;
   return isCount(value) || value === Number.POSITIVE_INFINITY;
 }

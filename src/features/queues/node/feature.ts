@@ -4,8 +4,16 @@ import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import { QueueWaits } from "./queue-waits.ts";
 import { schedulesDueAt, planSchedules } from "./schedule-planner.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
-import { countJobs, isQueueLookup, encodeFoundJob, listJobs, readWorkerState, type QueueLookup } from "../state/queue-lookups.ts";
-import { readExtended } from "../state/extended-lookups.ts";
+import {
+  countJobs,
+  isQueueLookup,
+  encodeFoundJob,
+  listJobs,
+  readWorkerState,
+  type QueueLookup,
+  withoutLargePayload,
+} from "../state/queue-lookups.ts";
+import { readDetail } from "../state/detail-lookups.ts";
 import { READY, POISON, SCHEDULES } from "../state/queue-records.ts";
 import { encodeJson } from "../../../host/text.ts";
 import type { NodeFeature, FeatureLookups, LookupContext } from "../../../node/feature-hooks.ts";
@@ -56,8 +64,7 @@ function read(context: LookupContext, waits: QueueWaits, { key, waitMs }: Call<"
       const id = mapKeyToBytes(query.id);
       const ref = queue === undefined ? 0 : store.findJob(key, id);
       const job = ref === 0 ? undefined : store.job(ref);
-      const payload = job?.extraBytes && waitMs === 0 ? store.payload(queue!, id, job) : undefined;
-      return encodeFoundJob(id, job, ref && store.records.sequenceOf(ref), payload);
+      return encodeFoundJob(id, job && waitMs > 0 ? withoutLargePayload(job) : job, ref && store.values.versionOf(ref));
     }
     case "jobs":
       return listJobs(store, queue, query);
@@ -70,14 +77,17 @@ function read(context: LookupContext, waits: QueueWaits, { key, waitMs }: Call<"
     case "activity":
       return encodeJson(waits.activity.read(mapKey(key)));
     case "claimable": {
-      const lists = query.wantsSuspect ? [READY, POISON] : [READY];
+      const lists = query.wantsPoisonJobs ? [READY, POISON] : [READY];
       if (queue === undefined) return encodeJson([false]);
       const isJobDue = query.dueAt === undefined && waits.untilDueMs(queue) <= 0;
-      return encodeJson([isJobDue || lists.some((list) => queues.countClaimable(queue, list) > 0), waits.firstDueAt(queue)]);
+      return encodeJson([
+        isJobDue || lists.some((list) => queues.claims.countClaimable(queue, list) > 0),
+        waits.firstDueAt(queue),
+      ]);
     }
     case "events":
       return waits.events.read(mapKey(key), query.after, context.machine.appliedIndex);
     default:
-      return encodeJson(readExtended(queues, queue, query, context.clockMs()));
+      return encodeJson(readDetail(queues, queue, query, context.clockMs()));
   }
 }

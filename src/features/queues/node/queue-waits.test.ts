@@ -22,7 +22,7 @@ test("a new job wakes one worker at once, even behind waits whose leases belong 
     const read = { call: id, consistency: "linearizable", minRevision: 0, timeoutMs: 25_000 } as const;
     waits.add({
       call: { kind: "lookup", ...read, key, query: new Uint8Array(0), waitMs: 20_000 },
-      query: { kind: "claimable", lease, capacity: 10, wantsSuspect: true },
+      query: { kind: "claimable", lease, capacity: 10, wantsPoisonJobs: true },
       waitUntil: 20_000,
     });
   }

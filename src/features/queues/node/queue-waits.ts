@@ -6,7 +6,13 @@
  * causes at most one claim on each.
  */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { encodeFoundJob, readWorkerState, type QueueLookup, type WorkerState } from "../state/queue-lookups.ts";
+import {
+  encodeFoundJob,
+  readWorkerState,
+  type QueueLookup,
+  type WorkerState,
+  withoutLargePayload,
+} from "../state/queue-lookups.ts";
 import type { QueueMachine } from "../state/queue-machine.ts";
 import { READY, POISON, listOf, COMPLETED, DELAYED, type JobRecord } from "../state/queue-records.ts";
 import type { RunCounts, QueueListener, StoredQueue } from "../state/queue-store.ts";
@@ -56,7 +62,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   readonly #changedWorkers = new Set<QueueWait>();
   /** The queues in which runs have been canceled. */
   readonly #canceling = new Set<WaitingQueue>();
-  /** The queues of BullMQ's for which our own workers wait, with when their first delayed job is due. */
+  /** The queues that promote on a claim and have workers without a clock, with when their first delayed job is due. */
   readonly #dueAt = new Map<WaitingQueue, number>();
   #scanAt = Number.POSITIVE_INFINITY;
 
@@ -82,7 +88,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     if (query.kind !== "job") return query.kind === "claimable";
     const ref = store.findJob(key, mapKeyToBytes(query.id));
     if (ref === 0 || listOf(store.records.header(ref)) >= COMPLETED) return false;
-    return query.version === undefined || query.version === store.records.sequenceOf(ref);
+    return query.version === undefined || query.version === store.values.versionOf(ref);
   }
 
   get count(): number {
@@ -151,7 +157,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   onJobEnded(prefixText: string, id: Uint8Array, job: JobRecord | undefined): void {
     const waits = this.#queues.get(prefixText)?.jobs.get(mapKey(id));
     if (waits === undefined) return;
-    const result = encodeFoundJob(id, job);
+    const result = encodeFoundJob(id, job && withoutLargePayload(job));
     for (const wait of waits) this.#end(wait, result);
   }
 
@@ -188,13 +194,13 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
   /** Returns when the queue's first delayed job is due, if only a claim would promote it. */
   firstDueAt(queue: StoredQueue): number {
     const { records } = this.#machine.store;
-    return queue.bullmq === undefined ? Number.POSITIVE_INFINITY : records.firstRank(queue.id + DELAYED);
+    return queue.settings.promotesOnClaim === 0 ? Number.POSITIVE_INFINITY : records.firstRank(queue.id + DELAYED);
   }
 
-  /** Returns how long one of our own workers must wait before it can claim that job. */
+  /** Returns how long a worker without its own clock must wait before it can claim that job. */
   untilDueMs(queue: StoredQueue): number {
     const dueAt = this.firstDueAt(queue);
-    if (dueAt === Number.POSITIVE_INFINITY || this.#machine.allowance(queue) === 0) return Number.POSITIVE_INFINITY;
+    if (dueAt === Number.POSITIVE_INFINITY || this.#machine.claims.allowance(queue) === 0) return Number.POSITIVE_INFINITY;
     return dueAt - this.#machine.store.data.wallMsAt(this.#context.clockMs());
   }
 
@@ -247,12 +253,12 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     const stored = claimers.size === 0 ? undefined : machine.store.findQueue(prefix);
     if (stored === undefined) return;
     const isJobDue = this.#checkDelayedJobs(queue, stored, now);
-    const waiting = machine.countClaimable(stored, READY);
+    const waiting = machine.claims.countClaimable(stored, READY);
     const ready = waiting + Number(isJobDue);
-    const poisonJobs = machine.countClaimable(stored, POISON);
+    const poisonJobs = machine.claims.countClaimable(stored, POISON);
     for (const wait of claimers) {
       if (expected >= ready + poisonJobs) return;
-      const { lease, capacity, wantsSuspect: wantsPoisonJobs } = wait.query;
+      const { lease, capacity, wantsPoisonJobs } = wait.query;
       if (expected >= ready && !wantsPoisonJobs) continue;
       if (waiting + poisonJobs === 0 && wait.query.dueAt !== undefined) continue;
       this.#end(wait);

@@ -3,11 +3,12 @@ import { test } from "node:test";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { createCaller } from "../../../core/kv/auth/caller.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
-import { packScheduleDefinition, type JobTemplate, type QueueCommand } from "../commands/queue-command.ts";
+import { packScheduleDefinition, type QueueCommand } from "../commands/queue-command.ts";
 import { addCommand, scheduleVersions } from "../test/queue-commands.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
 import { planSchedules, schedulesDueAt } from "./schedule-planner.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
+import type { JobTemplate } from "../commands/job-layouts.ts";
 
 const NAME = mapKeyToBytes("s");
 const NOW_MS = 1_800_000_000_000;

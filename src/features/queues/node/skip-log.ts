@@ -13,6 +13,7 @@ const SKIP_ADVICE = {
   full: "the queue is full; add workers or raise its limits",
   missed: "the cluster was unavailable at that time, or its leader cannot evaluate the cron expression or time zone",
 };
+const EVICTION_ADVICE = "set removeOnComplete and removeOnFail on the jobs, or keepCompleted and keepFailed on the queue";
 
 export class SkipLog {
   readonly #context: LookupContext;
@@ -33,14 +34,14 @@ export class SkipLog {
     if (count > 0) context.log(reason === "missed" ? record : { ...record, isUrgent: true });
   }
 
-  /** BullMQ's applications expect to find every finished job, unless they have set a limit. */
+  /** An application that has set no limit expects to find every finished job. */
   onEvicted(prefixText: string): void {
     const context = this.#context;
     const now = context.clockMs();
     const count = now - context.machine.clockMs > SKIP_AGE_MS_MAX ? 0 : this.#warnings.record(prefixText, now);
     if (count === 0) return;
     const message = `queue ${quotedName(prefixText)} drops its oldest finished jobs, because they fill their share of the quota`;
-    context.log({ level: "warn", message, fields: { reason: "set removeOnComplete and removeOnFail", count }, isRoutine: true });
+    context.log({ level: "warn", message, fields: { reason: EVICTION_ADVICE, count }, isRoutine: true });
   }
 }
 

@@ -9,7 +9,7 @@ import { decodeText } from "../../../host/text.ts";
 import { examinedPrefixes } from "../../../node/listings/space-findings.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
 import type { FeatureFinding } from "../../../protocol/diagnostics-messages.ts";
-import { spareQueueBytes } from "../state/queue-budget.ts";
+import { spareQueueBytes, checkQueueSpace } from "../state/queue-budget.ts";
 import { countJobs } from "../state/queue-lookups.ts";
 import { DELAYED, POISON, READY } from "../state/queue-records.ts";
 import type { StoredQueue } from "../state/queue-store.ts";
@@ -84,10 +84,11 @@ export class UnattendedQueues {
 
   #findSuspect(prefixText: string): Suspect | undefined {
     const { queues } = this.#context.machine.features;
-    const { store, admission } = queues;
+    const { store } = queues;
     const queue = store.findQueue(mapKeyToBytes(prefixText));
     // No worker could claim jobs that a pause or a rate limit holds back.
-    if (queue === undefined || queues.countClaimable(queue, READY) + queues.countClaimable(queue, POISON) === 0) return undefined;
+    if (queue === undefined || queues.claims.countClaimable(queue, READY) + queues.claims.countClaimable(queue, POISON) === 0)
+      return undefined;
     if (store.countWorkers(queue) > 0) return undefined;
     const { maxBacklog } = queue.settings;
     const backlog = store.count(queue, READY, DELAYED);
@@ -96,7 +97,8 @@ export class UnattendedQueues {
     return {
       queue,
       fraction: Math.max(backlog / maxBacklog, usedBytes / (usedBytes + spareBytes)),
-      isFull: backlog >= maxBacklog || admission.checkSpace(queue, Math.ceil(usedBytes / backlog)) !== undefined,
+      isFull:
+        backlog >= maxBacklog || checkQueueSpace(store.data.budget, usedBytes, Math.ceil(usedBytes / backlog)) !== undefined,
     };
   }
 

@@ -16,11 +16,12 @@ import * as codec from "../client/job-codec.ts";
 import type { QueueContext } from "../client/queue-context.ts";
 import { retryDelayMs } from "../client/retry-backoff.ts";
 import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
-import type { Claim, AckResult } from "../commands/ack-and-claim-result.ts";
-import type { Ack } from "../commands/queue-command.ts";
+import { type Claim, decodeClaim } from "../client/claimed-job.ts";
+import { type AckResult, isDeclined } from "../commands/ack-and-claim-result.ts";
 import { assert } from "../../../core/assert.ts";
 import { maxAckBytes } from "../client/dispatcher.ts";
 import { toWorkerInfo } from "../client/queue-pages.ts";
+import type { Ack } from "../commands/run-commands.ts";
 
 /**
  * How many times in a row a poll tries to claim, if it loses races or finds jobs that must fail, before it checks its deadline.
@@ -91,7 +92,7 @@ export class ClaimPolls {
   async claim(queue: QueueContext, options: ClaimOptions, stop: Cancellation): Promise<object | undefined> {
     const { clock, random } = queue.scope.host;
     const deadline = clock.now() + options.waitMs;
-    const query = { kind: "claimable", lease: randomLeaseId(random), capacity: 1, wantsSuspect: true } as const;
+    const query = { kind: "claimable", lease: randomLeaseId(random), capacity: 1, wantsPoisonJobs: true } as const;
     const poll = async (waitMs: number): Promise<object | undefined> => {
       for (let i = 0; i < CLAIM_TRIES_MAX; i++) {
         if (!(await queue.calls.waitForJobs(query, { waitMs: i === 0 ? waitMs : 0, signal: stop.signal }))) break;
@@ -125,12 +126,12 @@ export class ClaimPolls {
     const lease = randomLeaseId(scope.host.random);
     const info = codec.encodeValue({ owner: worker, concurrency: 1 });
     const registration = { kind: "register", lease, lastToken: 0, info } as const;
-    const request = { lease, serial: 2, acks: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX };
+    const request = { kind: "ackAndClaim", lease, serial: 2, acks: [], maxJobs: 1, maxBytes: QUEUE_CLAIM_BYTES_MAX } as const;
     // These share a log entry.
     const granted = scope.rootClient.lease({ id: lease, ttlMs, keepAlive: false }).then((held) => held.abandon());
     const registered = calls.run({ ...registration, serial: 1, isClosing: false });
     calls.run({ kind: "confirm", lease, isConfirmed: false }).catch(ignore);
-    const claimed = calls.ackAndClaim({ ...request, wantsPoisonJobs: this.#withPoisonJobs.has(key) });
+    const claimed = calls.ackAndClaim({ ...request, line: this.#withPoisonJobs.has(key) ? "poison" : "ready" });
     try {
       // The first rejection explains the later ones.
       for (const each of await Promise.allSettled([granted, registered, claimed]))
@@ -140,7 +141,7 @@ export class ClaimPolls {
       if (hasPoisonJobs) this.#withPoisonJobs.add(key);
       else this.#withPoisonJobs.delete(key);
       if (claims[0] === undefined) revoke(queue, lease);
-      const job = claims[0] && (await startRun(queue, lease, claims[0]));
+      const job = claims[0] && (await startRun(queue, lease, decodeClaim(claims[0])));
       stop.throwIfCancelled();
       return job;
     } catch (error) {
@@ -164,14 +165,11 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
   const timesOutAt = attemptTimeoutMs === undefined ? 0 : Math.ceil(clock.wallNow() + attemptTimeoutMs);
   const run = { lease, token, retryDelayMs: delayMs, timesOutAt, id: claim.id };
   if (claim.stalls > claim.maxStalls) return await giveUp(queue, run, { outcome: "giveUp" }, "its workers keep dying");
-  let { payload, progress } = claim;
-  if (payload === undefined) {
-    const found = await queue.calls.getJob(claim.id);
-    if (found?.record.token !== token) return undefined;
-    const failure = codec.childFailureOf(found.record);
-    if (failure !== undefined) return await giveUp(queue, run, await toFailure(queue, run, failure, false), "a child has failed");
-    [payload, progress] = [found.payload, found.record.progress];
-  }
+  const job = claim.isAbridged ? (await queue.calls.getJob(claim.id))?.record : claim;
+  if (job?.token !== token) return undefined;
+  const { payload, progress, failedChild } = job;
+  const failure = codec.childFailureOf(failedChild);
+  if (failure !== undefined) return await giveUp(queue, run, await toFailure(queue, run, failure, false), "a child has failed");
   const data = toJsonField(payload);
   if (data === undefined && payload.length > 0) {
     const error = invalidValue(queue.prefix + id, [{ message: "the payload is not JSON" }]);
@@ -248,7 +246,7 @@ export async function acknowledge(queue: QueueContext, run: ClaimHandle, ending:
   const timeout = await findTimeout(queue, run);
   const result = await endRun(queue, run, timeout ?? ending, true);
   const sent = [ending, timeout].map((each) => (each?.outcome === "giveUp" ? "fail" : each?.outcome));
-  if (result === "lost" || (result !== "canceled" && !sent.includes(REPORTS[result]))) throw claimEnded();
+  if (result === "lost" || isDeclined(result) || (result !== "canceled" && !sent.includes(REPORTS[result]))) throw claimEnded();
   return { outcome: result === "released" ? "snoozed" : result };
 }
 
@@ -263,7 +261,7 @@ async function findTimeout(queue: QueueContext, run: ClaimHandle): Promise<Endin
 async function endRun(queue: QueueContext, run: ClaimHandle, ending: Ending, isReport = false): Promise<AckResult> {
   const { lease, id, token } = run;
   const ack = { id, token, delayMs: 0, value: codec.NO_BYTES, stack: codec.NO_BYTES, ...ending };
-  const request = { lease, serial: 0, acks: [ack], maxJobs: 0, maxBytes: 0, wantsPoisonJobs: false };
+  const request = { kind: "ackAndClaim", lease, acks: [ack], maxJobs: 0, maxBytes: 0, line: "ready" } as const;
   try {
     const result = isReport ? await queue.calls.report(lease, ack) : (await queue.calls.ackAndClaim(request)).ackResults[0]!;
     // A wrong token must not end the claim of the lease that it names.

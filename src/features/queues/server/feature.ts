@@ -107,8 +107,9 @@ function createHandlers(context: ServiceContext): Readonly<Record<QueueOperation
       const queue = openQueue(client, name);
       const found = await queue.calls.getJob(toJobId(id));
       if (found === undefined) throw new EngineError("NOT_FOUND", `job ${id} not found`, { resource: "job", id });
-      const [data, progress, result] = [found.payload, found.record.progress, found.record.result].map(toJsonField);
-      return { ...toJobInfo({ ...found, payload: NO_BYTES }), data, progress, result };
+      const { record } = found;
+      const [data, progress, result] = [record.payload, record.progress, record.result].map(toJsonField);
+      return { ...toJobInfo({ ...found, record: { ...record, payload: NO_BYTES } }), data, progress, result };
     },
     Cancel: async (client, { queue, id }) => ({ canceled: await toQueue(client, queue).cancel(id) }),
     Retry: async (client, { queue: name, id, data }: Pick<Request, "queue" | "id"> & Partial<Request>) => ({

@@ -175,7 +175,7 @@ void test("bad input is rejected with the name of its field, and changes nothing
     ["claim", "claims/junk/complete"],
     ["claim", `claims/${"0".repeat(16)}-1-0-0-ag/heartbeat`],
     ["data", "jobs/j/retry", { data: "x".repeat(1 << 20) }],
-    ["progress", `claims/${claim}/progress`, { progress: "x".repeat(4_096) }],
+    ["progress", `claims/${claim}/progress`, { progress: "x".repeat(65_536) }],
     ["retry", `claims/${claim}/fail`, { retry: "no" }],
     ["delayMs", `claims/${claim}/snooze`, { delayMs: -1 }],
     ["windowMs", "/v1/rate-limiters/l/consume", { key: "k", max: 1 }],

@@ -7,18 +7,17 @@
  *   throttle   It exists until its window ends, or its job is removed or canceled before it finishes.
  *   debounce   It names the job that runs next or is running, and the one that is blocked behind that. It also outlives a
  *              failure, so that the job can be retried only as long as no newer one has been added.
- *   bullmq     It is like a throttle if it expires, and like a unique key if not. The latter can have a successor.
+ *   custom     It is like a throttle if it expires, and like a unique key if not. Each add brings its own KEY_RULES.
  */
 import type { ByteReader } from "../../../core/byte-reader.ts";
 import { equalBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { HEADER_BYTES, openRecord, recordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { BULLMQ_KEY_MODE } from "../commands/extended-commands.ts";
-import { KEY_MODES, type KeyMode } from "../commands/queue-command.ts";
 import { TYPE_QUEUE_METADATA, beginPlain, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_ID_BYTES_MAX, QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
+import { type KeyMode, modeOf } from "../commands/job-commands.ts";
 
 /** The size of a key's value without its IDs. */
 export const DEDUPLICATION_KEY_BYTES: number = HEADER_BYTES + 2 * 4;
@@ -41,11 +40,6 @@ export interface JobEnd {
 function outlivesJob(mode: KeyMode | undefined, { wasDropped, mayBeRetried }: JobEnd): boolean {
   if (mode === "unique") return false;
   return mode === "throttle" ? !wasDropped : mayBeRetried;
-}
-
-export function modeOf(key: Uint8Array): KeyMode | "bullmq" | undefined {
-  if (key.length === 0) return undefined;
-  return key[0] === BULLMQ_KEY_MODE ? "bullmq" : KEY_MODES[key[0]!];
 }
 
 export function decodeKey(reader: ByteReader): DeduplicationKey | undefined {
@@ -81,8 +75,8 @@ export class DeduplicationKeys {
     const { records } = this.#store;
     assert(job.length > 0, "a deduplication key names a job");
     const mode = modeOf(name);
-    assert(successor.length === 0 || mode === "debounce" || mode === "bullmq", "only a debounced job has a successor");
-    assert(expiresAt === Infinity || mode === "throttle" || mode === "bullmq", "only a throttle expires");
+    assert(successor.length === 0 || mode === "debounce" || mode === "custom", "only a debounced job has a successor");
+    assert(expiresAt === Infinity || mode === "throttle" || mode === "custom", "only a throttle expires");
     const writer = beginPlain(TYPE_QUEUE_METADATA, id + DEDUPLICATION_KEYS, expiresAt, records.sequence + 1);
     writer.bytes(job);
     writer.bytes(successor);
@@ -104,7 +98,7 @@ export class DeduplicationKeys {
       return key.successor;
     }
     const mode = modeOf(name);
-    if (!outlivesJob(mode !== "bullmq" ? mode : key.expiresAt === Infinity ? "unique" : "throttle", end))
+    if (!outlivesJob(mode !== "custom" ? mode : key.expiresAt === Infinity ? "unique" : "throttle", end))
       this.delete(queue, name);
     return undefined;
   }

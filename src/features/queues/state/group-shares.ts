@@ -13,6 +13,7 @@ import { maxQueueBytes } from "./queue-budget.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { assert } from "../../../core/assert.ts";
+import { JOB_FIXED_BYTES } from "./job-record.ts";
 
 type GroupShare = Readonly<Record<"jobs" | "bytes", number>>;
 
@@ -82,7 +83,7 @@ export class GroupShares {
     const { jobs, bytes } = this.#find(queue, job.group) ?? { jobs: 0, bytes: 0 };
     const key = recordKey(queue.prefix, records.TAG_GROUP_SHARE, job.group);
     if (jobs + sign <= 0) return this.#store.deleteIfPresent(key);
-    const valueBytes = records.JOB_FIXED_BYTES + job.key.length + job.options.length + job.payload.length + job.extraBytes;
+    const valueBytes = JOB_FIXED_BYTES + job.key.length + job.options.length + job.payload.length + job.metadata.length;
     const keyBytes = job.key.length === 0 ? 0 : recordBytes(key.length, job.key.length + id.length);
     const writer = records.beginPlain(records.TYPE_QUEUE_METADATA, NO_LIST, 0, 0);
     writer.f64(jobs + sign);

@@ -7,14 +7,17 @@
  *
  * A child affects its parent only through such a record, whose creation requires permission on both queues. Whether children are
  * pending is read from the list, so there is no counter that could start a parent early.
+ *
+ * The rows of a job's log are a second family (job-logs.ts), so they are measured and removed in the same way.
  */
 import { ByteWriter, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { beginRecord, HEADER_BYTES, recordBytes, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { maxQueueBytes, RESERVE_FACTOR, UNFINISHED_JOBS } from "./queue-budget.ts";
-import { beginPlain, FAMILIES, TAG_CHILD, TYPE_CHILD } from "./queue-records.ts";
+import { beginPlain, FAMILIES, TAG_CHILD, TYPE_CHILD, type JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { assert } from "../../../core/assert.ts";
 
 /** "ignored" is a failure that its parent tolerates. A state's position is its encoding. */
 export const CHILD_STATES = ["pending", "completed", "ignored", "failed"] as const;
@@ -56,8 +59,19 @@ export class JobFamilies {
 
   /** Returns the logical size of the children's records. */
   sizeOf(queue: StoredQueue, family: number): number {
-    const ref = this.#find(queue, family, EMPTY_BYTES);
+    const ref = family === 0 ? 0 : this.#find(queue, family, EMPTY_BYTES);
     return ref === 0 ? 0 : this.#readHead(ref).bytes;
+  }
+
+  /** Must follow every change to the size of the family's records. */
+  resize(queue: StoredQueue, family: number, growthBytes: number): void {
+    assert(family !== 0, "a family is created before its first record");
+    if (growthBytes !== 0) this.#saveHead(queue, family, family, this.sizeOf(queue, family) + growthBytes);
+  }
+
+  /** Returns what a finished job is charged for its families. */
+  chargeOf(queue: StoredQueue, { family, log }: JobRecord): number {
+    return Math.min(this.sizeOf(queue, family) + this.sizeOf(queue, log), 2 ** 31);
   }
 
   /** Returns the first child in this state, or 0. */
@@ -90,7 +104,9 @@ export class JobFamilies {
   /** Adds a child, or changes its state. Its end must always be recorded, so a value that does not fit is dropped instead. */
   put(queue: StoredQueue, family: number, child: Uint8Array, state: ChildState, value: Uint8Array = EMPTY_BYTES): void {
     const { records, data, context } = this.#store;
-    const before = this.#bytesOf(this.#find(queue, family, child));
+    assert(child.length > 0, "a child has a reference, which tells its record from the head of its family");
+    assert(state !== "pending" || value.length === 0, "a pending child has neither a result nor an error");
+    const before = this.bytesOf(this.#find(queue, family, child));
     const key = this.#keyOf(queue, family, child);
     const fits =
       value.length === 0 ||
@@ -102,15 +118,15 @@ export class JobFamilies {
     if (fits) writer.raw(value);
     const growth = recordBytes(key.length, writer.length) - before;
     records.put(key, writer.written());
-    if (growth !== 0) this.#saveHead(queue, family, family, this.sizeOf(queue, family) + growth);
+    this.resize(queue, family, growth);
   }
 
   remove(queue: StoredQueue, family: number, child: Uint8Array): void {
     const ref = this.#find(queue, family, child);
     if (ref === 0) return;
-    const bytes = this.#bytesOf(ref);
+    const bytes = this.bytesOf(ref);
     this.#store.records.delete(ref);
-    this.#saveHead(queue, family, family, this.sizeOf(queue, family) - bytes);
+    this.resize(queue, family, -bytes);
   }
 
   /** Discards the family of a job that has been deleted. */
@@ -159,7 +175,7 @@ export class JobFamilies {
     records.put(this.#keyOf(queue, family, EMPTY_BYTES), writer.written());
   }
 
-  #bytesOf(ref: RecordRef): number {
+  bytesOf(ref: RecordRef): number {
     const { records } = this.#store;
     return ref === 0 ? 0 : recordBytes(records.key(ref).length, records.value(ref).length);
   }

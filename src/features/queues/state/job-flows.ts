@@ -2,11 +2,12 @@
 import { equalBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { decodeJobReference, encodeJobReference } from "../commands/job-reference.ts";
-import { extensionOf } from "./job-extension.ts";
 import { JobFamilies, type ChildState } from "./job-families.ts";
 import * as records from "./queue-records.ts";
 import type { JobRecord } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { assert } from "../../../core/assert.ts";
+import type { JobPlacement } from "../commands/job-layouts.ts";
 
 /** It is valid until the job is written. */
 export interface Parent {
@@ -17,8 +18,7 @@ export interface Parent {
 
 /** The part of JobTransitions that releases a parent. */
 interface ParentTransitions {
-  makeWaiting(queue: StoredQueue, ref: RecordRef, job: JobRecord, end: "front" | "back"): void;
-  delay(queue: StoredQueue, ref: RecordRef, job: JobRecord, delayMs: number): void;
+  enqueue(queue: StoredQueue, ref: RecordRef, job: JobRecord, delayMs: number, placement: JobPlacement): void;
 }
 
 /** A child's view of its parent. */
@@ -53,38 +53,43 @@ export class JobFlows {
 
   /** Returns whether the job has a parent other than this one. */
   hasOtherParent(queue: StoredQueue, job: JobRecord, parent: Uint8Array): boolean {
-    const current = job.extension?.parent ?? EMPTY_BYTES;
+    const current = job.parent;
     return !equalBytes(current, parent) && this.findParent(queue, current) !== undefined;
   }
 
   has(queue: StoredQueue, job: JobRecord, state: ChildState): boolean {
-    return this.families.first(queue, job.extension?.family ?? 0, state) !== 0;
+    return this.families.first(queue, job.family, state) !== 0;
   }
 
-  /** Makes a stored job a child of the parent that its extension names. A completed one counts at once. */
-  attach(queue: StoredQueue, id: Uint8Array, job: JobRecord, mayRelease: boolean): void {
-    const parent = this.findParent(queue, extensionOf(job).parent);
+  /** Returns what the job's parent has recorded of it, if anything. */
+  stateOf(queue: StoredQueue | undefined, id: Uint8Array, job: JobRecord): ChildState | undefined {
+    return queue && this.#findTie(queue, id, job)?.state;
+  }
+
+  /** Makes a stored job a child of the parent that it names. A completed one settles at once, but releases nothing. */
+  attach(queue: StoredQueue, id: Uint8Array, job: JobRecord): void {
+    const parent = this.findParent(queue, job.parent);
     if (parent === undefined) return;
-    const extension = extensionOf(parent.job);
-    if (extension.family === 0) {
-      extension.family = this.families.create(parent.queue);
+    if (parent.job.family === 0) {
+      parent.job.family = this.families.create(parent.queue);
       this.#store.saveJob(parent.queue, parent.ref, parent.job);
     }
     const child = encodeJobReference(queue.prefix, id);
     const isCompleted = records.listOf(job) === records.COMPLETED;
-    const state = this.families.stateOf(parent.queue, extension.family, child);
+    const state = this.families.stateOf(parent.queue, parent.job.family, child);
     // The failure of a job that is added again has been counted already.
     if (state !== undefined && (isCompleted ? state === "completed" : records.listOf(job) > records.COMPLETED)) return;
-    this.families.put(parent.queue, extension.family, child, isCompleted ? "completed" : "pending", job.result);
-    if (isCompleted && mayRelease) this.releaseIfReady(this.findParent(queue, extensionOf(job).parent)!);
+    if (isCompleted) this.families.put(parent.queue, parent.job.family, child, "completed", job.result);
+    else this.families.put(parent.queue, parent.job.family, child, "pending");
     this.#onChanged(queue, parent);
   }
 
   /** `job` has just finished. */
   onEnded(queue: StoredQueue, id: Uint8Array, job: JobRecord): void {
+    assert(records.listOf(job) >= records.COMPLETED, "only a finished child settles");
     const tie = this.#findTie(queue, id, job);
     if (tie?.state !== "pending") return;
-    const policy = records.listOf(job) === records.COMPLETED ? undefined : extensionOf(job).ifFailed;
+    const policy = records.listOf(job) === records.COMPLETED ? undefined : job.ifFailed;
     if (policy === "wait") return;
     if (policy === undefined) this.#settle(tie, "completed", job.result);
     else if (policy === "detach") this.families.remove(tie.queue, tie.family, tie.child);
@@ -103,8 +108,8 @@ export class JobFlows {
 
   /** `job` has been deleted. If it was pending, its parent fails, unless the caller wants that to go on without it. */
   onDeleted(queue: StoredQueue, id: Uint8Array, job: JobRecord, releasesParent: boolean): void {
-    const { family } = extensionOf(job);
-    if (family !== 0) this.families.drop(queue, family);
+    assert(this.#store.findJob(queue.prefix, id) === 0, "a job loses its families only once it is gone");
+    for (const family of [job.family, job.log]) if (family !== 0) this.families.drop(queue, family);
     if (releasesParent) return void this.detach(queue, id, job);
     const tie = this.#findTie(queue, id, job);
     if (tie?.state !== "pending") return;
@@ -113,7 +118,7 @@ export class JobFlows {
     this.#onChanged(queue, tie);
   }
 
-  /** Makes the parent forget a pending child, and returns whether there was one. As in BullMQ, that skips the parent's delay. */
+  /** Makes the parent forget a pending child, and returns whether there was one. That skips the parent's delay. */
   detach(queue: StoredQueue, id: Uint8Array, job: JobRecord): boolean {
     const tie = this.#findTie(queue, id, job);
     if (tie?.state !== "pending") return false;
@@ -135,34 +140,33 @@ export class JobFlows {
   }
 
   /** A released parent goes to the front, because its flow has started. */
-  #release({ queue, ref, job }: Parent, delayMs: number = extensionOf(job).delayMs): void {
+  #release({ queue, ref, job }: Parent, delayMs: number = job.delayMs): void {
     if (!records.isWaitingForChildren(job)) return;
-    if (delayMs > 0) this.#jobs.delay(queue, ref, job, delayMs);
-    else this.#jobs.makeWaiting(queue, ref, job, job.priority === 0 ? "front" : "back");
+    assert(!job.holdsSlot && job.token === 0, "a parent that waits for its children is not running");
+    this.#jobs.enqueue(queue, ref, job, delayMs, "frontIfPlain");
   }
 
   /** Marks the parent, and releases it. The worker that claims it fails it, which then reaches the grandparent. */
   #fail(tie: Tie): void {
     const { queue, ref, job, child } = tie;
-    const extension = extensionOf(job);
     const list = records.listOf(job);
     // Each failing child must not rewrite the parent.
-    if (list >= records.FAILED || (extension.failedChild.length > 0 && !records.isWaitingForChildren(job))) return;
-    extension.failedChild = child;
-    if (list === records.DELAYED) this.#jobs.makeWaiting(queue, ref, job, "front");
+    if (list >= records.FAILED || (job.failedChild.length > 0 && !records.isWaitingForChildren(job))) return;
+    job.failedChild = child;
+    if (list === records.DELAYED) this.#jobs.enqueue(queue, ref, job, 0, "front");
     else if (records.isWaitingForChildren(job)) this.#release(tie);
     else this.#store.saveJob(queue, ref, job);
   }
 
-  #settle({ queue, family, child }: Tie, state: ChildState, value: Uint8Array): void {
+  #settle({ queue, family, child, state: previous }: Tie, state: ChildState, value: Uint8Array): void {
+    assert((previous === "pending") !== (state === "pending"), "a child settles once, until it runs again");
     this.families.put(queue, family, child, state, value);
   }
 
-  #findTie(queue: StoredQueue, id: Uint8Array, { extension }: JobRecord): Tie | undefined {
-    const parent =
-      extension === undefined || extension.parent.length === 0 ? undefined : this.findParent(queue, extension.parent);
+  #findTie(queue: StoredQueue, id: Uint8Array, job: JobRecord): Tie | undefined {
+    const parent = job.parent.length === 0 ? undefined : this.findParent(queue, job.parent);
     if (parent === undefined) return undefined;
-    const family = parent.job.extension?.family ?? 0;
+    const family = parent.job.family;
     const child = encodeJobReference(queue.prefix, id);
     const state = this.families.stateOf(parent.queue, family, child);
     return state && { ...parent, family, child, state };

@@ -24,6 +24,8 @@ import { readGroupLimits, writeGroupLimits, type GroupLimits } from "../commands
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
+import type { GroupCommand } from "../commands/queue-command.ts";
+import { FLAG_HOLDS_SLOT } from "./job-record.ts";
 
 /** The size of a group's value with one bucket. */
 export const GROUP_BYTES: number = HEADER_BYTES + 4 + 8 * 8;
@@ -118,6 +120,13 @@ export class JobGroups {
     return readGroup(this.#store.records.read(ref), ref, this.#store.nameOf(queue, ref));
   }
 
+  configure(queue: StoredQueue, command: GroupCommand): void {
+    const group = this.open(queue, command.name);
+    if (command.kind === "configureGroup") group.ownLimits = command.limits;
+    else group.pausedUntil = command.forMs === 0 ? 0 : Math.max(group.pausedUntil, this.#store.windowMs + command.forMs);
+    this.save(queue, group, "fields");
+  }
+
   /** Returns the group's first waiting job, or 0. */
   firstJobOf({ id }: StoredQueue, group: Group): RecordRef {
     const { records: all } = this.#store;
@@ -148,7 +157,7 @@ export class JobGroups {
     for (const runs of [queue.id + records.ACTIVE, queue.id + records.CANCELING]) {
       for (let ref = store.records.seek(runs); ref !== 0 && sampled < RUN_SAMPLE_JOBS; sampled++) {
         const { flags, rank, tiebreak } = store.records.header(ref);
-        if ((flags & records.FLAG_HOLDS_SLOT) === 0) ungrouped++;
+        if ((flags & FLAG_HOLDS_SLOT) === 0) ungrouped++;
         ref = store.records.seek(runs, rank, tiebreak + 1);
       }
     }

@@ -4,12 +4,13 @@
  */
 import { assert } from "../../../core/assert.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import type { RunEnd } from "../commands/extended-commands.ts";
 import { QUEUE_BATCH_JOBS_MAX, RETENTION_SLACK_MS } from "../limits.ts";
 import { maxAgeMs, maxRetained, type JobTransitions } from "./job-transitions.ts";
 import { hasExcessCompletedJobs, hasExcessFailedJobs } from "./queue-budget.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import type { RunRetention } from "../commands/run-commands.ts";
+import { readJobEnd } from "./job-record.ts";
 
 /** The part of a user or prefix limit that each list of a queue's finished jobs may take. Replicated. */
 const USAGE_SHARES = { failed: 1 / 8, other: 1 / 16 };
@@ -28,8 +29,8 @@ export class JobRetention {
     const store = this.#store;
     for (let list = records.COMPLETED; list <= records.CANCELED; list++) {
       const max = maxRetained(queue, list);
-      for (let i = 0, ref; i < maxJobs && (ref = store.records.seek(queue.id + list)) !== 0; i++) {
-        const { finishedAt, hasTies } = records.readJobEnd(store.records.read(ref));
+      for (let i = 0, ref; i < maxJobs && (ref = this.#nextToTrim(queue, list)) !== 0; i++) {
+        const { finishedAt, hasTies } = readJobEnd(store.records.read(ref));
         if (store.count(queue, list) <= max && finishedAt + maxAgeMs(queue, list) > store.wallMs) break;
         if (hasTies) this.#jobs.delete(queue, ref);
         else store.deleteJob(queue, ref);
@@ -37,13 +38,17 @@ export class JobRetention {
     }
   }
 
-  /** Like trim(), for the limits of a job that has just finished. As in BullMQ, they apply to all jobs in its list. */
-  trimTo(queue: StoredQueue, list: number, { keepCount, keepMs, maxRemovals }: RunEnd): void {
+  /** Like trim(), for the limits of a job that has just finished. They apply to all jobs in its list. */
+  trimTo(queue: StoredQueue, list: number, limits: RunRetention): void {
     const store = this.#store;
-    if (keepMs === Number.POSITIVE_INFINITY && store.count(queue, list) <= keepCount) return;
-    for (let i = 0, ref; i < QUEUE_BATCH_JOBS_MAX && (ref = store.records.seek(queue.id + list)) !== 0; i++) {
-      const { finishedAt, hasTies } = records.readJobEnd(store.records.read(ref));
-      if (store.count(queue, list) <= keepCount && (i >= maxRemovals || finishedAt + keepMs > store.jobClockMs)) break;
+    if (limits.maxAgeMs === Number.POSITIVE_INFINITY && store.count(queue, list) <= limits.maxCount) return;
+    for (let i = 0, ref; i < QUEUE_BATCH_JOBS_MAX && (ref = this.#nextToTrim(queue, list)) !== 0; i++) {
+      const { finishedAt, hasTies } = readJobEnd(store.records.read(ref));
+      if (
+        store.count(queue, list) <= limits.maxCount &&
+        (i >= limits.maxRemovals || finishedAt + limits.maxAgeMs > store.jobClockMs)
+      )
+        break;
       if (hasTies) this.#jobs.delete(queue, ref, true);
       else store.deleteJob(queue, ref);
     }
@@ -61,9 +66,14 @@ export class JobRetention {
       const share = list === records.FAILED ? USAGE_SHARES.failed : USAGE_SHARES.other;
       const isExceeded = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
         store.count(queue, list) > share * maxKeys || store.records.bytesOf(queue.id + list) > share * maxBytes;
-      for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded); i++)
+      for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded) && !store.context.isEntryFull; i++)
         this.#jobs.delete(queue, store.records.seek(queue.id + list));
     }
+  }
+
+  /** Returns the list's oldest job, or 0. Removing a child can rewrite its parent, so a full entry leaves that to later ones. */
+  #nextToTrim(queue: StoredQueue, list: number): RecordRef {
+    return this.#store.context.isEntryFull ? 0 : this.#store.records.seek(queue.id + list);
   }
 
   /** Returns when trim() should next run for the queue, on the wall clock. */
@@ -74,7 +84,7 @@ export class JobRetention {
       const ref = store.records.seek(queue.id + list);
       if (ref === 0) continue;
       if (store.count(queue, list) > maxRetained(queue, list)) return 0;
-      const { finishedAt } = records.readJobEnd(store.records.read(ref));
+      const { finishedAt } = readJobEnd(store.records.read(ref));
       dueAt = Math.min(dueAt, finishedAt + maxAgeMs(queue, list) + RETENTION_SLACK_MS);
     }
     return dueAt;
@@ -107,8 +117,10 @@ export class JobRetention {
       store.records.delete(sizeRef);
       return undefined;
     }
+    const list = records.listOf(store.records.header(oldest));
     this.#jobs.delete(queue, oldest);
-    if (queue.bullmq !== undefined) store.listener?.onEvicted(queue.prefixText);
+    if (Math.min(maxRetained(queue, list), maxAgeMs(queue, list)) === Number.POSITIVE_INFINITY)
+      store.listener?.onEvicted(queue.prefixText);
     return queue;
   }
 }

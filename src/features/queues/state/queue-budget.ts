@@ -2,6 +2,10 @@
 import * as records from "./queue-records.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
 import type { SpaceBudget, SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
+import type { CommandRejection } from "../../../core/kv/rejections.ts";
+import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
+import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
+import type { QueueStore, StoredQueue } from "./queue-store.ts";
 
 export const UNFINISHED_JOBS: SpaceKind = {
   name: "unfinished jobs",
@@ -41,7 +45,7 @@ export function spareQueueBytes(budget: SpaceBudget, usedBytes: number): number 
 }
 
 /** Returns whether other data, rather than other queues, limits the space of a queue. */
-export function isCrowded(budget: SpaceBudget): boolean {
+function isCrowded(budget: SpaceBudget): boolean {
   const maxBytes = budget.usedBytes(UNFINISHED_JOBS) + budget.freeBytes(UNFINISHED_JOBS);
   return maxBytes < budget.share(UNCROWDED_SHARE);
 }
@@ -67,3 +71,21 @@ export function hasExcessFailedJobs({ budget }: MvccStore): boolean {
 
 /** For a write without which a full queue could not drain, the queue counts as smaller by this factor. Replicated. */
 export const RESERVE_FACTOR = 2;
+
+/** Returns why a queue of `usedBytes` cannot take this many more bytes of the quota. */
+export function checkQueueSpace(budget: SpaceBudget, usedBytes: number, growthBytes: number): CommandRejection | undefined {
+  const max = maxQueueBytes(budget, growthBytes);
+  if (usedBytes + growthBytes <= max) return undefined;
+  return { code: isCrowded(budget) ? "storeCrowded" : "queueShare", max };
+}
+
+export function isWithinUsageLimits({ data, context }: QueueStore, { prefix }: StoredQueue, growth: StorageUsage): boolean {
+  if (!data.usageCounters.isActive) return true;
+  return data.checkUsageGrowth(recordKey(prefix, records.TAG_QUEUE), growth, context.user) === undefined;
+}
+
+/** Returns whether the quota and the limits of users and prefixes allow a write that is dropped otherwise. */
+export function admitsGrowth(store: QueueStore, queue: StoredQueue, growth: StorageUsage): boolean {
+  if (growth.bytes <= 0) return true;
+  return !checkQueueSpace(store.data.budget, store.usedBytes(queue), growth.bytes) && isWithinUsageLimits(store, queue, growth);
+}

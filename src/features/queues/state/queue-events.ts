@@ -1,5 +1,5 @@
 /**
- * The events of a queue of BullMQ's. They follow from the log, so every member derives the same ones, and none is stored
+ * The events of a queue. They follow from the log, so every member derives the same ones, and none is stored
  * (node/queue-event-log.ts). A lookup returns:
  *
  *   u8 hasGap | f64 index | f64 serial | f64 count | event ...

@@ -1,7 +1,7 @@
 /**
  * The reads of a queue. A query is JSON, and so is a result, except for jobs:
  *
- *   u8 hasMore | ( bytes id | f64 version | bytes record | bytes payload ) ...
+ *   u8 hasMore | ( bytes id | f64 version | bytes record ) ...
  *
  * Only the current state can be read, and only between entries, because the lists have no versions.
  */
@@ -10,10 +10,11 @@ import { ByteWriter, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import { canonicalLease } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { isExtendedLookup, type ExtendedLookup } from "./extended-lookups.ts";
+import { isDetailLookup, type DetailLookup } from "./detail-lookups.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue, RunCounts } from "./queue-store.ts";
-import { JOB_ID_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX, JOB_INLINE_BYTES_MAX } from "../limits.ts";
+import { decodeJob, encodeJob } from "./job-record.ts";
 
 /** The number of priorities, and of groups, that are searched for the oldest waiting job. Not replicated. */
 const OLDEST_JOB_SEEKS_MAX = 200;
@@ -49,17 +50,17 @@ export type QueueLookup =
   /** A WorkerState. A wait lasts until the worker is dead, or its version exceeds `version`. */
   | { readonly kind: "worker"; readonly lease: string; readonly version: number }
   /**
-   * Whether the worker should claim, and when the first delayed job is due. A wait lasts until it is its turn. `wantsSuspect` is
-   * `wantsPoisonJobs` on the wire. A worker with its own clock passes `dueAt`, and also wakes if a job is due before that.
+   * Whether the worker should claim, and when the first delayed job is due. A wait lasts until it is its turn. A worker with
+   * its own clock passes `dueAt`, and also wakes if a job is due before that.
    */
   | {
       readonly kind: "claimable";
       readonly lease: string;
       readonly capacity: number;
-      readonly wantsSuspect: boolean;
+      readonly wantsPoisonJobs: boolean;
       readonly dueAt?: number | undefined;
     }
-  | ExtendedLookup;
+  | DetailLookup;
 
 export interface JobCounts {
   readonly waiting: number;
@@ -89,7 +90,6 @@ export interface FoundJob {
   /** It grows with every change. */
   readonly version: number;
   readonly record: records.JobRecord;
-  readonly payload: Uint8Array;
 }
 
 export interface FoundJobs {
@@ -136,11 +136,11 @@ export function isQueueLookup(parsed: object): boolean {
         isLease(query.lease) &&
         isCount(query.capacity) &&
         query.capacity > 0 &&
-        typeof query.wantsSuspect === "boolean" &&
+        typeof query.wantsPoisonJobs === "boolean" &&
         isCount(query.dueAt ?? 0)
       );
     default:
-      return isExtendedLookup(query);
+      return isDetailLookup(query);
   }
 }
 
@@ -189,24 +189,23 @@ export function readWorkerState(store: QueueStore, prefix: Uint8Array, lease: st
   return { isAlive: worker !== undefined, isUnconfirmed: worker?.isUnconfirmed, canceled, version };
 }
 
+/** A caller that waits for a job has seen its payload, or has no use for it. */
+export function withoutLargePayload(job: records.JobRecord): records.JobRecord {
+  return job.payload.length > JOB_INLINE_BYTES_MAX ? { ...job, payload: EMPTY_BYTES } : job;
+}
+
 /** Encodes the result of a lookup that has found this job, or none. */
-export function encodeFoundJob(
-  id: Uint8Array,
-  job: records.JobRecord | undefined,
-  version = 0,
-  payload: Uint8Array = EMPTY_BYTES,
-): Uint8Array {
+export function encodeFoundJob(id: Uint8Array, job: records.JobRecord | undefined, version = 0): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(0);
-  if (job !== undefined) writeFoundJob(writer, id, version, records.encodeJob(job), payload);
+  if (job !== undefined) writeFoundJob(writer, id, version, job);
   return writer.take();
 }
 
-function writeFoundJob(writer: ByteWriter, id: Uint8Array, version: number, record: Uint8Array, payload: Uint8Array): void {
+function writeFoundJob(writer: ByteWriter, id: Uint8Array, version: number, job: records.JobRecord): void {
   writer.bytes(id);
   writer.f64(version);
-  writer.bytes(record);
-  writer.bytes(payload);
+  writer.bytes(encodeJob(job));
 }
 
 export function listJobs(store: QueueStore, queue: StoredQueue | undefined, query: QueueLookup & { kind: "jobs" }): Uint8Array {
@@ -226,8 +225,7 @@ export function listJobs(store: QueueStore, queue: StoredQueue | undefined, quer
       }
       const id = store.nameOf(queue!, ref);
       const job = store.job(ref);
-      const payload = job.extraBytes === 0 ? EMPTY_BYTES : store.payload(queue!, id, job);
-      writeFoundJob(writer, id, all.sequenceOf(ref), all.value(ref), payload);
+      writeFoundJob(writer, id, store.values.versionOf(ref), job);
       ({ rank, tiebreak } = all.header(ref));
     }
   }
@@ -242,10 +240,9 @@ export function decodeFoundJobs(bytes: Uint8Array): FoundJobs | undefined {
   while (reader.hasMore) {
     const id = reader.bytes();
     const version = reader.f64();
-    const record = records.decodeJob(new ByteReader().open(reader.bytes()));
-    const payload = reader.bytes();
+    const record = decodeJob(new ByteReader().open(reader.bytes()));
     if (record === undefined) return undefined;
-    jobs.push({ id, version, record, payload: record.extraBytes === 0 ? record.payload : payload });
+    jobs.push({ id, version, record });
   }
   return reader.close() ? { jobs, hasMore } : undefined;
 }

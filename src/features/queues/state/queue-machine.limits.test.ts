@@ -6,22 +6,31 @@ import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import { apply, newMachine, nextEntry } from "../../../core/kv/test/apply-helpers.ts";
-import { readAckAndClaimResult, type Claim } from "../commands/ack-and-claim-result.ts";
-import type { QueueCommand, Ack } from "../commands/queue-command.ts";
+import { readAckAndClaimResult, type EncodedClaim } from "../commands/ack-and-claim-result.ts";
+import type { QueueCommand, OpeningCommand } from "../commands/queue-command.ts";
 import { countJobs } from "./queue-lookups.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import { addCommand, registerCommand } from "../test/queue-commands.ts";
 import { restoreEdited } from "../test/queue-fuzzer.ts";
 import { MAINTENANCE_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
-import { JOB_ERROR_BYTES_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
+import { JOB_ERROR_BYTES_MAX, QUEUE_CLAIM_BYTES_MAX, JOB_INLINE_BYTES_MAX } from "../limits.ts";
 import { JOB_ERRORS_MAX } from "./queue-records.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
+import { ENTRY_WRITTEN_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
+import type { Ack } from "../commands/run-commands.ts";
+import { encodeJobReference } from "../commands/job-reference.ts";
+import { JOB_FIXED_BYTES } from "./job-record.ts";
 
 const PREFIX = "q/";
 const LEASE = "0000000000000001";
 const EMPTY = new Uint8Array(0);
+const MIB = 1 << 20;
 const DAY_MS = 86_400_000;
+const PARENT = {
+  reference: encodeJobReference(mapKeyToBytes(PREFIX), mapKeyToBytes("parent")),
+  ifFailed: "wait",
+  isNew: true,
+} as const;
 
 function add(id: string, job: Partial<QueueCommand & { kind: "add" }> = {}): QueueCommand {
   return addCommand(id, { maxAttempts: 99, maxStalls: 99, ...job });
@@ -37,14 +46,14 @@ class TestQueue {
     this.run([{ ...this.register(), settings }]);
   }
 
-  register(): QueueCommand {
+  register(): OpeningCommand {
     return registerCommand(LEASE, { serial: ++this.#serial });
   }
 
-  ackAndClaim(maxJobs: number, claims: readonly Claim[] = [], fields: Partial<Ack> = {}): QueueCommand {
+  ackAndClaim(maxJobs: number, claims: readonly EncodedClaim[] = [], fields: Partial<Ack> = {}): QueueCommand {
     const rest = { outcome: "complete", delayMs: 0, value: EMPTY, stack: EMPTY, ...fields } as const;
     const acks = claims.map(({ id, token }) => ({ id, token, ...rest }));
-    const limits = { maxJobs, maxBytes: QUEUE_CLAIM_BYTES_MAX, wantsPoisonJobs: false };
+    const limits = { maxJobs, maxBytes: QUEUE_CLAIM_BYTES_MAX, line: "ready" } as const;
     return { kind: "ackAndClaim", lease: LEASE, serial: ++this.#serial, acks, ...limits };
   }
 
@@ -63,7 +72,7 @@ class TestQueue {
     return results.rejection?.code ?? "applied";
   }
 
-  claim(maxJobs: number, clockMs?: number): readonly Claim[] {
+  claim(maxJobs: number, clockMs?: number): readonly EncodedClaim[] {
     const command = this.ackAndClaim(maxJobs);
     const results = apply(this.machine, (batch) => batch.record(QUEUE_COMMAND_SET, mapKeyToBytes(PREFIX), command), clockMs);
     results.next();
@@ -72,6 +81,13 @@ class TestQueue {
 
   addMany(count: number, fields: Parameters<typeof add>[1] = {}): void {
     this.run(Array.from({ length: count }, (_, at) => add(String(at), fields)));
+  }
+
+  /** Returns the bytes that the action writes. */
+  costOf(action: () => void): number {
+    const before = this.machine.unversioned.writtenBytes;
+    action();
+    return this.machine.unversioned.writtenBytes - before;
   }
 
   counts(prefix = PREFIX): ReturnType<typeof countJobs> {
@@ -121,15 +137,33 @@ test("an ID that a command frees before it adds the job does not exempt that job
 
 test("one entry cannot rewrite large jobs without limit, and the next entry claims again", () => {
   const queue = new TestQueue();
-  queue.addMany(20);
-  const error = new Uint8Array(JOB_ERROR_BYTES_MAX);
-  for (let i = 0; i < JOB_ERRORS_MAX; i++)
-    queue.run([queue.ackAndClaim(0, queue.claim(20), { outcome: "fail", value: error, stack: error })]);
-  const { unversioned } = queue.machine;
-  const before = unversioned.writtenBytes;
-  queue.run(Array.from({ length: 40 }, () => [queue.ackAndClaim(20), queue.register()]).flat());
-  assert.ok(unversioned.writtenBytes - before < 32 << 20, `${unversioned.writtenBytes - before} bytes`);
+  queue.addMany(200, { payload: new Uint8Array(JOB_INLINE_BYTES_MAX) });
+  const cycles = Array.from({ length: 400 }, () => [queue.ackAndClaim(200), queue.register()]).flat();
+  const cost = queue.costOf(() => assert.deepEqual(queue.run([...cycles, add("new")]).slice(-2), ["entryFull", "applied"]));
+  assert.ok(cost < 1.1 * ENTRY_WRITTEN_BYTES_MAX, `${cost} bytes`);
   assert.equal(queue.claim(20).length, 20);
+});
+
+test("a flow that names a large completed job as its child many times copies the result once, or is rejected whole", () => {
+  const queue = new TestQueue();
+  queue.run([add("large")]);
+  queue.run([queue.ackAndClaim(0, queue.claim(1), { value: new Uint8Array(MIB) })]);
+  const addFlow = (length: number): string =>
+    queue.txn(add("parent", { waitsForChildren: true }), ...Array.from({ length }, () => add("large", { parent: PARENT })));
+  assert.equal(
+    queue.costOf(() => assert.equal(addFlow(100), "txnTooCostly")),
+    0,
+  );
+  assert.ok(queue.costOf(() => assert.equal(addFlow(10), "applied")) < 1.1 * MIB);
+  assert.equal(queue.counts().waiting, 1, "the parent has no child to wait for");
+});
+
+test("a flow whose jobs fit only one by one is rejected whole", () => {
+  const queue = new TestQueue();
+  apply(queue.machine, (batch) => batch.setStorageQuota(100_000));
+  const children = Array.from({ length: 100 }, (_, at) => add(String(at), { parent: PARENT, payload: new Uint8Array(1_000) }));
+  assert.equal(queue.txn(add("parent", { waitsForChildren: true }), ...children), "queueShare");
+  assert.equal(queue.counts().waiting, 0);
 });
 
 test("each entry does a bounded part of the maintenance, and a large queue does not hold up a small one", () => {
@@ -184,25 +218,35 @@ test("lower default limits hold at once, and higher ones reach more groups than 
   }
 });
 
-test("one entry cannot store progress without limit, and the next entry stores it again", () => {
+test("a log row or a progress report costs its own size, however large the job and its log are", () => {
   const queue = new TestQueue();
-  queue.addMany(1);
+  queue.addMany(1, { payload: new Uint8Array(MIB), metadata: new Uint8Array(JOB_INLINE_BYTES_MAX) });
   const error = new Uint8Array(JOB_ERROR_BYTES_MAX);
   for (let i = 0; i < JOB_ERRORS_MAX; i++) queue.run([queue.ackAndClaim(0, queue.claim(1), { outcome: "fail", value: error })]);
   const { id, token } = queue.claim(1)[0]!;
-  const progress = { kind: "progress", lease: LEASE, id, token, value: EMPTY } as const;
-  const before = queue.machine.unversioned.writtenBytes;
-  const results = queue.run([...Array.from({ length: 400 }, () => progress), add("new")]);
-  assert.deepEqual([results[0], ...results.slice(-2)], ["applied", "entryFull", "applied"]);
-  assert.ok(queue.machine.unversioned.writtenBytes - before < 1.1 * ENTRY_SUPERSEDED_BYTES_MAX);
-  assert.deepEqual(queue.run([progress]), ["applied"]);
+  const value = new Uint8Array(100);
+  for (const command of [
+    { kind: "progress", lease: LEASE, id, token, value },
+    { kind: "log", id, row: value, maxRows: Infinity },
+  ] as const) {
+    assert.deepEqual(new Set(queue.run(Array.from({ length: 20_000 }, () => command))), new Set(["applied"]));
+    const cost = queue.costOf(() => queue.run([command]));
+    assert.ok(cost < 3 * value.length, `${command.kind} writes ${cost} bytes`);
+  }
+});
+
+test("a job that waits for its first run has only the fixed part of the record", () => {
+  const queue = new TestQueue();
+  queue.addMany(1, { priority: 7 });
+  const { store } = queue.machine.features.queues;
+  assert.equal(store.records.value(store.findJob(mapKeyToBytes(PREFIX), mapKeyToBytes("0"))).length, JOB_FIXED_BYTES);
 });
 
 test("a stored job that holds a slot of no group is rejected", () => {
   const queue = new TestQueue();
   queue.addMany(1);
   queue.claim(1);
-  const [FLAGS, HOLDS_SLOT] = [1, 2];
+  const [FLAGS, HOLDS_SLOT] = [1, 0x40];
   const edit = (kv: UnpackedKv): UnpackedKv =>
     mapKey(kv.key) === "q/\xffj0" ? { ...kv, value: kv.value.with(FLAGS, HOLDS_SLOT) } : kv;
   assert.ok(restoreEdited(queue.machine, (records) => records.map(edit)) === undefined);
@@ -218,17 +262,17 @@ function copyNumber(from: readonly [string, number], to: readonly [string, numbe
 }
 
 test("stored records that would later take each other's position are rejected or tolerated", () => {
-  const [TIEBREAK, ORDER] = [24, 32];
+  const [TIEBREAK, ORDER] = [24, 42];
   const queue = new TestQueue();
-  queue.run([add("ready"), add("delayed", { delayMs: 10 })]);
+  queue.run([add("ready", { priority: 1 }), add("delayed", { delayMs: 10, priority: 1 })]);
   queue.run([add("job")], "other/");
   const [ready, delayed, worker] = ["q/\xffjready", "q/\xffjdelayed", `q/\xffw${LEASE}`];
   for (const edit of [
     copyNumber(["q/\xffq", TIEBREAK], ["other/\xffq", TIEBREAK]),
-    copyNumber([ready, ORDER], [delayed, ORDER], 1_000),
+    copyNumber([ready, TIEBREAK], [delayed, ORDER], 1_000),
     copyNumber([worker, TIEBREAK], [worker, TIEBREAK], 1),
   ])
     assert.ok(restoreEdited(queue.machine, edit) === undefined);
-  queue.machine = restoreEdited(queue.machine, copyNumber([ready, ORDER], [delayed, ORDER]))!;
+  queue.machine = restoreEdited(queue.machine, copyNumber([ready, TIEBREAK], [delayed, ORDER]))!;
   assert.equal(queue.claim(9, 10).length, 2);
 });

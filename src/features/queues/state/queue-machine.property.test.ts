@@ -4,7 +4,7 @@ import { mapKeyToBytes } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import type { ResultReader } from "../../../core/kv/results/result.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
-import { readAckAndClaimResult, type Claim } from "../commands/ack-and-claim-result.ts";
+import { readAckAndClaimResult, type EncodedClaim } from "../commands/ack-and-claim-result.ts";
 import type { QueueCommand } from "../commands/queue-command.ts";
 import { countJobs, type JobCounts } from "./queue-lookups.ts";
 import { addCommand, ackAndClaimCommand, registerCommand, ackOf } from "../test/queue-commands.ts";
@@ -34,12 +34,12 @@ function addJobs(machine: KvMachine, count: number, job: Parameters<typeof addCo
   return run(machine, commands);
 }
 
-function claim(machine: KvMachine, maxJobs = QUEUE_BATCH_JOBS_MAX): readonly Claim[] {
+function claim(machine: KvMachine, maxJobs = QUEUE_BATCH_JOBS_MAX): readonly EncodedClaim[] {
   return readAckAndClaimResult(run(machine, [ackAndClaimCommand(LEASE, { serial: machine.appliedIndex, maxJobs })]).body())!
     .claims;
 }
 
-function completions(claims: readonly Claim[], resultBytes: number): QueueCommand[] {
+function completions(claims: readonly EncodedClaim[], resultBytes: number): QueueCommand[] {
   return claims.map((job) => ackAndClaimCommand(LEASE, { acks: [ackOf(job, { value: new Uint8Array(resultBytes) })] }));
 }
 

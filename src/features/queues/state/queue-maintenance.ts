@@ -12,6 +12,7 @@ import { QUEUE_MAINTENANCE_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
 import { StalledJobs } from "./stalled-jobs.ts";
 import { JobRetention } from "./job-retention.ts";
+import type { NewJob } from "../commands/job-commands.ts";
 
 export class QueueMaintenance {
   readonly stalledJobs: StalledJobs;
@@ -48,7 +49,7 @@ export class QueueMaintenance {
     const queue = store.queueOf(ref);
     assert(queue !== undefined, "a queue's timer is its own record");
     const { wallMs } = store;
-    if (queue.bullmq === undefined) this.#jobs.promoteDue(queue);
+    if (queue.settings.promotesOnClaim === 0) this.#jobs.promoteDue(queue);
     this.#jobs.flows.families.sweepOrphans(queue, QUEUE_MAINTENANCE_STEP_JOBS);
     this.#jobs.keys.removeExpired(queue);
     this.retention.trim(queue, QUEUE_MAINTENANCE_STEP_JOBS);
@@ -69,7 +70,7 @@ export class QueueMaintenance {
   afterChange(queue: StoredQueue, lease: string | undefined): void {
     const store = this.#store;
     this.retention.updateSizes(queue);
-    const isEmpty = store.count(queue, records.READY, records.FAMILIES) === 0 && queue.bullmq === undefined;
+    const isEmpty = store.count(queue, records.READY, records.FAMILIES) === 0 && queue.lastNumber === 0;
     if (isEmpty && includesSettings(queue.settings, DEFAULT_SETTINGS) && store.countWorkers(queue) === 0)
       store.deleteQueue(queue);
     else {
@@ -77,6 +78,13 @@ export class QueueMaintenance {
       this.#jobs.groups.schedule(queue);
     }
     store.listener?.onQueueChanged(queue.prefixText, lease);
+  }
+
+  /** A cheaper afterChange(), for a new job that has changed no other. That is by far the most frequent command. */
+  afterAdd(queue: StoredQueue, { delayMs, placement, key, group }: NewJob): void {
+    if (delayMs > 0 || placement === "delayed" || key.length > 0) this.schedule(queue, this.#jobsAndKeysDueAt(queue));
+    if (group.length > 0) this.#jobs.groups.schedule(queue);
+    this.#store.listener?.onQueueChanged(queue.prefixText, undefined);
   }
 
   /** Only makes the timer earlier. One that fires too early costs less than rewriting the queue for every job. */
@@ -87,10 +95,14 @@ export class QueueMaintenance {
   }
 
   #nextDueAt(queue: StoredQueue): number {
+    if (this.#jobs.flows.families.hasOrphans(queue)) return 0;
+    return Math.min(this.#jobsAndKeysDueAt(queue), this.retention.dueAt(queue));
+  }
+
+  #jobsAndKeysDueAt(queue: StoredQueue): number {
     const { records: all } = this.#store;
     const keysDueAt = all.firstRank(queue.id + records.DEDUPLICATION_KEYS) + RETENTION_SLACK_MS;
-    if (this.#jobs.flows.families.hasOrphans(queue)) return 0;
-    const jobsDueAt = queue.bullmq === undefined ? all.firstRank(queue.id + records.DELAYED) : Number.POSITIVE_INFINITY;
-    return Math.min(jobsDueAt, keysDueAt, this.retention.dueAt(queue));
+    const jobsDueAt = queue.settings.promotesOnClaim === 0 ? all.firstRank(queue.id + records.DELAYED) : Number.POSITIVE_INFINITY;
+    return Math.min(jobsDueAt, keysDueAt);
   }
 }

@@ -3,12 +3,14 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import { test } from "node:test";
 import { buildSimulator, WITHOUT_ASSERTIONS } from "../../../../test/simulation/mutants/mutant-bundle.ts";
+import { simulate as fuzzCosts } from "../test/cost-fuzzer.ts";
 import { FUZZ_TARGETS, simulate as fuzz } from "../test/queue-fuzzer.ts";
 import { simulate } from "../test/queue-simulation.ts";
 import { IS_SHORT, scaled, seeds, unlessShort } from "../../../../test/support/depth.ts";
 
 const FUZZ_SEEDS = IS_SHORT ? 15 : scaled(60);
 const MODEL_SEEDS = 20;
+const COST_SEEDS = 4;
 const STEPS = 800;
 const MUTANT_SEEDS_MAX = 40;
 
@@ -28,7 +30,7 @@ test("queues agree with the reference model in long runs, which reach every outc
     "canceled",
     "jobCanceled",
     "jobSuperseded",
-    "promote",
+    "requeue",
     "pauseSchedule",
     "runSchedule",
     "progress",
@@ -36,12 +38,32 @@ test("queues agree with the reference model in long runs, which reach every outc
     "claimed poison group",
   ];
   const absorbed = ["unique", "throttle", "debounce", "state blocked", "missed", "overlap", "full"];
-  const remote = ["confirm", "repeated report", "retryEdited"];
+  const remote = ["confirm", "repeated report"];
   const expected = [...ackResults, ...rejected, ...controlled, ...absorbed, ...remote];
   const listMissing = (): string[] => expected.filter((outcome) => !outcomes.has(outcome));
   // Fresh seeds can miss a rare outcome, which the default ones reach.
   for (let seed = 1; seed <= MODEL_SEEDS && listMissing().length > 0; seed++) run(seed);
   assert.deepEqual(listMissing(), []);
+});
+
+test("flows, and workers with leases and with locks on one queue, agree with the reference model", () => {
+  const commands = ["update", "detach", "log", "removeKey", "renewLock", "stall", "holdClaims", "publish", "trimEvents"];
+  const declined = ["lockMissing", "lockMismatch", "pendingChildren", "failedChildren", "noPendingChild", "canceling"];
+  const missing = new Set([...commands, ...declined, "custom", "parentMissing", "parentTaken", "jobScheduled"]);
+  const run = (seed: number): void => {
+    try {
+      for (const outcome of simulate({ seed, steps: STEPS, isTight: false, isMixed: true }).keys()) missing.delete(outcome);
+    } catch (error) {
+      throw new Error(`seed ${seed} failed`, { cause: error });
+    }
+  };
+  for (const seed of seeds(MODEL_SEEDS)) run(seed);
+  for (let seed = 1; seed <= MODEL_SEEDS && missing.size > 0; seed++) run(seed);
+  assert.deepEqual([...missing], []);
+});
+
+test("the fuzzer finds no entry whose cost is far above its size", () => {
+  for (const seed of seeds(COST_SEEDS)) assert.doesNotThrow(() => fuzzCosts({ seed, steps: STEPS }), `seed ${seed}`);
 });
 
 for (const target of FUZZ_TARGETS) {
@@ -51,9 +73,9 @@ for (const target of FUZZ_TARGETS) {
 }
 
 for (const target of [...FUZZ_TARGETS, "nothing"] as const) {
-  test(`flows and BullMQ's queues keep their invariants while the fuzzer corrupts ${target}`, () => {
+  test(`flows and locks keep their invariants while the fuzzer corrupts ${target}`, () => {
     for (let seed = 1; seed <= FUZZ_SEEDS; seed++)
-      assert.doesNotThrow(() => fuzz({ seed, steps: 300, target, isExtended: true }), `seed ${seed}`);
+      assert.doesNotThrow(() => fuzz({ seed, steps: 300, target, isMixed: true }), `seed ${seed}`);
   });
 }
 
@@ -69,8 +91,8 @@ const MODEL_MUTANTS: readonly Mutant[] = [
     'if (ref === 0) return { code: "claimLost" };',
     "if (ref === 0) return;",
   ],
-  ["an overtaken ackAndClaim claims jobs", "queue-machine.ts", "command.serial > worker.serial && ", ""],
-  ["a registration requeues a job that its worker has accepted", "queue-machine.ts", "lastToken + 1", "lastToken"],
+  ["an overtaken ackAndClaim claims jobs", "queue-workers.ts", "return serial > worker.serial;", "return true;"],
+  ["a registration requeues a job that its worker has accepted", "queue-workers.ts", "lastToken + 1", "lastToken"],
   [
     "the end of a lease leaves its jobs active",
     "queue-machine.ts",
@@ -80,10 +102,10 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a closing worker's jobs count a stall", "stalled-jobs.ts", "isDeferred || worker.isClosing)", "isDeferred)"],
   ["an unconfirmed claim uses a stall", "stalled-jobs.ts", "worker.isUnconfirmed && ", "false && "],
   ["an unconfirmed claim runs a job again that allows no stall", "stalled-jobs.ts", "job.maxStalls > 0 && ", ""],
-  ["a report leaves no receipt", "queue-machine.ts", "jobs.receipts.add(queue, report, result.written(), fits);", ""],
-  ["an edited retry keeps the old payload", "job-transitions.ts", "payload: edited, ", ""],
+  ["a report leaves no receipt", "queue-workers.ts", "receipts.add(", "void ("],
+  ["an edited retry keeps the old payload", "job-changes.ts", "job.payload = payload;", ""],
   ["a restore counts against the jobs of the old workers", "stalled-jobs.ts", 'endWorker(stale, "restore")', "endWorker(stale)"],
-  ["the global concurrency limit is off by one", "queue-machine.ts", "globalConcurrency - this", "globalConcurrency + 1 - this"],
+  ["the global concurrency limit is off by one", "job-claims.ts", "globalConcurrency - this", "globalConcurrency + 1 - this"],
   [
     "the rate limit's window is too short",
     "claim-rate-limit.ts",
@@ -96,7 +118,7 @@ const MODEL_MUTANTS: readonly Mutant[] = [
     "store.listener?.onQueueChanged(queue.prefixText, undefined);",
     "",
   ],
-  ["a delayed job sets no timer", "queue-machine.ts", "if (job.delayMs > 0) maintenance", "if (false) maintenance"],
+  ["a delayed job sets no timer", "queue-machine.ts", "afterAdd(queue, command)", "afterAdd(queue, { ...command, delayMs: 0 })"],
   [
     "an idle leader logs its entry late",
     "../../../core/kv/machine/feature-dispatcher.ts",
@@ -106,9 +128,9 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["finished jobs never expire", "job-transitions.ts", "return list >= records.COMPLETED && job", "return false && job"],
   [
     "a removed job leaves its payload behind",
-    "queue-store.ts",
-    "extraBytes > 0) this.deletePayload",
-    "extraBytes < 0) this.deletePayload",
+    "job-values.ts",
+    "if (flags !== 0) this.#deleteValues",
+    "if (false) this.#deleteValues",
   ],
   [
     "new settings are cached but not stored",
@@ -123,7 +145,7 @@ const MODEL_MUTANTS: readonly Mutant[] = [
     "this.sequence",
   ],
   ["a group keeps its turn after a claim", "job-groups.ts", "staysInPlace ? group.tiebreak :", "group.tiebreak ||"],
-  ["jobs without a group never yield their turn", "queue-machine.ts", "queue.turn = store.records.sequence;", "{}"],
+  ["jobs without a group never yield their turn", "job-claims.ts", "queue.turn = store.records.sequence;", "{}"],
   ["a later job overtakes one that backs off at concurrency 1", "job-transitions.ts", "concurrency !== 1", "concurrency !== 0"],
   [
     "a group's concurrency is off by one",
@@ -134,22 +156,17 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a group's rate limit is off by one", "job-groups.ts", "countClaims(buckets) < rateMax", "countClaims(buckets) <= rateMax"],
   ["new default limits do not reach the groups", "queue-machine.ts", "queue.refreshFrom = EMPTY_BYTES;", "{}"],
   ["a removed job keeps its group's slot", "job-transitions.ts", "(queue, job, job.holdsSlot)", "(queue, job, false)"],
-  ["a debounced job overlaps its predecessor", "job-transitions.ts", "if (isBlocked) this.block", "if (false) this.block"],
-  [
-    "a debounced job waits beyond its maximum",
-    "job-transitions.ts",
-    "job.addedAt + added.keyWindowMs - store.wallMs",
-    "added.keyWindowMs",
-  ],
+  ["a debounced job overlaps its predecessor", "job-adds.ts", "this.#jobs.block(", "this.#jobs.enqueue("],
+  ["a debounced job waits beyond its maximum", "job-adds.ts", "keyWindowMs - waitedMs", "keyWindowMs"],
   [
     "a debounced add waits for a job that backs off",
-    "job-transitions.ts",
-    ">= records.ACTIVE ? 0",
-    ">= records.ACTIVE || job.startedAt > 0 ? 0",
+    "job-adds.ts",
+    "records.BLOCKED ? found",
+    "records.BLOCKED && holder.startedAt === 0 ? found",
   ],
   ["a debounced job is retried although it has a successor", "job-transitions.ts", " || this.#hasSuccessor(queue, job)", ""],
   ["a canceled job keeps its ID", "job-transitions.ts", "return list === records.CANCELED;", "return false;"],
-  ["a canceled run keeps its key", "job-transitions.ts", "canceling !== undefined && equalBytes", "false && equalBytes"],
+  ["a canceled run keeps its key", "job-adds.ts", "list === records.CANCELING &&", "false &&"],
   ["groups take turns whatever they are running", "job-groups.ts", "priority + running * RANK_PER_RUN", "priority"],
   ["running jobs without a group are not counted", "job-groups.ts", "=== 0) ungrouped++;", "=== 0) {}"],
   ["a group can fill the backlog", "group-shares.ts", "share.jobs >= maxBacklog - this.#backlog(queue)", "false"],
@@ -162,14 +179,14 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a paused schedule is due", "stored-schedules.ts", "[FLAG_PAUSED, Number.POSITIVE_INFINITY]", "[FLAG_PAUSED, schedule.dueAt]"],
   ["a superseded job can be retried", "job-transitions.ts", "holder !== undefined && equalBytes(holder, id)", "true"],
   ["a canceled job keeps its throttle", "deduplication-keys.ts", "? !wasDropped :", "? true :"],
-  ["a canceled run can complete", "queue-machine.ts", "records.listOf(job) === records.CANCELING", "false"],
+  ["a canceled run can complete", "run-endings.ts", "records.listOf(job) === records.CANCELING", "false"],
   ["a dead worker's canceled job runs again", "job-transitions.ts", "list === records.CANCELING ||", "false ||"],
   ["a canceled run commits its transaction", "queue-admission.ts", '{ code: "jobCanceled" }', "undefined"],
-  ["a canceled run is not reported", "queue-machine.ts", "store.listener?.onRunCanceled(queue.prefixText);", ""],
+  ["a canceled run is not reported", "job-changes.ts", "store.listener?.onRunCanceled(queue.prefixText);", ""],
   ["the end of a job is not reported", "job-transitions.ts", "store.reportEnd(queue, ref, job);", ""],
-  ["a replaced job is not reported", "queue-store.ts", "if (job.key.length > 0) this.listener", "if (false) this.listener"],
-  ["a stale step advances a schedule", "queue-machine.ts", "schedule?.version !== step.version", "schedule === undefined"],
-  ["the end of a group's pause sets no timer", "queue-maintenance.ts", "this.#jobs.groups.schedule(queue);", ""],
+  ["a replaced job is not reported", "queue-store.ts", "this.listener.onJobChanged(", "void ("],
+  ["a stale step advances a schedule", "schedule-changes.ts", "schedule?.version !== step.version", "schedule === undefined"],
+  ["the end of a group's pause sets no timer", "queue-maintenance.ts", "  this.#jobs.groups.schedule(queue);", ""],
   [
     "a usage counter misses removed records",
     "../../../core/kv/unversioned/unversioned-store.ts",
@@ -188,15 +205,15 @@ const FUZZ_MUTANTS: readonly Mutant[] = [
   [
     "an ackAndClaim of an unknown worker is run",
     "queue-admission.ts",
-    "queue !== undefined && store.findLiveWorker(prefix, command.lease)",
+    "queue !== undefined && this.#store.findLiveWorker(queue.prefix, lease)",
     "true",
   ],
-  ["a queue's budget is ignored", "queue-admission.ts", "usedBytes + growthBytes <= max", "true"],
+  ["a queue's budget is ignored", "queue-budget.ts", "usedBytes + growthBytes <= max", "true"],
   [
     "the state depends on when memory is freed",
-    "queue-machine.ts",
+    "job-claims.ts",
     "paused === 1 ? 0",
-    "this.store.records.table!.historyBytes > 2_000 ? 0",
+    "this.#store.records.table!.historyBytes > 2_000 ? 0",
   ],
 ];
 
@@ -210,10 +227,38 @@ const FLOW_MUTANTS: readonly Mutant[] = [
   ],
 ];
 
+const MIXED_MUTANTS: readonly Mutant[] = [
+  ["claims with a lock do not count toward the rate limit", "job-claims.ts", "=== 0) runs++", "=== 0 && !lockMs) runs++"],
+  [
+    "initial settings change an existing queue",
+    "queue-machine.ts",
+    "if (wantsEvents &&",
+    "if (initialSettings) this.#reconfigure(queue, toInitialSettings(initialSettings));\nif (wantsEvents &&",
+  ],
+  [
+    "an ignored add deletes a canceled job",
+    "job-adds.ts",
+    'if (plan.kind === "absorb")',
+    'if (plan.kind === "absorb" && sameId === 0)',
+  ],
+  ["a parent whose children have all completed before is not released", "queue-machine.ts", "this.#adds.releaseParents();", ""],
+  ["a retried child is not pending again", "job-changes.ts", "this.#jobs.flows.onRestarted(queue, id, job);", ""],
+  ["any lock ends a run", "run-endings.ts", "equalBytes(job.lock, lock) && ", ""],
+  ["a job stalls while its lock holds", "stalled-jobs.ts", " || records.isOwned(job, store.windowMs)", ""],
+  ["a log keeps one row too many", "job-logs.ts", "rows > maxRows", "rows > maxRows + 1"],
+];
+
+const COST_MUTANTS: readonly Mutant[] = [
+  ["a full entry goes on rewriting jobs", "queue-admission.ts", "store.context.isEntryFull &&", "false &&"],
+  ["a transaction is not charged", "queue-admission.ts", " ?? this.#txnCost.charge(prefix, command)", ""],
+];
+
 for (const [checker, entry, mutants, options] of [
   ["reference model", "queue-simulation.ts", MODEL_MUTANTS, { target: "commands" }],
+  ["model of mixed queues", "queue-simulation.ts", MIXED_MUTANTS, { target: "nothing", isMixed: true, isTight: false }],
+  ["cost fuzzer", "cost-fuzzer.ts", COST_MUTANTS, { target: "nothing" }],
   ["fuzzer", "queue-fuzzer.ts", FUZZ_MUTANTS, { target: "commands" }],
-  ["check of flows", "queue-fuzzer.ts", FLOW_MUTANTS, { target: "nothing", isExtended: true }],
+  ["check of flows", "queue-fuzzer.ts", FLOW_MUTANTS, { target: "nothing", isMixed: true }],
 ] as const) {
   for (const [name, file, find, replace] of unlessShort(mutants)) {
     test(`the ${checker} detects that ${name}`, async (context) => {
@@ -225,7 +270,7 @@ for (const [checker, entry, mutants, options] of [
       assert.throws(
         () => {
           for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++)
-            built.simulate({ ...options, steps: STEPS, seed, isTight: seed % 2 === 0 });
+            built.simulate({ steps: STEPS, seed, isTight: seed % 2 === 0, ...options });
         },
         checker === "fuzzer" ? Error : assert.AssertionError,
       );

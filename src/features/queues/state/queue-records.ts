@@ -2,21 +2,17 @@
  * The records of a queue (unversioned/record-format.ts), by the tag in their key. `bytes` is a u32 length followed by
  * that many bytes.
  *
- *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips | f64 lastId | f64 limiterCount
- *            | f64 limiterEndsAt. Only a queue of BullMQ's has the last three, and any other omits `skips` while that is 0.
- *            It is in WALL_TIMERS, at (when it has work, its ID).
- *   j ID     a job: f64 order | f64 addedAt | f64 readyAt | f64 startedAt | f64 finishedAt | f64 priority | u32 attemptsMade
- *            | u32 maxAttempts | u32 stalls | u32 maxStalls | u32 deferrals | bytes group | bytes key | bytes options
- *            | bytes payload | bytes progress | bytes errors | bytes stack | bytes result | extension? (job-extension.ts)
- *            `errors` is a sequence of f64 startedAt | f64 failedAt | bytes cause.
- *   p ID     a payload that is too large to be rewritten with its job
+ *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips | f64 lastNumber
+ *            | u8 emitsEvents. It is in WALL_TIMERS, at (when it has work, its ID).
+ *   j ID     a job (job-record.ts)
+ *   0-5 ID   a value that is stored apart from its job (job-values.ts)
  *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
- *   r        the recent claims, for the rate limit: a sequence of f64 expiresAt | f64 claims
+ *   r        the recent claims, for the rate limit: f64 heldUntil, and a sequence of f64 expiresAt | f64 claims
  *   c, f     no body. Their rank is the binary logarithm of the size of the completed jobs, or of the failed and canceled ones.
  *   t        no body. Its rank is that of the queue's first schedule.
  *   h        no body. It is in WINDOW_TIMERS, at (when a group has work, the ID minus 1). The ID itself is taken by `r`.
  *   b NAME   a group's part of a crowded backlog (group-shares.ts)
- *   d        the children of jobs (job-families.ts)
+ *   d, l     the children of jobs, and the rows of their logs (job-families.ts, job-logs.ts)
  *   g, k, s  groups, deduplication keys and schedules (job-groups.ts, deduplication-keys.ts, stored-schedules.ts)
  *
  * A job's list is its state. The rank and the tiebreak in its header order it within that list, and store these fields:
@@ -32,24 +28,17 @@ import { ByteWriter, EMPTY_BYTES, mapKeyToBytes } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "../commands/queue-settings.ts";
-import {
-  JOB_ID_BYTES_MAX,
-  JOB_INLINE_PAYLOAD_BYTES_MAX,
-  JOB_KEY_BYTES_MAX,
-  JOB_OPTIONS_BYTES_MAX,
-  JOB_TEXT_BYTES_MAX,
-  WORKER_INFO_BYTES_MAX,
-} from "../limits.ts";
-import { readExtension, writeExtension, type JobExtension } from "./job-extension.ts";
-import type { ClaimedJob } from "../commands/ack-and-claim-result.ts";
+import { JOB_ID_BYTES_MAX, WORKER_INFO_BYTES_MAX } from "../limits.ts";
+import type { FailurePolicy } from "../commands/job-commands.ts";
 
-/** The number of errors that are stored with a job. Its record is rewritten for each claim. Replicated. */
+/** The number of errors that are stored with a job. Replicated. */
 export const JOB_ERRORS_MAX = 5;
 /** A job runs alone once this many workers have died while running it. Replicated. */
 const POISON_STALLS = 2;
 export const TAG_QUEUE = 0x71;
 export const TAG_JOB = 0x6a;
-export const TAG_PAYLOAD = 0x70;
+export const TAG_FIRST_VALUE = 0x30;
+export const TAG_LOG_ROW = 0x6d;
 export const TAG_WORKER = 0x77;
 export const TAG_CLAIM_LOG = 0x72;
 export const TAG_COMPLETED_SIZE = 0x63;
@@ -64,7 +53,7 @@ export const TAG_CHILD = 0x64;
 
 export const TYPE_QUEUE = 1;
 export const TYPE_WORKER = 2;
-export const TYPE_PAYLOAD = 3;
+export const TYPE_JOB_VALUE = 3;
 export const TYPE_UNFINISHED_JOB = 4;
 export const TYPE_COMPLETED_JOB = 5;
 export const TYPE_FAILED_JOB = 6;
@@ -72,6 +61,7 @@ export const TYPE_RANKING = 7;
 export const TYPE_CLAIM_LOG = 8;
 /** A group, a deduplication key or a schedule. */
 export const TYPE_QUEUE_METADATA = 11;
+/** A record in FAMILIES. */
 export const TYPE_CHILD = 14;
 export const QUEUE_RECORD_TYPES: readonly number[] = [1, 2, 3, 4, 5, 6, 7, 8, 11, 14];
 
@@ -110,11 +100,6 @@ export const FAMILIES = 15;
 /** The `dueAt` of a parent in BLOCKED. */
 export const AFTER_CHILDREN = -1;
 
-const FLAG_WAS_STALLED = 1;
-export const FLAG_HOLDS_SLOT = 2;
-const FLAG_CHARGED = 4;
-/** The job is a parent or a child. It follows from the extension, and spares retention from decoding the others. */
-const FLAG_IN_FLOW = 8;
 const FLAG_CLOSING = 1;
 const FLAG_UNCONFIRMED = 0x80;
 
@@ -129,20 +114,13 @@ export interface QueueRecord {
   refreshFrom: Uint8Array | undefined;
   /** How many times its schedules have skipped occurrences. */
   skips: number;
-  /** Set once BullMQ has added or pulled a job. The queue then reports events, and only claims promote its delayed jobs. */
-  bullmq: BullmqState | undefined;
-}
-
-export interface BullmqState {
-  /** The number of adds so far. */
-  lastId: number;
-  /** The claims in the fixed window of the rate limit, and when that ends on the window clock. */
-  limiterCount: number;
-  limiterEndsAt: number;
+  /** The number of the last numbered add. */
+  lastNumber: number;
+  emitsEvents: boolean;
 }
 
 /** The byte arrays are views, which must not outlive the command. */
-export interface JobRecord extends ClaimedJob {
+export interface JobRecord {
   list: number;
   /** The ID of the group in which it waits, or 0. */
   groupId: number;
@@ -152,8 +130,8 @@ export interface JobRecord extends ClaimedJob {
   workerId: number;
   /** The sequence number at which it entered its list. It is stored only if the job is blocked, delayed or finished. */
   sequence: number;
-  /** The logical size of the payload's own record, or 0 if it has none. */
-  extraBytes: number;
+  /** The fencing token of its run, which is the sequence number of the claim. It is 0 unless the job is running. */
+  token: number;
   /** Whether the job counts toward the concurrency of its group. */
   holdsSlot: boolean;
   /** Whether it counts toward its group's share of the backlog. */
@@ -169,11 +147,46 @@ export interface JobRecord extends ClaimedJob {
   finishedAt: number;
   /** The name of its deduplication key, or empty. */
   readonly key: Uint8Array;
+  /** The name of its group, or empty. */
+  readonly group: Uint8Array;
+  addedAt: number;
+  priority: number;
+  /** Its last delay, until that has passed. */
+  delayMs: number;
+  attemptsStarted: number;
+  attemptsMade: number;
+  readonly maxAttempts: number;
+  stalls: number;
+  readonly maxStalls: number;
+  /** How many runs were put off without using an attempt or a stall. */
+  deferrals: number;
+  /** Whether the last run has stalled, which no worker has reported yet. */
+  wasStalled: boolean;
+  /** See NewJob. */
+  readonly keepsPayload: boolean;
+  readonly isPinned: boolean;
+  readonly options: Uint8Array;
+  metadata: Uint8Array;
   payload: Uint8Array;
+  progress: Uint8Array;
+  /** A sequence of f64 startedAt | f64 failedAt | bytes cause. */
   errors: Uint8Array;
   stack: Uint8Array;
   result: Uint8Array;
-  extension: JobExtension | undefined;
+  /** The lock of the current run, and when that expires on the window clock. It is 0 unless the run has a lock. */
+  lock: Uint8Array;
+  lockedUntil: number;
+  workerName: Uint8Array;
+  /** A job reference, or empty. */
+  parent: Uint8Array;
+  ifFailed: FailurePolicy;
+  /** A reference to the child whose failure makes this job fail instead of running, or empty. */
+  failedChild: Uint8Array;
+  /** The IDs of the families of its children and of its log's rows (job-families.ts), or 0. */
+  family: number;
+  log: number;
+  /** The size of those families, which is charged to the job once it has finished, because they are evicted with it. */
+  familyBytes: number;
 }
 
 /** A live worker's position is its lease in LEASED_RECORDS. A dead one waits in DEAD_WORKERS until its jobs are requeued. */
@@ -199,6 +212,12 @@ export interface JobErrorEntry {
 export interface ClaimBucket {
   readonly expiresAt: number;
   readonly claims: number;
+}
+
+export interface ClaimLog {
+  /** Until then, the rate limit allows no claim. */
+  readonly heldUntil: number;
+  readonly buckets: readonly ClaimBucket[];
 }
 
 /** Returns which of its queue's lists the job is in. */
@@ -246,18 +265,15 @@ export function incremented(counter: number): number {
 }
 
 /** The encoders return a view that is valid until the next record is encoded. */
-export function encodeQueue({ id, dueAt, settings, turn, refreshFrom, skips, bullmq }: QueueRecord): Uint8Array {
+export function encodeQueue({ id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents }: QueueRecord): Uint8Array {
   const writer = beginPlain(TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
   writeSettings(writer, settings);
   writer.f64(turn);
   writer.u8(Number(refreshFrom !== undefined));
   writer.bytes(refreshFrom ?? new Uint8Array(0));
-  if (skips > 0 || bullmq !== undefined) writer.f64(skips);
-  if (bullmq !== undefined) {
-    writer.f64(bullmq.lastId);
-    writer.f64(bullmq.limiterCount);
-    writer.f64(bullmq.limiterEndsAt);
-  }
+  writer.f64(skips);
+  writer.f64(lastNumber);
+  writer.u8(Number(emitsEvents));
   return writer.written();
 }
 
@@ -269,102 +285,21 @@ export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
   const isRefreshing = reader.flag();
   const nextGroup = reader.bytes(JOB_ID_BYTES_MAX + 1);
   const refreshFrom = isRefreshing ? new Uint8Array(nextGroup) : undefined;
-  const skips = reader.hasMore ? reader.f64() : 0;
-  const bullmq = reader.hasMore ? { lastId: reader.f64(), limiterCount: reader.f64(), limiterEndsAt: reader.f64() } : undefined;
-  reader.check(bullmq === undefined || Object.values(bullmq).every(isCount));
-  return reader.close() && isCount(skips) ? { id, dueAt, settings, turn, refreshFrom, skips, bullmq } : undefined;
+  const skips = reader.f64();
+  const lastNumber = reader.f64();
+  const emitsEvents = reader.flag();
+  return reader.close() && isCount(skips) && isCount(lastNumber)
+    ? { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents }
+    : undefined;
 }
 
-export function encodeJob(job: JobRecord): Uint8Array {
-  const { list, extension } = job;
-  const extraBytes = job.extraBytes + (extension?.childBytes ?? 0);
-  const rank = rankOfJob(job);
-  const tiebreak = tiebreakOfJob(job);
-  const flags =
-    (job.wasStalled ? FLAG_WAS_STALLED : 0) |
-    (job.holdsSlot ? FLAG_HOLDS_SLOT : 0) |
-    (job.isCharged ? FLAG_CHARGED : 0) |
-    (isInFlow(job) ? FLAG_IN_FLOW : 0);
-  const writer = format.beginRecord({ type: typeOfJob(job), flags, extraBytes, list, rank, tiebreak });
-  writer.f64(job.order);
-  writer.f64(job.addedAt);
-  writer.f64(job.readyAt);
-  writer.f64(job.startedAt);
-  writer.f64(job.finishedAt);
-  writer.f64(job.priority);
-  writer.u32(job.attemptsMade);
-  writer.u32(job.maxAttempts);
-  writer.u32(job.stalls);
-  writer.u32(job.maxStalls);
-  writer.u32(job.deferrals);
-  writer.bytes(job.group);
-  writer.bytes(job.key);
-  writer.bytes(job.options);
-  writer.bytes(job.payload);
-  writer.bytes(job.progress);
-  writer.bytes(job.errors);
-  writer.bytes(job.stack);
-  writer.bytes(job.result);
-  if (extension !== undefined) writeExtension(writer, extension);
-  return writer.written();
+export function hasRelatives({ parent, family, log }: JobRecord): boolean {
+  return parent.length + family + log > 0;
 }
 
-export function isInFlow({ extension }: JobRecord): boolean {
-  return extension !== undefined && extension.parent.length + extension.family > 0;
-}
-
-/** The size of a job's value without its byte arrays. */
-export const JOB_FIXED_BYTES: number = format.HEADER_BYTES + 6 * 8 + 13 * 4;
-
-export function decodeJob(reader: ByteReader): JobRecord | undefined {
-  const { flags, extraBytes, list, rank, tiebreak } = format.openRecord(reader);
-  const own = list % format.LISTS_PER_PREFIX;
-  const job = {
-    list,
-    groupId: own === GROUPED ? rank : 0,
-    dueAt: own === BLOCKED || own === DELAYED ? rank : 0,
-    workerId: own >= ACTIVE ? rank : 0,
-    token: isRunningList(own) ? tiebreak : 0,
-    sequence: own > GROUPED && !isRunningList(own) ? tiebreak : 0,
-    extraBytes,
-    wasStalled: (flags & FLAG_WAS_STALLED) !== 0,
-    holdsSlot: (flags & FLAG_HOLDS_SLOT) !== 0,
-    isCharged: (flags & FLAG_CHARGED) !== 0,
-    order: reader.f64(),
-    addedAt: reader.f64(),
-    readyAt: reader.f64(),
-    startedAt: reader.f64(),
-    finishedAt: reader.f64(),
-    priority: reader.f64(),
-    attemptsMade: reader.u32(),
-    maxAttempts: reader.u32(),
-    stalls: reader.u32(),
-    maxStalls: reader.u32(),
-    deferrals: reader.u32(),
-    group: reader.bytes(JOB_ID_BYTES_MAX),
-    key: reader.bytes(JOB_KEY_BYTES_MAX),
-    options: reader.bytes(JOB_OPTIONS_BYTES_MAX),
-    payload: reader.bytes(JOB_INLINE_PAYLOAD_BYTES_MAX),
-    progress: reader.bytes(JOB_TEXT_BYTES_MAX),
-    errors: reader.bytes(),
-    stack: reader.bytes(),
-    result: reader.bytes(),
-    extension: reader.hasMore ? readExtension(reader) : undefined,
-  };
-  job.extraBytes -= job.extension?.childBytes ?? 0;
-  reader.check(job.extraBytes >= 0);
-  return reader.close() ? job : undefined;
-}
-
-/** Reads what retention needs of a well-formed job, which is much cheaper than decoding it. Ties are a key or a flow. */
-export function readJobEnd(reader: ByteReader): { readonly finishedAt: number; readonly hasTies: boolean } {
-  reader.skip(1);
-  const flags = reader.u8();
-  reader.skip(format.HEADER_BYTES - 2 + 4 * 8);
-  const finishedAt = reader.f64();
-  reader.skip(8 + 5 * 4);
-  reader.skip(reader.u32());
-  return { finishedAt, hasTies: reader.u32() > 0 || (flags & FLAG_IN_FLOW) !== 0 };
+/** Returns whether a worker owns the job. A run without a lock lasts as long as its worker's lease. */
+export function isOwned(job: JobRecord, windowMs: number): boolean {
+  return isRunningList(listOf(job)) && (job.lockedUntil === 0 || job.lockedUntil > windowMs);
 }
 
 export function typeOfJob(job: Pick<JobRecord, "list">): number {
@@ -392,12 +327,6 @@ export function appendError(errors: Uint8Array, entry: JobErrorEntry): Uint8Arra
     writer.f64(failedAt);
     writer.bytes(cause);
   }
-  return writer.written();
-}
-
-export function encodePayload(payload: Uint8Array): Uint8Array {
-  const writer = beginPlain(TYPE_PAYLOAD, format.NO_LIST, 0, 0);
-  writer.raw(payload);
   return writer.written();
 }
 
@@ -431,8 +360,9 @@ export function decodeWorker(reader: ByteReader): WorkerRecord | undefined {
   return reader.close() ? worker : undefined;
 }
 
-export function encodeClaimLog(queueId: number, dueAt: number, buckets: readonly ClaimBucket[]): Uint8Array {
+export function encodeClaimLog(queueId: number, dueAt: number, { heldUntil, buckets }: ClaimLog): Uint8Array {
   const writer = beginPlain(TYPE_CLAIM_LOG, format.WINDOW_TIMERS, dueAt, queueId);
+  writer.f64(heldUntil);
   writeBuckets(writer, buckets);
   return writer.written();
 }
@@ -456,10 +386,10 @@ export function readBuckets(reader: ByteReader): ClaimBucket[] {
   return buckets;
 }
 
-export function decodeClaimLog(reader: ByteReader): ClaimBucket[] | undefined {
+export function decodeClaimLog(reader: ByteReader): ClaimLog | undefined {
   format.openRecord(reader);
-  const buckets = readBuckets(reader);
-  return reader.close() ? buckets : undefined;
+  const log = { heldUntil: reader.f64(), buckets: readBuckets(reader) };
+  return reader.close() && isCount(log.heldUntil) ? log : undefined;
 }
 
 /** Encodes a record that only ranks its queue in a shared list. */

@@ -3,25 +3,28 @@ import { equalBytes, EMPTY_BYTES, mapKey, prefixEnd } from "../../../core/bytes.
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
 import { leaseHigh, leaseLow } from "../../../core/kv/table/lease-id.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { HEADER_BYTES, LEASED_RECORDS, recordKey, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
+import { LEASED_RECORDS, recordKey, splitRecordKey } from "../../../core/kv/unversioned/record-format.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import * as records from "./queue-records.ts";
-import type { BullmqState, JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
-import type { ExtendedCommand } from "../commands/extended-commands.ts";
+import type { JobRecord, QueueRecord, WorkerRecord } from "./queue-records.ts";
 import type { EventKind, QueueEvent } from "./queue-events.ts";
-import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
-import type { Ack } from "../commands/queue-command.ts";
 import { limitAppliesTo } from "../../../core/kv/state/usage-counters.ts";
 import type { LimitValues } from "../../../core/kv/auth/usage-limits.ts";
-import { JOB_INLINE_PAYLOAD_BYTES_MAX } from "../limits.ts";
+import type { EventCommand } from "../commands/queue-command.ts";
+import { toInitialSettings } from "../commands/queue-settings.ts";
+import type { Ack } from "../commands/run-commands.ts";
+import { JobValues, rewritesJob } from "./job-values.ts";
 
 export interface StoredQueue extends QueueRecord {
   readonly prefix: Uint8Array;
   /** `prefix`, with one character per byte. */
   readonly prefixText: string;
 }
+
+/** A job's record, or the ID of a job that has none yet. */
+export type JobTarget = RecordRef | Uint8Array;
 
 /** Identifies one run of a job. */
 export type RunId = Pick<Ack, "id" | "token">;
@@ -51,11 +54,9 @@ export interface QueueListener {
   /** `index` is that of the current entry. The event's bytes are views. */
   onEvent(prefixText: string, index: number, event: QueueEvent): void;
   onEventsTrimmed(prefixText: string, maxCount: number): void;
-  /** A finished job has been removed for lack of space. */
+  /** A finished job has been removed for lack of space, although its queue retains all of them. */
   onEvicted(prefixText: string): void;
 }
-
-const RETENTION_SETTINGS = ["completedMaxCount", "completedMaxAgeMs", "failedMaxCount", "failedMaxAgeMs"] as const;
 
 /** The 16 digits of a lease ID. */
 const LEASE_NAME = new Uint8Array(16);
@@ -67,6 +68,7 @@ export class QueueStore {
   readonly data: MvccStore;
   readonly records: UnversionedStore;
   readonly context: RecordContext;
+  readonly values: JobValues;
   /** Consecutive commands usually address the same queue. */
   #lastQueue: StoredQueue | undefined = undefined;
   /** A queue whose record lacks its last job numbers. It is written once per entry, and not once per add. */
@@ -76,6 +78,7 @@ export class QueueStore {
     this.context = context;
     this.data = context.data;
     this.records = context.data.unversioned;
+    this.values = new JobValues(this.records);
   }
 
   get wallMs(): number {
@@ -105,42 +108,30 @@ export class QueueStore {
     return this.findQueue(splitRecordKey(this.records.key(ref)).prefix);
   }
 
-  findOrCreateQueue(prefix: Uint8Array): StoredQueue {
+  findOrCreateQueue(prefix: Uint8Array, initialSettings: Uint8Array | undefined): StoredQueue {
     const found = this.findQueue(prefix);
     if (found !== undefined) return found;
     const id = this.records.createPrefixId();
     const record = {
       id,
       dueAt: Infinity,
-      settings: DEFAULT_SETTINGS,
+      settings: toInitialSettings(initialSettings),
       turn: 0,
       refreshFrom: undefined,
       skips: 0,
-      bullmq: undefined,
+      lastNumber: 0,
+      emitsEvents: false,
     };
     const queue = this.#remember(prefix, record);
     this.saveQueue(queue);
     return queue;
   }
 
-  /** Makes it a queue of BullMQ's, which by default keeps finished jobs for as long as there is space. */
-  adoptQueue(queue: StoredQueue): BullmqState {
-    if (queue.bullmq !== undefined) return queue.bullmq;
-    const settings = { ...queue.settings };
-    for (const name of RETENTION_SETTINGS) if (settings[name] === DEFAULT_SETTINGS[name]) settings[name] = Infinity;
-    queue.settings = settings;
-    queue.bullmq = { lastId: 0, limiterCount: 0, limiterEndsAt: 0 };
-    this.saveQueue(queue);
-    return queue.bullmq;
-  }
-
-  /** Advances the counter from which BullMQ's jobs get their IDs. */
   takeJobNumber(queue: StoredQueue): number {
-    const bullmq = this.adoptQueue(queue);
-    bullmq.lastId = Math.min(bullmq.lastId + 1, Number.MAX_SAFE_INTEGER);
+    queue.lastNumber = Math.min(queue.lastNumber + 1, Number.MAX_SAFE_INTEGER);
     if (this.#unsavedQueue !== queue) this.saveJobNumbers();
     this.#unsavedQueue = queue;
-    return bullmq.lastId;
+    return queue.lastNumber;
   }
 
   saveJobNumbers(): void {
@@ -205,9 +196,7 @@ export class QueueStore {
   }
 
   job(ref: RecordRef): JobRecord {
-    const job = records.decodeJob(this.records.read(ref));
-    assert(job !== undefined, "a record with a job's key, or in a list of jobs, is a well-formed job");
-    return job;
+    return this.values.read(ref);
   }
 
   /** Returns a job's ID, or the name of another of the queue's records. */
@@ -232,20 +221,19 @@ export class QueueStore {
     return ref !== 0 && records.listOf(this.records.header(ref)) === records.CANCELING ? this.job(ref) : undefined;
   }
 
-  payload({ prefix }: StoredQueue, id: Uint8Array, job: JobRecord): Uint8Array {
-    const ref = job.extraBytes === 0 ? 0 : this.records.find(recordKey(prefix, records.TAG_PAYLOAD, id));
-    return ref === 0 ? job.payload : this.records.value(ref).subarray(HEADER_BYTES);
+  saveJob(queue: StoredQueue, target: JobTarget, job: JobRecord): void {
+    assertConsistent(job);
+    this.values.write(queue.prefix, target, job);
+    if (typeof target === "number") this.#reportChange(queue, target);
   }
 
-  putJob({ prefix, prefixText }: StoredQueue, id: Uint8Array, job: JobRecord): void {
-    assertConsistent(job);
-    this.records.put(recordKey(prefix, records.TAG_JOB, id), records.encodeJob(job));
-    if (job.key.length > 0) this.listener?.onJobChanged(prefixText, id);
+  saveProgress(queue: StoredQueue, ref: RecordRef, job: JobRecord, progress: Uint8Array): void {
+    if (rewritesJob(job, progress)) return this.saveJob(queue, ref, { ...job, progress });
+    this.values.writeProgress(queue.prefix, this.nameOf(queue, ref), progress);
+    this.#reportChange(queue, ref);
   }
 
-  saveJob(queue: StoredQueue, ref: RecordRef, job: JobRecord): void {
-    assertConsistent(job);
-    this.records.replace(ref, records.encodeJob(job));
+  #reportChange(queue: StoredQueue, ref: RecordRef): void {
     if (this.listener?.awaitsJobs(queue.prefixText) === true)
       this.listener.onJobChanged(queue.prefixText, this.nameOf(queue, ref));
   }
@@ -255,27 +243,23 @@ export class QueueStore {
       this.listener.onJobEnded(queue.prefixText, this.nameOf(queue, ref), job);
   }
 
-  /** Reports an event, if the queue is BullMQ's. */
-  emit(queue: StoredQueue, kind: EventKind, id: Uint8Array, details?: Partial<QueueEvent>): void {
-    if (queue.bullmq === undefined || this.listener === undefined) return;
+  /** Reports an event, if someone has asked for the queue's. */
+  emit(queue: StoredQueue, kind: EventKind, target: JobTarget, details?: Partial<QueueEvent>): void {
+    if (!queue.emitsEvents || this.listener === undefined) return;
+    const id = typeof target === "number" ? this.nameOf(queue, target) : target;
     const event = { kind, id, from: details?.from, number: details?.number ?? 0, value: details?.value ?? EMPTY_BYTES };
     this.listener.onEvent(queue.prefixText, this.context.index, event);
   }
 
   /** Applies a command that concerns only events. Its queue need not exist. */
-  emitCommand(prefix: Uint8Array, command: ExtendedCommand & { readonly kind: "publish" | "trimEvents" }): void {
+  emitCommand(prefix: Uint8Array, command: EventCommand): void {
     if (command.kind === "trimEvents") return this.listener?.onEventsTrimmed(mapKey(prefix), command.maxCount);
     const event = { kind: "published", id: EMPTY_BYTES, from: undefined, number: 0, value: command.value } as const;
     this.listener?.onEvent(mapKey(prefix), this.context.index, event);
   }
 
   deleteJob(queue: StoredQueue, ref: RecordRef): void {
-    if (this.records.header(ref).extraBytes > 0) this.deletePayload(queue, ref);
-    this.records.delete(ref);
-  }
-
-  deletePayload(queue: StoredQueue, ref: RecordRef): void {
-    this.deleteIfPresent(recordKey(queue.prefix, records.TAG_PAYLOAD, this.nameOf(queue, ref)));
+    this.values.delete(queue.prefix, ref);
   }
 
   /** Counts dead workers too, until their jobs have been requeued. */
@@ -345,9 +329,23 @@ export class QueueStore {
     return ref !== 0 && this.records.header(ref).rank === worker.id ? ref : 0;
   }
 
-  #remember(prefix: Uint8Array, { id, dueAt, settings, turn, refreshFrom, skips, bullmq }: QueueRecord): StoredQueue {
+  #remember(
+    prefix: Uint8Array,
+    { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents }: QueueRecord,
+  ): StoredQueue {
     const copy = new Uint8Array(prefix);
-    this.#lastQueue = { id, dueAt, settings, turn, refreshFrom, skips, bullmq, prefix: copy, prefixText: mapKey(prefix) };
+    this.#lastQueue = {
+      id,
+      dueAt,
+      settings,
+      turn,
+      refreshFrom,
+      skips,
+      lastNumber,
+      emitsEvents,
+      prefix: copy,
+      prefixText: mapKey(prefix),
+    };
     return this.#lastQueue;
   }
 }
@@ -358,7 +356,7 @@ function assertConsistent(job: JobRecord): void {
   const hasGroup = job.group.length > 0;
   assert(list <= records.CANCELED, "a job is in one of the lists of jobs");
   assert(hasGroup || !(job.holdsSlot || job.isCharged), "only a job of a group holds one of its slots, or is charged to it");
-  assert(job.payload.length <= JOB_INLINE_PAYLOAD_BYTES_MAX, "a large payload has a record of its own");
+  assert(job.lockedUntil === 0 || records.isRunningList(list), "only a running job has a lock");
   if (list <= records.GROUPED) {
     assert(hasGroup === (list === records.GROUPED), "a job waits in the list of grouped jobs exactly if it has a group");
     assert(hasGroup || records.isPoison(job) === (list === records.POISON), "poison jobs wait apart from the others");

@@ -12,12 +12,29 @@ import { decodeSchedule } from "./stored-schedules.ts";
 import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX } from "../limits.ts";
 import type { RecordValidator } from "../../../core/kv/state/feature-machine.ts";
 import { decodeGroupShare } from "./group-shares.ts";
+import { decodeJob } from "./job-record.ts";
+import { JOB_VALUES } from "./job-values.ts";
 
 /** Returns whether a waiting job is where its fields put it. Some commands rewrite it in place. */
 function isInPosition(job: records.JobRecord, { rank, tiebreak }: format.RecordHeader): boolean {
   const list = records.listOf(job);
   if (list !== records.GROUPED && records.isPoison(job) !== (list === records.POISON)) return false;
   return job.order !== 0 && job.order === tiebreak && records.rankOfJob(job) === rank && !job.holdsSlot;
+}
+
+function isJobRecord(record: format.SnapshotRecord): boolean {
+  const { header } = record;
+  const job = decodeJob(record.read());
+  if (job === undefined || header.type !== records.typeOfJob(job)) return false;
+  const list = records.listOf(job);
+  if ((job.holdsSlot || job.isCharged) && job.group.length === 0) return false;
+  if (list <= records.GROUPED && ((list === records.GROUPED) !== job.group.length > 0 || !isInPosition(job, header)))
+    return false;
+  if (list >= records.COMPLETED && (job.holdsSlot || job.isCharged || job.workerId !== 0)) return false;
+  if (job.lockedUntil > 0 && !records.isRunningList(list)) return false;
+  // A later job would get the same order.
+  if (Math.abs(job.order) > record.kv.modRevision) return false;
+  return [Math.abs(job.order), job.addedAt, job.readyAt, job.startedAt, job.finishedAt, Math.abs(job.priority)].every(isCount);
 }
 
 /** Returns whether the record is a queue's, and has the type, the list and the body that its tag calls for. */
@@ -36,19 +53,10 @@ function isQueueRecord(record: format.SnapshotRecord): boolean {
       return (
         isSingleton && type === records.TYPE_QUEUE && list === format.WALL_TIMERS && records.decodeQueue(reader) !== undefined
       );
-    case records.TAG_JOB: {
-      const job = records.decodeJob(reader);
-      if (job === undefined || own < 0 || own > records.CANCELED || type !== records.typeOfJob(job)) return false;
-      if ((job.holdsSlot || job.isCharged) && job.group.length === 0) return false;
-      if (own === records.GROUPED ? job.group.length === 0 : own < records.GROUPED && job.group.length > 0) return false;
-      if (own <= records.GROUPED && !isInPosition(job, header)) return false;
-      if (own >= records.COMPLETED && (job.holdsSlot || job.workerId !== 0)) return false;
-      return [Math.abs(job.order), job.addedAt, job.readyAt, job.startedAt, job.finishedAt, Math.abs(job.priority)].every(
-        isCount,
-      );
-    }
-    case records.TAG_PAYLOAD:
-      return hasName && type === records.TYPE_PAYLOAD && list === format.NO_LIST;
+    case records.TAG_JOB:
+      return own >= 0 && own <= records.CANCELED && isJobRecord(record);
+    case records.TAG_LOG_ROW:
+      return type === records.TYPE_CHILD && own === records.FAMILIES && isCount(header.rank);
     case records.TAG_WORKER: {
       const isListed = list === format.LEASED_RECORDS || list === records.DEAD_WORKERS;
       return hasName && type === records.TYPE_WORKER && isListed && isCount(records.decodeWorker(reader)?.id);
@@ -83,7 +91,9 @@ function isQueueRecord(record: format.SnapshotRecord): boolean {
     case records.TAG_SCHEDULE:
       return isMetadata(records.SCHEDULES) && decodeSchedule(reader) !== undefined;
     default:
-      return false;
+      return (
+        hasName && type === records.TYPE_JOB_VALUE && list === format.NO_LIST && tag! - records.TAG_FIRST_VALUE in JOB_VALUES
+      );
   }
 }
 
@@ -105,12 +115,6 @@ export class QueueRecordValidator implements RecordValidator {
     const { key, modRevision } = record.kv;
     const { type, list, rank, tiebreak } = record.header;
     switch (type) {
-      case records.TYPE_UNFINISHED_JOB: {
-        const reader = record.read();
-        reader.skip(format.HEADER_BYTES);
-        const order = reader.f64();
-        return Math.abs(order) <= modRevision;
-      }
       case records.TYPE_WORKER: {
         const lease = mapKey(record.name);
         if (canonicalLease(lease) !== lease) return false;

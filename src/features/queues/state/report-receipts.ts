@@ -10,8 +10,9 @@ import { JOB_ID_BYTES_MAX, QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 import { DEDUPLICATION_KEY_BYTES } from "./deduplication-keys.ts";
 import { beginPlain, TYPE_QUEUE_METADATA, DEDUPLICATION_KEYS, TAG_KEY } from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
-import type { RunReport } from "../commands/queue-command.ts";
 import { assert } from "../../../core/assert.ts";
+import type { RunReport } from "../commands/run-commands.ts";
+import { admitsGrowth } from "./queue-budget.ts";
 
 /** It outlasts a failover and several timeouts of an HTTP client. Replicated. */
 const RECEIPT_TTL_MS = 300_000;
@@ -35,8 +36,8 @@ export class ReportReceipts {
     return expiresAt > wallMs ? reader.bytes() : undefined;
   }
 
-  /** Without space for another receipt, it replaces the oldest. `fits` returns whether the queue may grow by so many bytes. */
-  add(queue: StoredQueue, report: RunReport, result: Uint8Array, fits: (bytes: number) => boolean): void {
+  /** Without space for another receipt, it replaces the oldest. */
+  add(queue: StoredQueue, report: RunReport, result: Uint8Array): void {
     const store = this.#store;
     const name = nameOf(report);
     assert(
@@ -49,7 +50,7 @@ export class ReportReceipts {
     const limits = [{ maxBytes: store.records.quotaBytes }, ...store.usageLimitsOf(queue, store.context.user)];
     const isWithinShare = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
       count < RECEIPT_SHARE * Math.min(maxKeys, maxBytes / bytes);
-    const hasSpace = limits.every(isWithinShare) && fits(bytes);
+    const hasSpace = limits.every(isWithinShare) && admitsGrowth(store, queue, { keys: 1, bytes });
     if (!hasSpace && !this.#deleteOldest(queue)) return;
     const expiresAt = store.wallMs + RECEIPT_TTL_MS;
     const writer = beginPlain(TYPE_QUEUE_METADATA, queue.id + DEDUPLICATION_KEYS, expiresAt, store.records.sequence + 1);

@@ -69,6 +69,16 @@ export class StalledJobs {
     if (queue !== undefined) this.#afterChange(queue, lease);
   }
 
+  /** Requeues a running job whose lock has expired. Returns whether there was one. */
+  stall(queue: StoredQueue, id: Uint8Array): boolean {
+    const store = this.#store;
+    const ref = store.findJob(queue.prefix, id);
+    const job = ref === 0 ? undefined : store.job(ref);
+    if (job === undefined || job.lockedUntil === 0 || records.isOwned(job, store.windowMs)) return false;
+    this.#requeueStalled(queue, ref, job, EMPTY_BYTES);
+    return true;
+  }
+
   #requeueJobsOf(workerRef: RecordRef): void {
     const store = this.#store;
     const worker = store.worker(workerRef);
@@ -86,22 +96,22 @@ export class StalledJobs {
       // An unconfirmed claim may have been run nevertheless, and a job that allows no stall must not run twice.
       const isDeferred = worker.isUnconfirmed && job.maxStalls > 0 && job.deferrals < UNCONFIRMED_CLAIMS_MAX;
       if (isDeferred) job.deferrals++;
-      if (isDeferred || worker.isClosing) this.#jobs.requeue(queue, ref, job, 0);
-      else this.requeueStalled(queue, ref, job, worker.info);
+      if (isDeferred || worker.isClosing) this.#jobs.interrupt(queue, ref, job);
+      else this.#requeueStalled(queue, ref, job, worker.info);
     }
     this.#afterChange(queue, undefined);
   }
 
   /** A job that has now exceeded its stalls is requeued too. The worker that claims it fails it, and reports that. */
-  requeueStalled(queue: StoredQueue, ref: RecordRef, job: records.JobRecord, info: Uint8Array): void {
+  #requeueStalled(queue: StoredQueue, ref: RecordRef, job: records.JobRecord, info: Uint8Array): void {
     const { data, wallMs } = this.#store;
     const cause = data.budget.spareBytes(UNFINISHED_JOBS) >= info.length ? info : EMPTY_BYTES;
     job.stalls = records.incremented(job.stalls);
     job.wasStalled = true;
     job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: wallMs, cause });
-    // BullMQ's are those of all attempts.
-    if (queue.bullmq === undefined) job.stack = EMPTY_BYTES;
-    this.#jobs.requeue(queue, ref, job, 0);
-    this.#store.emit(queue, "stalled", this.#store.nameOf(queue, ref));
+    // A stack trace would be shown with the stall. A run with a lock stores those of all attempts instead.
+    if (job.lockedUntil === 0) job.stack = EMPTY_BYTES;
+    this.#jobs.interrupt(queue, ref, job);
+    this.#store.emit(queue, "stalled", ref);
   }
 }

@@ -9,12 +9,12 @@
  * Flag 1 means that it is paused, and never due.
  */
 import { asciiJson, parseAsciiJson } from "../../../core/ascii-json.ts";
-import { ByteReader } from "../../../core/byte-reader.ts";
+import type { ByteReader } from "../../../core/byte-reader.ts";
 import { equalBytes, mapKeyToBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { HEADER_BYTES, openRecord, recordKey, beginRecord } from "../../../core/kv/unversioned/record-format.ts";
-import { decodeDefinition, type ScheduleStep, type ScheduleDefinition, type AddCommand } from "../commands/queue-command.ts";
+import { decodeDefinition, type ScheduleStep, type ScheduleDefinition } from "../commands/queue-command.ts";
 import {
   SCHEDULE_TIMERS,
   TYPE_QUEUE_METADATA,
@@ -26,6 +26,7 @@ import {
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
 import { JOB_ID_BYTES_MAX } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
+import type { AddCommand } from "../commands/job-commands.ts";
 
 /** A value's position is its encoding. */
 const SKIP_REASONS = [undefined, "missed", "overlap", "full"] as const;

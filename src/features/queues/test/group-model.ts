@@ -1,6 +1,7 @@
 /** The groups of the reference model (queue-model.ts). Whatever follows from the jobs is recomputed from them. */
+import type { ModelJob } from "./model-job.ts";
 import type { GroupLimits, StoredSettings } from "../commands/queue-settings.ts";
-import type { ModelJob, QueueModel } from "./queue-model.ts";
+import type { QueueModel } from "./queue-model.ts";
 
 export type Line = "ready" | "poison";
 

@@ -9,20 +9,15 @@ import { createTable } from "../../../core/kv/table/packed-table.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { NO_LIST } from "../../../core/kv/unversioned/record-format.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
-import {
-  packScheduleDefinition,
-  type AckAndClaim,
-  type JobTemplate,
-  type NewJob,
-  type QueueCommand,
-  type ScheduleStep,
-  type Ack,
-  type WorkerRegistration,
-} from "../commands/queue-command.ts";
-import { SCHEDULES } from "../state/queue-records.ts";
+import { packScheduleDefinition, type QueueCommand, type ScheduleStep, type OpeningCommand } from "../commands/queue-command.ts";
+import { SCHEDULES, BLOCKED, CANCELED, DELAYED, FAILED } from "../state/queue-records.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import { QUEUE_CLAIM_BYTES_MAX, QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 import { stateHash } from "../../../core/kv/test/state-hash.ts";
+import type { JobTemplate } from "../commands/job-layouts.ts";
+import type { AckAndClaim, Ack, WorkerRegistration } from "../commands/run-commands.ts";
+import type { AddCommand } from "../commands/job-commands.ts";
+import type { QueueListener } from "../state/queue-store.ts";
 
 const EMPTY = new Uint8Array(0);
 const NONE = Number.POSITIVE_INFINITY;
@@ -31,18 +26,34 @@ const GROUPS = ["a", "a", "b", "c"];
 const KEYS = ["", "", "", "", "", "\0k", "\x01k", "\x02k", "\x02k", "\x02l"];
 /** A log rounds no claim within a window this short. */
 const GROUP_WINDOWS_MS = [32, 64];
+const RETRY = { kind: "requeue", lists: (1 << FAILED) | (1 << CANCELED), resetsStarts: true, startsOver: true } as const;
+const PROMOTION = { kind: "requeue", lists: (1 << BLOCKED) | (1 << DELAYED) } as const;
+const CANCEL = { kind: "cancel" } as const;
 
-export function addCommand(id: string, job: Partial<NewJob> = {}): QueueCommand {
+export const SILENT_LISTENER: QueueListener = {
+  onQueueChanged: () => {},
+  onJobEnded: () => {},
+  onJobChanged: () => {},
+  onRunCanceled: () => {},
+  onScheduleSkipped: () => {},
+  onActivity: () => {},
+  onEvent: () => {},
+  onEventsTrimmed: () => {},
+  onEvicted: () => {},
+  awaitsJobs: () => true,
+};
+
+export function addCommand(id: string, job: Partial<AddCommand> = {}): AddCommand {
   const defaults = { options: EMPTY, payload: EMPTY, priority: 0, delayMs: 0, maxAttempts: 3, maxStalls: 3 };
   return { kind: "add", id: mapKeyToBytes(id), group: EMPTY, key: EMPTY, keyWindowMs: 0, ...defaults, ...job };
 }
 
-export function registerCommand(lease: string, registration: Partial<WorkerRegistration> = {}): QueueCommand {
+export function registerCommand(lease: string, registration: Partial<WorkerRegistration> = {}): OpeningCommand {
   return { kind: "register", lease, serial: 0, lastToken: 0, isClosing: false, info: EMPTY, ...registration };
 }
 
-export function ackAndClaimCommand(lease: string, ackAndClaim: Partial<AckAndClaim>): QueueCommand {
-  const defaults = { serial: 0, acks: [], maxJobs: 0, maxBytes: QUEUE_CLAIM_BYTES_MAX, wantsPoisonJobs: false };
+export function ackAndClaimCommand(lease: string | undefined, ackAndClaim: Partial<AckAndClaim>): QueueCommand {
+  const defaults = { serial: 0, acks: [], maxJobs: 0, maxBytes: QUEUE_CLAIM_BYTES_MAX, line: "ready" } as const;
   return { kind: "ackAndClaim", lease, ...defaults, ...ackAndClaim };
 }
 
@@ -65,12 +76,14 @@ export interface CommandHints {
 export class QueueCommandGenerator {
   readonly #random: Pick<SimRandom, "below">;
   readonly #ids: number;
+  readonly #keepsFailedJobs: boolean;
   readonly #reports: QueueCommand[] = [];
 
-  /** `ids` is the number of distinct job IDs. */
-  constructor(random: Pick<SimRandom, "below">, ids: number) {
+  /** `ids` is the number of distinct job IDs. With `keepsFailedJobs`, no command changes their retention. */
+  constructor(random: Pick<SimRandom, "below">, ids: number, keepsFailedJobs = false) {
     this.#random = random;
     this.#ids = ids;
+    this.#keepsFailedJobs = keepsFailedJobs;
   }
 
   command(hints: CommandHints): QueueCommand {
@@ -80,7 +93,7 @@ export class QueueCommandGenerator {
     if (this.#oneIn(8)) return this.#remoteWorkerCommand(hints, id);
     if (choice < 17) return this.add();
     if (choice < 20) return { kind: "configure", settings: this.#settings() };
-    if (choice < 27) return { kind: this.#pick(["retry", "retry", "cancel", "cancel", "promote"]), id };
+    if (choice < 27) return { ...this.#pick([RETRY, RETRY, CANCEL, CANCEL, PROMOTION]), id };
     if (choice < 29) return { kind: "remove", id, lists: this.#pick([0xffff, 0xffff, this.#random.below(1 << 10)]) };
     if (choice < 30 && this.#oneIn(2)) return { kind: "delete" };
     if (choice < 32) return this.#groupCommand();
@@ -98,7 +111,7 @@ export class QueueCommandGenerator {
       acks: claims.filter(() => this.#oneIn(2)).map((claim) => this.ack(claim)),
       maxJobs: this.#pick([0, 1, 1, 2, 5, 20]),
       maxBytes: this.#pick([QUEUE_CLAIM_BYTES_MIN, QUEUE_CLAIM_BYTES_MAX]),
-      wantsPoisonJobs: this.#oneIn(4),
+      line: this.#oneIn(4) ? "poison" : "ready",
     });
   }
 
@@ -123,7 +136,7 @@ export class QueueCommandGenerator {
   }
 
   #remoteWorkerCommand({ lease, claims }: CommandHints, id: Uint8Array): QueueCommand {
-    if (this.#oneIn(3)) return { kind: "retryEdited", id, payload: this.#template().payload };
+    if (this.#oneIn(3)) return { ...RETRY, id, payload: this.#template().payload };
     if (claims.length > 0 && !this.#oneIn(4)) this.#reports.push({ kind: "report", lease, ...this.ack(this.#pick(claims)) });
     else if (this.#reports.length === 0 || this.#oneIn(2)) return { kind: "confirm", lease, isConfirmed: this.#oneIn(3) };
     return this.#reports.at(-1)!;
@@ -182,7 +195,7 @@ export class QueueCommandGenerator {
       { completedMaxCount: this.#pick([0, 2, NONE]), completedMaxAgeMs: this.#pick([0, 300, 5_000, NONE]) },
       { failedMaxCount: this.#pick([0, 2, NONE]), failedMaxAgeMs: this.#pick([0, 300, 5_000, NONE]) },
     ];
-    return this.#pick(choices);
+    return this.#pick(this.#keepsFailedJobs ? choices.slice(0, -1) : choices);
   }
 
   #rareSettings(): Partial<StoredSettings> | undefined {

@@ -1,4 +1,6 @@
 /** Compares one queue of a state machine with its reference model, and adopts the choices that the model leaves open. */
+import { childrenIn } from "./flow-model.ts";
+import { isFinished, isRunning, keyOf, MODEL_STATES, type ModelJob, type ModelState } from "./model-job.ts";
 import assert from "node:assert/strict";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
@@ -14,12 +16,17 @@ import {
   SCHEDULES,
   POISON,
   TAG_SCHEDULE_TIMER,
+  FAMILIES,
 } from "../state/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import { decodeSchedule, type StoredSchedule } from "../state/stored-schedules.ts";
 import { namedRecords } from "./queue-commands.ts";
-import { isFinished, keyOf, MODEL_STATES, type ModelJob, type ModelState, type QueueModel } from "./queue-model.ts";
-import { JOB_INLINE_PAYLOAD_BYTES_MAX, RETENTION_SLACK_MS } from "../limits.ts";
+import type { QueueModel } from "./queue-model.ts";
+import { RETENTION_SLACK_MS } from "../limits.ts";
+import { type DetailLookupResults, readDetail } from "../state/detail-lookups.ts";
+import { CHILD_STATES } from "../state/job-families.ts";
+import type { QueueMachine } from "../state/queue-machine.ts";
+import type { StoredQueue } from "../state/queue-store.ts";
 
 export class QueueComparison {
   /** What the machine's listener has reported since the last comparison. */
@@ -52,8 +59,11 @@ export class QueueComparison {
     this.#compareKeys(machine);
     this.#compareSchedules(machine);
     assert.deepEqual(listNamedRecords(queues, queue, { kind: "groups", from: "", limit: 99 }).items, model.groups.describe());
+    assert.deepEqual([queue !== undefined, queue?.lastNumber ?? 0], [model.exists, model.adds.lastNumber]);
+    if (queue === undefined) model.rate.clear();
+    else this.#compareFamilies(queues, queue);
     for (const line of ["ready", "poison"] as const) {
-      const count = queue === undefined ? 0 : queues.countClaimable(queue, line === "ready" ? READY : POISON);
+      const count = queue === undefined ? 0 : queues.claims.countClaimable(queue, line === "ready" ? READY : POISON);
       const { min, max } = model.countClaimable(line);
       assert.ok(count >= min && count <= max, `${count} ${line} jobs can be claimed, instead of ${min} to ${max}`);
     }
@@ -88,6 +98,26 @@ export class QueueComparison {
     for (const ids of [this.endedJobs, this.changedJobs]) ids.clear();
   }
 
+  #compareFamilies(queues: QueueMachine, queue: StoredQueue): void {
+    let records = 0;
+    for (const [id, job] of this.#model.jobs) {
+      const { family, log } = queues.store.job(queues.store.findJob(queue.prefix, mapKeyToBytes(id)));
+      records += Math.sign(family) + job.children.size + Math.sign(log) + job.log.length;
+      if (family + log === 0) continue;
+      assert.deepEqual(readDetail(queues, queue, { kind: "log", id, start: 0, end: -1 }, 0), {
+        rows: job.log,
+        count: job.log.length,
+      });
+      for (const state of CHILD_STATES) {
+        const found = readDetail(queues, queue, { kind: "children", id, state, offset: 0, limit: 999 }, 0);
+        const expected = childrenIn(job, state).map((reference) => ({ reference, value: job.children.get(reference)!.value }));
+        assert.deepEqual((found as DetailLookupResults["children"]).children, expected, `the ${state} children of ${id}`);
+        if (expected.length > 0) this.#count(`child ${state}`);
+      }
+    }
+    assert.equal(queues.store.count(queue, FAMILIES), records, "no child or row outlives its job");
+  }
+
   #adoptRetention(state: ModelState, found: readonly FoundJob[]): void {
     const model = this.#model;
     const { maxCount, maxAgeMs } = model.retentionOf(state);
@@ -96,7 +126,7 @@ export class QueueComparison {
     for (const [at, job] of jobs.entries()) {
       if (ids.has(job.id)) continue;
       assert.ok(this.#isTight || at < jobs.length - maxCount || model.isExpired(job), `${job.id} is retained`);
-      model.jobs.delete(job.id);
+      model.delete(job);
       this.#count("removed");
     }
     assert.ok(found.length <= maxCount, "no more jobs are retained than allowed");
@@ -105,13 +135,13 @@ export class QueueComparison {
   }
 
   #compareKeys(machine: KvMachine): void {
-    const { throttles, wallMs } = this.#model;
+    const { adds, wallMs } = this.#model;
     const names = namedRecords(machine, this.#prefix, DEDUPLICATION_KEYS).map(({ name }) => name);
     this.#compareReceipts(names.filter(([mode]) => mode === 0xff).map((name) => mapKey(name.subarray(1))));
     const keys = names.filter(([mode]) => mode !== 0xff).map(keyOf);
-    for (const [key, { until }] of throttles)
-      if (until + (keys.includes(key) ? RETENTION_SLACK_MS : 0) <= wallMs) throttles.delete(key);
-    assert.deepEqual(keys.sort(), this.#model.keys());
+    for (const [key, { until }] of adds.heldKeys)
+      if (until + (keys.includes(key) ? RETENTION_SLACK_MS : 0) <= wallMs) adds.heldKeys.delete(key);
+    assert.deepEqual(keys.sort(), adds.keys());
   }
 
   /** A tight store may drop receipts. */
@@ -175,32 +205,31 @@ function detailOf(state: ModelState, dueAt: number, token: number): number {
   return state === "delayed" || state === "blocked" ? dueAt : state === "active" || state === "canceling" ? token : 0;
 }
 
+const SAME_FIELDS = [
+  "priority",
+  "addedAt",
+  "finishedAt",
+  "delayMs",
+  "attemptsStarted",
+  "attemptsMade",
+  "stalls",
+  "deferrals",
+  "wasStalled",
+  "holdsSlot",
+  "isCharged",
+] as const;
+const TEXT_FIELDS = ["payload", "metadata", "group", "progress", "result", "parent", "failedChild"] as const;
+
 /** A tight store may drop errors. */
-function describeStored({ id, record, payload }: FoundJob, state: ModelState, isTight: boolean): unknown[] {
-  const { priority, addedAt, finishedAt, attemptsMade, stalls, deferrals, wasStalled, holdsSlot } = record;
-  const texts = [id, payload, record.group, record.progress, record.result].map((bytes) => mapKey(bytes));
+function describeStored({ id, record }: FoundJob, state: ModelState, isTight: boolean): unknown[] {
+  const fields = [...SAME_FIELDS.map((name) => record[name]), ...TEXT_FIELDS.map((name) => mapKey(record[name]))];
+  const run = [detailOf(state, record.dueAt, record.token), record.startedAt > 0, mapKey(record.lock)];
   const errors = isTight ? [] : decodeErrors(record.errors).map(({ cause }) => mapKey(cause));
-  const numbers = [priority, addedAt, finishedAt, attemptsMade, stalls, deferrals, detailOf(state, record.dueAt, record.token)];
-  return [...texts, keyOf(record.key), ...numbers, wasStalled, holdsSlot, record.isCharged, record.startedAt > 0, ...errors];
+  return [mapKey(id), keyOf(record.key), ...fields, ...run, ...errors];
 }
 
 function describeModeled(job: ModelJob, isTight: boolean): unknown[] {
-  const { id, state, priority, addedAt, finishedAt, attemptsMade, stalls, deferrals, wasStalled, holdsSlot } = job;
-  const payload = state === "completed" && job.payload.length > JOB_INLINE_PAYLOAD_BYTES_MAX ? "" : job.payload;
-  const errors = isTight ? [] : job.errors.slice(-JOB_ERRORS_MAX);
-  const numbers = [priority, addedAt, finishedAt, attemptsMade, stalls, deferrals, detailOf(state, job.dueAt, job.token)];
-  return [
-    id,
-    payload,
-    job.group,
-    job.progress,
-    job.result,
-    job.key,
-    ...numbers,
-    wasStalled,
-    holdsSlot,
-    job.isCharged,
-    job.hasStarted,
-    ...errors,
-  ];
+  const fields = [...SAME_FIELDS, ...TEXT_FIELDS].map((name) => job[name]);
+  const run = [detailOf(job.state, job.dueAt, job.token), job.hasStarted, isRunning(job) ? (job.lock?.secret ?? "") : ""];
+  return [job.id, job.key, ...fields, ...run, ...(isTight ? [] : job.errors.slice(-JOB_ERRORS_MAX))];
 }

@@ -17,12 +17,12 @@ import type { UnpackedKv } from "../../../core/kv/table/packed-kv.ts";
 import { createTable } from "../../../core/kv/table/packed-table.ts";
 import { newMachine, nextEntry, packBatch, type Build, type PackedBatch } from "../../../core/kv/test/apply-helpers.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
-import { readAckAndClaimResult, type Claim } from "../commands/ack-and-claim-result.ts";
+import { readAckAndClaimResult, type EncodedClaim } from "../commands/ack-and-claim-result.ts";
 import { listNamedRecords } from "../state/queue-listings.ts";
 import { countJobs, decodeFoundJobs, listJobs, readWorkerState } from "../state/queue-lookups.ts";
 import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB, CANCELED, decodeErrors } from "../state/queue-records.ts";
 import { describeMachine, QueueCommandGenerator, registerCommand, restoreCopy, scheduleVersions } from "./queue-commands.ts";
-import { checkWaitingParents, ExtendedCommandGenerator } from "./extended-commands.ts";
+import { checkWaitingParents, MixedCommandGenerator } from "./mixed-commands.ts";
 import { COMMAND_HEADER_BYTES } from "../../../core/kv/commands/command-header.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
@@ -56,8 +56,8 @@ export interface QueueFuzzOptions {
   readonly steps: number;
   /** "nothing" keeps all input valid, so that more must hold. */
   readonly target: (typeof FUZZ_TARGETS)[number] | "nothing";
-  /** Whether it mixes in flows and BullMQ's commands. */
-  readonly isExtended?: boolean;
+  /** Whether it mixes in flows, locks and custom keys. */
+  readonly isMixed?: boolean;
 }
 
 /** Returns the machine in its final state. It has the name that buildSimulator() looks for. */
@@ -113,7 +113,7 @@ function corruptRecords(records: UnpackedKv[], random: SimRandom): UnpackedKv[] 
   const kv = records[at]!;
   const choice = random.below(9);
   // The header's flags.
-  if (choice === 8) return records.with(at, { ...kv, value: kv.value.with(1, random.below(4)) });
+  if (choice === 8) return records.with(at, { ...kv, value: kv.value.with(1, random.below(128)) });
   if (choice === 0) return records.toSpliced(at, 1);
   if (choice === 1) return records.with(at, { ...kv, key: corrupt(kv.key, random) });
   if (choice < 4) return records.with(at, { ...kv, value: corrupt(kv.value, random) });
@@ -130,8 +130,8 @@ class QueueFuzzer {
   readonly #options: QueueFuzzOptions;
   readonly #random: SimRandom;
   readonly #generator: QueueCommandGenerator;
-  readonly #extended: ExtendedCommandGenerator;
-  readonly #claims: Claim[] = [];
+  readonly #mixed: MixedCommandGenerator;
+  readonly #claims: EncodedClaim[] = [];
   #leader = newMachine();
   #follower = newMachine();
   #clockMs = 1;
@@ -140,17 +140,17 @@ class QueueFuzzer {
     this.#options = options;
     this.#random = new SimRandom(options.seed);
     this.#generator = new QueueCommandGenerator(this.#random, 12);
-    this.#extended = new ExtendedCommandGenerator(this.#random, PREFIXES, 12);
+    this.#mixed = new MixedCommandGenerator(this.#random, PREFIXES, 12);
   }
 
   run(): KvMachine {
-    const [random, { steps, target, isExtended }] = [this.#random, this.#options];
+    const [random, { steps, target, isMixed }] = [this.#random, this.#options];
     if (target === "commands") this.#log(packBatch((batch) => batch.setStorageQuota(QUOTA_BYTES)));
     for (let step = 0; step < steps; step++) {
       const choice = random.below(20);
       if (choice < 2) this.#clockMs += random.pick([10, 100, 2_000]);
       else if (choice < 4) this.#startWorker();
-      else if (choice === 5 && isExtended) this.#addFlow();
+      else if (choice === 5 && isMixed) this.#addFlow();
       else if (choice > 4) this.#runCommand();
       else if (target === "records") this.#restoreCorrupted();
       else this.#follower = restoreCopy(this.#leader);
@@ -199,8 +199,8 @@ class QueueFuzzer {
     const { prefix, lease } = QUEUES[Number(random.chance(0.2))]!;
     const hints = { lease, serial: leader.appliedIndex, claims: this.#claims.slice(-4), wallMs: this.#clockMs };
     const command =
-      this.#options.isExtended && random.chance(0.7)
-        ? this.#extended.command(leader, prefix, lease)
+      this.#options.isMixed && random.chance(0.7)
+        ? this.#mixed.command(leader, prefix, lease)
         : this.#generator.command({ ...hints, schedules: scheduleVersions(leader, mapKey(prefix)) });
     const mayCorrupt = this.#options.target === "commands";
     const [isCorrupt, isInTxn] = [
@@ -225,16 +225,14 @@ class QueueFuzzer {
   }
 
   #addFlow(): void {
-    const success = this.#extended
-      .flow(this.#clockMs)
-      .map(({ prefix, command }) => ({ kind: "record" as const, key: prefix, command }));
+    const success = this.#mixed.flow(this.#clockMs);
     this.#log(packBatch((batch) => batch.txn(packTxn({ compare: [], success, failure: [] }))));
   }
 
   #checkNothingLeaks(): void {
     for (const prefix of PREFIXES) {
-      const obliterate = packBatch((batch) => batch.record(QUEUE_COMMAND_SET, prefix, { kind: "obliterate" }));
-      for (let entries = 0; entries < 20; entries++) this.#log(obliterate);
+      const deletion = packBatch((batch) => batch.record(QUEUE_COMMAND_SET, prefix, { kind: "delete", isForced: true }));
+      for (let entries = 0; entries < 20; entries++) this.#log(deletion);
     }
     // Workers last as long as their leases.
     this.#clockMs += 86_400_000;

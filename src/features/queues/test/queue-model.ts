@@ -2,70 +2,37 @@
  * A reference model of one queue, made of arrays and maps. It shares no logic with the state machine, and knows nothing
  * about space, sequence numbers or timers.
  */
+import {
+  isFinished,
+  isInBacklog,
+  isRunning,
+  isSuccessor,
+  keyOf,
+  MODEL_STATES,
+  type ModelJob,
+  type ModelState,
+} from "./model-job.ts";
+import { AddModel } from "./add-model.ts";
+import { checkChange, runChange, runLog } from "./change-model.ts";
+import { childrenIn, type FlowModel } from "./flow-model.ts";
+import { RateModel } from "./rate-model.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import type { AckResult } from "../commands/ack-and-claim-result.ts";
+import { decodeDefinition, type QueueCommand, type ScheduleStep, opensQueue } from "../commands/queue-command.ts";
 import {
-  KEY_MODES,
-  decodeDefinition,
-  type JobTemplate,
-  type NewJob,
-  type QueueCommand,
-  type ScheduleStep,
-  type Ack,
-  type AddCommand,
-} from "../commands/queue-command.ts";
-import { isExtendedCommand } from "../commands/extended-commands.ts";
-import { DEFAULT_SETTINGS, type StoredSettings } from "../commands/queue-settings.ts";
+  DEFAULT_SETTINGS,
+  type StoredSettings,
+  type RateSettings,
+  includesSettings,
+  toInitialSettings,
+} from "../commands/queue-settings.ts";
 import type { SkipReason } from "../state/stored-schedules.ts";
 import { GroupModel, type Line } from "./group-model.ts";
-
-/** In the order of the stored lists. */
-export const MODEL_STATES = [
-  "ready",
-  "poison",
-  "grouped",
-  "blocked",
-  "delayed",
-  "active",
-  "canceling",
-  "completed",
-  "failed",
-  "canceled",
-] as const;
-export type ModelState = (typeof MODEL_STATES)[number];
-
-export interface ModelJob {
-  readonly id: string;
-  readonly payload: string;
-  readonly priority: number;
-  readonly maxAttempts: number;
-  readonly maxStalls: number;
-  readonly addedAt: number;
-  readonly group: string;
-  /** Such as "debounce a", or empty. */
-  readonly key: string;
-  hasStarted: boolean;
-  holdsSlot: boolean;
-  /** Whether it was added to its group while the backlog was more than half full. */
-  isCharged: boolean;
-  /** Whether another job has taken its debounce key, or its unique key while it was being canceled. */
-  isSuperseded: boolean;
-  progress: string;
-  state: ModelState;
-  /** When it first became due, and when it entered its state, on the model's own counter. */
-  order: number;
-  since: number;
-  dueAt: number;
-  finishedAt: number;
-  lease: string;
-  token: number;
-  attemptsMade: number;
-  stalls: number;
-  deferrals: number;
-  wasStalled: boolean;
-  errors: string[];
-  result: string;
-}
+import type { AddCommand, JobCommand, ProgressReport } from "../commands/job-commands.ts";
+import type { Ack, AckAndClaim, RunCommand, RunRetention } from "../commands/run-commands.ts";
+import type { JobPlacement } from "../commands/job-layouts.ts";
+import { JOB_INLINE_BYTES_MAX } from "../limits.ts";
+import { AFTER_CHILDREN } from "../state/queue-records.ts";
 
 interface ModelWorker {
   serial: number;
@@ -87,43 +54,52 @@ interface ModelSchedule {
   lastSkipReason: SkipReason;
 }
 
+/** What the model cannot know, and takes from the machine. */
+interface MachineChoices {
+  /** Without space, progress is dropped and an occurrence is skipped. */
+  readonly hasSpace: boolean;
+  /** The order in which a deletion of the queue has removed its unfinished jobs. */
+  readonly endedJobs: Iterable<string>;
+}
+
+type RunName = Pick<ProgressReport, "id" | "token">;
+
 const EMPTY = new Uint8Array(0);
-
-export function keyOf(key: Uint8Array): string {
-  return key.length === 0 ? "" : `${KEY_MODES[key[0]!]} ${mapKey(key.subarray(1))}`;
-}
-
-export function isFinished({ state }: Pick<ModelJob, "state">): boolean {
-  return state === "completed" || state === "failed" || state === "canceled";
-}
-
-function isRunning({ state }: ModelJob): boolean {
-  return state === "active" || state === "canceling";
-}
-
-function isInBacklog(job: ModelJob): boolean {
-  return !isFinished(job) && !isRunning(job);
-}
 
 export class QueueModel {
   readonly groups: GroupModel = new GroupModel(this);
   readonly schedules: Map<string, ModelSchedule> = new Map();
-  /** One whose window has ended stays until the machine has removed it, because the wall clock may step back. */
-  readonly throttles: Map<string, { readonly job: ModelJob; readonly until: number }> = new Map();
+  readonly adds: AddModel = new AddModel(this);
+  readonly rate: RateModel = new RateModel(this);
+  readonly prefix: string;
+  readonly flows: FlowModel;
   /** By lease and token. They expire like throttles. */
   readonly receipts: Map<string, { readonly result: AckResult; readonly until: number }> = new Map();
-  /** The ID of the job that has absorbed the last add. */
-  absorbedBy = "";
   readonly jobs: Map<string, ModelJob> = new Map();
   readonly workers: Map<string, ModelWorker> = new Map();
   settings: StoredSettings = DEFAULT_SETTINGS;
   wallMs = 0;
   clockMs = 0;
-  /** The lease clock readings of the claims that count against the rate limit. */
-  #claimTimes: number[] = [];
-  /** The coarsest rounding of those readings. */
-  #roundingMs = 0;
   #counter = 0;
+
+  constructor(prefix: string, flows: FlowModel) {
+    this.prefix = prefix;
+    this.flows = flows;
+    flows.queues.set(prefix, this);
+  }
+
+  /** The clock of timestamps and delays. */
+  get jobMs(): number {
+    return this.flows.callerMs ?? this.wallMs;
+  }
+
+  /** Whether there is anything to store. */
+  get exists(): boolean {
+    const { jobs, workers, schedules, receipts, adds } = this;
+    const hasRecords =
+      [jobs, workers, schedules, receipts, adds.heldKeys].some(({ size }) => size > 0) || this.groups.describe().length > 0;
+    return hasRecords || adds.lastNumber > 0 || !includesSettings(this.settings, DEFAULT_SETTINGS);
+  }
 
   /** Returns the jobs in the order in which they leave this state. Running jobs are in the order of their tokens. */
   list(state: ModelState): ModelJob[] {
@@ -141,23 +117,21 @@ export class QueueModel {
     return stalls > 0 && stalls <= maxStalls && (stalls >= 2 || stalls === maxStalls) ? "poison" : "ready";
   }
 
-  /** Returns the deduplication keys that must be stored. */
-  keys(): string[] {
-    const holders = [...this.jobs.values()].filter(
-      (job) =>
-        (job.key.startsWith("unique") && !isFinished(job) && !job.isSuperseded) ||
-        (job.key.startsWith("debounce") && job.state !== "completed" && !job.isSuperseded),
-    );
-    return [...new Set([...holders.map(({ key }) => key), ...this.throttles.keys()])].sort();
+  /** Does what time has made due. */
+  maintain(): void {
+    this.rate.expire();
+    if (this.settings.promotesOnClaim === 0) this.#promoteDue();
+    this.groups.update();
   }
 
-  /** `endedLeases` have expired or were revoked by then. */
-  advance(clockMs: number, wallMs: number, endedLeases: readonly string[], isBlameless = false): void {
-    Object.assign(this, { clockMs, wallMs });
-    for (const lease of endedLeases) this.#endWorker(lease, isBlameless);
-    this.#claimTimes = this.#claimTimes.filter((time) => time + this.settings.rateWindowMs + this.#roundingMs > clockMs);
-    for (const job of this.list("delayed")) if (job.dueAt <= wallMs) this.#enqueue(job, 0);
+  /** Precedes a claim, and an immediate retry. */
+  promoteOnClaim(): void {
+    if (this.settings.promotesOnClaim === 1) this.#promoteDue();
     this.groups.update();
+  }
+
+  #promoteDue(): void {
+    for (const job of this.list("delayed")) if (job.dueAt <= this.jobMs) this.enqueue(job, 0);
   }
 
   retentionOf(
@@ -175,29 +149,20 @@ export class QueueModel {
   }
 
   /** Returns the range of the number of jobs that may be claimed, with one per group. The rate limit may round toward fewer. */
-  countClaimable(line: Line): { readonly min: number; readonly max: number } {
-    const { paused, globalConcurrency, rateMax, rateWindowMs } = this.settings;
+  countClaimable(line: Line, ownLimit?: RateSettings): { readonly min: number; readonly max: number } {
+    const { paused, globalConcurrency } = this.settings;
     const waiting = this.list(line).length + this.groups.firstJobs(line).length;
     const count = paused === 1 ? 0 : Math.min(waiting, globalConcurrency - this.running().length);
-    const within = (ms: number): number =>
-      Math.max(0, Math.min(count, rateMax - this.#claimTimes.filter((time) => time + ms > this.clockMs).length));
-    return { min: within(rateWindowMs + this.#roundingMs), max: within(rateWindowMs) };
+    const { min, max } = this.rate.allowance(ownLimit);
+    return { min: Math.max(0, Math.min(count, min)), max: Math.max(0, Math.min(count, max)) };
   }
 
   /** Returns the code of the rejection, apart from those of a registration's lease. */
   check(command: QueueCommand, isInTxn: boolean): string | undefined {
     const job = "id" in command ? this.jobs.get(mapKey(command.id)) : undefined;
     switch (command.kind) {
-      case "add": {
-        const settings = { ...this.settings, ...command.settings };
-        const free = settings.maxBacklog - this.#backlog();
-        const charged = [...this.jobs.values()].filter((each) => each.isCharged && each.group === mapKey(command.group)).length;
-        const isFull = free <= 0 || (this.#isCrowded(settings) && charged >= free);
-        const duplicate = this.#findDuplicate(command, settings);
-        const stored = duplicate && this.jobs.get(duplicate.id);
-        const isExempt = isInTxn ? stored !== undefined && isInBacklog(stored) : duplicate !== undefined;
-        return isFull && !isExempt && this.#findReplaceable(keyOf(command.key)) === undefined ? "maxBacklog" : undefined;
-      }
+      case "add":
+        return this.adds.check(command, isInTxn);
       case "pauseSchedule":
       case "runSchedule": {
         const schedule = this.schedules.get(mapKey(command.name));
@@ -205,42 +170,35 @@ export class QueueModel {
       }
       case "ackAndClaim":
         if (isInTxn) return this.#checkClaim(command.lease, command.acks[0]!);
-        return this.workers.has(command.lease) ? undefined : "leaseNotFound";
+        return command.lease === undefined || this.workers.has(command.lease) ? undefined : "leaseNotFound";
       case "report":
         return this.workers.has(command.lease) || this.#findReceipt(command) !== undefined ? undefined : "leaseNotFound";
       case "progress":
-        return this.#checkClaim(command.lease, command);
-      case "remove":
-        return job !== undefined && isRunning(job) && isSelected(job, command.lists) ? "jobActive" : undefined;
-      case "retryEdited":
-      case "retry": {
-        if (job?.state !== "failed" && job?.state !== "canceled") return undefined;
-        const isTaken = job.key.startsWith("unique") && this.#unfinishedWith(job.key).some((each) => !this.#yields(each));
-        return isTaken || job.isSuperseded ? "jobSuperseded" : undefined;
-      }
+        return command.lease === undefined ? undefined : this.#checkClaim(command.lease, command);
       case "delete":
-        return this.workers.size > 0 ? "queueHasWorkers" : undefined;
+        return this.workers.size > 0 && !command.isForced ? "queueHasWorkers" : undefined;
       default:
-        return undefined;
+        return job && checkChange(this, job, command);
     }
   }
 
-  /**
-   * Returns whether the command had an effect. Of an ackAndClaim, it runs only the acks. Without `hasSpace`, progress is
-   * dropped and an occurrence is skipped.
-   */
-  run(command: QueueCommand, hasSpace = true): boolean {
-    this.absorbedBy = "";
-    if (command.settings !== undefined) this.#configure(command.settings);
-    const succeeded = this.#run(command, hasSpace);
+  /** Returns the command's result, or undefined if that is left open. Of an ackAndClaim, it runs only the acks. */
+  run(command: QueueCommand, choices: MachineChoices = { hasSpace: true, endedJobs: [] }): unknown {
+    this.flows.callerMs = "nowMs" in command ? command.nowMs : undefined;
+    if (opensQueue(command)) {
+      if (!this.exists) this.#configure(toInitialSettings(command.initialSettings));
+      if (command.settings !== undefined) this.#configure(command.settings);
+    }
+    const result = this.#run(command, choices);
     for (const schedule of this.schedules.values()) if (schedule.isPaused) schedule.dueAt = Infinity;
     this.groups.update();
-    return succeeded;
+    return result;
   }
 
-  acknowledge(lease: string, ack: Ack): AckResult {
-    const job = this.#findClaimed(lease, ack);
-    const result = job === undefined ? "lost" : this.#acknowledge(job, ack);
+  acknowledge(lease: string | undefined, ack: Ack): AckResult {
+    const job = ack.lock === undefined ? this.#findClaimed(lease, ack) : this.#findRun(ack);
+    if (job === undefined) return ack.lock === undefined ? "lost" : "missing";
+    const result = checkChildren(job, ack) ?? this.#checkLock(job, ack) ?? this.#acknowledge(job, ack);
     this.groups.update();
     return result;
   }
@@ -258,21 +216,52 @@ export class QueueModel {
     return receipt !== undefined && receipt.until > this.wallMs ? receipt.result : undefined;
   }
 
-  claim(job: ModelJob, { lease, serial }: { readonly lease: string; readonly serial: number }, token: number): void {
+  claim(job: ModelJob, { lease = "", serial, lock = EMPTY, lockMs, rateLimit }: AckAndClaim, token: number): void {
     this.groups.onClaim(job);
     Object.assign(job, { state: "active", since: ++this.#counter, lease, token, hasStarted: true, holdsSlot: job.group !== "" });
+    job.lock = lockMs === undefined ? undefined : { secret: mapKey(lock), until: this.clockMs + lockMs };
+    job.attemptsStarted++;
     this.groups.update();
-    this.workers.get(lease)!.serial = serial;
-    if (this.settings.rateMax === Number.POSITIVE_INFINITY) return;
-    this.#claimTimes.push(this.clockMs);
-    this.#roundingMs = Math.max(this.#roundingMs, Math.ceil(this.settings.rateWindowMs / 64));
+    if (serial !== undefined) this.workers.get(lease)!.serial = serial;
+    if (job.failedChild === "") this.rate.onClaim(rateLimit);
   }
 
-  #run(command: QueueCommand, hasSpace: boolean): boolean {
-    if (isExtendedCommand(command)) throw new Error("the reference for these commands is BullMQ on Redis (test/bullmq)");
+  /** Returns whether a worker owns the job. */
+  isHeld(job: ModelJob): boolean {
+    return isRunning(job) && (job.lock?.until ?? Infinity) > this.clockMs;
+  }
+
+  #run(command: QueueCommand, choices: MachineChoices): unknown {
+    const job = "id" in command ? this.jobs.get(mapKey(command.id)) : undefined;
     switch (command.kind) {
       case "add":
-        return this.#add(command);
+        return this.adds.add(command);
+      case "requeue":
+      case "remove":
+      case "update":
+      case "progress":
+      case "cancel":
+      case "detach":
+        return job === undefined ? "missing" : runChange(this, job, command, choices.hasSpace);
+      case "log":
+        return runLog(job, command);
+      case "removeKey":
+        return this.adds.removeKey(keyOf(command.key), mapKey(command.id));
+      case "register":
+      case "confirm":
+      case "ackAndClaim":
+      case "report":
+      case "renewLock":
+      case "stall":
+      case "holdClaims":
+        return this.#runOfWorker(command, job);
+      default:
+        return this.#runOfQueue(command, choices);
+    }
+  }
+
+  #runOfWorker(command: RunCommand, named: ModelJob | undefined): unknown {
+    switch (command.kind) {
       case "register": {
         const { lease, serial, isClosing, lastToken } = command;
         if (serial <= (this.workers.get(lease)?.serial ?? -1)) return true;
@@ -281,28 +270,34 @@ export class QueueModel {
         return true;
       }
       case "ackAndClaim":
-        for (const ack of command.acks) this.acknowledge(command.lease, ack);
-        return true;
+        if (
+          command.acks.some(({ outcome, delayMs, placement }) => outcome === "retry" && delayMs === 0 && placement !== "delayed")
+        )
+          this.promoteOnClaim();
+        return command.acks.map((ack) => this.acknowledge(command.lease, ack));
       case "report":
-        this.report(command);
-        return true;
+        return this.report(command);
       case "confirm": {
         const worker = this.workers.get(command.lease);
         if (worker === undefined || worker.isConfirmed === command.isConfirmed) return false;
         worker.isConfirmed = command.isConfirmed;
         return true;
       }
-      case "progress":
-        if (hasSpace) this.jobs.get(mapKey(command.id))!.progress = mapKey(command.value);
-        return hasSpace;
-      case "retryEdited":
-      case "retry":
-      case "remove":
-      case "cancel":
-      case "promote": {
-        const job = this.jobs.get(mapKey(command.id));
-        return job !== undefined && this.#administer(job, command);
-      }
+      case "renewLock":
+        if (named === undefined || command.lock.length === 0 || this.#checkLock(named, { ...command, token: 0 })) return false;
+        named.lock!.until = this.clockMs + command.lockMs;
+        return true;
+      case "stall":
+        if (named === undefined || !isRunning(named) || this.isHeld(named)) return false;
+        this.#interrupt(Object.assign(named, { stalls: named.stalls + 1, wasStalled: true, errors: [...named.errors, ""] }));
+        return true;
+      case "holdClaims":
+        return this.rate.hold(command.forMs);
+    }
+  }
+
+  #runOfQueue(command: Exclude<QueueCommand, JobCommand | RunCommand>, { hasSpace, endedJobs }: MachineChoices): boolean {
+    switch (command.kind) {
       case "configureGroup":
         this.groups.get(mapKey(command.name)).ownLimits = command.limits;
         return true;
@@ -324,7 +319,7 @@ export class QueueModel {
       }
       case "runSchedule": {
         const schedule = this.schedules.get(mapKey(command.name));
-        if (schedule === undefined || !this.#add(addOf(schedule, command.jobId))) return schedule !== undefined;
+        if (schedule === undefined || !this.adds.add(addOf(schedule, command.jobId)).isAdded) return schedule !== undefined;
         const last = this.jobs.get(schedule.lastJob);
         if (last === undefined || isFinished(last) || this.#yields(last))
           Object.assign(schedule, { version: undefined, lastFiredAt: this.wallMs, lastJob: mapKey(command.jobId) });
@@ -333,136 +328,96 @@ export class QueueModel {
       case "advanceSchedule":
         return this.#advanceSchedule(command, hasSpace);
       case "delete":
-        for (const collection of [this.jobs, this.groups, this.throttles, this.receipts, this.schedules]) collection.clear();
-        this.#configure(DEFAULT_SETTINGS);
+        for (const id of endedJobs) this.delete(this.jobs.get(id)!, command.releasesParent);
+        for (const job of MODEL_STATES.flatMap((state) => this.list(state))) this.delete(job, command.releasesParent);
+        for (const collection of [this.groups, this.rate, this.adds.heldKeys, this.receipts, this.schedules]) collection.clear();
+        this.adds.lastNumber = 0;
+        this.#configure(this.workers.size === 0 ? DEFAULT_SETTINGS : toInitialSettings(command.initialSettings));
         return true;
       case "configure":
+      case "publish":
+      case "trimEvents":
         return true;
     }
   }
 
-  #add(added: NewJob): boolean {
-    const [id, key] = [mapKey(added.id), keyOf(added.key)];
-    const duplicate = this.#findDuplicate(added, this.settings);
-    if (duplicate !== undefined) {
-      // An add that is a duplicate by its own ID needs no other.
-      if (duplicate.id !== id || !this.#isIdTaken(id, this.settings)) this.absorbedBy = duplicate.id;
-      return false;
-    }
-    const canceled = this.jobs.get(id);
-    if (canceled?.state === "canceling") {
-      const run = { ...canceled, id: `__d-engine/canceled-${canceled.token}`, key: "", payload: "", isCharged: false };
-      this.jobs.set(run.id, run);
-      this.#finish(canceled, "canceled");
-    }
-    this.jobs.delete(id);
-    this.#takeUniqueKey(key);
-    const isCharged = added.group.length > 0 && this.#isCrowded(this.settings);
-    const old = this.#findReplaceable(key);
-    const isDebounced = key.startsWith("debounce");
-    const isBlocked = old === undefined ? isDebounced && this.#unfinishedWith(key).length > 0 : old.state === "blocked";
-    const job = this.#create(old?.id ?? id, added, key, old?.hasStarted === false ? old.addedAt : this.wallMs);
-    job.isCharged = isCharged;
-    const delayMs = isDebounced
-      ? Math.max(0, Math.min(added.delayMs, job.addedAt + added.keyWindowMs - this.wallMs))
-      : added.delayMs;
-    if (old !== undefined && delayMs === 0) job.order = old.order;
-    if (isBlocked) this.#block(job, delayMs);
-    else this.#enqueue(job, delayMs);
-    if (isDebounced && !isBlocked) this.#supersedeOthers(job);
-    if (key.startsWith("throttle")) this.throttles.set(key, { job, until: this.wallMs + added.keyWindowMs });
-    this.absorbedBy = old?.id ?? "";
-    return old === undefined;
+  #checkLock(job: ModelJob, { lock, token }: Pick<Ack, "lock" | "token">): AckResult | undefined {
+    if (lock === undefined || lock.length === 0) return isRunning(job) ? undefined : "wrongState";
+    if (!this.isHeld(job)) return "lockMissing";
+    return job.lock?.secret === mapKey(lock) && [0, job.token].includes(token) ? undefined : "lockMismatch";
   }
 
-  #create(id: string, { group, payload, priority, maxAttempts, maxStalls }: JobTemplate, key: string, addedAt: number): ModelJob {
-    const job: ModelJob = {
-      id,
-      payload: mapKey(payload),
-      priority,
-      maxAttempts,
-      maxStalls,
-      addedAt,
-      group: mapKey(group),
-      key,
-      hasStarted: false,
-      holdsSlot: false,
-      isCharged: false,
-      isSuperseded: false,
-      progress: "",
-      state: "ready",
-      order: 0,
-      since: 0,
-      dueAt: 0,
-      finishedAt: 0,
-      lease: "",
-      token: 0,
-      attemptsMade: 0,
-      stalls: 0,
-      deferrals: 0,
-      wasStalled: false,
-      errors: [],
-      result: "",
-    };
-    this.jobs.set(id, job);
-    return job;
-  }
-
-  #administer(job: ModelJob, command: QueueCommand): boolean {
-    if (command.kind === "remove" && isSelected(job, command.lists)) {
-      if (!isFinished(job)) this.#finish(job, "canceled");
-      this.jobs.delete(job.id);
-    } else if (command.kind.startsWith("retry") && (job.state === "failed" || job.state === "canceled")) {
-      // A new payload is charged like a new job.
-      const isCharged = job.group !== "" && this.#isCrowded(this.settings);
-      if (command.kind === "retryEdited") Object.assign(job, { payload: mapKey(command.payload), progress: "", isCharged });
-      this.#takeUniqueKey(job.key);
-      const counters = { attemptsMade: 0, stalls: 0, deferrals: 0, errors: [], wasStalled: false };
-      this.#enqueue(Object.assign(job, { order: 0, finishedAt: 0, hasStarted: false }, counters), 0);
-    } else if (command.kind === "promote" && job.state === "delayed") this.#enqueue(job, 0);
-    else if (command.kind === "promote" && job.state === "blocked") this.#block(job, 0);
-    else if (command.kind === "cancel" && isRunning(job)) job.state = "canceling";
-    else if (command.kind === "cancel" && !isFinished(job)) this.#finish(job, "canceled");
-    else return false;
-    return true;
-  }
-
-  #acknowledge(job: ModelJob, { outcome, value, delayMs }: Ack): AckResult {
-    job.wasStalled = false;
-    if (job.state === "canceling") return this.#finish(job, "canceled");
+  #acknowledge(job: ModelJob, { outcome, value, delayMs, placement, checksCompletion, retention }: Ack): AckResult {
+    if (job.state === "canceling" && outcome === "complete" && checksCompletion) return "canceling";
+    if (outcome === "unclaim") job.attemptsStarted--;
+    else job.wasStalled = false;
+    if (job.state === "canceling") return this.finish(job, "canceled");
     if (outcome === "defer") job.deferrals++;
-    if (outcome === "defer" || outcome === "release") {
-      this.#interrupt(job, delayMs);
+    if (["defer", "release", "unclaim", "waitForChildren"].includes(outcome)) {
+      if (outcome === "waitForChildren") this.waitForChildren(job);
+      else this.#interrupt(job, delayMs, placement);
       return "released";
     }
     if (outcome !== "giveUp" || value.length > 0) job.attemptsMade++;
-    if (outcome === "complete") job.result = mapKey(value);
-    else if (value.length > 0) job.errors.push(mapKey(value));
-    if (outcome !== "fail" || job.attemptsMade >= job.maxAttempts)
-      return this.#finish(job, outcome === "complete" ? "completed" : "failed");
-    this.#interrupt(job, delayMs);
+    if (outcome === "complete") {
+      job.result = mapKey(value);
+      if (job.payload.length > JOB_INLINE_BYTES_MAX && !job.keepsPayload && job.lock === undefined) job.payload = "";
+      return this.finish(job, "completed", retention);
+    }
+    if (value.length > 0) job.errors.push(mapKey(value));
+    if (outcome === "giveUp" || (outcome === "fail" && job.attemptsMade >= job.maxAttempts))
+      return this.finish(job, "failed", retention);
+    this.#interrupt(job, delayMs, placement);
     return "retried";
   }
 
-  #finish(job: ModelJob, state: "completed" | "failed" | "canceled"): AckResult {
-    const wasBlocked = job.state === "blocked";
-    if (job.id === `__d-engine/canceled-${job.token}`) this.jobs.delete(job.id);
-    job.isCharged = false;
-    Object.assign(job, { state, since: ++this.#counter, finishedAt: this.wallMs, holdsSlot: false, isSuperseded: wasBlocked });
-    const throttle = this.throttles.get(job.key);
-    if (state === "canceled" && throttle?.job === job && throttle.until > this.wallMs) this.throttles.delete(job.key);
-    const successor = this.#unfinishedWith(job.key).find((other) => other.state === "blocked");
-    if (successor !== undefined) {
-      // The next job of its group may start meanwhile.
-      this.groups.update();
-      this.#enqueue(successor, Math.max(0, successor.dueAt - this.wallMs));
-      this.#supersedeOthers(successor);
+  finish(job: ModelJob, state: "completed" | "failed" | "canceled", retention?: RunRetention): AckResult {
+    const isRemoved = retention?.maxCount === 0;
+    const isDropped = isRemoved || this.retentionOf(state).maxCount === 0 || job.id === `__d-engine/canceled-${job.token}`;
+    Object.assign(job, { isSuperseded: isSuccessor(job), isCharged: false, holdsSlot: false, failedChild: "" });
+    Object.assign(job, { state, since: ++this.#counter, finishedAt: this.jobMs });
+    if (isDropped) this.jobs.delete(job.id);
+    this.#releaseKey(job, state === "canceled");
+    this.flows.onEnded(this, job);
+    if (isDropped) this.flows.onLost(this, job, isRemoved);
+    if (retention === undefined || isRemoved) return state;
+    for (const [at, old] of this.list(state).entries()) {
+      const isTooOld = at < retention.maxRemovals && old.finishedAt + retention.maxAgeMs <= this.jobMs;
+      if (!isTooOld && this.list(state).length <= retention.maxCount) break;
+      this.delete(old, true);
     }
     return state;
   }
 
-  #supersedeOthers(job: ModelJob): void {
-    for (const other of this.jobs.values()) if (other.key === job.key && isFinished(other)) other.isSuperseded = true;
+  delete(job: ModelJob, releasesParent = false): void {
+    this.jobs.delete(job.id);
+    this.#releaseKey(job, !isFinished(job));
+    this.flows.onLost(this, job, releasesParent);
+  }
+
+  /** A canceled run goes on under another ID. */
+  freeId(job: ModelJob): void {
+    if (job.state === "canceling") {
+      const id = `__d-engine/canceled-${job.token}`;
+      this.jobs.set(id, {
+        ...job,
+        id,
+        key: "",
+        payload: "",
+        isCharged: false,
+        parent: "",
+        failedChild: "",
+        children: new Map(),
+        log: [],
+      });
+    }
+    this.delete(job);
+  }
+
+  #releaseKey(job: ModelJob, wasDropped: boolean): void {
+    // The next job of its group may start before its successor or its parent arrives.
+    if (this.adds.successorOf(job.key) !== undefined || job.parent !== "") this.groups.update();
+    this.adds.releaseKey(job, wasDropped);
   }
 
   #upsertSchedule(name: string, definition: Uint8Array): boolean {
@@ -496,7 +451,7 @@ export class QueueModel {
     const isFull = !hasSpace || this.check(add, false) !== undefined;
     const skipReason = jobId.length === 0 ? undefined : overlaps ? "overlap" : isFull ? "full" : undefined;
     if (jobId.length > 0 && skipReason === undefined) {
-      this.#add(add);
+      this.adds.add(add);
       Object.assign(schedule, { lastFiredAt: this.wallMs, lastJob: mapKey(jobId) });
     }
     if (skipReason !== undefined || hasMissed)
@@ -505,7 +460,7 @@ export class QueueModel {
     return true;
   }
 
-  #endWorker(lease: string, isBlameless: boolean): void {
+  endWorker(lease: string, isBlameless: boolean): void {
     const worker = this.workers.get(lease);
     if (worker === undefined) return;
     this.workers.delete(lease);
@@ -522,10 +477,10 @@ export class QueueModel {
     }
   }
 
-  #interrupt(job: ModelJob, delayMs = 0): void {
-    const isStale = this.#unfinishedWith(job.key).some(({ state }) => state === "blocked");
-    if (job.state === "canceling" || isStale) this.#finish(job, "canceled");
-    else this.#enqueue(job, delayMs);
+  #interrupt(job: ModelJob, delayMs = 0, placement?: JobPlacement): void {
+    const isStale = job.key.startsWith("debounce") && this.adds.successorOf(job.key) !== undefined;
+    if (job.state === "canceling" || isStale) this.finish(job, "canceled");
+    else this.enqueue(job, delayMs, placement);
   }
 
   /** Returns whether the job has been canceled, and gives way to new ones. */
@@ -533,83 +488,63 @@ export class QueueModel {
     return state === "canceling" || state === "canceled";
   }
 
-  #takeUniqueKey(key: string): void {
-    if (key.startsWith("unique")) for (const canceling of this.#unfinishedWith(key)) canceling.isSuperseded = true;
-  }
-
-  #backlog(): number {
+  backlog(): number {
     return [...this.jobs.values()].filter(isInBacklog).length;
   }
 
-  #isCrowded({ maxBacklog }: StoredSettings): boolean {
-    return 2 * (this.#backlog() + 1) > maxBacklog;
+  isCrowded({ maxBacklog }: StoredSettings): boolean {
+    return 2 * (this.backlog() + 1) > maxBacklog;
   }
 
-  /** A new window applies to the claims that are within the old one. */
   #configure(changes: Partial<StoredSettings>): void {
     const previous = this.settings;
     this.settings = { ...previous, ...changes };
-    if (this.settings.rateMax === Number.POSITIVE_INFINITY) this.#claimTimes = [];
-    if (this.settings.rateWindowMs <= previous.rateWindowMs) return;
-    // Rounding may have kept an older claim or not, so it counts only toward the lower bound from now on.
-    const growthMs = this.settings.rateWindowMs - previous.rateWindowMs;
-    const isOld = (time: number): boolean => time + previous.rateWindowMs <= this.clockMs;
-    if (this.#claimTimes.some(isOld)) this.#roundingMs += growthMs;
-    this.#claimTimes = this.#claimTimes.map((time) => (isOld(time) ? time - growthMs : time));
+    this.rate.onConfigured(previous);
   }
 
-  #isIdTaken(id: string, settings: StoredSettings): boolean {
-    const job = this.jobs.get(id);
-    return (
-      job !== undefined && !this.isExpired(job, settings) && (!this.#yields(job) || id === `__d-engine/canceled-${job.token}`)
-    );
+  #findRun({ id, token }: RunName): ModelJob | undefined {
+    return this.jobs.get(`__d-engine/canceled-${token}`) ?? this.jobs.get(mapKey(id));
   }
 
-  #unfinishedWith(key: string): ModelJob[] {
-    return [...this.jobs.values()].filter((job) => key !== "" && job.key === key && !isFinished(job));
-  }
-
-  #findDuplicate(added: NewJob, settings: StoredSettings): ModelJob | undefined {
-    const [id, key] = [mapKey(added.id), keyOf(added.key)];
-    if (this.#isIdTaken(id, settings)) return this.jobs.get(id);
-    if (key.startsWith("unique")) return this.#unfinishedWith(key).find((job) => !this.#yields(job));
-    const throttle = this.throttles.get(key);
-    if (throttle === undefined || throttle.until <= this.wallMs) return undefined;
-    return throttle.job.state === "canceling" && this.#yields(throttle.job) ? undefined : throttle.job;
-  }
-
-  #findReplaceable(key: string): ModelJob | undefined {
-    const isReplaceable = (job: ModelJob): boolean => !isRunning(job);
-    return key.startsWith("debounce") ? this.#unfinishedWith(key).find(isReplaceable) : undefined;
-  }
-
-  #findClaimed(lease: string, { id, token }: Pick<Ack, "id" | "token">): ModelJob | undefined {
-    const job = this.jobs.get(`__d-engine/canceled-${token}`) ?? this.jobs.get(mapKey(id));
+  #findClaimed(lease: string | undefined, { id, token }: RunName): ModelJob | undefined {
+    const job = this.#findRun({ id, token });
     return job !== undefined && isRunning(job) && job.lease === lease && job.token === token ? job : undefined;
   }
 
-  #checkClaim(lease: string, claim: Pick<Ack, "id" | "token">): string | undefined {
+  #checkClaim(lease: string | undefined, claim: RunName): string | undefined {
     const job = this.#findClaimed(lease, claim);
     return job === undefined ? "claimLost" : job.state === "canceling" ? "jobCanceled" : undefined;
   }
 
-  #block(job: ModelJob, delayMs: number): void {
-    Object.assign(job, { state: "blocked", since: ++this.#counter, dueAt: this.wallMs + delayMs });
+  block(job: ModelJob, delayMs: number): void {
+    Object.assign(job, { state: "blocked", since: ++this.#counter, dueAt: this.jobMs + delayMs, delayMs });
   }
 
-  #enqueue(job: ModelJob, delayMs: number): void {
-    job.since = ++this.#counter;
-    job.dueAt = this.wallMs + delayMs;
-    if (delayMs === 0) job.order ||= job.since;
-    job.holdsSlot &&= delayMs > 0 && this.groups.limitsOf(job.group).concurrency === 1;
-    job.state = delayMs > 0 ? "delayed" : job.group === "" ? this.lineOf(job) : "grouped";
+  waitForChildren(job: ModelJob): void {
+    Object.assign(job, { state: "blocked", since: ++this.#counter, dueAt: AFTER_CHILDREN, holdsSlot: false });
   }
+
+  enqueue(job: ModelJob, delayMs: number, placement?: JobPlacement): void {
+    const isDelayed = delayMs > 0 || placement === "delayed";
+    job.since = ++this.#counter;
+    job.dueAt = this.jobMs + delayMs;
+    if (isDelayed || job.state === "delayed") job.delayMs = delayMs;
+    if (placement !== undefined) job.order = 0;
+    if (!isDelayed)
+      job.order ||= placement === "front" || (placement === "frontIfPlain" && job.priority === 0) ? -job.since : job.since;
+    job.holdsSlot &&= isDelayed && this.groups.limitsOf(job.group).concurrency === 1;
+    job.state = isDelayed ? "delayed" : job.group === "" ? this.lineOf(job) : "grouped";
+  }
+}
+
+function checkChildren(job: ModelJob, { outcome, checksCompletion, value }: Ack): AckResult | undefined {
+  const pending = childrenIn(job, "pending");
+  const failure = childrenIn(job, "failed").length > 0 ? "failedChildren" : undefined;
+  if (outcome === "complete" && checksCompletion) return pending.length > 0 ? "pendingChildren" : failure;
+  if (outcome !== "waitForChildren") return undefined;
+  return failure ?? (pending.some((child) => value.length === 0 || child === mapKey(value)) ? undefined : "noPendingChild");
 }
 
 function addOf({ definition }: ModelSchedule, id: Uint8Array): AddCommand {
   return { ...decodeDefinition(definition)!.job, kind: "add", id, key: EMPTY, keyWindowMs: 0, delayMs: 0 };
-}
-
-function isSelected({ state }: ModelJob, lists: number): boolean {
-  return (lists & (1 << MODEL_STATES.indexOf(state))) !== 0;
 }

@@ -6,6 +6,10 @@
  * rounding of the rate limit, when an expired job or key is removed, the order of groups that become ready at once, and with
  * `isTight`, whatever depends on space.
  */
+import { FlowModel } from "./flow-model.ts";
+import { checkWaitingParents, MixedCommandGenerator, type QueueOp } from "./mixed-commands.ts";
+import { decodeClaim } from "../client/claimed-job.ts";
+import { isFinished, keyOf, MODEL_STATES, type ModelJob } from "./model-job.ts";
 import assert from "node:assert/strict";
 import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import type { BatchSession } from "../../../core/batch.ts";
@@ -18,8 +22,13 @@ import { ResultReader } from "../../../core/kv/results/result.ts";
 import { readBootstrapSnapshot, readSnapshot } from "../../../core/kv/snapshots/snapshot-serializer.ts";
 import { newMachine, nextEntry, type Build } from "../../../core/kv/test/apply-helpers.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
-import { CLAIM_FIXED_BYTES, readAckAndClaimResult } from "../commands/ack-and-claim-result.ts";
-import { KEY_MODES, type AckAndClaim, type QueueCommand, type ScheduleStep } from "../commands/queue-command.ts";
+import {
+  CLAIM_FIXED_BYTES,
+  readAckAndClaimResult,
+  ACK_AND_CLAIM_FIXED_BYTES,
+  isDeclined,
+} from "../commands/ack-and-claim-result.ts";
+import type { QueueCommand, ScheduleStep } from "../commands/queue-command.ts";
 import { READY, POISON } from "../state/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import * as commands from "./queue-commands.ts";
@@ -32,18 +41,22 @@ import {
   restoreSnapshot,
 } from "./queue-commands.ts";
 import { QueueComparison, readSchedules } from "./queue-comparison.ts";
-import { isFinished, MODEL_STATES, QueueModel, keyOf } from "./queue-model.ts";
-import { QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
+import { QueueModel } from "./queue-model.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import { retainedBytesOf } from "../../../core/kv/test/simple-table.ts";
 import type { MachineEntry } from "../../../core/kv/machine/entry-applier.ts";
+import { KEY_MODES, type AddedJob } from "../commands/job-commands.ts";
+import type { AckAndClaim } from "../commands/run-commands.ts";
+import { maxJobBytes } from "../state/job-record.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;
   readonly steps: number;
   /** Sets a small quota, and limits on a prefix and a user. */
   readonly isTight: boolean;
+  /** Adds flows, locks and custom keys. Removing a failed child changes its parent, so this needs a store that evicts none. */
+  readonly isMixed?: boolean;
 }
 
 /** One is a prefix of another, and one lies outside the limits. */
@@ -56,8 +69,6 @@ const ANN = createCaller({ user: "ann" });
 const TIGHT_QUOTA_BYTES = 64_000;
 /** Stalls and the guaranteed workers are admitted without a check, and a transaction's jobs are checked one by one. */
 const UNCHECKED_BYTES_MAX = 4_000;
-/** With the generator's longest options and group. */
-const CLAIM_BYTES = CLAIM_FIXED_BYTES + 3;
 /** Longer than any delay or window, even after the wall clock has stepped back. */
 const DRAIN_MS = 500_000;
 
@@ -70,6 +81,8 @@ class QueueSimulation {
   readonly #options: QueueSimulationOptions;
   readonly #random: SimRandom;
   readonly #generator: QueueCommandGenerator;
+  readonly #mixed: MixedCommandGenerator | undefined;
+  readonly #flows = new FlowModel();
   #machine = newMachine();
   #replica = newMachine();
   readonly #models: ReadonlyMap<string, QueueModel>;
@@ -93,9 +106,12 @@ class QueueSimulation {
 
   constructor(options: QueueSimulationOptions) {
     this.#options = options;
-    this.#models = new Map(PREFIXES.map((prefix) => [prefix, new QueueModel()]));
+    this.#models = new Map(PREFIXES.map((prefix) => [prefix, new QueueModel(prefix, this.#flows)]));
     this.#random = new SimRandom(options.seed);
-    this.#generator = new QueueCommandGenerator(this.#random, this.#random.pick([6, 15, 40]));
+    const ids = this.#random.pick([6, 15, 40]);
+    this.#generator = new QueueCommandGenerator(this.#random, ids, options.isMixed);
+    const prefixes = [...PREFIXES, "a/", "a/"].map((prefix) => mapKeyToBytes(prefix));
+    this.#mixed = options.isMixed ? new MixedCommandGenerator(this.#random, prefixes, ids) : undefined;
     for (const [prefix, model] of this.#models)
       this.#comparisons.set(prefix, new QueueComparison(prefix, model, options.isTight, (outcome) => this.#count(outcome)));
   }
@@ -103,16 +119,11 @@ class QueueSimulation {
   #openSession(): void {
     const comparisons = this.#comparisons;
     this.#machine.features.queues.store.listener = {
+      ...commands.SILENT_LISTENER,
       onQueueChanged: (prefix) => [this.#notified, this.#touched].forEach((prefixes) => prefixes.add(prefix)),
       onJobEnded: (prefix, id) => void comparisons.get(prefix)!.endedJobs.add(mapKey(id)),
       onJobChanged: (prefix, id) => void comparisons.get(prefix)!.changedJobs.add(mapKey(id)),
       onRunCanceled: (prefix) => void (comparisons.get(prefix)!.hasCanceledRun = true),
-      onScheduleSkipped: () => {},
-      onActivity: () => {},
-      onEvent: () => {},
-      onEventsTrimmed: () => {},
-      onEvicted: () => {},
-      awaitsJobs: () => true,
     };
     const { session } = this.#apply((batch) => batch.openSession({ window: 64, lifeMs: 86_400_000 }));
     this.#session = { ...session!, sequence: 0, acked: 0 };
@@ -142,7 +153,12 @@ class QueueSimulation {
     if (choice < 16) return this.#revoke(lease);
     if (choice < (this.#models.get(prefix)!.workers.size === 0 ? 30 : 19)) return this.#startWorker(prefix, lease);
     if (choice < 30) return this.#runCommand(prefix, this.#generator.command(this.#hints(prefix)));
-    if (choice < 36) return this.#runTxn();
+    if (choice < 36)
+      return this.#runTxn(
+        this.#mixed && random.chance(0.7) ? this.#mixed.flow(this.#clockMs + this.#wallOffsetMs) : this.#addsAndAcks(),
+      );
+    if (this.#mixed && choice > 55)
+      return this.#runCommand(prefix, this.#mixed.command(this.#machine, mapKeyToBytes(prefix), this.#hints(prefix).lease));
     if (choice > 36) return this.#runCommand(prefix, this.#generator.command(this.#hints(prefix)));
     if (random.chance(0.3)) return this.#recover();
     const value = new Uint8Array(random.pick([0, 0, 30_000, 50_000]));
@@ -167,7 +183,9 @@ class QueueSimulation {
       .find(({ key }) => key === keyOf(UNIQUE_KEY));
     if (job === undefined) return;
     this.#runCommand(prefix, { kind: "cancel", id: mapKeyToBytes(job.id) });
+    this.#compare();
     this.#runCommand(prefix, commands.addCommand("successor", { key: UNIQUE_KEY }));
+    this.#compare();
   }
 
   #hints(prefix: string): commands.CommandHints {
@@ -212,10 +230,11 @@ class QueueSimulation {
   /** Ends leases, and lets the models catch up with the clocks. */
   #advanceModels(endedLeases: readonly string[], isBlameless = false): void {
     for (const lease of isBlameless ? [] : endedLeases) this.#leases.delete(lease);
-    for (const [prefix, model] of this.#models) {
-      model.advance(this.#clockMs, this.#clockMs + this.#wallOffsetMs, endedLeases, isBlameless);
-      this.#touched.add(prefix);
-    }
+    const models = [...this.#models.values()];
+    for (const model of models) Object.assign(model, { clockMs: this.#clockMs, wallMs: this.#clockMs + this.#wallOffsetMs });
+    for (const lease of endedLeases) for (const model of models) model.endWorker(lease, isBlameless);
+    for (const model of models) model.maintain();
+    for (const prefix of PREFIXES) this.#touched.add(prefix);
   }
 
   #revoke(lease: string): void {
@@ -242,16 +261,16 @@ class QueueSimulation {
     assert.equal(this.#machine.revision, revision, "a queue creates no revision");
     const expected = command.kind === "register" ? this.#checkLease(model, command.lease) : model.check(command, false);
     if (this.#isRejected(result, expected, command.kind !== "ackAndClaim" && command.kind !== "report")) return;
-    if (command.kind === "report") {
-      if (!model.workers.has(command.lease)) this.#count("repeated report");
-      return assert.deepEqual(readAckAndClaimResult(result.body())!.ackResults, [model.report(command)]);
-    }
-    if (command.kind === "ackAndClaim") return this.#checkAckAndClaim(model, command, result.body());
+    if (command.kind === "report" && !model.workers.has(command.lease)) this.#count("repeated report");
     const hasSpace = !this.#options.isTight || this.#hadSpace(prefix, command, result.succeeded);
-    assert.equal(result.succeeded, model.run(command, hasSpace), `the result of ${command.kind}`);
-    if (command.kind === "add") assert.equal(mapKey(result.body()), model.absorbedBy, "the job that absorbed the add");
+    const modeled = model.run(command, { hasSpace, endedJobs: this.#comparisons.get(prefix)!.endedJobs });
+    if (command.kind === "ackAndClaim") this.#checkAckAndClaim(model, command, modeled, result.body());
+    else if (command.kind === "add") assert.deepEqual({ isAdded: result.succeeded, id: mapKey(result.body()) }, modeled);
+    else if (modeled !== undefined)
+      assert.deepEqual(QUEUE_COMMAND_SET.declarationOf(command.kind).result(result), modeled, `the result of ${command.kind}`);
+    this.#flows.settle();
     if (result.succeeded) this.#count(command.kind);
-    else if (command.kind === "add" && model.absorbedBy !== "") this.#count(KEY_MODES[command.key[0]!]!);
+    else if (command.kind === "add" && result.body().length > 0) this.#count(KEY_MODES[command.key[0]!]!);
   }
 
   #hadSpace(prefix: string, command: QueueCommand, succeeded: boolean): boolean {
@@ -272,51 +291,61 @@ class QueueSimulation {
     return rejection !== undefined;
   }
 
-  #checkAckAndClaim(model: QueueModel, ackAndClaim: AckAndClaim, body: Uint8Array): void {
-    const { lease, serial, acks, maxJobs, maxBytes, wantsPoisonJobs } = ackAndClaim;
-    const { ackResults, claims, hasMore, hasPoisonJobs } = readAckAndClaimResult(body)!;
-    assert.deepEqual(
-      ackResults,
-      acks.map((ack) => model.acknowledge(lease, ack)),
-    );
+  #mayClaim(model: QueueModel, { lease, serial }: AckAndClaim): boolean {
+    if (lease === undefined) return true;
+    const [worker, { ttlMs, dueMs }] = [model.workers.get(lease)!, this.#leases.get(lease)!];
+    return !worker.isClosing && (serial === undefined ? dueMs - this.#clockMs > ttlMs / 10 : serial > worker.serial);
+  }
+
+  #checkAckAndClaim(model: QueueModel, ackAndClaim: AckAndClaim, modeledAcks: unknown, body: Uint8Array): void {
+    const { maxJobs, maxBytes, rateLimit } = ackAndClaim;
+    const { ackResults, claims, hasMore, hasPoisonJobs, isRateLimited } = readAckAndClaimResult(body)!;
+    assert.deepEqual(ackResults, modeledAcks);
     for (const outcome of ackResults) this.#count(outcome);
-    const line = wantsPoisonJobs ? "poison" : "ready";
-    const worker = model.workers.get(lease)!;
-    const wanted = serial > worker.serial && !worker.isClosing ? maxJobs : 0;
-    const spareBytes = 6 + ackResults.length + maxBytes - body.length;
+    const isClaiming = maxJobs > 0 && !ackResults.some(isDeclined);
+    if (isClaiming) model.promoteOnClaim();
+    const firstLine = model.countClaimable("poison").max > 0 ? "poison" : "ready";
+    const line = ackAndClaim.line === "any" ? firstLine : ackAndClaim.line;
+    // A parent that is claimed only to fail leaves its part of the rate to the next command.
+    const owed = model.rate.allowance(rateLimit).min;
+    const wanted = isClaiming && this.#mayClaim(model, ackAndClaim) ? maxJobs : 0;
+    const spareBytes = ACK_AND_CLAIM_FIXED_BYTES + ackResults.length + maxBytes - body.length;
     assert.ok(claims.length <= wanted && spareBytes >= 0, "the claims fit their limits");
-    for (const claim of claims) {
-      assert.ok(model.countClaimable(line).max > 0, "no more jobs are claimed than allowed");
+    for (const claim of claims.map(decodeClaim)) {
+      assert.ok(model.countClaimable(line, rateLimit).max > 0, "no more jobs are claimed than allowed");
       const job = model.groups.candidates(line).find(({ id }) => id === mapKey(claim.id));
       assert.ok(job !== undefined, `it is the turn of ${mapKey(claim.id)}`);
       assert.deepEqual(
         [mapKey(claim.group), claim.attemptsMade, claim.stalls, claim.deferrals, claim.wasStalled],
         [job.group, job.attemptsMade, job.stalls, job.deferrals, job.wasStalled],
       );
-      if (claim.payload === undefined)
-        assert.ok(maxBytes === QUEUE_CLAIM_BYTES_MIN && job.payload.length + job.progress.length > 1_024);
+      if (claim.isAbridged) assert.ok(this.#claimBytes(model, job) > maxBytes / 2, "only a large job is abridged");
       else assert.deepEqual([mapKey(claim.payload), mapKey(claim.progress)], [job.payload, job.progress]);
       assert.ok(claim.token > this.#lastToken, "tokens ascend");
       model.claim(job, ackAndClaim, (this.#lastToken = claim.token));
       this.#count(`claimed ${line}${job.group === "" ? "" : " group"}`);
     }
-    if (claims.length < wanted && model.countClaimable(line).min > 0) {
-      const sizes = model.groups
-        .candidates(line)
-        .map(({ id, payload, progress }) => id.length + payload.length + progress.length);
-      assert.ok(claims.length > 0 && CLAIM_BYTES + Math.max(...sizes) > spareBytes, "no fewer jobs are claimed than possible");
+    if (claims.length < Math.min(wanted, owed) && model.countClaimable(line, rateLimit).min > 0) {
+      const sizes = model.groups.candidates(line).map((job) => this.#claimBytes(model, job));
+      assert.ok(claims.length > 0 && Math.max(...sizes) > spareBytes, "no fewer jobs are claimed than possible");
     }
     for (const [flag, bounds] of [
       [hasMore, model.countClaimable("ready")],
       [hasPoisonJobs, model.countClaimable("poison")],
     ] as const)
       assert.ok(flag ? bounds.max > 0 : bounds.min === 0, "the result says whether jobs are left");
+    const { min, max } = model.rate.allowance(rateLimit);
+    assert.ok(isRateLimited ? min <= 0 : max > 0, "the result says whether the rate limit holds");
   }
 
-  /** Adds and acknowledges jobs together with a counter of the transactions that have committed. */
-  #runTxn(): void {
+  #claimBytes({ prefix }: QueueModel, { id }: ModelJob): number {
+    const { store } = this.#machine.features.queues;
+    return CLAIM_FIXED_BYTES + id.length + maxJobBytes(store.job(store.findJob(mapKeyToBytes(prefix), mapKeyToBytes(id))));
+  }
+
+  #addsAndAcks(): QueueOp[] {
     const random = this.#random;
-    const ops = random
+    return random
       .shuffle(PREFIXES)
       .slice(0, 1 + random.below(2))
       .map((prefix) => {
@@ -325,8 +354,13 @@ class QueueSimulation {
           claims.length > 0
             ? ackAndClaimCommand(lease, { acks: [this.#generator.ack(random.pick(claims))] })
             : this.#generator.add();
-        return { kind: "record", key: mapKeyToBytes(prefix), command, model: this.#models.get(prefix)! } as const;
+        return { kind: "record", key: mapKeyToBytes(prefix), command } as const;
       });
+  }
+
+  /** Runs the operations together with a counter of the transactions that have committed. */
+  #runTxn(queueOps: readonly QueueOp[]): void {
+    const ops = queueOps.map((op) => ({ ...op, model: this.#models.get(mapKey(op.key))! }));
     const counter: TxnCommandOp = { kind: "increment", key: mapKeyToBytes("txns"), by: 1, lease: undefined, ttlMs: undefined };
     const result = this.#send((batch) => batch.txn(packTxn({ compare: [], success: [counter, ...ops], failure: [] })));
     const expected = ops.map(({ model, command }) => model.check(command, true)).find((code) => code !== undefined);
@@ -336,8 +370,9 @@ class QueueSimulation {
     assert.equal(results.number, ++this.#committedTxns, "a rejected transaction writes nothing");
     for (const { model, command } of ops) {
       results.next();
-      assert.equal(results.succeeded, model.run(command));
+      assert.equal(results.succeeded, (model.run(command) as Partial<AddedJob>).isAdded ?? true);
     }
+    this.#flows.settle();
   }
 
   /** Applies a command as a user, or in the session, which may deliver it twice. */
@@ -384,6 +419,10 @@ class QueueSimulation {
       const { sequence } = unversioned;
       this.#apply(() => {});
       assert.ok(unversioned.sequence > sequence, "maintenance that is due makes progress");
+    }
+    for (const prefix of this.#touched) {
+      this.#models.get(prefix)!.maintain();
+      checkWaitingParents(this.#machine, mapKeyToBytes(prefix));
     }
     for (const [prefix, comparison] of this.#comparisons)
       if (this.#touched.delete(prefix)) comparison.compare(this.#machine, this.#random.pick([2, 1_000]));
@@ -433,8 +472,8 @@ class QueueSimulation {
     for (let round = 0; [...model.jobs.values()].some((job) => !isFinished(job)); round++) {
       assert.ok(round < 10, "no job is stranded");
       this.#startWorker(prefix, lease);
-      for (const wantsPoisonJobs of [false, true])
-        run(ackAndClaimCommand(lease, { serial: ++this.#serial, maxJobs: 99, wantsPoisonJobs }));
+      for (const line of ["ready", "poison"] as const)
+        run(ackAndClaimCommand(lease, { serial: ++this.#serial, maxJobs: 99, line }));
       run(
         ackAndClaimCommand(lease, {
           acks: model.running().map(({ id, token }) => commands.ackOf({ id: mapKeyToBytes(id), token })),
@@ -454,10 +493,11 @@ class QueueSimulation {
       this.#revoke(lease);
       this.#compare();
     }
-    // A tight store may not admit a worker.
+    // A tight store may not admit a worker, and a parent may wait for a child that has failed.
     for (const [prefix, model] of this.#models) {
-      if (this.#options.isTight || this.#random.chance(0.2)) this.#runCommand(prefix, { kind: "delete" });
+      if (this.#options.isTight || this.#mixed || this.#random.chance(0.2)) this.#runCommand(prefix, { kind: "delete" });
       else this.#drain(prefix, model);
+      this.#compare();
     }
     // Reading the snapshot releases its records.
     this.#snapshot?.restore();
@@ -476,5 +516,5 @@ class QueueSimulation {
 
 function isClaimable({ features: { queues } }: KvMachine, prefix: string): boolean {
   const queue = queues.store.findQueue(mapKeyToBytes(prefix));
-  return queue !== undefined && queues.countClaimable(queue, READY) + queues.countClaimable(queue, POISON) > 0;
+  return queue !== undefined && queues.claims.countClaimable(queue, READY) + queues.claims.countClaimable(queue, POISON) > 0;
 }

@@ -16,7 +16,7 @@ import {
 import { isWebSessionLookup, type WebSessionLookup } from "./web-session-machine.ts";
 import { EXPIRY_SLACK_MS } from "../../../core/kv/unversioned/expiring-entries.ts";
 import { WEB_SESSION_BYTES_MAX } from "../limits.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
+import { ENTRY_WRITTEN_BYTES_MAX } from "../../../core/kv/state/feature-machine.ts";
 import { WEB_SESSION_COMMAND_SET } from "../commands/web-session-codecs.generated.ts";
 import { WEB_SESSIONS } from "./web-session-records.ts";
 import { propertyRuns } from "../../../../test/support/depth.ts";
@@ -183,7 +183,7 @@ test("an entry of touches copies a bounded number of bytes", () => {
     for (let at = 0; at < 600; at++)
       batch.record(WEB_SESSION_COMMAND_SET, bytesOf("s/"), { ...large, kind: "touch", ttlMs: 2_000 << (at % 2) });
   });
-  const share = machine.unversioned.writtenBytes / ENTRY_SUPERSEDED_BYTES_MAX;
+  const share = machine.unversioned.writtenBytes / ENTRY_WRITTEN_BYTES_MAX;
   assert.ok(share > 0.9 && share < 1.1, String(share));
 });
 

@@ -24,7 +24,7 @@ import {
 } from "../commands/web-session-command.ts";
 import { WEB_SESSION_LOOKUP_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
 import type { LimitExcess } from "../../../core/kv/rejections.ts";
-import { ENTRY_SUPERSEDED_BYTES_MAX, type FeatureMachine, type RecordContext } from "../../../core/kv/state/feature-machine.ts";
+import type { FeatureMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import type { StorageUsage } from "../../../core/kv/state/usage-counters.ts";
 import { userHashOf, type SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
@@ -130,7 +130,7 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
       }
       case "touch": {
         // A touch is short but copies its session, so an entry of them could exhaust the memory. The next request repeats it.
-        if (this.#context.supersededBytes >= ENTRY_SUPERSEDED_BYTES_MAX) return "done";
+        if (this.#context.isEntryFull) return "done";
         if (!isExpected) return "missed";
         const isDue = isTouchDue(live.deadline - nowMs, command.ttlMs);
         return isDue ? this.#save(prefix, ref, { ...command, ...live, cookie: command.cookie }) : "done";

@@ -95,7 +95,7 @@ const ACK_AND_CLAIM = {
   acks: [],
   maxJobs: 0,
   maxBytes: 0,
-  wantsPoisonJobs: false,
+  line: "ready",
 } as const;
 
 const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof CommandSets> = {
@@ -159,7 +159,7 @@ const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof CommandSets
   OP_HISTORY_LIMITS: [["any user", write((batch) => batch.limitHistory({ maxRevisions: 1, maxBytes: 1 })), onlyMembers]],
   OP_STORAGE_QUOTA: [["any user", write((batch) => batch.setStorageQuota(1)), onlyMembers]],
   queues: [
-    ["write", write((batch) => batch.record(QUEUE_COMMAND_SET, key, { kind: "retry", id: key }))],
+    ["write", write((batch) => batch.record(QUEUE_COMMAND_SET, key, { kind: "cancel", id: key }))],
     ["read and write", write((batch) => batch.record(QUEUE_COMMAND_SET, key, ACK_AND_CLAIM)), { served: "leaseNotFound" }],
   ],
   limiters: [

@@ -13,10 +13,8 @@ import { workerOwner } from "../../client/dispatcher.ts";
 import { decodeId, NO_BYTES } from "../../client/job-codec.ts";
 import type { PackedJobs } from "../../client/producer.ts";
 import type { QueueContext } from "../../client/queue-context.ts";
-import type { ExtendedCommand } from "../../commands/extended-commands.ts";
 import { QUEUE_COMMAND_SET } from "../../commands/queue-codecs.generated.ts";
 import * as limits from "../../limits.ts";
-import { decodeLogs } from "../../state/job-extension.ts";
 import { DELAYED } from "../../state/queue-records.ts";
 import { checkStatus } from "./bullmq-errors.ts";
 import type { SharedClient } from "./shared-client.ts";
@@ -26,6 +24,7 @@ import * as json from "./job-json.ts";
 import type { NextJob } from "./job-json.ts";
 import { DEFAULT_PREFIX, toIdBytes, toReference } from "./job-keys.ts";
 import { addFlowEntries, addJob, addJobs, toCommand } from "./job-producer.ts";
+import { LogPacer } from "./log-pacer.ts";
 import { failProcessUnless } from "./failed-open.ts";
 import { type JobCanceler, JobPuller, toReturnValue, toRetention, type Ending } from "./job-puller.ts";
 import * as ranges from "./job-ranges.ts";
@@ -33,6 +32,8 @@ import * as removal from "./job-removal.ts";
 import * as schedulers from "./job-schedulers.ts";
 import { processClock, QueueClient } from "./queue-client.ts";
 import { changeMetadata, MetricsRecorder, readMetadata, readMetrics } from "./queue-metadata.ts";
+import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
+import type { JobChange, JobStatus } from "../../commands/job-commands.ts";
 
 /** The arguments and the result of one of the interface's methods. */
 type Method<Name extends keyof IQueueBackend> = Extract<IQueueBackend[Name], (...args: never[]) => unknown>;
@@ -56,6 +57,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   readonly #options: Partial<WorkerOptions>;
   /** Set for the backend of a Worker. It is empty if a wrapper of the factory has not passed `this` on. */
   readonly #worker: Partial<JobCanceler> | undefined;
+  readonly #logs = new LogPacer();
   readonly #closed = new Cancellation();
   readonly #events = new EventReader((error) => this.#report(error));
   readonly #metrics = new MetricsRecorder();
@@ -123,7 +125,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   close(): Promise<void> {
     this.#closed.cancel(() => closedError("queue"));
     this.#shared.listeners.delete(this);
-    return (this.closing ??= this.#opened?.puller.close() ?? Promise.resolve());
+    return (this.closing ??= Promise.resolve(this.#opened?.puller.close()).then(() => this.#logs.backlog));
   }
 
   /** There is no connection to drop. */
@@ -237,9 +239,9 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   async moveToCompleted(
     ...[job, returned, removeOnComplete, token, fetchNext]: Args<"moveToCompleted">
   ): Result<"moveToCompleted"> {
-    const { keepCount, keepMs, maxRemovals } = toRetention(removeOnComplete ?? this.#options.removeOnComplete);
+    const retention = toRetention(removeOnComplete ?? this.#options.removeOnComplete);
     const value = toReturnValue(returned);
-    const ending = { command: "moveToFinished", ending: "complete", value, keepCount, keepMs, maxRemovals } as const;
+    const ending = { command: "moveToFinished", outcome: "complete", value, retention } as const;
     return await this.#finish(job, "completed", token, ending, fetchNext);
   }
 
@@ -252,7 +254,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
       job,
       "failed",
       token,
-      { command: "moveToFinished", ending: "fail", ...error, ...retention },
+      { command: "moveToFinished", outcome: "giveUp", ...error, retention },
       fetchNext,
     );
   }
@@ -265,7 +267,10 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     wantsNext: boolean,
   ): Result<"moveToFailed"> {
     const finishedOn = processClock.wallNow();
-    const { job } = await (await this.#puller()).end(id!, token, ending, wantsNext);
+    const puller = await this.#puller();
+    // Finishing can remove the job, whose remaining rows would then be rejected.
+    if (this.#logs.backlog !== undefined) await this.#logs.backlog;
+    const { job } = await puller.end(id!, token, ending, wantsNext);
     const { queue } = this.#opened!;
     const maxDataPoints = this.#options.metrics?.maxDataPoints;
     // The next job has been claimed, and must be returned.
@@ -276,8 +281,9 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   async moveToDelayed(...[jobId, , delay, token, options]: Args<"moveToDelayed">): Promise<NextJob> {
     const error = json.toErrorFields(options?.fieldsToUpdate, workerOwner());
-    const kind = options?.skipAttempt === true ? "delay" : "backOff";
-    const ending = { command: "moveToDelayed", ending: kind, delayMs: json.toDelay(delay, "delay"), ...error } as const;
+    const outcome = options?.skipAttempt === true ? "release" : "retry";
+    const delayMs = json.toDelay(delay, "delay");
+    const ending = { command: "moveToDelayed", outcome, placement: "delayed", delayMs, ...error } as const;
     const { job } = await (await this.#puller()).end(jobId, token, ending, options?.fetchNext === true);
     return job;
   }
@@ -286,17 +292,18 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     const error = json.toErrorFields(options?.fieldsToUpdate, workerOwner());
     await (
       await this.#puller()
-    ).end(jobId, token, { command: "retryJob", ending: "retry", isLifo: Boolean(isLifo), ...error }, false);
+    ).end(jobId, token, { command: "retryJob", outcome: "retry", placement: json.toPlacement(isLifo), ...error }, false);
   }
 
   async moveToWaitingChildren(...[jobId, token, options]: Args<"moveToWaitingChildren">): Promise<boolean> {
     const puller = await this.#puller();
     const value = options?.child ? toReference(this.#opened!.queue.namespace, options.child) : NO_BYTES;
-    return (await puller.end(jobId, token, { command: "moveToWaitingChildren", ending: "waitForChildren", value }, false)).isDone;
+    return (await puller.end(jobId, token, { command: "moveToWaitingChildren", outcome: "waitForChildren", value }, false))
+      .isDone;
   }
 
   async moveJobFromActiveToWait(jobId: string, token?: string): Promise<number> {
-    const ending = { command: "moveJobFromActiveToWait", ending: "release" } as const;
+    const ending = { command: "moveJobFromActiveToWait", outcome: "release", placement: "front" } as const;
     return (await (await this.#puller()).end(jobId, token, ending, false)).limitedMs;
   }
 
@@ -316,57 +323,58 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   // Changing one job
 
   /** `name` is that of the operation on Redis. Resolves with whether the command had an effect. */
-  async #change(name: string, jobId: string, command: ExtendedCommand, state?: string): Promise<boolean> {
-    return checkStatus((await (await this.#queue()).send(command)).status, { command: name, jobId, state });
+  async #change(name: string, jobId: string, command: JobChange, state?: string): Promise<boolean> {
+    return checkStatus(await (await this.#queue()).change(command), { command: name, jobId, state });
   }
 
   async retryFinishedJob(...[{ id, opts }, state, options]: Args<"retryFinishedJob">): Promise<void> {
     const resets = { resetsAttempts: options?.resetAttemptsMade === true, resetsStarts: options?.resetAttemptsStarted === true };
-    await this.#change("reprocessJob", id!, { ...toRequeue(id!, state), isLifo: Boolean(opts.lifo), ...resets }, state);
+    await this.#change(
+      "reprocessJob",
+      id!,
+      { ...removal.toRequeue(id!, state), placement: json.toPlacement(opts.lifo), ...resets },
+      state,
+    );
   }
 
   async promote(jobId: string): Promise<void> {
-    const { status } = await (await this.#queue()).send(toRequeue(jobId, "delayed"));
+    const status = await (await this.#queue()).send(removal.toRequeue(jobId, "delayed"));
     checkStatus(status === "missing" ? "wrongState" : status, { command: "promote", jobId, state: "delayed" });
   }
 
   async updateData(...[{ id }, data]: Args<"updateData">): Promise<void> {
     const payload = json.toText(JSON.stringify(data), "data", limits.JOB_PAYLOAD_BYTES_MAX);
-    await this.#change("updateData", id!, { kind: "setData", id: toIdBytes(id!), payload });
+    await this.#change("updateData", id!, { kind: "update", id: toIdBytes(id!), payload });
   }
 
   async changeDelay(jobId: string, delay: number): Promise<void> {
     const timing = { nowMs: processClock.wallNow(), delayMs: json.toDelay(delay, "delay") };
-    await this.#change("changeDelay", jobId, { kind: "setDelay", id: toIdBytes(jobId), ...timing }, "delayed");
+    await this.#change("changeDelay", jobId, { kind: "update", id: toIdBytes(jobId), ...timing }, "delayed");
   }
 
   async changePriority(jobId: string, priority?: number, lifo?: boolean): Promise<void> {
-    const position = { priority: json.toPriority(priority), isLifo: Boolean(lifo) };
-    await this.#change("changePriority", jobId, { kind: "setPriority", id: toIdBytes(jobId), ...position });
+    const position = { priority: json.toPriority(priority), placement: lifo ? "front" : "back" } as const;
+    await this.#change("changePriority", jobId, { kind: "update", id: toIdBytes(jobId), ...position });
   }
 
   async updateProgress(...[jobId, progress]: Args<"updateProgress">): Promise<void> {
-    const value = json.toText(JSON.stringify(progress), "progress", limits.JOB_TEXT_BYTES_MAX);
-    await this.#annotate("updateProgress", jobId, { kind: "setProgress", id: toIdBytes(jobId), value });
-  }
-
-  async addLog(jobId: string, row: string, keepLogs?: number): Promise<number> {
-    const text = json.toText(String(row), "logRow", limits.JOB_ERROR_BYTES_MAX);
-    const maxRows = toMaxRows(keepLogs, Number.POSITIVE_INFINITY);
-    return await this.#annotate("addLog", jobId, { kind: "log", id: toIdBytes(jobId), rows: [{ text }], maxRows });
-  }
-
-  /** A full queue must not fail the jobs that drain it. */
-  async #annotate(name: string, jobId: string, command: ExtendedCommand): Promise<number> {
+    const value = json.toText(JSON.stringify(progress), "progress", limits.JOB_PROGRESS_BYTES_MAX);
     const queue = await this.#queue();
-    const { status, number } = await queue.send(command);
-    if (status === "noSpace") queue.warn("has dropped a job's progress or log row, because it is out of space");
-    else checkStatus(status, { command: name, jobId });
-    return number;
+    checkAnnotation(queue, await queue.send({ kind: "progress", id: toIdBytes(jobId), value }), "updateProgress", jobId);
+  }
+
+  async addLog(jobId: string, text: string, keepLogs?: number): Promise<number> {
+    const row = json.toText(String(text), "logRow", limits.JOB_LOG_ROW_BYTES_MAX);
+    const maxRows = toMaxRows(keepLogs, Number.POSITIVE_INFINITY);
+    const queue = await this.#queue();
+    const { status, rows } = await this.#logs.send(() => queue.send({ kind: "log", id: toIdBytes(jobId), row, maxRows }));
+    checkAnnotation(queue, status, "addLog", jobId);
+    return rows;
   }
 
   async clearLogs(jobId: string, keepLogs?: number): Promise<void> {
-    await (await this.#queue()).send({ kind: "log", id: toIdBytes(jobId), rows: [], maxRows: toMaxRows(keepLogs, 0) });
+    const queue = await this.#queue();
+    await this.#logs.send(() => queue.send({ kind: "log", id: toIdBytes(jobId), maxRows: toMaxRows(keepLogs, 0) }));
   }
 
   async remove(jobId: string, removeChildren: boolean): Promise<number> {
@@ -378,14 +386,14 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async removeChildDependency(jobId: string, parentKey: string): Promise<boolean> {
-    const { status } = await (await this.#queue()).send({ kind: "detachChild", id: toIdBytes(jobId) });
+    const status = await (await this.#queue()).send({ kind: "detach", id: toIdBytes(jobId) });
     return checkStatus(status, { command: "removeChildDependency", jobId, parentKey });
   }
 
   async removeDeduplicationKey(deduplicationId: string, jobId?: string): Promise<number> {
     const id = jobId === undefined ? NO_BYTES : toIdBytes(jobId);
-    const { status } = await (await this.#queue()).send({ kind: "removeKey", id, key: json.toKeyName(deduplicationId) });
-    return Number(status === "done");
+    const isRemoved = await (await this.#queue()).send({ kind: "removeKey", id, key: json.toKeyName(deduplicationId) });
+    return Number(isRemoved);
   }
 
   deleteDeduplicationKey(deduplicationId: string): Promise<number> {
@@ -408,7 +416,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   async pause(isPaused: boolean): Promise<void> {
     const queue = await this.#queue();
-    const configured = queue.calls.run({ kind: "configure", settings: { paused: Number(isPaused) } });
+    const configured = queue.calls.run({ kind: "configure", ...BULLMQ_OPENING, settings: { paused: Number(isPaused) } });
     await Promise.all([configured, queue.publish({ event: isPaused ? "paused" : "resumed" })]);
   }
 
@@ -436,11 +444,13 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async setRateLimit(expireTimeMs: number): Promise<void> {
-    await (await this.#queue()).send({ kind: "setLimiter", forMs: json.toDelay(expireTimeMs, "expireTimeMs") });
+    await (
+      await this.#queue()
+    ).send({ kind: "holdClaims", ...BULLMQ_OPENING, forMs: json.toDelay(expireTimeMs, "expireTimeMs") });
   }
 
   async removeRateLimitKey(): Promise<number> {
-    return Number((await (await this.#queue()).send({ kind: "setLimiter", forMs: 0 })).number > 0);
+    return Number(await (await this.#queue()).send({ kind: "holdClaims", ...BULLMQ_OPENING, forMs: 0 }));
   }
 
   // Schedulers
@@ -510,9 +520,15 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async getJobLogs(jobId: string, start: number, end: number, isAscending: boolean): Result<"getJobLogs"> {
-    const found = await (await this.#queue()).getJob(jobId);
-    const rows = decodeLogs(found?.record.extension?.logs ?? NO_BYTES).map((row) => json.textOf(row) ?? "");
-    return { logs: ranges.sliceOf(isAscending ? rows : rows.toReversed(), start, end), count: rows.length };
+    const toIndex = (index: number): number => Math.max(-(2 ** 32), Math.min(2 ** 32, Math.trunc(index) || 0));
+    const range = isAscending
+      ? { start: toIndex(start), end: toIndex(end) }
+      : { start: -1 - toIndex(end), end: -1 - toIndex(start) };
+    const id = mapKey(Buffer.from(String(jobId)));
+    if (id.length > limits.JOB_ID_BYTES_MAX) return { logs: [], count: 0 };
+    const { rows, count } = await (await this.#queue()).calls.lookUp({ kind: "log", id, ...range });
+    const logs = rows.map((row) => decodeId(mapKeyToBytes(row)));
+    return { logs: isAscending ? logs : logs.toReversed(), count };
   }
 
   async getDeduplicationJobId(deduplicationId: string): Promise<string | null> {
@@ -572,10 +588,10 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   /** Without any limit, it resolves with -2 like Redis's PTTL if no window is open. */
   async getRateLimitTtl(maxJobs?: number): Promise<number> {
     const { calls } = await this.#queue();
-    const [{ rateMax }, { count, ttlMs }] = await Promise.all([calls.settings(), calls.lookUp({ kind: "claimLimiter" })]);
+    const [{ rateMax }, { claims, ttlMs }] = await Promise.all([calls.settings(), calls.lookUp({ kind: "rateWindow" })]);
     const max = maxJobs || rateMax;
     if (max === Number.POSITIVE_INFINITY) return ttlMs > 0 ? ttlMs : -2;
-    return count >= max ? ttlMs : 0;
+    return claims >= max ? ttlMs : 0;
   }
 
   async getMetrics(type: string, start = 0, end = -1): Result<"getMetrics"> {
@@ -661,9 +677,9 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 }
 
-function toRequeue(jobId: string, state: string): ExtendedCommand & { readonly kind: "requeue" } {
-  const defaults = { isLifo: false, resetsAttempts: false, resetsStarts: false };
-  return { kind: "requeue", id: toIdBytes(jobId), lists: ranges.toListMask(state), nowMs: processClock.wallNow(), ...defaults };
+/** A full queue must not fail the jobs that drain it. */
+function checkAnnotation(queue: QueueClient, status: JobStatus, command: string, jobId: string): void {
+  if (!checkStatus(status, { command, jobId })) queue.warn("has dropped a job's progress or log row, because it is out of space");
 }
 
 function toMaxRows(count: number | undefined, otherwise: number): number {

@@ -1,7 +1,8 @@
 /** The errors of BullMQ's own backends. Applications and Bull Board recognize them by their codes and messages. */
 import { ErrorCode, UnrecoverableError } from "bullmq";
 import { EngineError } from "../../../../errors.ts";
-import type { OutcomeStatus } from "../../commands/extended-commands.ts";
+import type { DeclinedAck } from "../../commands/ack-and-claim-result.ts";
+import type { JobStatus } from "../../commands/job-commands.ts";
 
 interface Subject {
   /** The name of the operation on Redis. */
@@ -12,7 +13,7 @@ interface Subject {
 }
 
 type Problem =
-  | Exclude<OutcomeStatus, "done" | "unchanged" | "canceled" | "noSpace">
+  | Exclude<JobStatus | DeclinedAck, "done" | "unchanged" | "noPendingChild" | "canceling" | "noSpace">
   | "parentTaken"
   | "scheduled"
   | "collision"
@@ -48,13 +49,12 @@ export function bullmqError(problem: Problem, subject: Subject): Error {
 }
 
 /** Returns whether the command has had an effect, or throws why it has failed. */
-export function checkStatus(status: OutcomeStatus, subject: Subject): boolean {
-  if (status === "done" || status === "unchanged") return status === "done";
+export function checkStatus(status: JobStatus | DeclinedAck, subject: Subject): boolean {
+  if (status === "done" || status === "unchanged" || status === "noSpace" || status === "noPendingChild")
+    return status === "done";
   // The worker then fails the job without a retry, which ends it as canceled.
-  if (status === "canceled") throw new UnrecoverableError(`Job ${subject.jobId} has been canceled`);
-  if (status !== "noSpace") throw bullmqError(status, subject);
-  const message = `the queue has no space for this change of job ${subject.jobId}: add workers or raise limits.maxDataBytes`;
-  throw new EngineError("OVERLOADED", message, { limit: "queueBytes", max: 0, retryAfterMs: 1_000 });
+  if (status === "canceling") throw new UnrecoverableError(`Job ${subject.jobId} has been canceled`);
+  throw bullmqError(status, subject);
 }
 
 /** Translates the rejection of an add that concerns its parent. */

@@ -6,11 +6,13 @@ import { invalidArgument } from "../../../../errors.ts";
 import { decodeJson } from "../../../../host/text.ts";
 import { decodeId, decodeName, decodeValue, encodeValue, NO_BYTES } from "../../client/job-codec.ts";
 import { QUEUE_STALLS_MAX_DEFAULT } from "../../client/producer.ts";
-import { BULLMQ_KEY_MODE, KEY_RULES, type AddJobCommand, type FailurePolicy } from "../../commands/extended-commands.ts";
 import * as limits from "../../limits.ts";
 import type { FoundJob } from "../../state/queue-lookups.ts";
 import { CANCELED, COMPLETED, decodeErrors, listOf, type JobRecord } from "../../state/queue-records.ts";
 import { formatJobKey, fromReference, toIdBytes, toReference } from "./job-keys.ts";
+import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
+import { KEY_RULES, type AddCommand, type FailurePolicy, KEY_MODES } from "../../commands/job-commands.ts";
+import type { JobPlacement } from "../../commands/job-layouts.ts";
 
 /** BullMQ's flag for each policy but "wait". */
 const POLICY_FLAGS = { failParent: "fpof", ignore: "idof", detach: "rdof", continue: "cpof" } as const;
@@ -32,25 +34,30 @@ export type NextJob = [] | [job: JobJson | null, id: string | 0, limitedMs: numb
 export type NewJobJson = Pick<JobJson, "name" | "data" | "opts" | "timestamp" | "parent" | "repeatJobKey" | "deduplicationId">;
 
 /** Throws INVALID_ARGUMENT. */
-export function toAddCommand(namespace: string, job: NewJobJson, jobId: string | undefined): AddJobCommand {
+export function toAddCommand(namespace: string, job: NewJobJson, jobId: string | undefined): AddCommand {
   const { opts, parent, repeatJobKey, deduplicationId } = job;
   const { options, isCut } = encodeName(job.name);
   const extras = repeatJobKey === undefined && !isCut ? undefined : { repeatJobKey, fullName: isCut ? job.name : undefined };
   const rules = deduplicationId === undefined ? undefined : opts.deduplication;
   return {
-    kind: "addJob",
-    settings: undefined,
+    kind: "add",
+    initialSettings: BULLMQ_OPENING.initialSettings,
+    wantsEvents: BULLMQ_OPENING.wantsEvents,
     id: jobId === undefined || jobId === "" ? NO_BYTES : toIdBytes(jobId),
     key: deduplicationId === undefined ? NO_BYTES : toKeyName(deduplicationId),
     keyWindowMs: toDelay(rules?.ttl, "deduplication.ttl"),
-    keyRules: rules === undefined ? 0 : toKeyRules(rules),
+    keyRules: rules && toKeyRules(rules),
     nowMs: toTime(job.timestamp),
     delayMs: toDelay(opts.delay, "delay"),
-    isLifo: Boolean(opts.lifo),
-    waitsForChildren: false,
-    parent: parent === undefined ? NO_BYTES : toReference(namespace, { queue: parent.queueKey, id: parent.id! }),
-    ifFailed: toPolicy(parent),
-    isParentNew: false,
+    placement: toPlacement(opts.lifo),
+    isNumbered: true,
+    keepsPayload: true,
+    isPinned: repeatJobKey !== undefined,
+    parent: parent && {
+      reference: toReference(namespace, { queue: parent.queueKey, id: parent.id! }),
+      ifFailed: toPolicy(parent),
+      isNew: false,
+    },
     metadata: encodeMetadata(JSON.stringify(extras === undefined ? opts : { ...opts, ...extras })),
     group: NO_BYTES,
     options,
@@ -78,13 +85,17 @@ function toKeyRules(options: NonNullable<JobsOptions["deduplication"]>): number 
   return names.reduce((rules, name) => (options[name] ? rules | KEY_RULES[name] : rules), 0);
 }
 
+export function toPlacement(isLifo: boolean | undefined): JobPlacement {
+  return isLifo ? "frontIfPlain" : "back";
+}
+
 function toPolicy(parent: ParentKeys | undefined): FailurePolicy {
   return (parent && POLICIES.find((policy) => parent[POLICY_FLAGS[policy]])) ?? "wait";
 }
 
 export function toKeyName(deduplicationId: string): Uint8Array {
   const id = toText(String(deduplicationId), "deduplication.id", limits.JOB_KEY_BYTES_MAX - 1);
-  return Buffer.concat([Uint8Array.of(BULLMQ_KEY_MODE), id]);
+  return Buffer.concat([Uint8Array.of(KEY_MODES.indexOf("custom")), id]);
 }
 
 export function toText(text: string | undefined, argument: string, maxBytes: number): Uint8Array {
@@ -149,22 +160,21 @@ export function textOf(bytes: Uint8Array): string | undefined {
 }
 
 /** A job of our own API has no metadata, and gets the options that BullMQ's workers need. */
-export function toJobJson({ id, record, payload }: Omit<FoundJob, "version">): JobJson {
-  const { extension } = record;
-  const metadata = extension?.metadata.length ? (decodeJson(extension.metadata) as Metadata | undefined) : undefined;
+export function toJobJson({ id, record }: Omit<FoundJob, "version">): JobJson {
+  const metadata = record.metadata.length > 0 ? (decodeJson(record.metadata) as Metadata | undefined) : undefined;
   const opts = metadata ?? { attempts: record.maxAttempts };
   const name = metadata?.fullName ?? nameOf(record.options);
   if (metadata?.fullName !== undefined) delete metadata.fullName;
   const job = {
     id: decodeId(id),
     name,
-    data: textOf(payload) ?? "{}",
+    data: textOf(record.payload) ?? "{}",
     opts,
     progress: (record.progress.length === 0 ? undefined : decodeValue(record.progress)?.value) ?? 0,
-    delay: extension?.delayMs ?? 0,
+    delay: record.delayMs,
     priority: record.priority,
     timestamp: record.addedAt,
-    attemptsStarted: extension?.attemptsStarted ?? record.attemptsMade,
+    attemptsStarted: record.attemptsStarted,
     attemptsMade: record.attemptsMade,
     stalledCounter: record.stalls,
     finishedOn: record.finishedAt || undefined,
@@ -174,16 +184,15 @@ export function toJobJson({ id, record, payload }: Omit<FoundJob, "version">): J
     failedReason: failedReasonOf(record),
     stacktrace: stackTracesOf(record),
     returnvalue: textOf(record.result) ?? (listOf(record) === COMPLETED ? "null" : undefined),
-    processedBy: extension && decodeName(extension.workerName),
+    processedBy: decodeName(record.workerName),
   } as JobJson;
-  if (extension === undefined) return job;
-  const parent = fromReference(extension.parent);
-  const failedChild = fromReference(extension.failedChild);
+  const parent = fromReference(record.parent);
+  const failedChild = fromReference(record.failedChild);
   if (failedChild !== undefined) job.deferredFailure = `child ${formatJobKey(failedChild)} failed`;
   if (parent === undefined) return job;
   job.parentKey = formatJobKey(parent);
   job.parent = { id: parent.id, queueKey: parent.queue };
-  if (extension.ifFailed !== "wait") job.parent[POLICY_FLAGS[extension.ifFailed]] = true;
+  if (record.ifFailed !== "wait") job.parent[POLICY_FLAGS[record.ifFailed]] = true;
   return job;
 }
 

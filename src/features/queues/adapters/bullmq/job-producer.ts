@@ -3,26 +3,27 @@ import type { IQueueBackend, JobJson, ParentKeyOpts } from "bullmq";
 import { EngineError } from "../../../../errors.ts";
 import { decodeId } from "../../client/job-codec.ts";
 import { addAtomically } from "../../client/flow-producer.ts";
-import type { AddJobCommand } from "../../commands/extended-commands.ts";
 import { bullmqError, toAddError } from "./bullmq-errors.ts";
 import { toAddCommand } from "./job-json.ts";
 import { formatJobKey } from "./job-keys.ts";
 import { BULK_COMMANDS_MAX, type QueueClient } from "./queue-client.ts";
+import type { AddCommand } from "../../commands/job-commands.ts";
 
 /** Maximum size of the payloads that addJobs() has in flight, unless one is larger. */
 const BULK_BYTES_MAX = 1 << 20;
 
 type FlowEntry = Parameters<IQueueBackend["addFlow"]>[0][number];
 
-export function toCommand(queue: QueueClient, job: JobJson, jobId: string, options: ParentKeyOpts | undefined): AddJobCommand {
+export function toCommand(queue: QueueClient, job: JobJson, jobId: string, options: ParentKeyOpts | undefined): AddCommand {
   const command = toAddCommand(queue.namespace, job, jobId);
   return options?.addToWaitingChildren === true ? { ...command, waitsForChildren: true } : command;
 }
 
 /** Resolves with the job's ID, or with that of the job that has made it unnecessary. */
-export async function addJob(queue: QueueClient, command: AddJobCommand, parentKey: string | undefined): Promise<string> {
+export async function addJob(queue: QueueClient, command: AddCommand, parentKey: string | undefined): Promise<string> {
   try {
-    return decodeId((await queue.send(command)).id);
+    const { id } = await queue.send(command);
+    return decodeId(id.length > 0 ? id : command.id);
   } catch (error) {
     throw toAddError(error, parentKey);
   }
@@ -67,7 +68,8 @@ export async function addFlowEntries(
     if (parentKey !== undefined && (parentKeys.get(key) ?? parentKey) !== parentKey)
       throw bullmqError("parentTaken", { command: "addJob", parentKey });
     parentKeys.set(key, parentKey ?? parentKeys.get(key));
-    const command = { ...toCommand(queue, jobData, jobId, parentKeyOpts), isParentNew };
+    const add = toCommand(queue, jobData, jobId, parentKeyOpts);
+    const command = { ...add, parent: add.parent && { ...add.parent, isNew: isParentNew } };
     return { calls: queue.calls, command, mayExist: jobData.opts.jobId !== undefined };
   });
   try {
@@ -75,7 +77,7 @@ export async function addFlowEntries(
   } catch (error) {
     const isMissing = EngineError.is(error, "REJECTED") && error.details.reason === "parentMissing";
     const suspect = jobs.findIndex(
-      ({ command, mayExist }) => command.parent.length > 0 && (isMissing ? !command.isParentNew : mayExist),
+      ({ command, mayExist }) => command.parent !== undefined && (isMissing ? !command.parent.isNew : mayExist),
     );
     throw toAddError(error, entries[suspect]?.jobData.parentKey);
   }

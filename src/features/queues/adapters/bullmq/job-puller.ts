@@ -3,16 +3,16 @@ import { UnrecoverableError, type KeepJobs, type Worker, type WorkerOptions } fr
 import type { Lease } from "../../../../client/lease.ts";
 import { OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../../../../client/limits.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../../client/scope/feature-errors.ts";
-import { ByteReader } from "../../../../core/byte-reader.ts";
 import { EngineError } from "../../../../errors.ts";
 import { Cancellation } from "../../../../host/async/cancellation.ts";
 import { workerOwner } from "../../client/dispatcher.ts";
 import { decodeId, encodeValue, NO_BYTES } from "../../client/job-codec.ts";
 import { countRun, type CountedOutcome } from "../../client/run-counts.ts";
-import type { Outcome, OutcomeStatus, Pull, RunEnd } from "../../commands/extended-commands.ts";
 import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX } from "../../limits.ts";
 import type { FoundJob } from "../../state/queue-lookups.ts";
-import { decodeErrors, decodeJob } from "../../state/queue-records.ts";
+import { decodeErrors } from "../../state/queue-records.ts";
+import { decodeClaim } from "../../client/claimed-job.ts";
+import { retryIfEntryIsFull } from "../../client/queue-calls.ts";
 import { checkStatus } from "./bullmq-errors.ts";
 import { toJobJson, toText, type NextJob } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
@@ -20,6 +20,16 @@ import { JobPrefetcher } from "./job-prefetcher.ts";
 import { listJobsInState } from "./job-ranges.ts";
 import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
 import { WorkerLease } from "./worker-lease.ts";
+import { NARROW_RESULT_BYTES } from "../../../../core/limits.ts";
+import {
+  ACK_AND_CLAIM_FIXED_BYTES,
+  type AckAndClaimResult,
+  type AckResult,
+  type EncodedClaim,
+  isDeclined,
+} from "../../commands/ack-and-claim-result.ts";
+import type { RateSettings } from "../../commands/queue-settings.ts";
+import type { Ack, AckAndClaim, RunOutcome, RunRetention } from "../../commands/run-commands.ts";
 
 /** The token with which BullMQ skips the check of a lock. */
 const ANY_TOKEN = "0";
@@ -32,16 +42,14 @@ const LOCK_MS_DEFAULT = 30_000;
 const REMOVALS_MAX_DEFAULT = 1_000;
 const STALLED_TOO_OFTEN = "job stalled more than allowable limit";
 
-const STILL_RUNNING: readonly OutcomeStatus[] = ["unchanged", "pendingChildren", "failedChildren", "canceled"];
-const COUNTED: Partial<Record<RunEnd["ending"], CountedOutcome>> = {
-  complete: "completed",
-  fail: "failed",
-  retry: "retried",
-  backOff: "retried",
-};
+/** The result of a claim stays narrow, so that the claims of many slots share a log entry. */
+const CLAIM_BYTES = NARROW_RESULT_BYTES - ACK_AND_CLAIM_FIXED_BYTES - 1;
 
-export interface Ending extends Partial<RunEnd> {
-  readonly ending: RunEnd["ending"];
+const STILL_RUNNING: readonly AckResult[] = ["noPendingChild", "pendingChildren", "failedChildren", "canceling"];
+const COUNTED: Partial<Record<RunOutcome, CountedOutcome>> = { complete: "completed", giveUp: "failed", retry: "retried" };
+
+export interface Ending extends Partial<Ack> {
+  readonly outcome: RunOutcome;
   /** The name of the operation on Redis, for errors. */
   readonly command: string;
 }
@@ -58,16 +66,17 @@ interface Run {
   isCutOff?: boolean;
 }
 
-const reader = new ByteReader();
-
 /** Converts `removeOnComplete` or `removeOnFail`. */
-export function toRetention(
-  option: boolean | number | KeepJobs | undefined,
-): Pick<RunEnd, "keepCount" | "keepMs" | "maxRemovals"> {
+export function toRetention(option: boolean | number | KeepJobs | undefined): RunRetention | undefined {
   const keep = typeof option === "object" ? option : { count: typeof option === "number" ? option : option ? 0 : -1 };
   const { count = -1, age = -1, limit = REMOVALS_MAX_DEFAULT } = (keep ?? {}) as { count?: number; age?: number; limit?: number };
   const toLimit = (value: number): number => (value >= 0 && value < Number.MAX_SAFE_INTEGER ? Math.floor(value) : Infinity);
-  return { keepCount: toLimit(count), keepMs: toLimit(age * 1_000), maxRemovals: Math.min(toLimit(limit), REMOVALS_MAX_DEFAULT) };
+  if (toLimit(count) === Infinity && toLimit(age) === Infinity) return undefined;
+  return {
+    maxCount: toLimit(count),
+    maxAgeMs: toLimit(age * 1_000),
+    maxRemovals: Math.min(toLimit(limit), REMOVALS_MAX_DEFAULT),
+  };
 }
 
 /** Running the job again would not make its result storable. */
@@ -84,7 +93,7 @@ export class JobPuller {
   readonly #queue: QueueClient;
   readonly #options: Partial<WorkerOptions>;
   readonly #lockMs: number;
-  readonly #limits: Pick<Pull, "lockMs" | "workerName" | "rateMax" | "rateWindowMs">;
+  readonly #limits: Pick<AckAndClaim, "lockMs" | "workerName" | "rateLimit">;
   readonly #runs = new Map<string, Run>();
   readonly #prefetcher: JobPrefetcher | undefined;
   #forgetAbove = RUNS_REMEMBERED;
@@ -100,15 +109,15 @@ export class JobPuller {
     this.#lockMs = toDuration(lockDuration);
     this.#limits = {
       lockMs: this.#lockMs,
-      workerName: toText(name, "name", WORKER_NAME_BYTES_MAX),
-      rateMax: limiter !== undefined && limiter.max >= 0 ? Math.ceil(limiter.max) : Number.POSITIVE_INFINITY,
-      rateWindowMs: toDuration(Math.abs(limiter?.duration ?? 0)),
+      workerName: name ? toText(name, "name", WORKER_NAME_BYTES_MAX) : undefined,
+      rateLimit: toRateLimit(limiter),
     };
     // A claim that is undone has still counted toward the rate limit.
     if (concurrency === 1 || limiter !== undefined) return;
     const claims = {
       claim: (lock: string) => this.#claim(lock),
-      release: (id: string, lock: string) => this.end(id, lock, { command: "moveJobFromActiveToWait", ending: "unclaim" }, false),
+      release: (id: string, lock: string) =>
+        this.end(id, lock, { command: "moveJobFromActiveToWait", outcome: "unclaim", placement: "front" }, false),
       count: () => this.#runs.size,
     };
     this.#prefetcher = new JobPrefetcher(claims, concurrency);
@@ -173,40 +182,40 @@ export class JobPuller {
   ): Promise<{ isDone: boolean; limitedMs: number; job: NextJob }> {
     const run = this.#runs.get(jobId);
     const isOwn = run !== undefined && (run.lock === lock || lock === ANY_TOKEN || lock === undefined);
-    if (isOwn && run.isCutOff === true && ending.ending in COUNTED) {
+    if (isOwn && run.isCutOff === true && ending.outcome in COUNTED) {
       // The end of the lease requeues the job.
       run.expiresAt = 0;
       this.#worker?.notify();
       throw new EngineError("CLOSED", `job ${jobId} was cut off by the engine's shutdown, and counts as stalled`, {});
     }
-    const end: RunEnd = {
+    const end: Ack = {
       id: toIdBytes(jobId),
       lock: toLock(lock),
       token: isOwn ? run.token : 0,
-      ending: ending.ending,
+      outcome: ending.outcome,
       delayMs: ending.delayMs ?? 0,
-      isLifo: ending.isLifo ?? false,
+      placement: ending.placement,
       value: ending.value ?? NO_BYTES,
       stack: ending.stack ?? NO_BYTES,
-      keepCount: ending.keepCount ?? Number.POSITIVE_INFINITY,
-      keepMs: ending.keepMs ?? Number.POSITIVE_INFINITY,
-      maxRemovals: ending.maxRemovals ?? 0,
+      checksCompletion: true,
+      retention: ending.retention,
     };
     const lease = wantsNext && lock !== undefined ? this.#worker?.lease : undefined;
     const pulled = lease && (await this.#pull(lease, lock!, [end]));
-    const { status, number } = pulled?.outcome ?? (await this.#endRun(end));
+    const { ackResults, windowTtlMs } = pulled?.result ?? (await this.#endRun(end));
+    const status = ackResults.find(isDeclined) ?? "done";
     // BullMQ follows a failed completion with a failure, which must be fenced too.
     if (isOwn && status !== "done" && !STILL_RUNNING.includes(status)) run.expiresAt = 0;
     if (isOwn && status === "done" && this.#runs.get(jobId) === run) this.#runs.delete(jobId);
-    if (isOwn && status === "done") this.#count(run.name, COUNTED[end.ending]);
+    if (isOwn && status === "done") this.#count(run.name, COUNTED[end.outcome]);
     this.#worker?.notify();
     const isDone = checkStatus(status, { command: ending.command, jobId, state: "active" });
-    return { isDone, limitedMs: number, job: pulled?.job ?? [] };
+    return { isDone, limitedMs: windowTtlMs, job: pulled?.job ?? [] };
   }
 
   async extendLock(jobId: string, lock: string, lockMs: number): Promise<boolean> {
-    const command = { kind: "extendLock", id: toIdBytes(jobId), lock: toLock(lock), lockMs: toDuration(lockMs) } as const;
-    const isExtended = (await this.#queue.send(command)).status === "done";
+    const command = { kind: "renewLock", id: toIdBytes(jobId), lock: toLock(lock), lockMs: toDuration(lockMs) } as const;
+    const isExtended = await this.#queue.send(command);
     const run = this.#runs.get(jobId);
     if (run?.lock === lock) run.expiresAt = isExtended ? processClock.now() + command.lockMs : 0;
     return isExtended;
@@ -218,7 +227,7 @@ export class JobPuller {
     try {
       const expired = (await listJobsInState(queue, "active", 0, Number.POSITIVE_INFINITY)).filter(({ isLocked }) => !isLocked);
       await changeEach(expired, async ({ id }) => {
-        const isStalled = (await queue.send({ kind: "stall", id: toIdBytes(id) })).status === "done";
+        const isStalled = await queue.send({ kind: "stall", id: toIdBytes(id) });
         if (isStalled) this.#stalled.push(id);
         return isStalled;
       });
@@ -238,7 +247,7 @@ export class JobPuller {
       stop.onCancel(stop.cancelWith(interrupted));
       stop.onCancel(this.#cancelWhenDue(stop, delayMs));
       const capacity = Math.max(1, Math.ceil(this.#options.concurrency ?? 1) - this.#runs.size);
-      const query = { kind: "claimable", lease: lease.id, capacity, wantsSuspect: true, dueAt } as const;
+      const query = { kind: "claimable", lease: lease.id, capacity, wantsPoisonJobs: true, dueAt } as const;
       try {
         const [isClaimable, firstDueAt] = await this.#queue.poll(
           (options) => this.#queue.calls.pollClaimable(query, options),
@@ -288,26 +297,34 @@ export class JobPuller {
    * Resolves with undefined if it should be tried again. If the response is lost, so is the claim, whose lock then expires, as it
    * would on Redis.
    */
-  async #pull(lease: Lease, lock: string, ends: readonly RunEnd[]): Promise<{ outcome: Outcome; job: NextJob } | undefined> {
+  async #pull(
+    lease: Lease,
+    lock: string,
+    acks: readonly Ack[],
+  ): Promise<{ result: AckAndClaimResult; job: NextJob } | undefined> {
     const nowMs = processClock.wallNow();
-    const { lockMs, workerName, rateMax, rateWindowMs } = this.#limits;
+    const { lockMs, workerName, rateLimit } = this.#limits;
     this.#pullsInFlight++;
     try {
-      const lockBytes = ends[0]?.lock ?? toLock(lock);
-      const outcome = await this.#queue.send({
-        kind: "pull",
+      const result = await this.#exchange({
+        kind: "ackAndClaim",
         lease: lease.id,
         nowMs,
-        lock: lockBytes,
+        acks,
+        maxJobs: 1,
+        maxBytes: CLAIM_BYTES,
+        // Jobs that have stalled repeatedly go first, but do not run alone.
+        line: "any",
+        lock: acks[0]?.lock ?? toLock(lock),
         lockMs,
         workerName,
-        rateMax,
-        rateWindowMs,
-        ends,
+        rateLimit,
       });
-      if (outcome.id.length === 0) return { outcome, job: outcome.number > 0 ? [null, 0, outcome.number, 0] : [] };
-      const found = decodeClaim(outcome) ?? (await this.#readClaim(outcome));
-      return { outcome, job: found === undefined ? [] : this.#accept(found, lock) };
+      const [claim] = result.claims;
+      if (claim === undefined)
+        return { result, job: result.isRateLimited && result.windowTtlMs > 0 ? [null, 0, result.windowTtlMs, 0] : [] };
+      const found = claim.isAbridged ? await this.#readClaim(claim) : { id: claim.id, record: decodeClaim(claim) };
+      return { result, job: found === undefined ? [] : this.#accept(found, lock) };
     } catch (error) {
       if (isLeaseMissing(error)) this.#worker!.onLeaseMissing(lease);
       else await this.#backOff(error);
@@ -319,7 +336,7 @@ export class JobPuller {
   }
 
   /** Never rejects, because the run before it has ended. */
-  async #readClaim({ id, token }: Outcome): Promise<FoundJob | undefined> {
+  async #readClaim({ id, token }: EncodedClaim): Promise<FoundJob | undefined> {
     const found = await this.#queue.getJob(decodeId(id)).catch(() => undefined);
     return found?.record.token === token ? found : undefined;
   }
@@ -341,15 +358,21 @@ export class JobPuller {
   }
 
   /** Its lock makes an outcome safe to repeat. */
-  async #endRun(end: RunEnd): Promise<Outcome> {
+  async #endRun(end: Ack): Promise<AckAndClaimResult> {
     for (;;) {
       try {
-        return await this.#queue.send({ kind: "endRun", nowMs: processClock.wallNow(), ...end });
+        const nowMs = processClock.wallNow();
+        return await this.#exchange({ kind: "ackAndClaim", nowMs, acks: [end], maxJobs: 0, maxBytes: 0, line: "any" });
       } catch (error) {
         if (this.#worker === undefined || this.#worker.state === "closed") throw error;
         await this.#backOff(error);
       }
     }
+  }
+
+  #exchange(command: AckAndClaim & { readonly kind: "ackAndClaim" }): Promise<AckAndClaimResult> {
+    const { calls, options } = this.#queue;
+    return retryIfEntryIsFull(() => calls.ackAndClaim(command, options));
   }
 
   /** Waits briefly after an outage, and throws any other error. */
@@ -377,10 +400,10 @@ export class JobPuller {
   }
 }
 
-/** Returns undefined if the job did not fit into the outcome. */
-function decodeClaim({ id, record: bytes, payload }: Outcome): Omit<FoundJob, "version"> | undefined {
-  const record = bytes.length === 0 ? undefined : decodeJob(reader.open(bytes));
-  return record && { id, record, payload: record.extraBytes === 0 ? record.payload : payload };
+/** As on Redis, the first claim of a window is always allowed. */
+function toRateLimit(limiter: WorkerOptions["limiter"]): RateSettings | undefined {
+  if (limiter === undefined || !(limiter.max >= 0 && limiter.max < Number.MAX_SAFE_INTEGER)) return undefined;
+  return { rateMax: Math.max(1, Math.ceil(limiter.max)), rateWindowMs: toDuration(Math.abs(limiter.duration)) };
 }
 
 function toLock(token: string | undefined): Uint8Array {

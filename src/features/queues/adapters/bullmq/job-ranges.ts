@@ -2,7 +2,7 @@
 import { mapKeyToBytes } from "../../../../core/bytes.ts";
 import { decodeId } from "../../client/job-codec.ts";
 import { JOB_PAGE_JOBS_MAX } from "../../limits.ts";
-import { LOOKUP_RANGES_MAX, type ExtendedLookupResults, type ListRange } from "../../state/extended-lookups.ts";
+import { LOOKUP_RANGES_MAX, type DetailLookupResults, type ListRange } from "../../state/detail-lookups.ts";
 import * as records from "../../state/queue-records.ts";
 import type { QueueClient } from "./queue-client.ts";
 
@@ -22,7 +22,7 @@ const STATES: ReadonlyMap<string, readonly ListRange[]> = new Map([
   ["failed", [whole(records.FAILED), whole(records.CANCELED)]],
 ]);
 
-export type ListedJob = ExtendedLookupResults["ranges"]["jobs"][number];
+export type ListedJob = DetailLookupResults["ranges"]["jobs"][number];
 export type BullmqJobState = "waiting" | "prioritized" | "waiting-children" | "delayed" | "active" | "completed" | "failed";
 
 /** As on Redis, an unknown state has no jobs. Nor has "paused", because a pause moves none. */

@@ -1,6 +1,5 @@
 /** Removes and requeues jobs, with one command each. Unlike on Redis, a call on many jobs is therefore not atomic. */
 import { CHILD_STATES, type ChildState } from "../../state/job-families.ts";
-import type { Discard } from "../../commands/extended-commands.ts";
 import { JOB_PAGE_JOBS_MAX } from "../../limits.ts";
 import { bullmqError } from "./bullmq-errors.ts";
 import { listDependencies } from "./job-dependencies.ts";
@@ -8,6 +7,8 @@ import { toIdBytes } from "./job-keys.ts";
 import { countRanges, listJobsInState, toListMask, rangesOf, stateOf, type ListedJob } from "./job-ranges.ts";
 import { isCurrentIteration } from "./job-schedulers.ts";
 import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
+import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
+import type { JobChange } from "../../commands/job-commands.ts";
 
 const ALL_LISTS = 0xffff_ffff;
 
@@ -16,8 +17,16 @@ interface Descendant {
   readonly id: string;
 }
 
-async function discard(queue: QueueClient, id: string, lists: number, mode: Discard["mode"]): Promise<boolean> {
-  return (await queue.send({ kind: "discard", id: toIdBytes(id), lists, mode })).status === "done";
+/** A scheduler's current job is protected here, because only the scheduler's key says which that is. */
+const REMOVAL = { kind: "remove", releasesParent: true, ignoresPin: true } as const;
+const MODES = { remove: REMOVAL, clean: { ...REMOVAL, includesAncestors: true, isSilent: true } };
+
+async function discard(queue: QueueClient, id: string, lists: number, mode: keyof typeof MODES): Promise<boolean> {
+  return (await queue.change({ ...MODES[mode], id: toIdBytes(id), lists })) === "done";
+}
+
+export function toRequeue(jobId: string, state: string): JobChange & { readonly kind: "requeue" } {
+  return { kind: "requeue", id: toIdBytes(jobId), lists: toListMask(state), nowMs: processClock.wallNow(), placement: "back" };
 }
 
 /** Lists parents before their children, and skips the subtrees that `isIncluded` rejects. */
@@ -55,8 +64,7 @@ export async function removeJob(queue: QueueClient, id: string, removesChildren:
   const descendants = removesChildren ? await listDescendants({ queue, id }, CHILD_STATES) : [];
   if ((await changeEach(descendants, (job) => isIn(job, "active"))).length > 0) return false;
   // Parents go first, so that removing their children cannot start them.
-  const { status } = await queue.send({ kind: "discard", id: toIdBytes(id), lists: ALL_LISTS, mode: "remove" });
-  if (status === "lockMismatch") return false;
+  if ((await queue.change({ ...REMOVAL, id: toIdBytes(id), lists: ALL_LISTS })) === "wrongState") return false;
   await changeEach(descendants, (job) => discard(job.queue, job.id, ALL_LISTS, "remove"));
   return true;
 }
@@ -99,11 +107,7 @@ export async function drain(queue: QueueClient, includesDelayed: boolean): Promi
 /** Requeues up to `count` jobs that are not newer than `timestamp`. Resolves with whether there may be more. */
 export async function requeueJobs(queue: QueueClient, state: string, count: number, timestamp: number): Promise<boolean> {
   const jobs = (await listJobsInState(queue, state, 0, count)).filter(({ time }) => time <= timestamp);
-  const request = { lists: toListMask(state), isLifo: false, resetsAttempts: false, resetsStarts: false };
-  const requeued = await changeEach(jobs, async ({ id }) => {
-    const { status } = await queue.send({ kind: "requeue", id: toIdBytes(id), nowMs: processClock.wallNow(), ...request });
-    return status === "done";
-  });
+  const requeued = await changeEach(jobs, async ({ id }) => (await queue.change(toRequeue(id, state))) === "done");
   return jobs.length === count && requeued.length > 0;
 }
 
@@ -113,5 +117,6 @@ export async function obliterate(queue: QueueClient, isForced: boolean): Promise
   if (active > 0) throw new Error("Cannot obliterate queue with active jobs");
   // Schedulers go first, because they add jobs.
   await queue.client.delete({ prefix: queue.keys });
-  while ((await queue.send({ kind: "obliterate" })).status !== "done");
+  const { initialSettings } = BULLMQ_OPENING;
+  while (!(await queue.send({ kind: "delete", isForced: true, releasesParent: true, initialSettings })));
 }

@@ -8,17 +8,19 @@ import { checkName } from "../../../../client/validation.ts";
 import { NAME_LENGTH_MAX } from "../../../../client/limits.ts";
 import { overLimitError } from "../../../../errors.ts";
 import { retryIfEntryIsFull } from "../../client/queue-calls.ts";
-import { ITERATION_ID_PREFIX as ID_PREFIX } from "../../commands/job-reference.ts";
 import { bullmqError } from "./bullmq-errors.ts";
 import { toAddCommand } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
 import { toListMask, sliceOf, stateOf } from "./job-ranges.ts";
 import { processClock, type QueueClient } from "./queue-client.ts";
+import type { Removal } from "../../commands/job-commands.ts";
 
 /** How many later intervals are tried if an iteration's job already exists, as on Redis. */
 const INTERVALS_TRIED_MAX = 32;
 /** A change is tried this often while other processes change the same scheduler. Each round has a winner. */
 const CHANGE_TRIES_MAX = 100;
+/** BullMQ reserves this prefix for the IDs of its schedulers' jobs. */
+const ID_PREFIX = "repeat:";
 const ID_LENGTH_MAX = NAME_LENGTH_MAX - ID_PREFIX.length - ":8640000000000000".length;
 const UNSTARTED = ["delayed", "prioritized", "waiting"];
 
@@ -111,7 +113,7 @@ export function upsertScheduler(
     const timing = { next, ic: old?.ic ?? 1, offset: isReplaced ? (options.offset ?? old!.offset) : offset };
     const scheduler = { ...options, ...template, ...timing };
     const ops = [
-      ...(isReplaced ? [discardOp(queue, oldId!, UNSTARTED, "clean")] : []),
+      ...(isReplaced ? [removalOp(queue, oldId!, UNSTARTED, { isSilent: true })] : []),
       ...toOps(queue, id, scheduler, jobOptions, now),
     ];
     return { result: [jobIdOf(id, next), Math.max(0, next - now)], ops };
@@ -141,7 +143,7 @@ export function advanceScheduler(
 export function removeScheduler(queue: QueueClient, id: string): Promise<boolean> {
   return change(queue, id, async (old) => {
     if (old === undefined) return { result: false };
-    return { result: true, ops: [{ delete: keyOf(queue, id) }, discardOp(queue, jobIdOf(id, old.next), ["delayed"], "remove")] };
+    return { result: true, ops: [{ delete: keyOf(queue, id) }, removalOp(queue, jobIdOf(id, old.next), ["delayed"], {})] };
   });
 }
 
@@ -165,8 +167,9 @@ function toOps(queue: QueueClient, id: string, scheduler: Scheduler, jobOptions:
   return [{ put: keyOf(queue, id), value: toJson(scheduler) }, queue.context.calls.toOp(jobId, command)];
 }
 
-function discardOp(queue: QueueClient, jobId: string, states: readonly string[], mode: "remove" | "clean"): Op {
-  return queue.context.calls.toOp(jobId, { kind: "discard", id: toIdBytes(jobId), lists: toListMask(...states), mode });
+function removalOp(queue: QueueClient, jobId: string, states: readonly string[], { isSilent }: Pick<Removal, "isSilent">): Op {
+  const removal = { id: toIdBytes(jobId), lists: toListMask(...states), releasesParent: true, ignoresPin: true, isSilent };
+  return queue.context.calls.toOp(jobId, { kind: "remove", ...removal });
 }
 
 async function change<T>(queue: QueueClient, id: string, plan: Plan<T>): Promise<T> {

@@ -1,4 +1,5 @@
 /** Sends the commands and lookups of one of BullMQ's queues. */
+import { EngineError } from "../../../../errors.ts";
 import type { Client } from "../../../../client/client.ts";
 import type { CallOptions } from "../../../../client/common-types.ts";
 import type { LookupOptions } from "../../../../client/internal-calls.ts";
@@ -8,15 +9,15 @@ import type { Clock } from "../../../../host/time/clock.ts";
 import { LogRateLimiter } from "../../../../host/telemetry/log-rate-limiter.ts";
 import { createNodeClock } from "../../../../host/time/node-clock.ts";
 import { emitProcessWarning } from "../../../../host/process/node-process.ts";
-import { QueueCalls, retryIfEntryIsFull } from "../../client/queue-calls.ts";
+import { QueueCalls } from "../../client/queue-calls.ts";
 import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "../../client/queue-context.ts";
-import type { ExtendedCommand, Outcome } from "../../commands/extended-commands.ts";
 import { JOB_ID_BYTES_MAX, JOB_TEXT_BYTES_MAX, QUEUE_WAIT_MS } from "../../limits.ts";
-import { modeOf } from "../../state/deduplication-keys.ts";
 import type { FoundJob } from "../../state/queue-lookups.ts";
 import { BLOCKED, isWaitingForChildren, listOf } from "../../state/queue-records.ts";
 import { toText } from "./job-json.ts";
 import { toQueueName } from "./job-keys.ts";
+import { modeOf, type JobChange, type JobStatus } from "../../commands/job-commands.ts";
+import type { QueueCommand, QueueResults } from "../../commands/queue-command.ts";
 
 /** Interval at which a wait in a test cluster polls. A long poll would make its virtual time race ahead of BullMQ's timers. */
 const TEST_CLUSTER_POLL_MS = 5;
@@ -70,8 +71,18 @@ export class QueueClient {
     return qualifiedName === this.qualifiedName ? this : new QueueClient(this.client, qualifiedName, this.options);
   }
 
-  send(command: ExtendedCommand): Promise<Outcome> {
-    return retryIfEntryIsFull(() => this.calls.runExtended(command, this.options));
+  send<Kind extends QueueCommand["kind"]>(command: QueueCommand & { readonly kind: Kind }): Promise<QueueResults[Kind]> {
+    return this.calls.send<Kind>(command, this.options);
+  }
+
+  /** Like send(), but a rejection that concerns the job's state is a status too. */
+  async change(command: JobChange): Promise<JobStatus> {
+    try {
+      return await this.send<JobChange["kind"]>(command);
+    } catch (error) {
+      if (EngineError.is(error, "REJECTED") && ["active", "superseded"].includes(error.details.reason)) return "wrongState";
+      throw error;
+    }
   }
 
   async publish(fields: Readonly<Record<string, unknown>>): Promise<void> {
@@ -92,7 +103,7 @@ export class QueueClient {
       else next();
     });
     const isBlocked = found !== undefined && listOf(found.record) === BLOCKED && !isWaitingForChildren(found.record);
-    return isBlocked && modeOf(found.record.key) === "bullmq" ? undefined : found;
+    return isBlocked && modeOf(found.record.key) === "custom" ? undefined : found;
   }
 
   /** Makes a lookup that may wait for up to `waitMs`. Rejects with the reason of `stop`. */

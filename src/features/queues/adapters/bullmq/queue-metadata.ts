@@ -4,6 +4,7 @@ import { DEFAULT_SETTINGS, type StoredSettings } from "../../commands/queue-sett
 import { JOB_DELAY_MS_MAX, QUEUE_EVENTS_MAX } from "../../limits.ts";
 import { sliceOf } from "./job-ranges.ts";
 import type { QueueClient } from "./queue-client.ts";
+import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
 
 const SETTINGS = new Map<string, keyof StoredSettings>([
   ["concurrency", "globalConcurrency"],
@@ -50,9 +51,10 @@ export async function changeMetadata(
     if (name === undefined) fields[field] = value?.toString();
     else settings[name] = value === undefined ? DEFAULT_SETTINGS[name] : toSetting(field, Number(value));
   }
+  if ((settings.rateMax ?? settings.rateWindowMs) !== undefined) settings.hasFixedWindow = 1;
   if (Number(changes["opts.maxLenEvents"]) > QUEUE_EVENTS_MAX)
     queue.warn(`keeps only ${QUEUE_EVENTS_MAX} events, although its streams.events.maxLen is higher`);
-  if (Object.keys(settings).length > 0) await queue.calls.run({ kind: "configure", settings });
+  if (Object.keys(settings).length > 0) await queue.calls.run({ kind: "configure", ...BULLMQ_OPENING, settings });
   if (Object.keys(fields).length > 0)
     await queue.client.update(`${queue.keys}meta`, (kv) => JSON.stringify({ ...(kv?.json() as Fields), ...fields }));
   return changed.filter(([field, value]) => value === undefined || before[field] === undefined).length;

@@ -13,6 +13,7 @@ import { Cancellation } from "../../../../host/async/cancellation.ts";
 import { randomId } from "../../../../host/random.ts";
 import { Wakeup } from "../../../../host/async/wakeup.ts";
 import type { QueueContext } from "../../client/queue-context.ts";
+import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
 
 /** The default `maxAppLagMs` of a lease. A longer lock prolongs it. */
 const APP_LAG_MS_MIN = 30_000;
@@ -153,7 +154,7 @@ export class WorkerLease extends Supervisor {
 
   async #register(lease: Lease): Promise<void> {
     const registration = { lease: lease.id, serial: 1, lastToken: Number.MAX_SAFE_INTEGER - 1, isClosing: false };
-    await this.#queue.calls.run({ kind: "register", ...registration, info: this.#options.info });
+    await this.#queue.calls.run({ kind: "register", ...BULLMQ_OPENING, ...registration, info: this.#options.info });
   }
 
   #onAttempted(): void {

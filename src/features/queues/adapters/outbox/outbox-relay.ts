@@ -18,7 +18,10 @@ import { decodeId } from "../../client/job-codec.ts";
 import { QUEUE_COMMAND_SET } from "../../commands/queue-codecs.generated.ts";
 import type { OutboxRow, OutboxTable, QueueLanes } from "./outbox-table.ts";
 import { QUEUES_PREFIX } from "../../client/queue-context.ts";
+import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
 import { QueueCalls } from "../../client/queue-calls.ts";
+import { equalBytes } from "../../../../core/bytes.ts";
+import type { AddCommand } from "../../commands/job-commands.ts";
 
 /**
  * The number of receipts, of which a new one replaces the oldest. It exceeds what one batch can write. The others recognize the
@@ -204,12 +207,17 @@ export class OutboxRelay {
   }
 }
 
+/** Returns whether the add has an ID, and neither names another job nor chooses its queue's settings. */
+function isPlainAdd({ id, parent, settings, initialSettings }: AddCommand): boolean {
+  if (id.length === 0 || parent !== undefined || settings !== undefined) return false;
+  return initialSettings === undefined || equalBytes(initialSettings, BULLMQ_OPENING.initialSettings!);
+}
+
 /** Whoever can write to the table may add jobs in the outbox's namespace, and nothing else. Throws INVALID_ARGUMENT. */
 export function toJobOp({ id, queue, job }: Pick<OutboxRow, "id" | "queue" | "job">, namespace: string): JobOp {
   const command = QUEUE_COMMAND_SET.read(job);
   const isInScope = queue.startsWith(namespace) && QUEUE_PREFIX.test(queue);
-  const isAdd = command?.kind === "add" || (command?.kind === "addJob" && command.parent.length === 0 && command.id.length > 0);
-  if (!isAdd || command.settings !== undefined || !isInScope)
+  if (command?.kind !== "add" || !isPlainAdd(command) || !isInScope)
     throw invalidArgument("job", "was not written by add() of this outbox");
   return { id, job: { key: toRecordPrefix(queue), command: job } };
 }

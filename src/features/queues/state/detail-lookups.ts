@@ -1,14 +1,16 @@
-/** The reads that flows and BullMQ's backend need. Their results are JSON, in which bytes have one character each. */
+/** The reads of slices of a queue's lists, and of single facts. Results are JSON, in which bytes have one character each. */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
 import { CHILD_STATES, rankOfChildren, type ChildState } from "./job-families.ts";
-import { isLocked, limiterTtlMs } from "./pulled-runs.ts";
 import type { EventPosition } from "./queue-events.ts";
-import type { SharedMachine } from "./shared-machine.ts";
 import * as records from "./queue-records.ts";
 import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import { HEADER_BYTES } from "../../../core/kv/unversioned/record-format.ts";
+import { type RateWindow, readRateWindow } from "./claim-rate-limit.ts";
+import { countRows, rankOfRows } from "./job-logs.ts";
+import type { JobTransitions } from "./job-transitions.ts";
 
 /** Maximum number of ranges in one lookup. Each takes a step per 64 jobs. */
 export const LOOKUP_RANGES_MAX = 32;
@@ -16,22 +18,30 @@ export const LOOKUP_RANGES_MAX = 32;
 /** The records of one of a queue's lists, from one rank through another. */
 export type ListRange = readonly [list: number, rank: number, lastRank: number];
 
+/** The parts of QueueMachine that these lookups read. */
+interface QueueState {
+  readonly store: QueueStore;
+  readonly jobs: JobTransitions;
+}
+
 interface Slice {
   readonly offset: number;
   readonly limit: number;
 }
 
-export type ExtendedLookup =
+export type DetailLookup =
   /** Counts the jobs in each range, and lists a slice of their concatenation. */
   | ({ readonly kind: "ranges"; readonly ranges: readonly ListRange[] } & Slice)
   /** Counts a job's children in each state, and lists a slice of those in one. */
   | ({ readonly kind: "children"; readonly id: string; readonly state: ChildState } & Slice)
+  /** Counts the rows of a job's log, and lists those from `start` through `end`. A negative index counts from the last row. */
+  | { readonly kind: "log"; readonly id: string; readonly start: number; readonly end: number }
   | { readonly kind: "deduplicationKey"; readonly key: string }
-  | { readonly kind: "claimLimiter" }
+  | { readonly kind: "rateWindow" }
   /** An EventPage. Without `after`, it has only the current position. A wait lasts until there is an event. */
   | { readonly kind: "events"; readonly after?: EventPosition | undefined };
 
-export interface ExtendedLookupResults {
+export interface DetailLookupResults {
   readonly ranges: {
     readonly counts: readonly number[];
     /** `time` is when the job finished, or else started, or else was added. A page may end before its limit. */
@@ -43,10 +53,11 @@ export interface ExtendedLookupResults {
     readonly children: readonly { readonly reference: string; readonly value?: string | undefined }[];
   };
   readonly deduplicationKey: { readonly id?: string | undefined };
-  readonly claimLimiter: { readonly count: number; readonly ttlMs: number };
+  readonly rateWindow: RateWindow;
+  readonly log: { readonly rows: readonly string[]; readonly count: number };
 }
 
-export function isExtendedLookup(query: ExtendedLookup): boolean {
+export function isDetailLookup(query: DetailLookup): boolean {
   const isName = (name: unknown, maxLength: number): boolean => typeof name === "string" && name.length <= maxLength;
   const isSlice = ({ offset, limit }: Slice): boolean => isCount(offset) && isCount(limit) && limit <= JOB_PAGE_JOBS_MAX;
   switch (query.kind) {
@@ -56,9 +67,11 @@ export function isExtendedLookup(query: ExtendedLookup): boolean {
       );
     case "children":
       return isName(query.id, JOB_ID_BYTES_MAX) && CHILD_STATES.includes(query.state) && isSlice(query);
+    case "log":
+      return isName(query.id, JOB_ID_BYTES_MAX) && Number.isInteger(query.start) && Number.isInteger(query.end);
     case "deduplicationKey":
       return isName(query.key, JOB_KEY_BYTES_MAX);
-    case "claimLimiter":
+    case "rateWindow":
       return true;
     case "events":
       return query.after === undefined || (Array.isArray(query.after) && query.after.length === 2 && query.after.every(isCount));
@@ -74,12 +87,12 @@ function isRange(range: unknown): boolean {
 }
 
 /** `clockMs` is the current reading of the lease clock. The store's own clocks show the time of the last entry. */
-export function readExtended(
-  machine: SharedMachine,
+export function readDetail(
+  machine: QueueState,
   queue: StoredQueue | undefined,
-  query: Exclude<ExtendedLookup, { readonly kind: "events" }>,
+  query: Exclude<DetailLookup, { readonly kind: "events" }>,
   clockMs: number,
-): ExtendedLookupResults[keyof ExtendedLookupResults] {
+): DetailLookupResults[keyof DetailLookupResults] {
   const { store, jobs } = machine;
   const windowMs = store.data.windowMsAt(clockMs);
   switch (query.kind) {
@@ -87,21 +100,23 @@ export function readExtended(
       return queue === undefined ? { counts: query.ranges.map(() => 0), jobs: [] } : readRanges(store, queue, query, windowMs);
     case "children":
       return readChildren(machine, queue, query);
+    case "log":
+      return queue === undefined ? { rows: [], count: 0 } : readLog(store, queue, query);
     case "deduplicationKey": {
       const key = queue && jobs.keys.find(queue.prefix, mapKeyToBytes(query.key));
       return { id: key !== undefined && key.expiresAt > store.data.wallMsAt(clockMs) ? mapKey(key.job) : undefined };
     }
-    case "claimLimiter":
-      return { count: queue?.bullmq?.limiterCount ?? 0, ttlMs: queue === undefined ? 0 : limiterTtlMs(queue, windowMs) };
+    case "rateWindow":
+      return queue === undefined ? { claims: 0, ttlMs: 0 } : readRateWindow(store, queue, windowMs);
   }
 }
 
 function readRanges(
   store: QueueStore,
   queue: StoredQueue,
-  { ranges, offset, limit }: ExtendedLookup & { readonly kind: "ranges" },
+  { ranges, offset, limit }: DetailLookup & { readonly kind: "ranges" },
   windowMs: number,
-): ExtendedLookupResults["ranges"] {
+): DetailLookupResults["ranges"] {
   const counts = ranges.map(([list, rank, lastRank]) => store.records.countRank(queue.id + list, rank, lastRank));
   const jobs = [];
   let skipped = 0;
@@ -110,7 +125,7 @@ function readRanges(
     for (const ref of slice(store, queue.id + list, rank, start, Math.min(counts[at]! - start, limit - jobs.length))) {
       const job = store.job(ref);
       const time = job.finishedAt || job.startedAt || job.addedAt;
-      jobs.push({ id: mapKey(store.nameOf(queue, ref)), time, isLocked: isLocked(job, windowMs) });
+      jobs.push({ id: mapKey(store.nameOf(queue, ref)), time, isLocked: records.isOwned(job, windowMs) });
     }
     skipped += counts[at]!;
   }
@@ -118,12 +133,12 @@ function readRanges(
 }
 
 function readChildren(
-  { store, jobs }: SharedMachine,
+  { store, jobs }: QueueState,
   queue: StoredQueue | undefined,
-  { id, state, offset, limit }: ExtendedLookup & { readonly kind: "children" },
-): ExtendedLookupResults["children"] {
+  { id, state, offset, limit }: DetailLookup & { readonly kind: "children" },
+): DetailLookupResults["children"] {
   const parent = queue === undefined ? 0 : store.findJob(queue.prefix, mapKeyToBytes(id));
-  const family = parent === 0 ? 0 : (store.job(parent).extension?.family ?? 0);
+  const family = parent === 0 ? 0 : store.job(parent).family;
   const counts = { pending: 0, completed: 0, ignored: 0, failed: 0 };
   if (queue === undefined || family === 0) return { counts, children: [] };
   const list = queue.id + records.FAMILIES;
@@ -138,6 +153,21 @@ function readChildren(
     children.push({ reference: mapKey(reference), value: isDropped ? undefined : mapKey(value) });
   }
   return { counts, children };
+}
+
+/** JOB_LOG_BYTES_MAX bounds the result. */
+function readLog(
+  store: QueueStore,
+  queue: StoredQueue,
+  { id, start, end }: DetailLookup & { readonly kind: "log" },
+): DetailLookupResults["log"] {
+  const ref = store.findJob(queue.prefix, mapKeyToBytes(id));
+  const log = ref === 0 ? 0 : store.job(ref).log;
+  const count = countRows(store, queue, log);
+  const first = Math.max(0, start < 0 ? count + start : start);
+  const last = Math.min(count - 1, end < 0 ? count + end : end);
+  const refs = slice(store, queue.id + records.FAMILIES, rankOfRows(log), first, last - first + 1);
+  return { rows: Array.from(refs, (row) => mapKey(store.records.value(row).subarray(HEADER_BYTES))), count };
 }
 
 /** The list must have that many records. */
