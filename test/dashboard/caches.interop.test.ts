@@ -22,3 +22,21 @@ test("an operator sees a cache's hit rate, and clears it", { skip }, async (cont
   await dashboard.page.setViewportSize({ width: 390, height: 820 });
   await dashboard.audit("narrow-caches");
 });
+
+test("an operator finds one entry of a cache, and deletes it", { skip }, async (context) => {
+  const { address, engine } = await startWithUsers(context);
+  const cache = engine.namespace("shop/").cache("prices");
+  for (const key of ["apple", "pear"]) await cache.set(key, 1);
+  const dashboard = await DashboardPage.open(context, `http://${address}/`);
+  await dashboard.logIn("root");
+  await dashboard.click("Caches");
+  await dashboard.click("prices");
+  await dashboard.sees("apple");
+  await dashboard.audit("cache-entries");
+  await dashboard.page.getByLabel("Find keys that start with").fill("pe");
+  await dashboard.page.keyboard.press("Enter");
+  await dashboard.row("apple").waitFor({ state: "detached" });
+  await dashboard.click("Delete", dashboard.row("pear"));
+  await dashboard.sees("No entries");
+  assert.deepEqual(await cache.getMany(["apple", "pear"]), [1, undefined]);
+});

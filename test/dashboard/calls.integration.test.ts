@@ -87,6 +87,7 @@ const READS: ParamsOf<DashboardReads> = {
   heaviestKeys: QUEUE,
   sessionStores: {},
   caches: {},
+  cacheEntries: { ...QUEUE, prefix: "" },
 };
 const WRITES: ParamsOf<DashboardWrites> = {
   put: { key: "z/new", value: "", modRevision: 0 },
@@ -100,6 +101,7 @@ const WRITES: ParamsOf<DashboardWrites> = {
   pauseSchedule: { name: "z/job", isPaused: true },
   pauseQueue: { ...QUEUE, isPaused: true },
   clearCache: QUEUE,
+  deleteCacheEntry: { ...QUEUE, key: "a" },
   pauseGroup: { ...QUEUE, group: "a", forMs: 1 },
   setLimits: { ...QUEUE, group: "a", concurrency: 1, max: 1, windowMs: 1 },
   runJobSchedule: { ...QUEUE, schedule: "a" },
@@ -140,7 +142,7 @@ test("no call reveals or changes what its user may not access", async (context) 
   assert.equal(
     await findLeaks(root),
     "children search get history changes summarize export previewRevert locks leases " +
-      "schedules queues jobs job previewJobs groups jobSchedules rateLimiters sessionStores caches",
+      "schedules queues jobs job previewJobs groups jobSchedules rateLimiters sessionStores caches cacheEntries",
   );
   assert.equal(await findLeaks(ann), "");
   for (const [name, params] of Object.entries(READS))

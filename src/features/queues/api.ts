@@ -305,6 +305,8 @@ export interface JobInfo<Result = unknown> {
   /** Set if it is part of a flow. A job that waits for its children is delayed, and has no `dueAt`. */
   readonly parent?: Pick<JobChild, "queue" | "id"> | undefined;
   readonly hasChildren?: true | undefined;
+  /** Set if it is delayed by other jobs: by its children, or by the running job that has its deduplication key. */
+  readonly waitsFor?: "children" | "predecessor" | undefined;
   readonly progress: unknown;
   readonly maxAttempts: number;
   /** The number of attempts that have ended. */

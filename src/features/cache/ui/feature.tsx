@@ -1,14 +1,15 @@
-/** The size and the hit rate of each cache. */
-import { Dialog, DialogButton } from "../../../dashboard/ui/components/controls.tsx";
+/** The size, the hit rate and the keys of each cache. */
+import { ActionButton, Dialog, DialogButton, Pager, SearchBox } from "../../../dashboard/ui/components/controls.tsx";
 import { Card, Empty, Header, Loaded, Meter, Num, Table } from "../../../dashboard/ui/components/layout.tsx";
 import type { UiFeature } from "../../../dashboard/ui/components/slot.tsx";
-import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
-import { formatBytes, formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
+import { showKey, textToKey } from "../../../dashboard/ui/formats/bytes.ts";
+import { formatBytes, formatCount, formatDuration, plural } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { call } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
 import { CACHES_PREFIX } from "../limits.ts";
+import { linkTo, route } from "../../../dashboard/ui/state/route.ts";
 
 const COLUMNS = ["Name", "#Hit rate", "#Hits", "#Misses", "#Entries", "#Size", ""];
 const EXAMPLE = 'await engine.cache("users").getOrLoad(id, () => findUser(id))';
@@ -17,7 +18,55 @@ export const CACHE_UI: UiFeature = {
   screen: { id: "caches", title: "Caches", icon: "bolt", shortcut: "a", Screen: CachesScreen },
 };
 
+type CacheName = { name: string; namespace: string };
+
+const prefixOf = ({ name, namespace }: CacheName) => textToKey(`${namespace}${CACHES_PREFIX}${name}/`);
+
 function CachesScreen() {
+  const { name, namespace = "" } = route.use().params;
+  return name === undefined ? <CacheList /> : <Entries name={name} namespace={namespace} />;
+}
+
+function Entries(cache: CacheName) {
+  const { q: prefix = "", cursor } = route.use().params;
+  const canWrite = coversPrefix(useSession().writable, prefixOf(cache));
+  return (
+    <>
+      <Header title={cache.name} about={<a href={linkTo("caches")}>Caches</a>} />
+      <Card>
+        <div class="toolbar row">
+          <SearchBox param="q" label="Find keys that start with" />
+        </div>
+        <Loaded query={useCall("cacheEntries", { ...cache, prefix, cursor })}>
+          {({ entries, cursor: next }) => (
+            <>
+              <Table label="Entries" columns={["Key", "#Expires in", ""]} empty={<Empty icon="bolt" title="No entries" />}>
+                {entries.map(({ key, remainingMs }) => (
+                  <tr key={key}>
+                    <td class="wide">
+                      <code class="excerpt">{showKey(textToKey(key))}</code>
+                    </td>
+                    <Num label="Expires in">{remainingMs ? formatDuration(remainingMs) : "never"}</Num>
+                    <td class="actions">
+                      {canWrite && (
+                        <ActionButton action={() => call("deleteCacheEntry", { ...cache, key })} done="Deleted the entry">
+                          Delete
+                        </ActionButton>
+                      )}
+                    </td>
+                  </tr>
+                ))}
+              </Table>
+              <Pager next={next} />
+            </>
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
+
+function CacheList() {
   const { writable } = useSession();
   const empty = (
     <Empty icon="bolt" title="No caches" example={EXAMPLE}>
@@ -35,7 +84,9 @@ function CachesScreen() {
                 {caches.map(({ name, namespace, entries, bytes, hits, misses }) => (
                   <tr key={`${namespace} ${name}`}>
                     <th scope="row">
-                      <code>{name}</code>
+                      <a href={linkTo("caches", { name, namespace })}>
+                        <code>{name}</code>
+                      </a>
                       {namespace && <small>in {namespace}</small>}
                     </th>
                     <Num label="Hit rate">{hits + misses > 0 && `${((100 * hits) / (hits + misses)).toFixed(1)}%`}</Num>
@@ -44,7 +95,7 @@ function CachesScreen() {
                     <Num label="Entries">{formatCount(entries)}</Num>
                     <Num label="Size">{formatBytes(bytes)}</Num>
                     <td class="actions">
-                      {coversPrefix(writable, textToKey(`${namespace}${CACHES_PREFIX}${name}/`)) && (
+                      {coversPrefix(writable, prefixOf({ name, namespace })) && (
                         <DialogButton opens={<ClearDialog name={name} namespace={namespace} />}>Clear</DialogButton>
                       )}
                     </td>
@@ -78,7 +129,7 @@ function SpaceCard({ usedBytes, maxBytes, evictions }: Record<"usedBytes" | "max
   );
 }
 
-function ClearDialog(cache: { name: string; namespace: string }) {
+function ClearDialog(cache: CacheName) {
   const clear = () => call("clearCache", cache).then(({ deleted }) => `Deleted ${plural(deleted, "key")}`);
   return (
     <Dialog title={`Clear ${cache.name}?`} confirm="Clear" isDestructive action={clear}>

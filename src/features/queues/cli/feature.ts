@@ -13,6 +13,8 @@ import { JOB_STATES } from "../client/queue-pages.ts";
 import { formatJson } from "../../../cli/json-text.ts";
 import { jobScheduleCommands } from "./queue-schedules.ts";
 import { groupCommands } from "./queue-groups.ts";
+import { JobQueue } from "../client/job-queue.ts";
+import type { JobLocation, JobInspection } from "../client/job-inspection.ts";
 
 function notFound(what: string, line: CommandLine): ExitError {
   return negativeError(`${what} ${JSON.stringify(line.positional("id"))} not found`);
@@ -48,7 +50,7 @@ const jobs = namespacedCommand("queue list-jobs <queue> [state]")
     const text = formatColumns(page.jobs, {
       ID: (job) => job.id,
       ...(page.jobs.some((job) => job.name !== undefined) && { NAME: (job: JobInfo) => job.name }),
-      STATE: (job) => job.state,
+      STATE: describeState,
       ADDED: (job) => formatJobTime(job.addedAt),
       ATTEMPTS: (job) => job.attemptsMade,
       "LAST ERROR": (job) => describeStoredError(job.errors.at(-1)),
@@ -56,11 +58,20 @@ const jobs = namespacedCommand("queue list-jobs <queue> [state]")
     return pageResult({ ...page, jobs: page.jobs.map(toPrintable) }, text);
   });
 
-function describeJob(job: JobInfo): string {
+function describeState({ state, waitsFor }: JobInfo): string {
+  return waitsFor === undefined ? state : `waiting for ${waitsFor}`;
+}
+
+function describeAddress(address: JobLocation): string {
+  return `${address.id} of ${formatNameInNamespace(address)}`;
+}
+
+function describeJob(job: JobInfo & JobInspection): string {
   const rows = [
     ["id", job.id],
     ["name", job.name ?? ""],
-    ["state", job.isCanceling ? "active, being canceled" : job.state],
+    ["state", job.isCanceling ? "active, being canceled" : describeState(job)],
+    ["waits for", job.waitReason ?? ""],
     ["priority", job.priority],
     ["added", formatJobTime(job.addedAt)],
     ["due", formatJobTime(job.dueAt)],
@@ -72,22 +83,28 @@ function describeJob(job: JobInfo): string {
     ["progress", formatJson(job.progress)],
     ["attempts", job.attemptsMade],
     ["stalls", job.stalls],
+    ["options", job.options],
+    ["parent", job.parentAddress === undefined ? "" : describeAddress(job.parentAddress)],
+    ...job.children.map((child) => ["child", `${describeAddress(child)}: ${child.state}`]),
+    ["more children", job.childCount - job.children.length || ""],
     ["data", formatJson(job.data)],
     ["result", formatJson(job.result)],
     ...job.errors.map(({ failedAt, worker, ...error }) => [
       "error",
       `${formatJobTime(failedAt)} ${worker === undefined ? "" : `on ${worker}: `}${describeStoredError(error)}`,
     ]),
+    ["earlier log rows", job.logCount - job.logRows.length || ""],
+    ...job.logRows.map((row) => ["log", row]),
   ];
   return formatRows(rows.filter(([, value]) => value !== ""));
 }
 
 const get = namespacedCommand("queue get <queue> <id>")
   .description("Show a job with its payload, result and errors.")
-  .runs(async (client, line) => {
-    const job = await queueOf(client, line).get(line.positional("id"));
-    if (job === undefined) throw notFound("job", line);
-    const json = toPrintable(job);
+  .runs(async (client, line, signal) => {
+    const found = await JobQueue.inspectJob(queueOf(client, line), line.positional("id"), { signal });
+    if (found === undefined) throw notFound("job", line);
+    const json = { ...toPrintable(found.job), ...found.inspection };
     return { json, text: describeJob(json) };
   });
 

@@ -6,6 +6,7 @@ import { escapeControlChars, formatColumns } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
 import { parsePayload, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
 import { namespacedCommand } from "../../../cli/client.ts";
+import { JobQueue } from "../client/job-queue.ts";
 
 function pauseScheduleCommand(action: "pause" | "resume", summary: string): CliCommand {
   return namespacedCommand(`queue ${action}-schedule <queue> <name>`)
@@ -22,9 +23,9 @@ export const jobScheduleCommands: readonly CliCommand[] = [
     .description("List the schedules that add jobs to QUEUE.")
     .addOptions(PAGE_OPTIONS)
     .runs(async (client, line, signal) => {
-      const page = await queueOf(client, line).listSchedules(pageOf(line, signal));
+      const page = await JobQueue.inspectSchedules(queueOf(client, line), pageOf(line, signal));
       const text = formatColumns(page.schedules, {
-        SCHEDULE: ({ name }) => name,
+        SCHEDULE: ({ name, isBullmq }) => (isBullmq ? `${name} (BullMQ)` : name),
         WHEN: ({ when, timeZone }) => (typeof when === "string" ? `${when} (${timeZone})` : `every ${when.everyMs} ms`),
         NEXT: ({ nextAt, isPaused }) => (isPaused ? "paused" : formatJobTime(nextAt)),
         "LAST JOB": ({ lastJobId }) => lastJobId,

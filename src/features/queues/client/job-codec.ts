@@ -13,7 +13,7 @@ import { parseStoredError, stackOf, toStoredError } from "../../../client/superv
 import { checkPolicy } from "./queue-options.ts";
 import { KEY_GROUP_SEPARATOR } from "./deduplication-options.ts";
 import type { FoundJob } from "../state/queue-lookups.ts";
-import { CANCELING, decodeErrors, isWaitingForChildren, listOf } from "../state/queue-records.ts";
+import { CANCELING, decodeErrors, isWaitingForChildren, listOf, BLOCKED } from "../state/queue-records.ts";
 import { JOB_ERROR_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
@@ -171,6 +171,7 @@ export function toJobInfo({ id: idBytes, record }: FoundJob, keepsJson = false):
     isCanceling: listOf(record) === CANCELING,
     ...(record.parent.length > 0 && { parent: describeReference(record.parent) }),
     ...(record.family !== 0 && { hasChildren: true as const }),
+    ...(listOf(record) === BLOCKED && { waitsFor: isWaitingForChildren(record) ? "children" : "predecessor" }),
     progress: decodeValue(record.progress, keepsJson)?.value,
     maxAttempts: record.maxAttempts,
     attemptsMade,

@@ -70,6 +70,8 @@ import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
 import { DECLARED_NAMES_KEY, ScheduleSet, takeOverIfDeclared, readDeclaredNames, type ScheduleWriter } from "./schedule-set.ts";
 import { dateOf } from "../../../host/time/clock.ts";
 import { BLOCKED, CANCELED, DELAYED, FAILED } from "../state/queue-records.ts";
+import { inspectJob } from "./job-inspection.ts";
+import { inspectSchedules } from "./schedule-inspection.ts";
 
 const KNOWN_BULK: ReadonlySet<string> = new Set(["state", "where", ...CALL_OPTIONS]);
 const KNOWN_RETRY: ReadonlySet<string> = new Set(["data", ...CALL_OPTIONS]);
@@ -112,6 +114,14 @@ export class JobQueue implements Queue {
   static keepingJson(queue: Queue): Queue {
     (queue as JobQueue).#queue.keepsJson = true;
     return queue;
+  }
+
+  static inspectJob(queue: Queue, id: string, call: CallOptions): ReturnType<typeof inspectJob> {
+    return inspectJob((queue as JobQueue).#queue, toJobId(id), call);
+  }
+
+  static inspectSchedules(queue: Queue, options: PageOptions): ReturnType<typeof inspectSchedules> {
+    return inspectSchedules((queue as JobQueue).#queue, options);
   }
 
   static declaredNamesOf(queue: Queue, call: CallOptions): Promise<ReadonlySet<string>> {

@@ -12,6 +12,7 @@ export const QUEUES_PREFIX = "__d-engine/queues/";
 
 /** Below a queue's prefix: the keys of BullMQ's schedulers, metrics and metadata. */
 export const BULLMQ_KEYS = "bullmq/";
+export const BULLMQ_SCHEDULERS: string = `${BULLMQ_KEYS}schedulers/`;
 
 export interface QueueContext {
   readonly name: string;

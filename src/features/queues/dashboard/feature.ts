@@ -55,13 +55,16 @@ const reads: DashboardHandlers<QueueReads> = {
   },
 
   async job(params, context) {
-    const job = await queueOf(params, context).get(params.text("id"), { signal: context.signal });
-    if (job === undefined) return { job };
+    const found = await JobQueue.inspectJob(queueOf(params, context), params.text("id"), { signal: context.signal });
+    if (found === undefined) return { job: undefined };
+    const { job, inspection } = found;
     const fingerprint = fingerprintOf(job);
     const encode = (value: unknown): string => encodeBase64(encodeText(toJson(value)));
     const isKnown = fingerprint === params.optional("text", "fingerprint");
     const values = isKnown ? undefined : { data: encode(job.data), result: encode(job.result) };
-    return { job: { ...toJobSummary(job), progress: toJson(job.progress), errors: job.errors, fingerprint, values } };
+    return {
+      job: { ...toJobSummary(job), ...inspection, progress: toJson(job.progress), errors: job.errors, fingerprint, values },
+    };
   },
 
   async failures(params, context) {
@@ -98,10 +101,14 @@ const reads: DashboardHandlers<QueueReads> = {
 
   async jobSchedules(params, context) {
     const queue = queueOf(params, context);
-    const { schedules, cursor } = await queue.listSchedules(pageOf(params, context));
+    const { schedules, cursor } = await JobQueue.inspectSchedules(queue, pageOf(params, context));
     const declared = await JobQueue.declaredNamesOf(queue, { signal: context.signal });
     return {
-      schedules: schedules.map((each) => ({ ...each, data: toExcerpt(toJson(each.data)), isDeclared: declared.has(each.name) })),
+      schedules: schedules.map((each) => ({
+        ...each,
+        data: toExcerpt(toJson(each.data)),
+        isDeclared: !each.isBullmq && declared.has(each.name),
+      })),
       cursor,
     };
   },

@@ -1,7 +1,9 @@
 /** The dashboard's calls about queues. See dashboard/protocol.ts. */
 import type { Client } from "../../../client/client.ts";
 import type { Base64, NoParams, WithCursor } from "../../../dashboard/protocol.ts";
-import type { JobState, JobInfo, QueueCounts, QueueSettings, QueueActivity, Queue, JobScheduleInfo } from "../api.ts";
+import type { JobState, JobInfo, QueueCounts, QueueSettings, QueueActivity, Queue } from "../api.ts";
+import type { JobInspection } from "../client/job-inspection.ts";
+import type { InspectedSchedule } from "../client/schedule-inspection.ts";
 
 export type QueueName = { name: string; namespace: string };
 /** `text` is sought in a job's ID, name, key, group, payload and errors. `error` is the pattern of a FailureKind. */
@@ -17,7 +19,7 @@ export interface JobSummary extends Omit<JobInfo, "data" | "result" | "progress"
   readonly error: string;
 }
 
-export interface JobDetails extends JobSummary, Pick<JobInfo, "errors"> {
+export interface JobDetails extends JobSummary, JobInspection, Pick<JobInfo, "errors"> {
   /** Changes when the job finishes, is retried or is replaced. */
   readonly fingerprint: string;
   /** Omitted if the caller knows the fingerprint. */
@@ -32,7 +34,7 @@ export interface FailureKind {
   readonly latest: JobSummary;
 }
 
-type JobScheduleSummary = Omit<JobScheduleInfo, "data"> & { data: string; isDeclared: boolean };
+type JobScheduleSummary = Omit<InspectedSchedule, "data"> & { data: string; isDeclared: boolean };
 
 /** How many jobs a call has examined, and where to continue if there are more. */
 export type JobScan = { readonly examined: number } & WithCursor;

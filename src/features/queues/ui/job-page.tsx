@@ -1,10 +1,11 @@
-/** One job: its payload, progress, result and attempts. */
+/** One job: its payload, options, progress, result, attempts, relatives and log. */
 import type { ComponentChildren } from "preact";
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { Base64 } from "../../../dashboard/protocol.ts";
 import { Value } from "../../../dashboard/ui/components/code.tsx";
 import { download } from "../../../dashboard/ui/components/controls.tsx";
 import {
+  Badge,
   Button,
   Card,
   Empty,
@@ -14,17 +15,19 @@ import {
   Loaded,
   RelativeTime,
   Pre,
+  Table,
   type Children,
   type Tone,
 } from "../../../dashboard/ui/components/layout.tsx";
 import { fromBase64, withoutStackedMarks } from "../../../dashboard/ui/formats/bytes.ts";
-import { formatDuration, formatTime } from "../../../dashboard/ui/formats/units.ts";
+import { formatCount, formatDuration, formatTime } from "../../../dashboard/ui/formats/units.ts";
 import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useQuery } from "../../../dashboard/ui/state/query.ts";
 import { linkTo } from "../../../dashboard/ui/state/route.ts";
 import {
   formatAttempts,
   linkToQueue,
+  NameLink,
   ProgressBar,
   showFullName,
   showName,
@@ -71,6 +74,7 @@ export function JobView({ queue, id, canWrite }: QueueProps & { id: string }) {
                   facts={{
                     Name: job.name && showName(job.name),
                     State: <StateBadge job={job} />,
+                    Parent: job.parentAddress && <JobLink {...job.parentAddress} />,
                     Group: job.group && <a href={linkToQueue(queue, { group: job.group })}>{showName(job.group)}</a>,
                     "Deduplication key": job.key && showName(job.key),
                     Priority: job.priority,
@@ -99,16 +103,61 @@ export function JobView({ queue, id, canWrite }: QueueProps & { id: string }) {
                     None is stored. A payload of more than 1 KiB is discarded when its job completes.
                   </JsonCard>
                   {job.values!.result && <JsonCard title="Result" value={job.values!.result} />}
+                  <Card title="Options">
+                    <Pre class="code wrap" label="Options">
+                      {withoutStackedMarks(job.options)}
+                    </Pre>
+                  </Card>
                 </div>
-                <Card title="Timeline">
-                  <Timeline job={job} />
-                </Card>
+                <div class="stack">
+                  <Card title="Timeline">
+                    <Timeline job={job} />
+                  </Card>
+                  {job.childCount > 0 && <ChildrenCard job={job} />}
+                  {job.logCount > 0 && <LogCard job={job} />}
+                </div>
               </div>
             </div>
           )
         }
       </Loaded>
     </>
+  );
+}
+
+const JobLink = ({ name, namespace, id }: NonNullable<JobDetails["parentAddress"]>) => (
+  <NameLink href={linkToQueue({ name, namespace }, { job: id })} name={id} />
+);
+
+function ChildrenCard({ job: { children, childCount } }: Props) {
+  const more = childCount > children.length ? `${formatCount(childCount - children.length)} more are not shown.` : undefined;
+  return (
+    <Card title="Children">
+      <Table label="Children" columns={["Job", "Queue", "State"]} more={more}>
+        {children.map(({ state, ...child }) => (
+          <tr>
+            <td class="wide">
+              <JobLink {...child} />
+            </td>
+            <td data-label="Queue">{showName(child.name)}</td>
+            <td>
+              <Badge tone={state === "pending" || state === "ignored" ? "neutral" : STATE_TONES[state]}>{state}</Badge>
+            </td>
+          </tr>
+        ))}
+      </Table>
+    </Card>
+  );
+}
+
+function LogCard({ job: { logRows, logCount } }: Props) {
+  return (
+    <Card title="Log">
+      <Pre class="code wrap" label="Log">
+        {withoutStackedMarks(logRows.join("\n"))}
+      </Pre>
+      {logCount > logRows.length && <Footnote>These are the newest of {formatCount(logCount)} rows.</Footnote>}
+    </Card>
   );
 }
 
@@ -141,7 +190,8 @@ function Step({ tone, title, time, children }: Children & { tone: Tone; title: C
 const formatSpan = (from: string, to: string) => formatDuration(Math.max(0, Date.parse(to) - Date.parse(from)));
 
 /** Attempts have no numbers, because a manual retry restarts the count and a lost run does not count. */
-function Timeline({ job: { state, errors, addedAt, startedAt, dueAt, finishedAt, durationMs, attemptsMade, stalls } }: Props) {
+function Timeline({ job }: Props) {
+  const { state, errors, addedAt, startedAt, dueAt, finishedAt, durationMs, attemptsMade, stalls, waitReason } = job;
   const hasLastRun = startedAt !== undefined && startedAt !== errors.at(-1)?.startedAt;
   const omitted = attemptsMade + stalls - errors.length - Number(state === "completed");
   return (
@@ -169,8 +219,8 @@ function Timeline({ job: { state, errors, addedAt, startedAt, dueAt, finishedAt,
         time={finishedAt ?? dueAt}
         title={
           {
-            waiting: "Waiting for its turn",
-            delayed: "Due",
+            waiting: `Waiting for ${waitReason}`,
+            delayed: `Waiting for ${waitReason}`,
             active: ["Running for ", <RelativeTime time={startedAt} isElapsed />],
             completed: `Completed in ${formatDuration(durationMs)}`,
             failed: "Failed",

@@ -72,8 +72,8 @@ export const GroupCell = (props: { queue: QueueName; group: string | undefined }
   </td>
 );
 
-export const StateBadge = ({ job: { state, isCanceling } }: { job: Job }) => (
-  <Badge tone={STATE_TONES[state]}>{isCanceling ? "canceling" : state}</Badge>
+export const StateBadge = ({ job: { state, isCanceling, waitsFor } }: { job: Job }) => (
+  <Badge tone={STATE_TONES[state]}>{isCanceling ? "canceling" : waitsFor ? `waiting for ${waitsFor}` : state}</Badge>
 );
 
 export const ProgressBar = ({ fraction }: { fraction: number }) => (

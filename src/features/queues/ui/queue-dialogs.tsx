@@ -32,7 +32,8 @@ type JobProps = { queue: QueueName; job: Json<JobDetails> };
 
 export function JobButtons({ queue, job }: JobProps) {
   const { id, state, fingerprint } = job;
-  const buttons = ACTIONS_BY_STATE[state].map((action) => {
+  const actions = ACTIONS_BY_STATE[state].filter((action) => action !== "promote" || job.waitsFor !== "children");
+  const buttons = actions.map((action) => {
     const { verb, done, effect } = ACTIONS[action];
     const label = `${verb} job`;
     const confirmation = `${done} ${showName(id)}`;

@@ -113,13 +113,14 @@ export function Schedules({ queue, canWrite }: QueueProps) {
             </Dialog>
           );
           return (
-            <tr key={name}>
+            <tr key={`${schedule.isBullmq} ${name}`}>
               <td class="wide">
                 <code class="excerpt">
                   <strong>{showName(name)}</strong>
                 </code>
                 <Excerpt text={data} />
                 {schedule.isDeclared && <small>Declared in code, so it can be paused but not removed.</small>}
+                {schedule.isBullmq && <small>A job scheduler of BullMQ, which only its API can change.</small>}
               </td>
               <td class="owner">
                 {typeof when === "string" ? (
@@ -137,7 +138,7 @@ export function Schedules({ queue, canWrite }: QueueProps) {
                 {formatCount(skipped)} {lastSkipReason && <Badge tone="warn">{SKIP_LABELS[lastSkipReason]}</Badge>}
               </Num>
               <td class="actions">
-                {canWrite && (
+                {canWrite && !schedule.isBullmq && (
                   <>
                     <ActionButton action={() => call("runJobSchedule", target)} done={`Added a job of ${showName(name)}`}>
                       Run now

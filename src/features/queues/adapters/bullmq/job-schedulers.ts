@@ -14,6 +14,7 @@ import { toIdBytes } from "./job-keys.ts";
 import { toListMask, sliceOf, stateOf } from "./job-ranges.ts";
 import { processClock, type QueueClient } from "./queue-client.ts";
 import type { Removal } from "../../commands/job-commands.ts";
+import { BULLMQ_SCHEDULERS } from "../../client/queue-context.ts";
 
 /** How many later intervals are tried if an iteration's job already exists, as on Redis. */
 const INTERVALS_TRIED_MAX = 32;
@@ -39,7 +40,7 @@ interface Scheduler extends Omit<RepeatableOptions, "offset"> {
 /** Without operations, nothing changes. */
 type Plan<T> = (current: Scheduler | undefined) => Promise<{ readonly result: T; readonly ops?: readonly Op[] }>;
 
-const keyOf = (queue: QueueClient, id = ""): string => `${queue.keys}schedulers/${id}`;
+const keyOf = (queue: QueueClient, id = ""): string => queue.context.prefix + BULLMQ_SCHEDULERS + id;
 const jobIdOf = (id: string, dueAt: number): string => `${ID_PREFIX}${id}:${dueAt}`;
 const repeatOf = (options: JobsOptions & { readonly repeat?: RepeatOptions }): RepeatOptions | undefined => options.repeat;
 const unlessEmpty = (json: string): string | undefined => (json === "{}" ? undefined : json);
