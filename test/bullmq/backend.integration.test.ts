@@ -478,3 +478,17 @@ test("a burst of log rows keeps its order, lets other queues pass, and precedes 
   await job.moveToCompleted(null, "token", false);
   assert.deepEqual(await queue.getJobLogs(job.id!), { logs: rows, count: rows.length });
 });
+
+test("a worker of a new queue reports that a full store has no space for it, and starts once there is", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open({ limits: { maxDataBytes: MIB } });
+  const others = Array.from({ length: 12 }, (_, at) => engine.queue(`other${at}`));
+  for (const size of [20_000, 500, 1]) for (const other of others) while (await other.add("x".repeat(size)).catch(() => false));
+  const bullmq = fixture.on(engine);
+  await assert.rejects(bullmq.worker(null).getNextJob("token"), { code: "OVERLOADED" });
+  bullmq.worker(async () => "done");
+  await waitUntil("the worker has reported it", () => fixture.errors.length > 0);
+  await others[0]!.delete();
+  const { id } = await bullmq.queue().add("job", {});
+  assert.equal(await engine.queue("q").waitForResult(id!), "done");
+});

@@ -160,7 +160,7 @@ export class JobPuller {
 
   async #claim(lock: string): Promise<NextJob> {
     try {
-      for (let lease; (lease = await this.#acquireLease()) !== undefined;) {
+      for (let lease; (lease = await this.#acquireLease("reject")) !== undefined;) {
         const next = await this.#pull(lease, lock, []);
         if (next !== undefined) return next.job;
       }
@@ -241,7 +241,7 @@ export class JobPuller {
   async waitForJob(timeoutMs: number): Promise<boolean> {
     const { interrupted } = this;
     const deadline = processClock.now() + timeoutMs;
-    for (let dueAt = Number.MAX_SAFE_INTEGER, lease; (lease = await this.#acquireLease()) !== undefined;) {
+    for (let dueAt = Number.MAX_SAFE_INTEGER, lease; (lease = await this.#acquireLease("wait")) !== undefined;) {
       const stop = new Cancellation();
       const delayMs = dueAt - processClock.wallNow();
       stop.onCancel(stop.cancelWith(interrupted));
@@ -278,12 +278,15 @@ export class JobPuller {
   }
 
   /** Resolves with undefined once BullMQ interrupts, or the worker or its client closes. */
-  async #acquireLease(): Promise<Lease | undefined> {
+  async #acquireLease(ifFull: "wait" | "reject"): Promise<Lease | undefined> {
     const worker = this.#worker;
     const { interrupted } = this;
     const isStopped = (): boolean => interrupted.isCancelled() || worker!.shutdown.stopping.isCancelled();
     if (worker === undefined) return undefined;
-    while (worker.lease === undefined && !isStopped()) await this.#awaitAttempt(worker, interrupted);
+    while (worker.lease === undefined && !isStopped()) {
+      if (ifFull === "reject" && worker.spaceError !== undefined) throw worker.spaceError;
+      await this.#awaitAttempt(worker, interrupted);
+    }
     return isStopped() ? undefined : worker.lease;
   }
 

@@ -13,6 +13,7 @@ import { Cancellation } from "../../../../host/async/cancellation.ts";
 import { randomId } from "../../../../host/random.ts";
 import { Wakeup } from "../../../../host/async/wakeup.ts";
 import type { QueueContext } from "../../client/queue-context.ts";
+import { isBacklogFull } from "../../client/job-codec.ts";
 import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
 
 /** The default `maxAppLagMs` of a lease. A longer lock prolongs it. */
@@ -39,6 +40,8 @@ export class WorkerLease extends Supervisor {
   lease: Lease | undefined;
   /** Canceled, and replaced, when the worker has been registered or has failed to. */
   attempted: Cancellation = new Cancellation();
+  /** Why the last attempt failed, if the store had no space for the worker. Unlike an outage, that may never pass. */
+  spaceError: EngineError | undefined;
   readonly #queue: QueueContext;
   readonly #options: WorkerLeaseOptions;
   readonly #wakeup: Wakeup;
@@ -86,7 +89,7 @@ export class WorkerLease extends Supervisor {
     const { stopping } = this.shutdown;
     if (this.#retired.isCancelled()) return await stopping.wait();
     const lease = await this.#acquire().catch((error: unknown) => {
-      this.#onAttempted();
+      this.#onAttempted(error);
       throw error;
     });
     const ended = (this.#ended = new Cancellation());
@@ -157,7 +160,8 @@ export class WorkerLease extends Supervisor {
     await this.#queue.calls.run({ kind: "register", ...BULLMQ_OPENING, ...registration, info: this.#options.info });
   }
 
-  #onAttempted(): void {
+  #onAttempted(error?: unknown): void {
+    this.spaceError = EngineError.is(error) && (error.code === "NO_SPACE" || isBacklogFull(error)) ? error : undefined;
     this.attempted.cancel(() => closedError("wait"));
     this.attempted = new Cancellation();
   }
