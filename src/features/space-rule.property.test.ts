@@ -9,7 +9,7 @@ import { bytesOf } from "../core/kv/test/model.ts";
 import { readAckAndClaimResult } from "./queues/commands/ack-and-claim-result.ts";
 import { QUEUE_COMMAND_SET } from "./queues/commands/queue-codecs.generated.ts";
 import type { QueueCommand } from "./queues/commands/queue-command.ts";
-import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB } from "./queues/state/queue-records.ts";
+import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB } from "./queues/state/records/queue-records.ts";
 import { ackAndClaimCommand, ackOf, addCommand, registerCommand } from "./queues/test/queue-commands.ts";
 import { LIMITER_COMMAND_SET } from "./rate-limits/commands/limiter-codecs.generated.ts";
 import { COUNTERS } from "./rate-limits/state/counter-records.ts";

@@ -4,12 +4,12 @@ import { CacheMachine } from "./cache/state/cache-machine.ts";
 import { isCacheRecord } from "./cache/state/cache-records.ts";
 import type { CommandSets } from "./commands.ts";
 import { QueueMachine } from "./queues/state/queue-machine.ts";
-import { QueueRecordValidator } from "./queues/state/record-validation.ts";
+import { QueueRecordValidator } from "./queues/state/records/record-validation.ts";
 import { isLimiterRecord } from "./rate-limits/state/counter-records.ts";
 import { LimiterMachine } from "./rate-limits/state/limiter-machine.ts";
 import { WebSessionMachine } from "./web-sessions/state/web-session-machine.ts";
 import { isWebSessionRecord } from "./web-sessions/state/web-session-records.ts";
-import { TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB } from "./queues/state/queue-records.ts";
+import { TYPE_UNFINISHED_JOB, TYPE_COMPLETED_JOB, TYPE_FAILED_JOB } from "./queues/state/records/queue-records.ts";
 
 /** Requires a machine for each command set. */
 type Appliers = { readonly [Name in keyof CommandSets]: FeatureMachine<NonNullable<ReturnType<CommandSets[Name]["read"]>>> };

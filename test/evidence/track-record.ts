@@ -798,7 +798,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Security and resources",
     bug: "A user who could write to a queue could stop every member with a progress report.",
-    file: "src/features/queues/state/queue-admission.test.ts",
+    file: "src/features/queues/state/policies/queue-admission.test.ts",
     test: "does not let a progress report for a missing job stop the member",
   },
 ];

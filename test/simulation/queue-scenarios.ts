@@ -9,7 +9,7 @@ import { replayPlan } from "../../src/backup/restore/replay.ts";
 import { verifyTimeline } from "../../src/backup/restore/verify.ts";
 import { readTimelines } from "../../src/backup/timeline.ts";
 import type { BackupTarget } from "../../src/client/backup-access.ts";
-import { countJobs } from "../../src/features/queues/state/queue-lookups.ts";
+import { countJobs } from "../../src/features/queues/state/reads/queue-lookups.ts";
 import type { KvMachine } from "../../src/core/kv/machine/machine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { IMMEDIATE_CLOCK } from "./checkers/backup-checker.ts";

@@ -11,7 +11,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job lost",
     edits: [
       {
-        file: "features/queues/state/stalled-jobs.ts",
+        file: "features/queues/state/runs/stalled-jobs.ts",
         find: "else this.#requeueStalled(queue, ref, job, worker.info);",
         replace: "else store.deleteJob(queue, ref);",
       },
@@ -33,7 +33,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst once",
     edits: [
       {
-        file: "features/queues/state/queue-store.ts",
+        file: "features/queues/state/records/queue-store.ts",
         find: "workerId === worker.id && claimedToken === token ? ref : 0;",
         replace: "workerId === worker.id && claimedToken === token ? ref : ref;",
       },
@@ -56,7 +56,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "burst order",
     edits: [
       {
-        file: "features/queues/state/queue-records.ts",
+        file: "features/queues/state/records/queue-records.ts",
         find: "return job.priority;",
         replace: "return job.priority - job.order / 1e9;",
       },
@@ -78,7 +78,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job concurrency",
     edits: [
       {
-        file: "features/queues/state/job-claims.ts",
+        file: "features/queues/state/runs/job-claims.ts",
         find: "globalConcurrency - this.#store.count",
         replace: "globalConcurrency + 1 - this.#store.count",
       },
@@ -90,7 +90,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "job rate",
     edits: [
       {
-        file: "features/queues/state/claim-rate-limit.ts",
+        file: "features/queues/state/runs/claim-rate-limit.ts",
         find: "leaseDeadline(nowMs, rateWindowMs)",
         replace: "leaseDeadline(nowMs, rateWindowMs / 2)",
       },
@@ -99,14 +99,14 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
   {
     name: "a later job of a group overtakes one that backs off",
     violates: "group order",
-    edits: [{ file: "features/queues/state/job-transitions.ts", find: "concurrency !== 1", replace: "concurrency !== 0" }],
+    edits: [{ file: "features/queues/state/jobs/job-transitions.ts", find: "concurrency !== 1", replace: "concurrency !== 0" }],
   },
   {
     name: "a group's concurrency limit is off by one",
     violates: "group limit",
     edits: [
       {
-        file: "features/queues/state/job-groups.ts",
+        file: "features/queues/state/policies/job-groups.ts",
         find: "ownLimits.concurrency ?? settings.groupConcurrency",
         replace: "1 + (ownLimits.concurrency ?? settings.groupConcurrency)",
       },
@@ -117,7 +117,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     violates: "debounce",
     edits: [
       {
-        file: "features/queues/state/job-adds.ts",
+        file: "features/queues/state/jobs/job-adds.ts",
         find: "return this.#follow(queue, id, added, plan.key);",
         replace: "return { isAdded: false, id: plan.key.job };",
       },
@@ -127,13 +127,19 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     name: "the cancellation of a running job is not stored",
     violates: "cancellation",
     edits: [
-      { file: "features/queues/state/job-changes.ts", find: "{ ...job, list: queue.id + records.CANCELING }", replace: "job" },
+      {
+        file: "features/queues/state/jobs/job-changes.ts",
+        find: "{ ...job, list: queue.id + records.CANCELING }",
+        replace: "job",
+      },
     ],
   },
   {
     name: "a job's progress is not stored",
     violates: "checkpoint",
-    edits: [{ file: "features/queues/state/job-changes.ts", find: "store.saveProgress(queue, ref, job, value);", replace: "" }],
+    edits: [
+      { file: "features/queues/state/jobs/job-changes.ts", find: "store.saveProgress(queue, ref, job, value);", replace: "" },
+    ],
   },
   {
     name: "a schedule adds no job for a late occurrence",

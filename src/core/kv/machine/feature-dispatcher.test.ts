@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import * as queueRecords from "../../../features/queues/state/queue-records.ts";
+import * as queueRecords from "../../../features/queues/state/records/queue-records.ts";
 import { COUNTERS } from "../../../features/rate-limits/state/counter-records.ts";
 import { WEB_SESSIONS, TAG_USER_INDEX, TAG_EVICTION } from "../../../features/web-sessions/state/web-session-records.ts";
 

@@ -18,7 +18,7 @@ import { toValueIssues } from "../../../client/schema.ts";
 import type { Claim } from "./claimed-job.ts";
 import { type AckResult, isDeclined } from "../commands/ack-and-claim-result.ts";
 import { encodeLossless } from "./lossless-json.ts";
-import { canceledRunId } from "../state/queue-records.ts";
+import { canceledRunId } from "../state/records/queue-records.ts";
 import { ProgressReporter } from "./progress-reporter.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import type { RunOutcome, Ack } from "../commands/run-commands.ts";

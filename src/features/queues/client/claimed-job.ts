@@ -2,8 +2,8 @@
 import { malformedLookupError } from "../../../client/internal-calls.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import type { EncodedClaim } from "../commands/ack-and-claim-result.ts";
-import { decodeJob } from "../state/job-record.ts";
-import type { JobRecord } from "../state/queue-records.ts";
+import { decodeJob } from "../state/records/job-record.ts";
+import type { JobRecord } from "../state/records/queue-records.ts";
 
 export interface Claim extends Readonly<JobRecord>, Pick<EncodedClaim, "id" | "isAbridged"> {}
 

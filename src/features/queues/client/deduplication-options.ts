@@ -1,4 +1,4 @@
-/** Validates `unique`, `throttle` and `debounce`, and derives the name of a job's key (state/deduplication-keys.ts). */
+/** Validates `unique`, `throttle` and `debounce`, and derives the name of a job's key (state/jobs/deduplication-keys.ts). */
 import { invalidArgument } from "../../../errors.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import { checkNumber, checkOptions, checkName } from "../../../client/validation.ts";

@@ -30,7 +30,7 @@ import type { Lease } from "../../../client/lease.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { assert } from "../../../core/assert.ts";
 import type { Ack } from "../commands/run-commands.ts";
-import { JOB_SECTIONS_BYTES_MAX } from "../state/job-record.ts";
+import { JOB_SECTIONS_BYTES_MAX } from "../state/records/job-record.ts";
 
 /** From this concurrency on, a worker pipelines its batches. Smaller ones would gain less than their extra syncs cost. */
 export const QUEUE_PIPELINE_CONCURRENCY_MIN = 32;

@@ -1,9 +1,9 @@
-/** Reads the children of a job (state/job-families.ts). */
+/** Reads the children of a job (state/jobs/job-families.ts). */
 import type { CallOptions } from "../../../client/common-types.ts";
 import { checkNumber } from "../../../client/validation.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { JOB_PAGE_JOBS_MAX } from "../limits.ts";
-import { CHILD_STATES, type ChildState } from "../state/job-families.ts";
+import { CHILD_STATES, type ChildState } from "../state/jobs/job-families.ts";
 import { parseStoredError } from "../../../client/supervision/error-serializer.ts";
 import { EngineError } from "../../../errors.ts";
 import type { JobChild } from "../api.ts";

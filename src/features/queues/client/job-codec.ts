@@ -12,8 +12,8 @@ import type { JobChild, JobError, JobInfo, JobPolicy } from "../api.ts";
 import { parseStoredError, stackOf, toStoredError } from "../../../client/supervision/error-serializer.ts";
 import { checkPolicy } from "./queue-options.ts";
 import { KEY_GROUP_SEPARATOR } from "./deduplication-options.ts";
-import type { FoundJob } from "../state/queue-lookups.ts";
-import { CANCELING, decodeErrors, isWaitingForChildren, listOf, BLOCKED } from "../state/queue-records.ts";
+import type { FoundJob } from "../state/reads/queue-lookups.ts";
+import { CANCELING, decodeErrors, isWaitingForChildren, listOf, BLOCKED } from "../state/records/queue-records.ts";
 import { JOB_ERROR_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {

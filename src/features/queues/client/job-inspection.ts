@@ -7,7 +7,7 @@ import { decodeJobReference } from "../commands/job-reference.ts";
 import { decodeId, decodeOptions, toJobInfo } from "./job-codec.ts";
 import { QueueCalls, STATES_OF_LISTS } from "./queue-calls.ts";
 import { QUEUES_PREFIX, type QueueContext } from "./queue-context.ts";
-import { type JobRecord, listOf } from "../state/queue-records.ts";
+import { type JobRecord, listOf } from "../state/records/queue-records.ts";
 
 /** How many children, and how many of the newest log rows, are shown. Each pending child takes a lookup. */
 const INSPECTED_CHILDREN_MAX = 20;

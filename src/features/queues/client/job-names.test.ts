@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ByteReader } from "../../../core/byte-reader.ts";
-import { appendError } from "../state/queue-records.ts";
+import { appendError } from "../state/records/queue-records.ts";
 import { JOB_NAME_BYTES_MAX, JOB_DELAY_MS_MAX, JOB_OPTIONS_BYTES_MAX } from "../limits.ts";
 import { openCluster, untilCount } from "../test/queue-fixture.ts";
 import { encodeOptions, encodeValue, NO_BYTES, toJobInfo } from "./job-codec.ts";
-import { decodeJob, JOB_FIXED_BYTES } from "../state/job-record.ts";
+import { decodeJob, JOB_FIXED_BYTES } from "../state/records/job-record.ts";
 
 test("a job has the name with which it was added, or that of its schedule", async (context) => {
   const cluster = await openCluster(context);

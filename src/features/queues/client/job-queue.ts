@@ -69,7 +69,7 @@ import type { BackgroundOptions, BackgroundWork } from "../../../client/backgrou
 import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
 import { DECLARED_NAMES_KEY, ScheduleSet, takeOverIfDeclared, readDeclaredNames, type ScheduleWriter } from "./schedule-set.ts";
 import { dateOf } from "../../../host/time/clock.ts";
-import { BLOCKED, CANCELED, DELAYED, FAILED } from "../state/queue-records.ts";
+import { BLOCKED, CANCELED, DELAYED, FAILED } from "../state/records/queue-records.ts";
 import { inspectJob } from "./job-inspection.ts";
 import { inspectSchedules } from "./schedule-inspection.ts";
 

@@ -10,8 +10,8 @@ import { toJobInfo } from "./job-codec.ts";
 import type { QueueContext } from "./queue-context.ts";
 import { QUEUE_WAIT_MS } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
-import type { FoundJob } from "../state/queue-lookups.ts";
-import { CANCELING, listOf, COMPLETED } from "../state/queue-records.ts";
+import type { FoundJob } from "../state/reads/queue-lookups.ts";
+import { CANCELING, listOf, COMPLETED } from "../state/records/queue-records.ts";
 import { closingIterator } from "../../../client/views/closing-iterator.ts";
 import { toJobId } from "./queue-pages.ts";
 

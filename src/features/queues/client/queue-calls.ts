@@ -7,11 +7,11 @@ import { EngineError } from "../../../errors.ts";
 import type { JobState, QueueCounts, QueueActivity } from "../api.ts";
 import type { AckAndClaimResult, AckResult } from "../commands/ack-and-claim-result.ts";
 import type { QueueCommand, QueueResults } from "../commands/queue-command.ts";
-import type { DetailLookup, DetailLookupResults } from "../state/detail-lookups.ts";
-import { decodeEventPage, type EventPage, type EventPosition } from "../state/queue-events.ts";
+import type { DetailLookup, DetailLookupResults } from "../state/reads/detail-lookups.ts";
+import { decodeEventPage, type EventPage, type EventPosition } from "../state/reads/queue-events.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
-import type { QueueListingItems, QueueListing } from "../state/queue-listings.ts";
+import type { QueueListingItems, QueueListing } from "../state/reads/queue-listings.ts";
 import {
   decodeFoundJobs,
   type JobCounts,
@@ -20,13 +20,13 @@ import {
   type FoundJobs,
   type WorkerState,
   type LoggedActivity,
-} from "../state/queue-lookups.ts";
+} from "../state/reads/queue-lookups.ts";
 import { dateOf } from "../../../host/time/clock.ts";
 import { decodeText, decodeJson } from "../../../host/text.ts";
 import type { AddCommand, AddedJob } from "../commands/job-commands.ts";
 import type { AckAndClaim, Ack } from "../commands/run-commands.ts";
 
-/** The state of the jobs in each of a queue's lists (features/queues/state/queue-records.ts). */
+/** The state of the jobs in each of a queue's lists (features/queues/state/records/queue-records.ts). */
 export const STATES_OF_LISTS: readonly JobState[] = [
   "waiting",
   "waiting",

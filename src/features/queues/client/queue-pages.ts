@@ -10,12 +10,12 @@ import { CALL_OPTIONS, checkNumber, checkOptions, checkName, checkChoice } from 
 import { decodeName, decodeValue, toJobInfo } from "./job-codec.ts";
 import { QUEUES_PREFIX, type QueueContext } from "./queue-context.ts";
 import { JOB_ID_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
-import type { QueueListingItems } from "../state/queue-listings.ts";
+import type { QueueListingItems } from "../state/reads/queue-listings.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 import { STATES_OF_LISTS, toQueueCounts } from "./queue-calls.ts";
-import { positionOfJob, type JobPosition, type JobCounts } from "../state/queue-lookups.ts";
+import { positionOfJob, type JobPosition, type JobCounts } from "../state/reads/queue-lookups.ts";
 
 /** Default page size of list(). */
 const QUEUE_LIST_JOBS_DEFAULT = 100;

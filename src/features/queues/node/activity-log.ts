@@ -2,9 +2,9 @@
  * The recent runs and backlog of each queue, for charts. Every member applies all entries, so each counts for itself.
  * The counts are not replicated, and start again with the entries that a member replays.
  */
-import type { RunCounts } from "../state/queue-store.ts";
+import type { RunCounts } from "../state/records/queue-store.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
-import { countJobs, type SampledBacklog, type LoggedActivity } from "../state/queue-lookups.ts";
+import { countJobs, type SampledBacklog, type LoggedActivity } from "../state/reads/queue-lookups.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
 import { UnattendedQueues } from "./unattended-queues.ts";
 

@@ -3,7 +3,7 @@ import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import { QueueWaits } from "./queue-waits.ts";
 import { schedulesDueAt, planSchedules } from "./schedule-planner.ts";
-import { listNamedRecords } from "../state/queue-listings.ts";
+import { listNamedRecords } from "../state/reads/queue-listings.ts";
 import {
   countJobs,
   isQueueLookup,
@@ -12,14 +12,14 @@ import {
   readWorkerState,
   type QueueLookup,
   withoutLargePayload,
-} from "../state/queue-lookups.ts";
-import { readDetail } from "../state/detail-lookups.ts";
-import { READY, POISON, SCHEDULES } from "../state/queue-records.ts";
+} from "../state/reads/queue-lookups.ts";
+import { readDetail } from "../state/reads/detail-lookups.ts";
+import { READY, POISON, SCHEDULES } from "../state/records/queue-records.ts";
 import { encodeJson } from "../../../host/text.ts";
 import type { NodeFeature, FeatureLookups, LookupContext } from "../../../node/feature-hooks.ts";
 import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
 import type { Call } from "../../../protocol/call-table.ts";
-import { spareQueueBytes } from "../state/queue-budget.ts";
+import { spareQueueBytes } from "../state/policies/queue-budget.ts";
 
 export const QUEUE_NODE: NodeFeature = {
   listings: {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EMPTY_BYTES } from "../../../core/bytes.ts";
 import { QUEUE_EVENTS_MAX } from "../limits.ts";
-import { decodeEventPage, type EventPosition } from "../state/queue-events.ts";
+import { decodeEventPage, type EventPosition } from "../state/reads/queue-events.ts";
 import { QueueEventLog } from "./queue-event-log.ts";
 
 const MIB = 1 << 20;

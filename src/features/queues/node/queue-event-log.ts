@@ -1,5 +1,5 @@
 /**
- * The recent events of BullMQ's queues (state/queue-events.ts). Storing them would triple the writes per job, and flow into every
+ * The recent events of BullMQ's queues (queue-events.ts). Storing them would triple the writes per job, and flow into every
  * backup. Instead each member keeps those of the entries that it has applied since it started, and reports what it lacks.
  */
 import { ByteReader } from "../../../core/byte-reader.ts";
@@ -12,7 +12,7 @@ import {
   writeEventPageHeader,
   type EventPosition,
   type QueueEvent,
-} from "../state/queue-events.ts";
+} from "../state/reads/queue-events.ts";
 
 /** Limits on all queues together. The largest log gives way first, and the least recently active queue. */
 const EVENT_LOG_BYTES_MAX = 16 << 20;

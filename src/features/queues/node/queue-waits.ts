@@ -12,18 +12,18 @@ import {
   type QueueLookup,
   type WorkerState,
   withoutLargePayload,
-} from "../state/queue-lookups.ts";
+} from "../state/reads/queue-lookups.ts";
 import type { QueueMachine } from "../state/queue-machine.ts";
-import { READY, POISON, listOf, COMPLETED, DELAYED, type JobRecord } from "../state/queue-records.ts";
-import type { RunCounts, QueueListener, StoredQueue } from "../state/queue-store.ts";
+import { READY, POISON, listOf, COMPLETED, DELAYED, type JobRecord } from "../state/records/queue-records.ts";
+import type { RunCounts, QueueListener, StoredQueue } from "../state/records/queue-store.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
-import type { QueueEvent } from "../state/queue-events.ts";
+import type { QueueEvent } from "../state/reads/queue-events.ts";
 import { QueueEventLog } from "./queue-event-log.ts";
 import { ActivityLog } from "./activity-log.ts";
 import type { LookupWait, LookupWaits, LookupContext } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
-import type { SkipReason } from "../state/stored-schedules.ts";
+import type { SkipReason } from "../state/policies/stored-schedules.ts";
 import { SkipLog } from "./skip-log.ts";
 
 /** Minimum interval between two scans for waits that have ended. */

@@ -1,9 +1,9 @@
-/** Evaluates the timetables of the stored schedules that are due, on the leader (state/stored-schedules.ts). */
+/** Evaluates the timetables of the stored schedules that are due, on the leader (state/policies/stored-schedules.ts). */
 import { CommandBatch } from "../../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { decodeDefinition, type ScheduleStep } from "../commands/queue-command.ts";
-import { SCHEDULES, SCHEDULE_TIMERS } from "../state/queue-records.ts";
-import { decodeSchedule, type StoredSchedule } from "../state/stored-schedules.ts";
+import { SCHEDULES, SCHEDULE_TIMERS } from "../state/records/queue-records.ts";
+import { decodeSchedule, type StoredSchedule } from "../state/policies/stored-schedules.ts";
 import { dateOf, type Clock } from "../../../host/time/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/time/timetable.ts";

@@ -4,7 +4,7 @@ import type { LookupContext } from "../../../node/feature-hooks.ts";
 import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import { decodeText } from "../../../host/text.ts";
-import type { SkipReason } from "../state/stored-schedules.ts";
+import type { SkipReason } from "../state/policies/stored-schedules.ts";
 
 /** An older entry is being replayed, and has been reported before. */
 const SKIP_AGE_MS_MAX = 60_000;

@@ -9,10 +9,10 @@ import { decodeText } from "../../../host/text.ts";
 import { examinedPrefixes } from "../../../node/listings/space-findings.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
 import type { FeatureFinding } from "../../../protocol/diagnostics-messages.ts";
-import { spareQueueBytes, checkQueueSpace } from "../state/queue-budget.ts";
-import { countJobs } from "../state/queue-lookups.ts";
-import { DELAYED, POISON, READY } from "../state/queue-records.ts";
-import type { StoredQueue } from "../state/queue-store.ts";
+import { spareQueueBytes, checkQueueSpace } from "../state/policies/queue-budget.ts";
+import { countJobs } from "../state/reads/queue-lookups.ts";
+import { DELAYED, POISON, READY } from "../state/records/queue-records.ts";
+import type { StoredQueue } from "../state/records/queue-store.ts";
 
 /** A queue is reported once its jobs have waited this long without a worker. */
 const UNATTENDED_MS = 600_000;

@@ -6,14 +6,14 @@ import type { ResultReader } from "../../../core/kv/results/result.ts";
 import { apply, newMachine } from "../../../core/kv/test/apply-helpers.ts";
 import { readAckAndClaimResult, type EncodedClaim } from "../commands/ack-and-claim-result.ts";
 import type { QueueCommand } from "../commands/queue-command.ts";
-import { countJobs, type JobCounts } from "./queue-lookups.ts";
+import { countJobs, type JobCounts } from "./reads/queue-lookups.ts";
 import { addCommand, ackAndClaimCommand, registerCommand, ackOf } from "../test/queue-commands.ts";
 import { simulate } from "../test/queue-simulation.ts";
 import { MAINTENANCE_WRITES_MAX } from "../../../core/kv/machine/entry-applier.ts";
 import { QUEUE_BATCH_JOBS_MAX } from "../limits.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
-import { COMPLETED_JOBS } from "./queue-budget.ts";
+import { COMPLETED_JOBS } from "./policies/queue-budget.ts";
 
 const MIB = 1 << 20;
 const leaseOf = (number: number): string => number.toString(16).padStart(16, "0");

@@ -2,32 +2,32 @@
 import { ByteWriter, EMPTY_BYTES } from "../../../core/bytes.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { splitRecordKey, recordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { adaptClaimLog, expireClaims, holdClaims } from "./claim-rate-limit.ts";
+import { adaptClaimLog, expireClaims, holdClaims } from "./runs/claim-rate-limit.ts";
 import { beginAckAndClaimResult } from "../commands/ack-and-claim-result.ts";
-import { JobTransitions } from "./job-transitions.ts";
-import { QueueAdmission } from "./queue-admission.ts";
+import { JobTransitions } from "./jobs/job-transitions.ts";
+import { QueueAdmission } from "./policies/queue-admission.ts";
 import { type QueueCommand, type EventCommand, type QueueDeletion, opensQueue } from "../commands/queue-command.ts";
-import * as records from "./queue-records.ts";
+import * as records from "./records/queue-records.ts";
 import { includesSettings, type StoredSettings, toInitialSettings } from "../commands/queue-settings.ts";
-import { QueueStore, type StoredQueue } from "./queue-store.ts";
+import { QueueStore, type StoredQueue } from "./records/queue-store.ts";
 import { QueueMaintenance } from "./queue-maintenance.ts";
-import { StoredSchedules } from "./stored-schedules.ts";
+import { StoredSchedules } from "./policies/stored-schedules.ts";
 import { QUEUE_BATCH_JOBS_MAX, QUEUE_MAINTENANCE_STEP_JOBS } from "../limits.ts";
 import type { FeatureMachine, TxnMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import type { SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
-import { COMPLETED_JOBS, FAILED_JOBS, UNFINISHED_JOBS } from "./queue-budget.ts";
+import { COMPLETED_JOBS, FAILED_JOBS, UNFINISHED_JOBS } from "./policies/queue-budget.ts";
 import { assert } from "../../../core/assert.ts";
 import type { CommandRejection } from "../../../core/kv/rejections.ts";
 import type { Codec } from "../../../core/kv/declarations/layout.ts";
 import { JOB_STATUS, LOG_RESULT } from "../commands/job-commands.ts";
 import type { QueueOpening } from "../commands/job-layouts.ts";
-import { JobAdds } from "./job-adds.ts";
-import { JobChanges } from "./job-changes.ts";
-import { JobClaims } from "./job-claims.ts";
-import { JobLogs } from "./job-logs.ts";
-import { QueueWorkers } from "./queue-workers.ts";
-import { RunEndings } from "./run-endings.ts";
-import { ScheduleChanges } from "./schedule-changes.ts";
+import { JobAdds } from "./jobs/job-adds.ts";
+import { JobChanges } from "./jobs/job-changes.ts";
+import { JobClaims } from "./runs/job-claims.ts";
+import { JobLogs } from "./jobs/job-logs.ts";
+import { QueueWorkers } from "./runs/queue-workers.ts";
+import { RunEndings } from "./runs/run-endings.ts";
+import { ScheduleChanges } from "./policies/schedule-changes.ts";
 
 /** One per state machine. */
 export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<QueueCommand> {

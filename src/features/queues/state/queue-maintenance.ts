@@ -4,14 +4,14 @@
  * members do the same work at the same entry.
  */
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import type { JobTransitions } from "./job-transitions.ts";
-import * as records from "./queue-records.ts";
+import type { JobTransitions } from "./jobs/job-transitions.ts";
+import * as records from "./records/queue-records.ts";
 import { DEFAULT_SETTINGS, includesSettings } from "../commands/queue-settings.ts";
-import type { QueueStore, StoredQueue } from "./queue-store.ts";
+import type { QueueStore, StoredQueue } from "./records/queue-store.ts";
 import { QUEUE_MAINTENANCE_STEP_JOBS, RETENTION_SLACK_MS } from "../limits.ts";
 import { assert } from "../../../core/assert.ts";
-import { StalledJobs } from "./stalled-jobs.ts";
-import { JobRetention } from "./job-retention.ts";
+import { StalledJobs } from "./runs/stalled-jobs.ts";
+import { JobRetention } from "./policies/job-retention.ts";
 import type { NewJob } from "../commands/job-commands.ts";
 
 export class QueueMaintenance {

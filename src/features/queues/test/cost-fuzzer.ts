@@ -11,7 +11,7 @@ import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import type { QueueCommand } from "../commands/queue-command.ts";
 import { JOB_OPTIONS_BYTES_MAX } from "../limits.ts";
-import { ACTIVE } from "../state/queue-records.ts";
+import { ACTIVE } from "../state/records/queue-records.ts";
 import { MixedCommandGenerator, type QueueOp } from "./mixed-commands.ts";
 import { addCommand, namedRecords, QueueCommandGenerator, registerCommand, SILENT_LISTENER } from "./queue-commands.ts";
 

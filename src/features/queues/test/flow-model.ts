@@ -1,7 +1,7 @@
 /** What the queues of the reference model (queue-model.ts) share: parents, their children, and the current command's clock. */
 import { awaitsChildren, isFinished, type ModelJob } from "./model-job.ts";
 import type { QueueModel } from "./queue-model.ts";
-import type { ChildState } from "../state/job-families.ts";
+import type { ChildState } from "../state/jobs/job-families.ts";
 
 interface Parent {
   readonly queue: QueueModel;

@@ -1,8 +1,8 @@
 /** A job of the reference model (queue-model.ts). Bytes are strings with one character each. */
 import { EMPTY_BYTES, mapKey } from "../../../core/bytes.ts";
 import { type FailurePolicy, KEY_MODES, type NewJob } from "../commands/job-commands.ts";
-import type { ChildState } from "../state/job-families.ts";
-import { AFTER_CHILDREN } from "../state/queue-records.ts";
+import type { ChildState } from "../state/jobs/job-families.ts";
+import { AFTER_CHILDREN } from "../state/records/queue-records.ts";
 
 /** In the order of the stored lists. */
 export const MODEL_STATES = [

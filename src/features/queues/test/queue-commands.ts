@@ -10,14 +10,14 @@ import type { RecordRef } from "../../../core/kv/table/table.ts";
 import { NO_LIST } from "../../../core/kv/unversioned/record-format.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
 import { packScheduleDefinition, type QueueCommand, type ScheduleStep, type OpeningCommand } from "../commands/queue-command.ts";
-import { SCHEDULES, BLOCKED, CANCELED, DELAYED, FAILED } from "../state/queue-records.ts";
+import { SCHEDULES, BLOCKED, CANCELED, DELAYED, FAILED } from "../state/records/queue-records.ts";
 import type { StoredSettings } from "../commands/queue-settings.ts";
 import { QUEUE_CLAIM_BYTES_MAX, QUEUE_CLAIM_BYTES_MIN } from "../limits.ts";
 import { stateHash } from "../../../core/kv/test/state-hash.ts";
 import type { JobTemplate } from "../commands/job-layouts.ts";
 import type { AckAndClaim, Ack, WorkerRegistration } from "../commands/run-commands.ts";
 import type { AddCommand } from "../commands/job-commands.ts";
-import type { QueueListener } from "../state/queue-store.ts";
+import type { QueueListener } from "../state/records/queue-store.ts";
 
 const EMPTY = new Uint8Array(0);
 const NONE = Number.POSITIVE_INFINITY;

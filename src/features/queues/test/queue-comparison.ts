@@ -5,8 +5,15 @@ import assert from "node:assert/strict";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { recordKey } from "../../../core/kv/unversioned/record-format.ts";
-import { listNamedRecords } from "../state/queue-listings.ts";
-import { positionOfJob, countJobs, decodeFoundJobs, listJobs, type FoundJob, type JobPosition } from "../state/queue-lookups.ts";
+import { listNamedRecords } from "../state/reads/queue-listings.ts";
+import {
+  positionOfJob,
+  countJobs,
+  decodeFoundJobs,
+  listJobs,
+  type FoundJob,
+  type JobPosition,
+} from "../state/reads/queue-lookups.ts";
 import {
   SCHEDULE_TIMERS,
   JOB_ERRORS_MAX,
@@ -17,16 +24,16 @@ import {
   POISON,
   TAG_SCHEDULE_TIMER,
   FAMILIES,
-} from "../state/queue-records.ts";
+} from "../state/records/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
-import { decodeSchedule, type StoredSchedule } from "../state/stored-schedules.ts";
+import { decodeSchedule, type StoredSchedule } from "../state/policies/stored-schedules.ts";
 import { namedRecords } from "./queue-commands.ts";
 import type { QueueModel } from "./queue-model.ts";
 import { RETENTION_SLACK_MS } from "../limits.ts";
-import { type DetailLookupResults, readDetail } from "../state/detail-lookups.ts";
-import { CHILD_STATES } from "../state/job-families.ts";
+import { type DetailLookupResults, readDetail } from "../state/reads/detail-lookups.ts";
+import { CHILD_STATES } from "../state/jobs/job-families.ts";
 import type { QueueMachine } from "../state/queue-machine.ts";
-import type { StoredQueue } from "../state/queue-store.ts";
+import type { StoredQueue } from "../state/records/queue-store.ts";
 
 export class QueueComparison {
   /** What the machine's listener has reported since the last comparison. */

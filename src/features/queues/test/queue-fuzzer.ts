@@ -18,15 +18,21 @@ import { createTable } from "../../../core/kv/table/packed-table.ts";
 import { newMachine, nextEntry, packBatch, type Build, type PackedBatch } from "../../../core/kv/test/apply-helpers.ts";
 import { recordsOf } from "../../../core/kv/unversioned/unversioned-store.ts";
 import { readAckAndClaimResult, type EncodedClaim } from "../commands/ack-and-claim-result.ts";
-import { listNamedRecords } from "../state/queue-listings.ts";
-import { countJobs, decodeFoundJobs, listJobs, readWorkerState } from "../state/queue-lookups.ts";
-import { TYPE_COMPLETED_JOB, TYPE_FAILED_JOB, TYPE_UNFINISHED_JOB, CANCELED, decodeErrors } from "../state/queue-records.ts";
+import { listNamedRecords } from "../state/reads/queue-listings.ts";
+import { countJobs, decodeFoundJobs, listJobs, readWorkerState } from "../state/reads/queue-lookups.ts";
+import {
+  TYPE_COMPLETED_JOB,
+  TYPE_FAILED_JOB,
+  TYPE_UNFINISHED_JOB,
+  CANCELED,
+  decodeErrors,
+} from "../state/records/queue-records.ts";
 import { describeMachine, QueueCommandGenerator, registerCommand, restoreCopy, scheduleVersions } from "./queue-commands.ts";
 import { checkWaitingParents, MixedCommandGenerator } from "./mixed-commands.ts";
 import { COMMAND_HEADER_BYTES } from "../../../core/kv/commands/command-header.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
-import { COMPLETED_JOBS, FAILED_JOBS } from "../state/queue-budget.ts";
+import { COMPLETED_JOBS, FAILED_JOBS } from "../state/policies/queue-budget.ts";
 
 export const FUZZ_TARGETS = ["commands", "records"] as const;
 export const EDGE_NUMBERS: readonly number[] = [

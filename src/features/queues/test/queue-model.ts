@@ -26,13 +26,13 @@ import {
   includesSettings,
   toInitialSettings,
 } from "../commands/queue-settings.ts";
-import type { SkipReason } from "../state/stored-schedules.ts";
+import type { SkipReason } from "../state/policies/stored-schedules.ts";
 import { GroupModel, type Line } from "./group-model.ts";
 import type { AddCommand, JobCommand, ProgressReport } from "../commands/job-commands.ts";
 import type { Ack, AckAndClaim, RunCommand, RunRetention } from "../commands/run-commands.ts";
 import type { JobPlacement } from "../commands/job-layouts.ts";
 import { JOB_INLINE_BYTES_MAX } from "../limits.ts";
-import { AFTER_CHILDREN } from "../state/queue-records.ts";
+import { AFTER_CHILDREN } from "../state/records/queue-records.ts";
 
 interface ModelWorker {
   serial: number;

@@ -29,7 +29,7 @@ import {
   isDeclined,
 } from "../commands/ack-and-claim-result.ts";
 import type { QueueCommand, ScheduleStep } from "../commands/queue-command.ts";
-import { READY, POISON } from "../state/queue-records.ts";
+import { READY, POISON } from "../state/records/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import * as commands from "./queue-commands.ts";
 import {
@@ -48,7 +48,7 @@ import { retainedBytesOf } from "../../../core/kv/test/simple-table.ts";
 import type { MachineEntry } from "../../../core/kv/machine/entry-applier.ts";
 import { KEY_MODES, type AddedJob } from "../commands/job-commands.ts";
 import type { AckAndClaim } from "../commands/run-commands.ts";
-import { maxJobBytes } from "../state/job-record.ts";
+import { maxJobBytes } from "../state/records/job-record.ts";
 
 export interface QueueSimulationOptions {
   readonly seed: number;

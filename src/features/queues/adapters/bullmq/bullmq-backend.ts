@@ -15,7 +15,7 @@ import type { PackedJobs } from "../../client/producer.ts";
 import type { QueueContext } from "../../client/queue-context.ts";
 import { QUEUE_COMMAND_SET } from "../../commands/queue-codecs.generated.ts";
 import * as limits from "../../limits.ts";
-import { DELAYED } from "../../state/queue-records.ts";
+import { DELAYED } from "../../state/records/queue-records.ts";
 import { checkStatus } from "./bullmq-errors.ts";
 import type { SharedClient } from "./shared-client.ts";
 import { EventReader } from "./event-reader.ts";

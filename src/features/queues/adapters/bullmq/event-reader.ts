@@ -2,7 +2,7 @@
 import { EngineError } from "../../../../errors.ts";
 import type { Cancellation } from "../../../../host/async/cancellation.ts";
 import { decodeId, decodeValue } from "../../client/job-codec.ts";
-import type { EventPosition, QueueEvent } from "../../state/queue-events.ts";
+import type { EventPosition, QueueEvent } from "../../state/reads/queue-events.ts";
 import { CANCELED_REASON, nameOf, reasonOf, textOf } from "./job-json.ts";
 import { stateOfList } from "./job-ranges.ts";
 import type { QueueClient } from "./queue-client.ts";

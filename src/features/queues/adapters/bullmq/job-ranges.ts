@@ -2,8 +2,8 @@
 import { mapKeyToBytes } from "../../../../core/bytes.ts";
 import { decodeId } from "../../client/job-codec.ts";
 import { JOB_PAGE_JOBS_MAX } from "../../limits.ts";
-import { LOOKUP_RANGES_MAX, type DetailLookupResults, type ListRange } from "../../state/detail-lookups.ts";
-import * as records from "../../state/queue-records.ts";
+import { LOOKUP_RANGES_MAX, type DetailLookupResults, type ListRange } from "../../state/reads/detail-lookups.ts";
+import * as records from "../../state/records/queue-records.ts";
 import type { QueueClient } from "./queue-client.ts";
 
 const LAST = Number.MAX_SAFE_INTEGER;

@@ -1,5 +1,5 @@
 /** Removes and requeues jobs, with one command each. Unlike on Redis, a call on many jobs is therefore not atomic. */
-import { CHILD_STATES, type ChildState } from "../../state/job-families.ts";
+import { CHILD_STATES, type ChildState } from "../../state/jobs/job-families.ts";
 import { JOB_PAGE_JOBS_MAX } from "../../limits.ts";
 import { bullmqError } from "./bullmq-errors.ts";
 import { listDependencies } from "./job-dependencies.ts";
