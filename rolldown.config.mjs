@@ -16,7 +16,7 @@ export const ENTRY_POINTS = {
     dashboard: "src/server/mounted-dashboard.ts",
     storage: "src/storage/index.ts",
     testing: "src/testing/index.ts",
-    bullmq: "src/features/queues/adapters/bullmq/backend-factory.ts",
+    bullmq: "src/features/bullmq/adapters/backend-factory.ts",
     "express-rate-limit": "src/features/rate-limits/adapters/express-rate-limit.ts",
     "express-session": "src/features/web-sessions/adapters/express-session.ts",
     fastify: "src/adapters/fastify.ts",

@@ -73,7 +73,14 @@ const ROLES = {
 /** The registries that list parts of another role. */
 const REGISTRY_ROLES = { inspection: "client", "lazy-modules": "client" };
 /** The features that each feature builds on. */
-const DEPENDENCIES = { tasks: ["locks"], distributions: ["locks", "tasks"], queues: ["locks"], channels: ["collections"] };
+const DEPENDENCIES = {
+  tasks: ["locks"],
+  distributions: ["locks", "tasks"],
+  queues: ["locks"],
+  bullmq: ["queues"],
+  outbox: ["locks", "queues"],
+  channels: ["collections"],
+};
 /** The package's entry points, which alone may import a feature directly. */
 const ENTRY_POINTS = new Set(Object.values(BUNDLES.library).map((source) => source.slice("src/".length)));
 

@@ -6,8 +6,8 @@ import type { PostgresConnection } from "./postgres/connection.ts";
 
 export type { PostgresStoreOptions };
 export type { PgConnection, PostgresConnection, PostgresJsConnection } from "./postgres/connection.ts";
-export { runDrizzleTransaction } from "./features/queues/adapters/outbox/drizzle-transactions.ts";
-export { openOutbox } from "./features/queues/adapters/outbox/outbox.ts";
+export { runDrizzleTransaction } from "./features/outbox/adapters/drizzle-transactions.ts";
+export { openOutbox } from "./features/outbox/adapters/outbox.ts";
 export type {
   BullmqQueue,
   Outbox,
@@ -16,7 +16,7 @@ export type {
   OutboxTransaction,
   PgliteInstance,
   SqlExecutor,
-} from "./features/queues/adapters/outbox/outbox-api.ts";
+} from "./features/outbox/adapters/outbox-api.ts";
 
 const STORE_OPTIONS: ReadonlySet<string> = new Set(["prefix", "tableSchema"]);
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Queue, Worker, type Job } from "bullmq";
-import { createBackendFactory } from "../../src/features/queues/adapters/bullmq/backend-factory.ts";
+import { createBackendFactory } from "../../src/features/bullmq/adapters/backend-factory.ts";
 import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import type { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts";
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";

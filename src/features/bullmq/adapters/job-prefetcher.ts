@@ -3,7 +3,7 @@
  * one commit per slot. Its tokens are consecutive, so during such a burst the next claims are made together, ahead of its calls.
  * If it stops early, because it is paused or its concurrency was lowered, those jobs return to the front of the queue.
  */
-import type { Timer } from "../../../../host/time/clock.ts";
+import type { Timer } from "../../../host/time/clock.ts";
 import type { NextJob } from "./job-json.ts";
 import { processClock } from "./queue-client.ts";
 

@@ -1,10 +1,10 @@
 /** What BullMQ stores about a queue. Its limits and its pause are our settings, and the rest is in keys. */
-import { checkNumber } from "../../../../client/validation.ts";
-import { DEFAULT_SETTINGS, type StoredSettings } from "../../commands/queue-settings.ts";
-import { JOB_DELAY_MS_MAX, QUEUE_EVENTS_MAX } from "../../limits.ts";
+import { checkNumber } from "../../../client/validation.ts";
+import { DEFAULT_SETTINGS, type StoredSettings } from "../../queues/commands/queue-settings.ts";
+import { JOB_DELAY_MS_MAX, QUEUE_EVENTS_MAX } from "../../queues/limits.ts";
 import { sliceOf } from "./job-ranges.ts";
 import type { QueueClient } from "./queue-client.ts";
-import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
+import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
 
 const SETTINGS = new Map<string, keyof StoredSettings>([
   ["concurrency", "globalConcurrency"],

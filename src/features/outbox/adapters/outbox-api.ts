@@ -1,7 +1,7 @@
 /** Public types for the transactional outbox. docs/guides/outbox.md is the guide. */
-import type { BackgroundOptions, BackgroundWork } from "../../../../client/background-work.ts";
-import type { PostgresConnection } from "../../../../postgres/connection.ts";
-import type { AddOptions, Queue } from "../../api.ts";
+import type { BackgroundOptions, BackgroundWork } from "../../../client/background-work.ts";
+import type { PostgresConnection } from "../../../postgres/connection.ts";
+import type { AddOptions, Queue } from "../../queues/api.ts";
 
 /** `onError` also receives each rejection that holds rows back, with the `jobId` of the first. */
 export interface OutboxOptions extends BackgroundOptions {

@@ -1,6 +1,6 @@
 /** Finds the rows of an outbox's name that its relay does not poll: those of other deployments and other schemas. */
-import type { Supervisor } from "../../../../client/supervision/supervisor.ts";
-import type { Queryable, SqlTable } from "../../../../postgres/sql-table.ts";
+import type { Supervisor } from "../../../client/supervision/supervisor.ts";
+import type { Queryable, SqlTable } from "../../../postgres/sql-table.ts";
 import { OUTBOX_FULL_SCAN, type OutboxTable } from "./outbox-table.ts";
 
 /** A statement locks each table and its indexes, and a small server has few locks. */

@@ -2,8 +2,8 @@
  * Notes when a transaction of Drizzle ends. On `pg`, Drizzle keeps no trace of that, and runs a late statement in whichever
  * transaction has borrowed the connection since.
  */
-import { describeValue } from "../../../../client/validation.ts";
-import { invalidArgument } from "../../../../errors.ts";
+import { describeValue } from "../../../client/validation.ts";
+import { invalidArgument } from "../../../errors.ts";
 
 /** The parent of a savepoint is a transaction, and that of a transaction is a database. */
 const transactions = new WeakMap<object, { readonly parent: object; hasEnded: boolean }>();

@@ -1,8 +1,8 @@
 /** Reads a queue's events for QueueEvents, in the shape of a Redis stream. An event's ID is its position. */
-import { EngineError } from "../../../../errors.ts";
-import type { Cancellation } from "../../../../host/async/cancellation.ts";
-import { decodeId, decodeValue } from "../../client/job-codec.ts";
-import type { EventPosition, QueueEvent } from "../../state/reads/queue-events.ts";
+import { EngineError } from "../../../errors.ts";
+import type { Cancellation } from "../../../host/async/cancellation.ts";
+import { decodeId, decodeValue } from "../../queues/client/job-codec.ts";
+import type { EventPosition, QueueEvent } from "../../queues/state/reads/queue-events.ts";
 import { CANCELED_REASON, nameOf, reasonOf, textOf } from "./job-json.ts";
 import { stateOfList } from "./job-ranges.ts";
 import type { QueueClient } from "./queue-client.ts";

@@ -1,18 +1,18 @@
 /** Converts between BullMQ's description of a job and our commands and records. */
 import type { JobJson, JobsOptions, ParentKeys } from "bullmq";
-import { checkNumber } from "../../../../client/validation.ts";
-import { WALL_MS_MAX } from "../../../../core/limits.ts";
-import { invalidArgument } from "../../../../errors.ts";
-import { decodeJson } from "../../../../host/text.ts";
-import { decodeId, decodeName, decodeValue, encodeValue, NO_BYTES } from "../../client/job-codec.ts";
-import { QUEUE_STALLS_MAX_DEFAULT } from "../../client/producer.ts";
-import * as limits from "../../limits.ts";
-import type { FoundJob } from "../../state/reads/queue-lookups.ts";
-import { CANCELED, COMPLETED, decodeErrors, listOf, type JobRecord } from "../../state/records/queue-records.ts";
+import { checkNumber } from "../../../client/validation.ts";
+import { WALL_MS_MAX } from "../../../core/limits.ts";
+import { invalidArgument } from "../../../errors.ts";
+import { decodeJson } from "../../../host/text.ts";
+import { decodeId, decodeName, decodeValue, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
+import { QUEUE_STALLS_MAX_DEFAULT } from "../../queues/client/producer.ts";
+import * as limits from "../../queues/limits.ts";
+import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
+import { CANCELED, COMPLETED, decodeErrors, listOf, type JobRecord } from "../../queues/state/records/queue-records.ts";
 import { formatJobKey, fromReference, toIdBytes, toReference } from "./job-keys.ts";
-import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
-import { KEY_RULES, type AddCommand, type FailurePolicy, KEY_MODES } from "../../commands/job-commands.ts";
-import type { JobPlacement } from "../../commands/job-layouts.ts";
+import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
+import { KEY_RULES, type AddCommand, type FailurePolicy, KEY_MODES } from "../../queues/commands/job-commands.ts";
+import type { JobPlacement } from "../../queues/commands/job-layouts.ts";
 
 /** BullMQ's flag for each policy but "wait". */
 const POLICY_FLAGS = { failParent: "fpof", ignore: "idof", detach: "rdof", continue: "cpof" } as const;

@@ -1,13 +1,13 @@
 /** Adds jobs and flows. */
 import type { IQueueBackend, JobJson, ParentKeyOpts } from "bullmq";
-import { EngineError } from "../../../../errors.ts";
-import { decodeId } from "../../client/job-codec.ts";
-import { addAtomically } from "../../client/flow-producer.ts";
+import { EngineError } from "../../../errors.ts";
+import { decodeId } from "../../queues/client/job-codec.ts";
+import { addAtomically } from "../../queues/client/flow-producer.ts";
 import { bullmqError, toAddError } from "./bullmq-errors.ts";
 import { toAddCommand } from "./job-json.ts";
 import { formatJobKey } from "./job-keys.ts";
 import { BULK_COMMANDS_MAX, type QueueClient } from "./queue-client.ts";
-import type { AddCommand } from "../../commands/job-commands.ts";
+import type { AddCommand } from "../../queues/commands/job-commands.ts";
 
 /** Maximum size of the payloads that addJobs() has in flight, unless one is larger. */
 const BULK_BYTES_MAX = 1 << 20;

@@ -9,19 +9,19 @@
  *
  * A receipt is replaced only after its rows are gone, so a row of step 2 that has a job is in one of the receipts of step 1.
  */
-import type { Supervisor } from "../../../../client/supervision/supervisor.ts";
-import type { JobOp, Op } from "../../../../client/transaction.ts";
-import { toRecordPrefix } from "../../../../client/scope/record-names.ts";
-import { EngineError, invalidArgument } from "../../../../errors.ts";
-import { randomId } from "../../../../host/random.ts";
-import { decodeId } from "../../client/job-codec.ts";
-import { QUEUE_COMMAND_SET } from "../../commands/queue-codecs.generated.ts";
+import type { Supervisor } from "../../../client/supervision/supervisor.ts";
+import type { JobOp, Op } from "../../../client/transaction.ts";
+import { toRecordPrefix } from "../../../client/scope/record-names.ts";
+import { EngineError, invalidArgument } from "../../../errors.ts";
+import { randomId } from "../../../host/random.ts";
+import { decodeId } from "../../queues/client/job-codec.ts";
+import { QUEUE_COMMAND_SET } from "../../queues/commands/queue-codecs.generated.ts";
 import type { OutboxRow, OutboxTable, QueueLanes } from "./outbox-table.ts";
-import { QUEUES_PREFIX } from "../../client/queue-context.ts";
-import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
-import { QueueCalls } from "../../client/queue-calls.ts";
-import { equalBytes } from "../../../../core/bytes.ts";
-import type { AddCommand } from "../../commands/job-commands.ts";
+import { QUEUES_PREFIX } from "../../queues/client/queue-context.ts";
+import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
+import { QueueCalls } from "../../queues/client/queue-calls.ts";
+import { equalBytes } from "../../../core/bytes.ts";
+import type { AddCommand } from "../../queues/commands/job-commands.ts";
 
 /**
  * The number of receipts, of which a new one replaces the oldest. It exceeds what one batch can write. The others recognize the

@@ -2,12 +2,12 @@
  * Translates names. BullMQ qualifies a queue as `prefix:name`, and a job as `prefix:name:id`. Our queue has the same name,
  * without the default prefix. A slash, which ours cannot have, is escaped as in a URL.
  */
-import { toBytes } from "../../../../client/calls/arguments.ts";
-import { toRecordPrefix } from "../../../../client/scope/record-names.ts";
-import { checkName } from "../../../../client/validation.ts";
-import { encodeJobReference } from "../../commands/job-reference.ts";
-import { describeReference } from "../../client/job-codec.ts";
-import { QUEUES_PREFIX } from "../../client/queue-context.ts";
+import { toBytes } from "../../../client/calls/arguments.ts";
+import { toRecordPrefix } from "../../../client/scope/record-names.ts";
+import { checkName } from "../../../client/validation.ts";
+import { encodeJobReference } from "../../queues/commands/job-reference.ts";
+import { describeReference } from "../../queues/client/job-codec.ts";
+import { QUEUES_PREFIX } from "../../queues/client/queue-context.ts";
 
 export const DEFAULT_PREFIX = "bull";
 

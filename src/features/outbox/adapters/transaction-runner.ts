@@ -3,11 +3,11 @@
  * transaction, because the connection behind it may belong to another request by then. A library is recognized by its shape, as
  * most have a query() method, each with another signature.
  */
-import { describeValue } from "../../../../client/validation.ts";
-import { invalidArgument, type EngineError } from "../../../../errors.ts";
-import type { PostgresConnection } from "../../../../postgres/connection.ts";
-import { inlineValues } from "../../../../postgres/database.ts";
-import { runStatement } from "../../../../postgres/drivers.ts";
+import { describeValue } from "../../../client/validation.ts";
+import { invalidArgument, type EngineError } from "../../../errors.ts";
+import type { PostgresConnection } from "../../../postgres/connection.ts";
+import { inlineValues } from "../../../postgres/database.ts";
+import { runStatement } from "../../../postgres/drivers.ts";
 import { hasDrizzleTransactionEnded } from "./drizzle-transactions.ts";
 import type { SqlExecutor } from "./outbox-api.ts";
 import { isPglite } from "./pglite-database.ts";

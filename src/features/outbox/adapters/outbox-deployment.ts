@@ -2,8 +2,8 @@
  * Says which deployment an outbox's rows belong to (docs/decisions/175-bind-an-outbox-to-its-deployment.md). Its ID is a key, so
  * it passes from a cluster to its successors with the backup.
  */
-import type { Client } from "../../../../client/client.ts";
-import { randomUuid } from "../../../../host/node-builtins.ts";
+import type { Client } from "../../../client/client.ts";
+import { randomUuid } from "../../../host/node-builtins.ts";
 
 export interface Deployment {
   readonly id: string;

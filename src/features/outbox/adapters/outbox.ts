@@ -1,25 +1,25 @@
 /** Implements Outbox. Each replica relays after its own adds, and an elected one polls for the rows that are left. */
-import { checkClient } from "../../../../adapters/client-argument.ts";
-import type { Client } from "../../../../client/client.ts";
-import { closedError, isOutage, rejectIfEtcd } from "../../../../client/scope/feature-errors.ts";
-import { shortened } from "../../../../client/scope/record-names.ts";
-import { scopeOf, usageSourcesOf, type Scope, type UsageSample } from "../../../../client/scope/scope.ts";
-import { BACKGROUND_OPTIONS, Supervisor } from "../../../../client/supervision/supervisor.ts";
-import { checkOptions, checkSegment, describeValue } from "../../../../client/validation.ts";
-import { RESERVED_SEGMENT } from "../../../../core/feature-keys.ts";
-import { invalidArgument, messageOf, EngineError } from "../../../../errors.ts";
-import { nextBackoff } from "../../../../host/time/backoff.ts";
-import { Cancellation } from "../../../../host/async/cancellation.ts";
-import { randomUuid } from "../../../../host/node-builtins.ts";
-import { createNodeClock } from "../../../../host/time/node-clock.ts";
-import { isPostgresConnection } from "../../../../postgres/connection.ts";
-import { Database } from "../../../../postgres/database.ts";
-import { createOutboxTable, prepareOutboxTable } from "../../../../postgres/outbox-schema.ts";
-import { checkTableSchema, readUrlParameter, type Queryable, type SqlTable } from "../../../../postgres/sql-table.ts";
-import type { JobQueue } from "../../client/job-queue.ts";
-import type { PackedJobs } from "../../client/producer.ts";
-import type { QueueContext } from "../../client/queue-context.ts";
-import { splitBulk, type JobInput } from "../../client/queue-options.ts";
+import { checkClient } from "../../../adapters/client-argument.ts";
+import type { Client } from "../../../client/client.ts";
+import { closedError, isOutage, rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
+import { shortened } from "../../../client/scope/record-names.ts";
+import { scopeOf, usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
+import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
+import { checkOptions, checkSegment, describeValue } from "../../../client/validation.ts";
+import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
+import { invalidArgument, messageOf, EngineError } from "../../../errors.ts";
+import { nextBackoff } from "../../../host/time/backoff.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { randomUuid } from "../../../host/node-builtins.ts";
+import { createNodeClock } from "../../../host/time/node-clock.ts";
+import { isPostgresConnection } from "../../../postgres/connection.ts";
+import { Database } from "../../../postgres/database.ts";
+import { createOutboxTable, prepareOutboxTable } from "../../../postgres/outbox-schema.ts";
+import { checkTableSchema, readUrlParameter, type Queryable, type SqlTable } from "../../../postgres/sql-table.ts";
+import type { JobQueue } from "../../queues/client/job-queue.ts";
+import type { PackedJobs } from "../../queues/client/producer.ts";
+import type { QueueContext } from "../../queues/client/queue-context.ts";
+import { splitBulk, type JobInput } from "../../queues/client/queue-options.ts";
 import type { Outbox, OutboxBacklog, OutboxOptions, OutboxTransaction } from "./outbox-api.ts";
 import { claimDeployment, refreshDeployment, type Deployment } from "./outbox-deployment.ts";
 import { OutboxRelay, toJobOp } from "./outbox-relay.ts";
@@ -28,8 +28,8 @@ import { insertRows, takeOwnRows, type NewRows } from "./outbox-writer.ts";
 import { isPglite, PgliteDatabase } from "./pglite-database.ts";
 import { StrayRows } from "./stray-rows.ts";
 import { createTransactionRunner } from "./transaction-runner.ts";
-import type { CloseOptions } from "../../../../client/background-work.ts";
-import type { Leadership } from "../../../locks/api.ts";
+import type { CloseOptions } from "../../../client/background-work.ts";
+import type { Leadership } from "../../locks/api.ts";
 
 /**
  * add() cannot see when its transaction commits, so it leaves a hint, and its replica polls until the row is relayed or the hint

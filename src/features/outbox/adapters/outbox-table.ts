@@ -2,8 +2,8 @@
  * The statements of a relay. A row's `lane` stands for its queue and group, within which rows keep their order. `held_in` is
  * empty unless the row is held back, which moves it out of the index range that the relay polls.
  */
-import type { SqlRow } from "../../../../postgres/drivers.ts";
-import type { Queryable } from "../../../../postgres/sql-table.ts";
+import type { SqlRow } from "../../../postgres/drivers.ts";
+import type { Queryable } from "../../../postgres/sql-table.ts";
 import type { OutboxBacklog } from "./outbox-api.ts";
 import {
   CURRENT_XMAX,

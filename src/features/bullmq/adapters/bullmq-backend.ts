@@ -1,21 +1,21 @@
 /** Implements BullMQ's IQueueBackend. BullMQ creates one for each Queue, Worker, QueueEvents and FlowProducer. */
 import { EventEmitter } from "node:events";
 import { Job, type IQueueBackend, type JobJson, type JobsOptions, type MinimalQueue, type WorkerOptions } from "bullmq";
-import type { Client } from "../../../../client/client.ts";
-import { closedError } from "../../../../client/scope/feature-errors.ts";
-import { describeValue } from "../../../../client/validation.ts";
-import { mapKey, mapKeyToBytes } from "../../../../core/bytes.ts";
-import { invalidArgument } from "../../../../errors.ts";
-import { Cancellation } from "../../../../host/async/cancellation.ts";
-import { randomUuid } from "../../../../host/node-builtins.ts";
-import { decodeJson } from "../../../../host/text.ts";
-import { workerOwner } from "../../client/dispatcher.ts";
-import { decodeId, NO_BYTES } from "../../client/job-codec.ts";
-import type { PackedJobs } from "../../client/producer.ts";
-import type { QueueContext } from "../../client/queue-context.ts";
-import { QUEUE_COMMAND_SET } from "../../commands/queue-codecs.generated.ts";
-import * as limits from "../../limits.ts";
-import { DELAYED } from "../../state/records/queue-records.ts";
+import type { Client } from "../../../client/client.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
+import { describeValue } from "../../../client/validation.ts";
+import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
+import { invalidArgument } from "../../../errors.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { randomUuid } from "../../../host/node-builtins.ts";
+import { decodeJson } from "../../../host/text.ts";
+import { workerOwner } from "../../queues/client/dispatcher.ts";
+import { decodeId, NO_BYTES } from "../../queues/client/job-codec.ts";
+import type { PackedJobs } from "../../queues/client/producer.ts";
+import type { QueueContext } from "../../queues/client/queue-context.ts";
+import { QUEUE_COMMAND_SET } from "../../queues/commands/queue-codecs.generated.ts";
+import * as limits from "../../queues/limits.ts";
+import { DELAYED } from "../../queues/state/records/queue-records.ts";
 import { checkStatus } from "./bullmq-errors.ts";
 import type { SharedClient } from "./shared-client.ts";
 import { EventReader } from "./event-reader.ts";
@@ -32,8 +32,8 @@ import * as removal from "./job-removal.ts";
 import * as schedulers from "./job-schedulers.ts";
 import { processClock, QueueClient } from "./queue-client.ts";
 import { changeMetadata, MetricsRecorder, readMetadata, readMetrics } from "./queue-metadata.ts";
-import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
-import type { JobChange, JobStatus } from "../../commands/job-commands.ts";
+import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
+import type { JobChange, JobStatus } from "../../queues/commands/job-commands.ts";
 
 /** The arguments and the result of one of the interface's methods. */
 type Method<Name extends keyof IQueueBackend> = Extract<IQueueBackend[Name], (...args: never[]) => unknown>;

@@ -1,8 +1,8 @@
 /** The errors of BullMQ's own backends. Applications and Bull Board recognize them by their codes and messages. */
 import { ErrorCode, UnrecoverableError } from "bullmq";
-import { EngineError } from "../../../../errors.ts";
-import type { DeclinedAck } from "../../commands/ack-and-claim-result.ts";
-import type { JobStatus } from "../../commands/job-commands.ts";
+import { EngineError } from "../../../errors.ts";
+import type { DeclinedAck } from "../../queues/commands/ack-and-claim-result.ts";
+import type { JobStatus } from "../../queues/commands/job-commands.ts";
 
 interface Subject {
   /** The name of the operation on Redis. */

@@ -1,23 +1,23 @@
 /** Sends the commands and lookups of one of BullMQ's queues. */
-import { EngineError } from "../../../../errors.ts";
-import type { Client } from "../../../../client/client.ts";
-import type { CallOptions } from "../../../../client/common-types.ts";
-import type { LookupOptions } from "../../../../client/internal-calls.ts";
-import { scopeOf, type Scope } from "../../../../client/scope/scope.ts";
-import type { Cancellation } from "../../../../host/async/cancellation.ts";
-import type { Clock } from "../../../../host/time/clock.ts";
-import { LogRateLimiter } from "../../../../host/telemetry/log-rate-limiter.ts";
-import { createNodeClock } from "../../../../host/time/node-clock.ts";
-import { emitProcessWarning } from "../../../../host/process/node-process.ts";
-import { QueueCalls } from "../../client/queue-calls.ts";
-import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "../../client/queue-context.ts";
-import { JOB_ID_BYTES_MAX, JOB_TEXT_BYTES_MAX, QUEUE_WAIT_MS } from "../../limits.ts";
-import type { FoundJob } from "../../state/reads/queue-lookups.ts";
-import { BLOCKED, isWaitingForChildren, listOf } from "../../state/records/queue-records.ts";
+import { EngineError } from "../../../errors.ts";
+import type { Client } from "../../../client/client.ts";
+import type { CallOptions } from "../../../client/common-types.ts";
+import type { LookupOptions } from "../../../client/internal-calls.ts";
+import { scopeOf, type Scope } from "../../../client/scope/scope.ts";
+import type { Cancellation } from "../../../host/async/cancellation.ts";
+import type { Clock } from "../../../host/time/clock.ts";
+import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
+import { createNodeClock } from "../../../host/time/node-clock.ts";
+import { emitProcessWarning } from "../../../host/process/node-process.ts";
+import { QueueCalls } from "../../queues/client/queue-calls.ts";
+import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "../../queues/client/queue-context.ts";
+import { JOB_ID_BYTES_MAX, JOB_TEXT_BYTES_MAX, QUEUE_WAIT_MS } from "../../queues/limits.ts";
+import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
+import { BLOCKED, isWaitingForChildren, listOf } from "../../queues/state/records/queue-records.ts";
 import { toText } from "./job-json.ts";
 import { toQueueName } from "./job-keys.ts";
-import { modeOf, type JobChange, type JobStatus } from "../../commands/job-commands.ts";
-import type { QueueCommand, QueueResults } from "../../commands/queue-command.ts";
+import { modeOf, type JobChange, type JobStatus } from "../../queues/commands/job-commands.ts";
+import type { QueueCommand, QueueResults } from "../../queues/commands/queue-command.ts";
 
 /** Interval at which a wait in a test cluster polls. A long poll would make its virtual time race ahead of BullMQ's timers. */
 const TEST_CLUSTER_POLL_MS = 5;

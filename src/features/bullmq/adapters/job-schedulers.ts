@@ -3,18 +3,18 @@
  * next, possibly with the application's own strategy. A scheduler is a key, which changes in one transaction with its job.
  */
 import type { IQueueBackend, JobsOptions, RepeatableOptions, RepeatOptions } from "bullmq";
-import type { Op } from "../../../../client/transaction.ts";
-import { checkName } from "../../../../client/validation.ts";
-import { NAME_LENGTH_MAX } from "../../../../client/limits.ts";
-import { overLimitError } from "../../../../errors.ts";
-import { retryIfEntryIsFull } from "../../client/queue-calls.ts";
+import type { Op } from "../../../client/transaction.ts";
+import { checkName } from "../../../client/validation.ts";
+import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
+import { overLimitError } from "../../../errors.ts";
+import { retryIfEntryIsFull } from "../../queues/client/queue-calls.ts";
 import { bullmqError } from "./bullmq-errors.ts";
 import { toAddCommand } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
 import { toListMask, sliceOf, stateOf } from "./job-ranges.ts";
 import { processClock, type QueueClient } from "./queue-client.ts";
-import type { Removal } from "../../commands/job-commands.ts";
-import { BULLMQ_SCHEDULERS } from "../../client/queue-context.ts";
+import type { Removal } from "../../queues/commands/job-commands.ts";
+import { BULLMQ_SCHEDULERS } from "../../queues/client/queue-context.ts";
 
 /** How many later intervals are tried if an iteration's job already exists, as on Redis. */
 const INTERVALS_TRIED_MAX = 32;

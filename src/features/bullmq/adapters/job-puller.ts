@@ -1,18 +1,18 @@
 /** Claims jobs for one of BullMQ's workers, and ends their runs. Every backend has one, because any Job object can end a run. */
 import { UnrecoverableError, type KeepJobs, type Worker, type WorkerOptions } from "bullmq";
-import type { Lease } from "../../../../client/lease.ts";
-import { OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../../../../client/limits.ts";
-import { closedError, isLeaseMissing, isOutage } from "../../../../client/scope/feature-errors.ts";
-import { EngineError } from "../../../../errors.ts";
-import { Cancellation } from "../../../../host/async/cancellation.ts";
-import { workerOwner } from "../../client/dispatcher.ts";
-import { decodeId, encodeValue, NO_BYTES } from "../../client/job-codec.ts";
-import { countRun, type CountedOutcome } from "../../client/run-counts.ts";
-import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX } from "../../limits.ts";
-import type { FoundJob } from "../../state/reads/queue-lookups.ts";
-import { decodeErrors } from "../../state/records/queue-records.ts";
-import { decodeClaim } from "../../client/claimed-job.ts";
-import { retryIfEntryIsFull } from "../../client/queue-calls.ts";
+import type { Lease } from "../../../client/lease.ts";
+import { OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../../../client/limits.ts";
+import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
+import { EngineError } from "../../../errors.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { workerOwner } from "../../queues/client/dispatcher.ts";
+import { decodeId, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
+import { countRun, type CountedOutcome } from "../../queues/client/run-counts.ts";
+import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX } from "../../queues/limits.ts";
+import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
+import { decodeErrors } from "../../queues/state/records/queue-records.ts";
+import { decodeClaim } from "../../queues/client/claimed-job.ts";
+import { retryIfEntryIsFull } from "../../queues/client/queue-calls.ts";
 import { checkStatus } from "./bullmq-errors.ts";
 import { toJobJson, toText, type NextJob } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
@@ -20,16 +20,16 @@ import { JobPrefetcher } from "./job-prefetcher.ts";
 import { listJobsInState } from "./job-ranges.ts";
 import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
 import { WorkerLease } from "./worker-lease.ts";
-import { NARROW_RESULT_BYTES } from "../../../../core/limits.ts";
+import { NARROW_RESULT_BYTES } from "../../../core/limits.ts";
 import {
   ACK_AND_CLAIM_FIXED_BYTES,
   type AckAndClaimResult,
   type AckResult,
   type EncodedClaim,
   isDeclined,
-} from "../../commands/ack-and-claim-result.ts";
-import type { RateSettings } from "../../commands/queue-settings.ts";
-import type { Ack, AckAndClaim, RunOutcome, RunRetention } from "../../commands/run-commands.ts";
+} from "../../queues/commands/ack-and-claim-result.ts";
+import type { RateSettings } from "../../queues/commands/queue-settings.ts";
+import type { Ack, AckAndClaim, RunOutcome, RunRetention } from "../../queues/commands/run-commands.ts";
 
 /** The token with which BullMQ skips the check of a lock. */
 const ANY_TOKEN = "0";

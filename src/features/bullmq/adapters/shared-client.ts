@@ -1,9 +1,9 @@
 /** What the backends of one factory share: a client that may not be open yet. */
-import { checkClient } from "../../../../adapters/client-argument.ts";
-import type { Client } from "../../../../client/client.ts";
-import { rejectIfEtcd } from "../../../../client/scope/feature-errors.ts";
-import { scopeOf } from "../../../../client/scope/scope.ts";
-import { keepAliveUntil, observePromise } from "../../../../host/async/awaited-promise.ts";
+import { checkClient } from "../../../adapters/client-argument.ts";
+import type { Client } from "../../../client/client.ts";
+import { rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
+import { scopeOf } from "../../../client/scope/scope.ts";
+import { keepAliveUntil, observePromise } from "../../../host/async/awaited-promise.ts";
 
 export class SharedClient {
   /** Set once `opened` has resolved. */

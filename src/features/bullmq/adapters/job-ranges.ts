@@ -1,9 +1,9 @@
 /** Counts and lists jobs by BullMQ's states, each of which is a sequence of ranges in our lists. */
-import { mapKeyToBytes } from "../../../../core/bytes.ts";
-import { decodeId } from "../../client/job-codec.ts";
-import { JOB_PAGE_JOBS_MAX } from "../../limits.ts";
-import { LOOKUP_RANGES_MAX, type DetailLookupResults, type ListRange } from "../../state/reads/detail-lookups.ts";
-import * as records from "../../state/records/queue-records.ts";
+import { mapKeyToBytes } from "../../../core/bytes.ts";
+import { decodeId } from "../../queues/client/job-codec.ts";
+import { JOB_PAGE_JOBS_MAX } from "../../queues/limits.ts";
+import { LOOKUP_RANGES_MAX, type DetailLookupResults, type ListRange } from "../../queues/state/reads/detail-lookups.ts";
+import * as records from "../../queues/state/records/queue-records.ts";
 import type { QueueClient } from "./queue-client.ts";
 
 const LAST = Number.MAX_SAFE_INTEGER;

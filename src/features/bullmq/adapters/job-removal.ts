@@ -1,14 +1,14 @@
 /** Removes and requeues jobs, with one command each. Unlike on Redis, a call on many jobs is therefore not atomic. */
-import { CHILD_STATES, type ChildState } from "../../state/jobs/job-families.ts";
-import { JOB_PAGE_JOBS_MAX } from "../../limits.ts";
+import { CHILD_STATES, type ChildState } from "../../queues/state/jobs/job-families.ts";
+import { JOB_PAGE_JOBS_MAX } from "../../queues/limits.ts";
 import { bullmqError } from "./bullmq-errors.ts";
 import { listDependencies } from "./job-dependencies.ts";
 import { toIdBytes } from "./job-keys.ts";
 import { countRanges, listJobsInState, toListMask, rangesOf, stateOf, type ListedJob } from "./job-ranges.ts";
 import { isCurrentIteration } from "./job-schedulers.ts";
 import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
-import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
-import type { JobChange } from "../../commands/job-commands.ts";
+import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
+import type { JobChange } from "../../queues/commands/job-commands.ts";
 
 const ALL_LISTS = 0xffff_ffff;
 

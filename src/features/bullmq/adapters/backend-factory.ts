@@ -1,7 +1,7 @@
 /** d-engine/bullmq: a backend for BullMQ 6. docs/guides/bullmq.md is the guide, and decision 182 explains the design. */
 import { Queue, type BackendFactory } from "bullmq";
-import type { Client } from "../../../../client/client.ts";
-import { EngineError } from "../../../../errors.ts";
+import type { Client } from "../../../client/client.ts";
+import { EngineError } from "../../../errors.ts";
 import { BullmqBackend } from "./bullmq-backend.ts";
 import type { JobCanceler } from "./job-puller.ts";
 import { SharedClient } from "./shared-client.ts";

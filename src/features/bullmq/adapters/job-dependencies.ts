@@ -1,7 +1,7 @@
 /** Reads the children of a job. BullMQ calls them its dependencies. */
 import type { DependenciesOpts, IQueueBackend } from "bullmq";
-import { droppedResultError, readStoredChildren, type StoredChild } from "../../client/job-children.ts";
-import type { ChildState } from "../../state/jobs/job-families.ts";
+import { droppedResultError, readStoredChildren, type StoredChild } from "../../queues/client/job-children.ts";
+import type { ChildState } from "../../queues/state/jobs/job-families.ts";
 import { CANCELED_REASON, reasonOf, textOf, toJobJson } from "./job-json.ts";
 import { formatJobKey, fromReference, toIdBytes, type JobKey } from "./job-keys.ts";
 import type { QueueClient } from "./queue-client.ts";

@@ -3,7 +3,7 @@
  * (docs/decisions/175-bind-an-outbox-to-its-deployment.md). A position alone would skip a row that commits late, so a cursor
  * describes one snapshot, and the next scan first looks up the rows of the transactions that have ended since.
  */
-import type { SqlRow, SqlValue } from "../../../../postgres/drivers.ts";
+import type { SqlRow, SqlValue } from "../../../postgres/drivers.ts";
 
 export interface OutboxCursor {
   readonly snapshot: string;

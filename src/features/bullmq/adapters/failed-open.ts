@@ -1,7 +1,7 @@
 /** Fails the process of a Worker whose client could not be opened, so that it is restarted instead of idling (decision 193). */
-import { EngineError, messageOf } from "../../../../errors.ts";
-import type { Cancellation } from "../../../../host/async/cancellation.ts";
-import { exitWithFailure } from "../../../../host/process/node-process.ts";
+import { EngineError, messageOf } from "../../../errors.ts";
+import type { Cancellation } from "../../../host/async/cancellation.ts";
+import { exitWithFailure } from "../../../host/process/node-process.ts";
 import { processClock } from "./queue-client.ts";
 
 /** How long the application has to close the Worker after its `error` event. */

@@ -2,19 +2,19 @@
  * Keeps one of BullMQ's workers registered under a lease, whose end stalls its jobs. The end of the process revokes the lease, so
  * they then move at once. Otherwise it lasts as long as their locks, and is held until the cluster has expired it (decision 192).
  */
-import { RESUMES_LEASE } from "../../../../client/internal-calls.ts";
-import type { Lease, LeaseOptions } from "../../../../client/lease.ts";
-import { closedError, isLeaseMissing, isOutage } from "../../../../client/scope/feature-errors.ts";
-import { toFeatureLease } from "../../../../client/scope/scope.ts";
-import { Supervisor } from "../../../../client/supervision/supervisor.ts";
-import { TTL_MS_MAX } from "../../../../core/limits.ts";
-import { EngineError } from "../../../../errors.ts";
-import { Cancellation } from "../../../../host/async/cancellation.ts";
-import { randomId } from "../../../../host/random.ts";
-import { Wakeup } from "../../../../host/async/wakeup.ts";
-import type { QueueContext } from "../../client/queue-context.ts";
-import { isBacklogFull } from "../../client/job-codec.ts";
-import { BULLMQ_OPENING } from "../../client/bullmq-opening.ts";
+import { RESUMES_LEASE } from "../../../client/internal-calls.ts";
+import type { Lease, LeaseOptions } from "../../../client/lease.ts";
+import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
+import { toFeatureLease } from "../../../client/scope/scope.ts";
+import { Supervisor } from "../../../client/supervision/supervisor.ts";
+import { TTL_MS_MAX } from "../../../core/limits.ts";
+import { EngineError } from "../../../errors.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { randomId } from "../../../host/random.ts";
+import { Wakeup } from "../../../host/async/wakeup.ts";
+import type { QueueContext } from "../../queues/client/queue-context.ts";
+import { isBacklogFull } from "../../queues/client/job-codec.ts";
+import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
 
 /** The default `maxAppLagMs` of a lease. A longer lock prolongs it. */
 const APP_LAG_MS_MIN = 30_000;

@@ -1,10 +1,10 @@
 /** Lets a relay use PGlite, whose only connection is also the application's. */
-import { EngineError } from "../../../../errors.ts";
-import { Cancellation } from "../../../../host/async/cancellation.ts";
-import { createNodeClock } from "../../../../host/time/node-clock.ts";
-import { POSTGRES_STATEMENT_TIMEOUT_MS } from "../../../../postgres/connection-pool.ts";
-import { toDatabaseError } from "../../../../postgres/database-errors.ts";
-import type { SqlRow, SqlValue } from "../../../../postgres/drivers.ts";
+import { EngineError } from "../../../errors.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { createNodeClock } from "../../../host/time/node-clock.ts";
+import { POSTGRES_STATEMENT_TIMEOUT_MS } from "../../../postgres/connection-pool.ts";
+import { toDatabaseError } from "../../../postgres/database-errors.ts";
+import type { SqlRow, SqlValue } from "../../../postgres/drivers.ts";
 import type { PgliteInstance } from "./outbox-api.ts";
 
 interface Pglite extends PgliteInstance {
