@@ -22,6 +22,10 @@ export class ProcessRef {
     this.#port = port;
   }
 
+  get mode(): RefMode {
+    return this.#mode;
+  }
+
   setMode(mode: RefMode): void {
     this.#mode = mode;
     this.#update();

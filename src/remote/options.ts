@@ -109,8 +109,8 @@ export interface ConnectOptions {
    */
   readonly ttlMs?: number | undefined;
   /**
-   * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first, and the exit
-   * takes up to half a second longer. Pass false if child processes or requests in flight need the TTL to end. Default: true.
+   * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first if the process
+   * has child processes. Pass false if those or requests in flight need the TTL to end. Default: true.
    */
   readonly releaseOnExit?: boolean | undefined;
   /** An idle connection is replaced if nothing is received for this long, despite pings. Default: 5,000. */

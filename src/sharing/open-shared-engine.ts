@@ -49,6 +49,8 @@ const HOST_WAIT_MS = 120_000;
 const LARGER_HOST_WAIT_MS = 10_000;
 /** With the default election timeout, a replica asks for its vote after this long in any case. */
 const SERVER_WATCH_MS = 10_000;
+/** When Engine.open says that it is waiting for such a process. */
+const HOST_WAIT_WARNING_MS = 20_000;
 /** Consecutive denials after which the host counts as another user's. A race to create the user's secret can cause a few. */
 const HOST_DENIALS_MAX = 20;
 /**
@@ -220,6 +222,7 @@ async function openOrAttach(
     (resolved.discovery ?? resolved.backup) && ((exit) => takeOverAtExit(exit, directory, options));
   const successor = { name: options.name, options: described, takeOver, followsRecovery, preload, findShortage, closeAtExit };
   let denials = 0;
+  let warnAt = clock.now() + HOST_WAIT_WARNING_MS;
   while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
     let isDenied = false;
     throwIfCallAborted(signal);
@@ -238,6 +241,11 @@ async function openOrAttach(
         successor,
       });
       if (engine !== undefined) return engine;
+    }
+    if (clock.now() >= warnAt) {
+      warnAt = Number.POSITIVE_INFINITY;
+      const message = `waiting for another process to finish opening ${String(options.dataDir)}; its event loop may be blocked`;
+      logOrWarn(options.log, { level: "warn", message, fields: {} }, message);
     }
     denials = isDenied ? denials + 1 : 0;
     let election: DataDirectoryLock | undefined;

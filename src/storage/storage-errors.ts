@@ -4,7 +4,7 @@ import { FEATURE_LEVEL, isSupportedLevel } from "../core/feature-levels.ts";
 import { FileError } from "../host/files/file-system.ts";
 import { VERSION } from "../version.ts";
 
-export const ACCESS_HINT = " (give the data directory to the application's user, with chown -R)";
+export const ACCESS_HINT = " (give the data directory, or the volume that holds it, to the application's user, with chown -R)";
 
 /**
  * Returns NO_SPACE if the device is full or the owner's quota is exhausted, and DISK_FAILED

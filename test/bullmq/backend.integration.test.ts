@@ -385,6 +385,14 @@ for (const [reaction, processor] of Object.entries(CUT_OFF_PROCESSORS)) {
   });
 }
 
+test("a processor without a signal that fails because its client has closed counts as stalled", async (context) => {
+  let fail!: (error: unknown) => void;
+  const { client, job } = await startOnOwnClient(new Fixture(context), () => new Promise((_, reject) => (fail = reject)));
+  client.withLock("lock", ({ signal }) => once(signal, "abort")).catch(fail);
+  await client.close({ graceMs: 100 });
+  await waitUntil("the job is requeued", () => job.isWaiting());
+});
+
 for (const isForced of [false, true]) {
   test(`a running job keeps its lock after its client has closed${isForced ? ", and its worker by force" : ""}`, async (context) => {
     const { engine, client, job, worker } = await startOnOwnClient(new Fixture(context), () => new Promise(() => {}));

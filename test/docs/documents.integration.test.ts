@@ -1,6 +1,6 @@
 /**
  * Compiles and runs the code of the guides and reference pages.
- * The README's code runs in the quick tier, the outbox's needs PostgreSQL, and replacing-redis.interop.test.ts has that with Keyv.
+ * The README's code runs in the quick tier, the outbox's needs PostgreSQL, and replacing-redis.interop.test.ts has Keyv's.
  */
 import { test } from "node:test";
 import { DOCUMENTS, PAGES_WITH_KEYV, assertCompiles, createApplication, extractBlocks, runBlocks } from "./documents.ts";

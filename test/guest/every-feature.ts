@@ -37,7 +37,8 @@ export async function openEveryFeature(database: string): Promise<readonly Closa
   await openOutbox(engine, { database });
   dashboard(engine, { authorize: () => false });
   // Each framework gets an attached engine.
-  const app = await fastify().register(dEnginePlugin, { open });
+  const app = fastify();
+  await app.register(dEnginePlugin, { open });
   const nest = await NestFactory.createApplicationContext(DEngineModule.forRoot({ open }), { logger: false });
   return [...(await useAdapters(engine)), app, nest, remote, server, engine];
 }

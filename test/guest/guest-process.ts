@@ -1,8 +1,10 @@
 /** Prints how this process differs from its start: with every feature open, during a stop, and after it. */
 import { writeSync } from "node:fs";
 import { createRequire } from "node:module";
+import { setTimeout as sleep } from "node:timers/promises";
 import { DiscoveryModule, NestFactory } from "@nestjs/core";
 import "zod";
+import { until } from "../../src/host/test/until.ts";
 import { compareSnapshots, takeSnapshot } from "./process-snapshot.ts";
 
 const PEERS = [
@@ -37,4 +39,6 @@ report("open");
 async function stop(): Promise<void> {
   report("signaled");
   for (const resource of resources) await resource.close();
+  // The thread that hashes passwords ends once it has been idle for ten seconds.
+  await until(() => process.stdout.listenerCount("unpipe") === 0 || sleep(250, false));
 }

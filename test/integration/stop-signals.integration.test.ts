@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import path from "node:path";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
 import { Engine } from "d-engine";
 import { NO_SIGNALS } from "../support/platform.ts";
 import { startApplication, writeApplication } from "./stop-signals.ts";
@@ -55,7 +56,7 @@ test("after a signal, a pending Engine.open closes its engine and never settles"
     process.kill(process.pid, "SIGTERM");
     await opening;`);
   const program = startApplication(context, cwd);
-  assert.equal(await program.exited, 0, program.stderr);
+  assert.equal(await program.exited, 143, program.stderr);
   assert.match(program.stdout, /^closed$/m);
   assert.doesNotMatch(program.stdout, /started/);
 });
@@ -142,6 +143,40 @@ for (const [code, status] of [
     assert.deepEqual([await program.exited, program.stdout], [status, "started\n"]);
   });
 }
+
+test("a script that is interrupted does not report success", { skip: NO_SIGNALS }, async (context) => {
+  const program = startApplication(context, writeApplication(OPEN + SIGNAL_SELF));
+  assert.equal(await program.exited, 143, program.stderr);
+});
+
+test("closing from the application's handler does not release a lock that is in use", { skip: NO_SIGNALS }, async (context) => {
+  const cwd = writeApplication(`
+    const observer = await Engine.open({ dataDir: "data" });
+    const engine = await Engine.open({ dataDir: "data", handleSignals: true, ttlMs: 600_000 });
+    const lock = await engine.lock("lock");
+    process.on("SIGTERM", async () => {
+      await engine.close();
+      console.log(lock.signal.aborted, await observer.tryLock("lock"));
+      process.exit(0);
+    });
+    ${SIGNAL_SELF}`);
+  await startApplication(context, cwd).waitForOutput(/true undefined/);
+});
+
+test("an exit runs no abort listener, and ends even if the clock is faked", { timeout: 120_000 }, async (context) => {
+  const cwd = writeApplication(`
+    const engine = await Engine.open(JSON.parse(process.env.OPTIONS));
+    (await engine.lock("lock", { ttlMs: 600_000 })).signal.addEventListener("abort", () => console.log("ran on"));
+    const frozen = process.hrtime();
+    process.hrtime = () => frozen;
+    throw new Error("on purpose");`);
+  const options = { dataDir: path.join(cwd, "data"), backup: { url: pathToFileURL(path.join(cwd, "backup")).href } };
+  await using host = await Engine.open(options);
+  const program = startApplication(context, cwd, { environment: { OPTIONS: JSON.stringify(options) } });
+  assert.deepEqual([await program.exited, program.stdout], [1, ""]);
+  assert.match(program.stderr, /on purpose/);
+  await host.withLock("lock", () => {});
+});
 
 test("work that ignores its signal moves once its process has ended, and not before", { skip: NO_SIGNALS }, async (context) => {
   const cwd = writeApplication(`

@@ -123,7 +123,7 @@ test("a replica that is signaled just as it claims a new cluster seals it", OPTI
   const { s3, start, isSealed } = await createDeployment(context);
   const starting = await start(writeApplication(OPEN));
   await new Promise<void>((resolve) => (s3.onStored = (name) => name.includes("generations/") && resolve()));
-  assert.deepEqual([await stop(starting), isSealed(), starting.stdout], [0, true, ""], starting.stderr);
+  assert.deepEqual([await stop(starting), isSealed(), starting.stdout], [130, true, ""], starting.stderr);
 });
 
 test("a replica that waits for its bucket exits on a signal", OPTIONS, async (context) => {
@@ -134,18 +134,18 @@ test("a replica that waits for its bucket exits on a signal", OPTIONS, async (co
   );
   await starting.waitForOutput(/opening/);
   await sleep(500);
-  assert.equal(await stop(starting), 0, starting.stderr);
+  assert.equal(await stop(starting), 130, starting.stderr);
 });
 
-for (const guide of ["discovery", "fastify", "nestjs", "socket-io"]) {
+// NestJS ends its process with the signal, and two of the examples register nothing that could be stopped in order.
+for (const [guide, status] of Object.entries({ discovery: 143, fastify: 0, nestjs: "SIGTERM", "socket-io": 143 })) {
   test(`the first example of the guide to ${guide} seals on repeated signals`, OPTIONS, async (context) => {
     const { s3, startReady, isSealed } = await createDeployment(context);
     const [, example = ""] = /^```ts\n([^]*?)^```$/m.exec(readText(`docs/guides/${guide}.md`))!;
     const { code } = transformSync(example, { loader: "ts", tsconfigRaw: { compilerOptions: { experimentalDecorators: true } } });
     const variables = guide === "discovery" ? { BUCKET_URL: s3.url, JOIN_KEY: "0f".repeat(32) } : {};
     const program = await startReady(writeApplication(code, "const port = 0; setInterval(() => {}, 1_000);"), variables);
-    // NestJS ends its process with the signal.
-    assert.deepEqual([await stop(program, "SIGTERM"), isSealed()], [guide === "nestjs" ? "SIGTERM" : 0, true], program.stderr);
+    assert.deepEqual([await stop(program, "SIGTERM"), isSealed()], [status, true], program.stderr);
     assert.doesNotMatch(program.stderr, /^d-engine: (?!created a store)/m);
   });
 }

@@ -1,4 +1,5 @@
 /** The program behind contenders.ts. Its arguments are its options as JSON, the journal's path, and its name. */
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { isMainThread, parentPort, Worker } from "node:worker_threads";
 import { Engine, type Client } from "d-engine";
@@ -69,6 +70,8 @@ async function handle(command: ContenderCommand | CommonCommand): Promise<unknow
         throw new Error("a later listener has failed");
       });
     case "end":
+      // An exit aborts the signals only for the sake of child processes.
+      spawn(process.execPath, ["-e", "process.stdin.resume()"]);
       return void setTimeout(end, 0, command.ending, command.whileLocking);
     case "serve":
       return (await (await import("d-engine/server")).serve(engine, { listen: "127.0.0.1:0" })).addresses;

@@ -3,12 +3,14 @@
  *
  *   1. Every lease is marked as lost, including those whose grant is in flight. A later exit listener may throw, and the
  *      program then goes on.
- *   2. Their signals abort, and with them those of the locks, tasks and jobs.
+ *   2. If there are child processes, which would outlive this one, the signals of the locks, tasks and jobs abort. Otherwise they
+ *      do so only if the program goes on, because their listeners are the application's code, and may even exit again.
  *   3. Only then is the thread that renews the leases asked to revoke them. This thread blocks until it has.
  */
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Undo } from "../../host/async/cancellation.ts";
 import { addExitHandler, type Exit, type ExitSteps } from "../../host/process/node-exit.ts";
+import { mayHaveChildProcesses } from "../../host/process/node-process.ts";
 import type { LeaseDeadline } from "../../protocol/leases/lease-deadline.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import type { ClientContext } from "../calls/client-context.ts";
@@ -52,12 +54,17 @@ export class FeatureLeases {
   }
 
   /** Starts revoking all leases. Returns the futex word that signals completion, or undefined if there is nothing to revoke. */
-  giveUp(): Int32Array | undefined {
-    const { calls, isClosed } = this.#context;
+  giveUp({ abortsAtOnce = true }: { readonly abortsAtOnce?: boolean } = {}): Int32Array | undefined {
+    const { calls, clock, isClosed } = this.#context;
     const leases = [...this.#leases];
     if (leases.length === 0 || isClosed) return undefined;
     for (const { slot } of leases) slot.markLost();
-    for (const { handle } of leases) handle?.onProcessExit();
+    for (const { handle } of leases) handle?.abandon();
+    const abort = (): void => {
+      for (const { handle } of leases) handle?.onProcessExit();
+    };
+    if (abortsAtOnce) abort();
+    else clock.setTimer(0, abort);
     const isDone = new Int32Array(new SharedArrayBuffer(4));
     const revoked = leases.map(({ id, caller, handle }) => ({ id, caller, isGranted: handle !== undefined }));
     calls.send({ kind: "revokeAtExit", leases: revoked, timeoutMs: EXIT_REVOCATION_MS_MAX, isDone });
@@ -66,7 +73,7 @@ export class FeatureLeases {
   }
 
   *#onExit(exit: Exit): ExitSteps {
-    const isDone = this.giveUp();
+    const isDone = this.giveUp({ abortsAtOnce: mayHaveChildProcesses() });
     if (isDone !== undefined) yield* exit.waitUntil(() => Atomics.load(isDone, 0) === 1, EXIT_REVOCATION_MS_MAX);
   }
 }

@@ -129,7 +129,6 @@ export class LocalLease implements Lease {
   }
 
   onProcessExit(): void {
-    this.#deps.stopKeepAlive();
     this.#markLost("its process is exiting");
   }
 

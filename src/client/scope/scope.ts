@@ -153,11 +153,16 @@ export class Scope implements WorkControl {
 
   /** Whether the client closes under code that has not finished: on a signal, or after the grace period of a function. */
   get isCuttingOff(): boolean {
-    return this.#drained !== undefined || this.#work.size > 0 || this.#parent?.isCuttingOff === true;
+    const isSignaled = this.#drained !== undefined || this.signals?.isSignaled === true;
+    return isSignaled || this.#work.size > 0 || this.#parent?.isCuttingOff === true;
   }
 
   noteAbandoned(): void {
     for (const scope of this.#withAncestors()) scope.hasAbandonedLeases = true;
+  }
+
+  get hasWork(): boolean {
+    return this.#work.size > 0;
   }
 
   get isEmpty(): boolean {

@@ -108,6 +108,12 @@ export class SignalHandler implements Stoppable, SignalHandling {
     this.#signals.fail(reason);
   }
 
+  isService(): boolean {
+    if (this.#client === undefined) return false;
+    const hasRegistered = this.#servers.length + this.#frameworks.length + this.#closing.length + this.#cleanups.length > 0;
+    return hasRegistered || this.#scopes().some(({ hasWork, host }) => hasWork || host.processRef.mode === "always");
+  }
+
   prepare(): void {
     this.isSignaled = true;
     if (this.#client === undefined) return;

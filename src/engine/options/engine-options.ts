@@ -238,8 +238,8 @@ export interface EngineOptions {
    */
   readonly ttlMs?: number | undefined;
   /**
-   * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first, and the exit
-   * takes up to half a second longer. Pass false if child processes or requests in flight need the TTL to end. Default: true.
+   * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first if the process
+   * has child processes. Pass false if those or requests in flight need the TTL to end. Default: true.
    */
   readonly releaseOnExit?: boolean | undefined;
   /**
@@ -304,6 +304,8 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
    * runs the functions of `Engine.onShutdown`, closes the engine within `closeTimeoutMs`, and exits, with status 1 if closing
    * failed. If Engine.open is still pending, it never settles. Further signals are ignored, except that a second Ctrl+C aborts
    * running functions. With a discovery bucket, the process also stops in this way if the engine fails.
+   *
+   * A process without background work, `onShutdown` or `ref()` counts as an interrupted script, and exits with 130 or 143.
    *
    * If the application does listen, it decides when the process ends. The engine moves leadership away, reports that it is not
    * ready, and keeps serving until the exit or close(). Set it for every data directory and client of the process. Defaults to

@@ -32,7 +32,8 @@ export class Exit {
 
   *waitUntil(isDone: () => boolean, timeoutMs: number = EXIT_WAIT_MS_MAX): ExitSteps {
     const until = Math.min(this.deadline, this.#clock.now() + timeoutMs);
-    while (!isDone() && this.#clock.now() < until) yield;
+    // The application's tests may have frozen the clock.
+    for (let polls = 0; polls * EXIT_POLL_MS < timeoutMs && !isDone() && this.#clock.now() < until; polls++) yield;
   }
 
   sleep(ms: number): ExitSteps {

@@ -1,6 +1,7 @@
 /** What the features need from the application's process. */
 import { homedir, hostname } from "node:os";
 import { bestEffort } from "../best-effort.ts";
+import { RUNTIME } from "../node-runtime.ts";
 import { printAtExit } from "./node-exit.ts";
 
 let name: string | undefined;
@@ -50,4 +51,9 @@ export function exitWithFailure(message: string): never {
   printAtExit(message);
   // oxlint-disable-next-line no-restricted-properties -- docs/guides/your-process.md lists the callers
   process.exit(1);
+}
+
+/** A child that has been unreferenced does not count. Other runtimes do not list their resources. */
+export function mayHaveChildProcesses(): boolean {
+  return RUNTIME !== "Node.js" || process.getActiveResourcesInfo().includes("ProcessWrap");
 }

@@ -8,6 +8,7 @@
  *   2. Run the application's cleanup.
  *   3. Close the clients, and exit.
  */
+import { constants } from "node:os";
 import { isatty } from "node:tty";
 import { isMainThread } from "node:worker_threads";
 import { messageOf } from "../../errors.ts";
@@ -26,6 +27,8 @@ const EXIT_FLUSH_MS_MAX = 100;
 
 /** Other copies and versions of the package in the process share these, so the shape may only grow. */
 export interface Stoppable {
+  /** Returns whether the process is meant to run until it is stopped. Otherwise it may be a script that has not finished. */
+  isService(): boolean;
   /** Called instead of the steps if the application handles the signal. They follow if it passes the signal on. */
   prepare(): void;
   /** Step 1. `hurry` ends the grace period early. Never rejects. */
@@ -90,7 +93,7 @@ class ProcessStopSignals implements StopSignals {
   fail(reason: string): void {
     if (this.isStopping || this.#signaledAt !== undefined) return;
     this.#reportFailure(`stopping the process, because ${reason}`);
-    void this.#stop(false);
+    void this.#stop("SIGTERM", false);
   }
 
   /** Our listeners come first, so that they see the others before those remove themselves. */
@@ -117,7 +120,7 @@ class ProcessStopSignals implements StopSignals {
     const isSecondCtrlC = isInteractive && performance.now() - this.#signaledAt > DUPLICATE_SIGNAL_WINDOW_MS;
     if (this.isStopping) {
       if (isSecondCtrlC) this.#hurry.abort();
-    } else if (!isHandledByApplication(signal)) void this.#stop(isInteractive);
+    } else if (!isHandledByApplication(signal)) void this.#stop(signal, isInteractive);
     else if (isFirst) this.#leaveToApplication(signal);
     // The other listener may act only when it is the last, as ours does.
     else if (isSecondCtrlC) process.off(signal, this.#onSignal);
@@ -129,20 +132,22 @@ class ProcessStopSignals implements StopSignals {
     for (const stoppable of this.#stoppables) stoppable.prepare();
   }
 
-  async #stop(isInteractive: boolean): Promise<void> {
+  async #stop(signal: NodeJS.Signals, isInteractive: boolean): Promise<void> {
     this.isStopping = true;
     clearTimeout(this.#hintTimer);
     if (isInteractive && !this.isWatched)
       setTimeout(() => printAtExit("closing; press Ctrl+C again to abort running work"), STOP_HINT_DELAY_MS);
     const hurry = this.#hurry.signal;
     const stoppables = [...this.#stoppables];
+    // An interrupted migration must not report success. It gets the status that a shell reports for the signal.
+    const status = stoppables.some((each) => each.isService()) ? undefined : 128 + constants.signals[signal];
     const finished = Promise.all(stoppables.map((each) => each.finishWork(hurry)));
     const drained = Promise.all(stoppables.map((each) => each.drain(finished)));
     const onError = (error: unknown): void => this.#reportFailure(messageOf(error));
     await Promise.all([drained, ...stoppables.map((each) => each.close(drained, hurry).catch(onError))]);
     await flushOutput();
     // oxlint-disable-next-line no-restricted-properties -- the application has opted in
-    process.exit(this.#hasFailed ? 1 : process.exitCode);
+    process.exit(this.#hasFailed ? 1 : (status ?? process.exitCode));
   }
 
   #reportFailure(message: string): void {

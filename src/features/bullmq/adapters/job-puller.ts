@@ -62,8 +62,10 @@ interface Run {
   /** Its fencing token, which tells it from a later run with the same lock. */
   readonly token: number;
   expiresAt: number;
-  /** Set once we have aborted its signal. Its processor may then return or throw without having done the work. */
+  /** Set once the grace period is over. Its processor may then fail only because the shutdown closes what it uses. */
   isCutOff?: boolean;
+  /** Set if we have aborted its signal too. Its processor may then return without having done the work. */
+  isAborted?: boolean;
 }
 
 /** Converts `removeOnComplete` or `removeOnFail`. */
@@ -140,8 +142,11 @@ export class JobPuller {
       "has jobs that outlasted the grace period of the engine's shutdown; they are cut off, and count as stalled. " +
         "To let them finish, await worker.close() first, for example in your own handler of SIGTERM",
     );
-    // BullMQ returns false if the processor takes no signal, whose outcome therefore remains valid.
-    for (const [id, run] of this.#runs) run.isCutOff = canceler.cancelJob?.(id, "d-engine is closing") === true;
+    for (const [id, run] of this.#runs) {
+      run.isCutOff = true;
+      // BullMQ returns false if the processor takes no signal.
+      run.isAborted = canceler.cancelJob?.(id, "d-engine is closing") === true;
+    }
   }
 
   async close(): Promise<void> {
@@ -182,7 +187,8 @@ export class JobPuller {
   ): Promise<{ isDone: boolean; limitedMs: number; job: NextJob }> {
     const run = this.#runs.get(jobId);
     const isOwn = run !== undefined && (run.lock === lock || lock === ANY_TOKEN || lock === undefined);
-    if (isOwn && run.isCutOff === true && ending.outcome in COUNTED) {
+    const isDiscarded = ending.outcome === "complete" ? run?.isAborted : ending.outcome in COUNTED && run?.isCutOff;
+    if (isOwn && isDiscarded === true) {
       // The end of the lease requeues the job.
       run.expiresAt = 0;
       this.#worker?.notify();
