@@ -25,7 +25,11 @@ type Replica = NodeProcess<ReplicaCommand>;
 
 const PREVIOUS = repoPath("dist");
 const NEXT = path.join(temporaryDirectory(), "dist");
-copyPackage(path.dirname(NEXT), [['{ since: "1.0.0" }', `{ since: "1.0.0" }, { since: "${NEXT_VERSION}" }`]]);
+copyPackage(path.dirname(NEXT), [
+  ['{ since: "1.0.0" }', `{ since: "1.0.0" }, { since: "${NEXT_VERSION}" }`],
+  // The bundles of some threads have only the number.
+  [`const FEATURE_LEVEL = ${FEATURE_LEVEL};`, `const FEATURE_LEVEL = ${NEXT_LEVEL};`],
+]);
 const { Engine, EngineError } = (await import(pathToFileURL(path.join(NEXT, "index.js")).href)) as typeof Package;
 const OPTIONS = { timeout: 600_000 };
 const SECRET = "a-key-of-a-test-which-protects-nothing";
