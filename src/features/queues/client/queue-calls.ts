@@ -75,7 +75,7 @@ export class QueueCalls {
 
   /** Resolves with whether the command had an effect. */
   run(command: QueueCommand, options?: CallOptions): Promise<boolean> {
-    return retryIfEntryIsFull(() => this.#send(command, options, (result) => result === true || result === "done"));
+    return this.#sendWithRetries(command, options, (result) => result === true || result === "done");
   }
 
   /** Resolves with the command's own result. */
@@ -83,7 +83,7 @@ export class QueueCalls {
     command: QueueCommand & { readonly kind: Kind },
     options?: CallOptions,
   ): Promise<QueueResults[Kind]> {
-    return retryIfEntryIsFull(() => this.#send<Kind, QueueResults[Kind]>(command, options, (result) => result));
+    return this.#sendWithRetries<Kind, QueueResults[Kind]>(command, options, (result) => result);
   }
 
   add(id: string, command: AddCommand, options?: CallOptions): Promise<AddResult> {
@@ -91,8 +91,8 @@ export class QueueCalls {
       id: isAdded ? id : decodeText(other) || id,
       added: isAdded,
     });
-    const send = (): Promise<AddResult> => this.#send(command, options, read);
-    const added = command.key.length === 0 ? send() : retryIfEntryIsFull(send);
+    // No closure here may refer to the command. `read` would share its scope, and keep the payload alive until the response.
+    const added = command.key.length === 0 ? this.#send(command, options, read) : this.#sendWithRetries(command, options, read);
     if (command.delayMs === 0) this.claimIfIdle();
     return added;
   }
@@ -223,5 +223,13 @@ export class QueueCalls {
     } catch (error) {
       return Promise.reject(error as Error);
     }
+  }
+
+  #sendWithRetries<Kind extends QueueCommand["kind"], T>(
+    command: QueueCommand & { readonly kind: Kind },
+    options: CallOptions | undefined,
+    read: (result: QueueResults[Kind]) => T,
+  ): Promise<T> {
+    return retryIfEntryIsFull(() => this.#send(command, options, read));
   }
 }
