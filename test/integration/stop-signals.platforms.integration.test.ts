@@ -137,8 +137,8 @@ test("a replica that waits for its bucket exits on a signal", OPTIONS, async (co
   assert.equal(await stop(starting), 130, starting.stderr);
 });
 
-// NestJS ends its process with the signal, and two of the examples register nothing that could be stopped in order.
-for (const [guide, status] of Object.entries({ discovery: 143, fastify: 0, nestjs: "SIGTERM", "socket-io": 143 })) {
+// NestJS ends its process with the signal, and the example of discovery registers nothing that could be stopped in order.
+for (const [guide, status] of Object.entries({ discovery: 143, fastify: 0, nestjs: "SIGTERM", "socket-io": 0 })) {
   test(`the first example of the guide to ${guide} seals on repeated signals`, OPTIONS, async (context) => {
     const { s3, startReady, isSealed } = await createDeployment(context);
     const [, example = ""] = /^```ts\n([^]*?)^```$/m.exec(readText(`docs/guides/${guide}.md`))!;

@@ -65,7 +65,8 @@ async function stopTogether(deployment: Deployment, signal: StopSignal): Promise
 }
 
 describe("web and worker", { concurrency: 2, skip: WITHOUT_PEERS }, () => {
-  for (const store of ["Redis", "d-engine"] as const) {
+  // On Redis, the job of a killed worker waits for a minute.
+  for (const store of [...unlessShort(["Redis"] as const), "d-engine"] as const) {
     test(`on ${store}, no order of starts, stops and kills fails a request, or loses or doubles a job`, async (context) => {
       const deployment = await Deployment.create(context, store);
       await stopTogether(deployment, "SIGKILL");
