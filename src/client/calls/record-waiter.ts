@@ -31,8 +31,8 @@ export class RecordWaiter<Result, T> implements WriteWaiter {
     this.#commandSet = commandSet;
     this.#prefix = prefix;
     this.#kind = command.kind;
-    const mayBeLinked = commandSet.declarationOf(command.kind).linkedPrefix !== undefined;
-    this.#command = mayBeLinked || "lease" in command ? command : undefined;
+    const isLinked = commandSet.declarationOf(command.kind).linkedPrefix?.(command) !== undefined;
+    this.#command = isLinked || "lease" in command ? command : undefined;
     this.#read = read;
     this.#resolve = resolve;
     this.#reject = reject;
