@@ -118,6 +118,8 @@ export async function assertStopsAndResumes(context: TestContext, application: G
   // A worker runs until the application closes it, which may be after the last request.
   await until(() => /sent bob/.test(program.stdout + next.stdout));
   await until(() => isListening(nextPort));
+  // Next.js installs its signal handlers after it has begun to listen.
+  await (await fetch(`http://localhost:${nextPort}/`, { headers: { connection: "close" } })).arrayBuffer();
   assert.doesNotMatch(next.stdout, /ann/);
   next.child.kill("SIGTERM");
   assert.equal(await next.exited, status, next.stderr);

@@ -18,7 +18,7 @@ export function createReadContext(
     maxResponseBytes,
     now: () => 0,
     clockMs: () => machine.clockMs,
-    featureLevel: () => 2,
+    featureLevel: () => 1,
     post: (message) => posted.push(message),
     fail: (call, error) => posted.push({ kind: "failed", call, error: toWire(error) }),
     ...overrides,
