@@ -95,7 +95,8 @@ async function start(context: TestContext, command: string, { file, source = pla
   const edit = (number: number): void => writeFileSync(path.join(cwd, file), source(number));
   const events = (): readonly string[] => readFileSync(log, "utf8").split("\n");
   rmSync(cwd, { recursive: true, force: true });
-  write(cwd, { "package.json": '{ "type": "module" }', ...NEST_FILES, [file]: source(0) });
+  // The lockfile makes it a project of its own, with its own default store.
+  write(cwd, { "package.json": '{ "type": "module" }', "package-lock.json": "{}", ...NEST_FILES, [file]: source(0) });
   writeFileSync(log, "");
   if (command.startsWith("pm2")) context.after(() => run("pm2 kill").exited);
   const tool = run(command);
