@@ -24,9 +24,6 @@ const LOOKUP_POLL_INTERVAL_MS = 1_000;
 /** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
 export const IS_FEATURE_LEASE: unique symbol = Symbol.for("d-engine.isFeatureLease");
 
-/** An internal option of lease(): renews the lease `id` instead of granting it. Rejects with NOT_FOUND if that has ended. */
-export const RESUMES_LEASE: unique symbol = Symbol.for("d-engine.resumesLease");
-
 export interface ListingReadOptions extends CallOptions {
   /** "eventual" accepts any local state. Defaults to a linearizable read. */
   readonly consistency?: "eventual" | undefined;

@@ -5,19 +5,17 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { FlowProducer, Queue, QueueEvents, Worker, type Processor, type WorkerOptions } from "bullmq";
+import { FlowProducer, Job, Queue, QueueEvents, Worker, type Processor, type WorkerOptions } from "bullmq";
 import { connect, Engine, type Client, type EngineOptions } from "d-engine";
 import { createBackendFactory } from "d-engine/bullmq";
 import { serve } from "d-engine/server";
 import { createTestCluster } from "d-engine/testing";
-import { RESUMES_LEASE } from "../../src/client/internal-calls.ts";
 import { workControlOf } from "../../src/client/work-control.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { waitUntil } from "./applications.ts";
 
 const OPTIONS = { connection: {} };
 const MIB = 1 << 20;
-const RESUMED_TTL_MS = 2_000;
 
 /** Creates BullMQ's objects on one client, and closes everything in reverse order. */
 class Fixture {
@@ -85,24 +83,6 @@ for (const [name, open] of Object.entries(CLIENTS)) {
     const { job } = await bullmq.flows().add({ name: "parent of ", queueName: "q", children });
     assert.equal(await job.waitUntilFinished(events), "parent of child");
     assert.deepEqual(fixture.errors, []);
-  });
-}
-
-for (const name of ["a namespace", "an attached process", "connect()"]) {
-  test(`${name} resumes a lease that it has lost, unless the cluster has ended it`, async (context) => {
-    const client = await CLIENTS[name]!(new Fixture(context));
-    const lost = await client.lease({ ttlMs: RESUMED_TTL_MS });
-    const resumption = { id: lost.id, ttlMs: RESUMED_TTL_MS, [RESUMES_LEASE]: true };
-    // The cluster sees renewals that the holder does not, as in an outage (decision 190).
-    lost.abandon();
-    await waitUntil("the holder has given up", () => client.leases.renew(lost.id).then(() => lost.signal.aborted));
-    const resumed = await client.lease(resumption);
-    const unrenewed = await client.lease({ ttlMs: RESUMED_TTL_MS + 100, keepAlive: false });
-    await waitUntil("a TTL has passed", async () => (await client.leases.get(unrenewed.id)) === undefined);
-    resumed.throwIfLost();
-    assert.deepEqual(await client.leases.list(), [lost.id]);
-    await resumed.revoke();
-    await assert.rejects(client.lease(resumption), { code: "NOT_FOUND", details: { resource: "lease", id: lost.id } });
   });
 }
 
@@ -216,6 +196,46 @@ test("a worker that has lost its job cannot complete it, even with the new holde
   await assert.rejects(stale.moveToFailed(new Error("stale"), "token"), /Lock mismatch/);
   await current.moveToCompleted("current", "token", false);
   assert.equal((await queue.getJob(stale.id!))?.returnvalue, "current");
+});
+
+/** Does what the end of their process does to all workers. */
+async function revokeAllLeases({ leases }: Engine): Promise<void> {
+  for (const id of await leases.list()) await leases.revoke(id);
+}
+
+test("a job that was fetched by hand outlives its process, and any process can end it", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  const bullmq = fixture.on(engine);
+  const [queue, first, second] = [bullmq.queue(), bullmq.worker(null), bullmq.worker(null)];
+  const { id } = await queue.add("review", {});
+  const { processedOn } = await first.getNextJob("reviewer");
+  await revokeAllLeases(engine);
+  assert.equal(await second.getNextJob("other", { block: false }), undefined);
+  await (await queue.getJob(id!))!.moveToWait("reviewer");
+  await waitUntil("time has passed", () => Date.now() > processedOn!);
+  await second.getNextJob("reviewer", { block: false });
+  await (await Job.fromId(first, id!))!.moveToCompleted("approved", "reviewer", false);
+  assert.equal((await queue.getJob(id!))!.stalledCounter, 0);
+});
+
+test("a job that kills its worker runs first, and fails after its stalls once its scheduler is gone", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  const bullmq = fixture.on(engine);
+  const queue = bullmq.queue();
+  const job = await queue.upsertJobScheduler("hourly", { every: 3_600_000 }, { opts: { priority: 5 } });
+  for (let stalls = 0; stalls < 3; stalls++) {
+    const worker = bullmq.worker(() => new Promise(() => {}));
+    const [active] = (await once(worker, "active")) as [Job];
+    await worker.close(true);
+    assert.deepEqual([active.id, active.stalledCounter, active.deferredFailure], [job.id, stalls, undefined]);
+    await queue.add("urgent", {});
+    await revokeAllLeases(engine);
+  }
+  await queue.removeJobScheduler("hourly");
+  bullmq.worker(async () => {});
+  await waitUntil("it has failed", () => job.isFailed());
 });
 
 test("a worker fills its slots with a few commits, and returns in order what it has prefetched in vain", async (context) => {

@@ -1,7 +1,8 @@
-/** Outages during which every worker stays alive (decision 190). BullMQ runs in the cluster's virtual time. */
+/** Outages (decision 205), and standing claims (decision 204). BullMQ runs in the cluster's virtual time. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { test } from "node:test";
-import { Queue, Worker, type Job } from "bullmq";
+import { Queue, Worker, type Job, type WorkerOptions } from "bullmq";
 import { createBackendFactory } from "../../src/features/bullmq/adapters/backend-factory.ts";
 import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import type { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts";
@@ -130,27 +131,102 @@ test("no job fails when there is no leader until some of the workers' leases hav
     }
 });
 
-test("a worker that has resumed its lease still loses its job within its lockDuration when its machine crashes", async () => {
-  const cluster = await startCluster(1, 3);
+const LONG_LOCK_MS = 300_000;
+/** Each way to ask for a long lock: the worker's options, and what its processor does first. */
+const LONG_LOCKS: Readonly<Record<string, readonly [Partial<WorkerOptions>, (job: Job) => unknown]>> = {
+  lockDuration: [{ lockDuration: LONG_LOCK_MS }, () => {}],
+  "extendLock()": [{ skipLockRenewal: true }, (job) => job.extendLock(job.token!, LONG_LOCK_MS)],
+};
+
+for (const [way, [options, begin]] of Object.entries(LONG_LOCKS)) {
+  test(`a lock from ${way} outlasts an outage and its machine, but not its duration`, async () => {
+    const cluster = await startCluster(1, 3);
+    const { scheduler, nodes } = cluster;
+    using _ = useVirtualTime(scheduler);
+    const stallsAtStart: number[] = [];
+    const processor = async (job: Job): Promise<void> => {
+      await begin(job);
+      await new Promise(() => stallsAtStart.push(job.stalledCounter));
+    };
+    const work = ({ engine }: FaultyNode): unknown =>
+      new Worker("q", processor, { ...OPTIONS, ...options }, createBackendFactory(engine!)).on("error", () => {});
+    work(nodes[0]!);
+    void new Queue("q", OPTIONS, createBackendFactory(nodes[1]!.engine!)).add("job", {});
+    await scheduler.advance(1_000);
+    work(nodes[1]!);
+    const endOutage = isolateMembers(cluster);
+    await scheduler.advance(60_000);
+    endOutage();
+    await scheduler.advance(10_000);
+    cluster.crash(nodes[0]!);
+    await scheduler.advance(LONG_LOCK_MS - 72_000);
+    assert.deepEqual(stallsAtStart, [0]);
+    // BullMQ checks for stalled jobs every 30 seconds.
+    await scheduler.advance(32_000);
+    assert.deepEqual(stallsAtStart, [0, 1]);
+  });
+}
+
+/** Starts a worker, and keeps it busy enough to leave a standing claim. `run` resolves when one more job has completed. */
+async function startBusyWorker(cluster: FaultyCluster, options: Partial<WorkerOptions> = {}) {
   const { scheduler, nodes } = cluster;
-  using _ = useVirtualTime(scheduler);
-  const stallsAtStart: number[] = [];
-  const processor = (job: Job): Promise<void> => new Promise(() => stallsAtStart.push(job.stalledCounter));
-  const work = ({ engine }: FaultyNode): unknown =>
-    new Worker("q", processor, { ...OPTIONS, lockDuration: 10_000, skipStalledCheck: true }, createBackendFactory(engine!)).on(
-      "error",
-      () => {},
-    );
-  work(nodes[0]!);
-  void new Queue("q", OPTIONS, createBackendFactory(nodes[1]!.engine!)).add("job", {});
-  await scheduler.advance(1_000);
-  work(nodes[1]!);
-  const endOutage = freezeDisks(cluster);
-  await scheduler.advance(15_000);
-  endOutage();
-  await scheduler.advance(15_000);
-  assert.deepEqual(stallsAtStart, [0]);
-  cluster.crash(nodes[0]!);
-  await scheduler.advance(10_100);
-  assert.deepEqual(stallsAtStart, [0, 1]);
+  const started: string[] = [];
+  const processor = async ({ name }: Job): Promise<number> => started.push(name);
+  const worker = new Worker("q", processor, { ...OPTIONS, ...options }, createBackendFactory(nodes[0]!.engine!));
+  const queue = new Queue("q", OPTIONS, createBackendFactory(nodes[1]!.engine!));
+  const settle = async <T>(promise: Promise<T>): Promise<T> => {
+    let isSettled = false;
+    void Promise.allSettled([promise]).then(() => (isSettled = true));
+    await scheduler.run(() => isSettled);
+    return await promise;
+  };
+  const run = (): Promise<unknown> => settle(Promise.all([once(worker, "completed"), queue.add("job", {})]));
+  for (let i = 0; i < 3; i++) await run();
+  started.length = 0;
+  return { worker, queue, started, settle, run };
+}
+
+for (const [options, entries] of [
+  [{}, 2],
+  [{ concurrency: 10 }, 3],
+  [{ maxStalledCount: 0 }, 3],
+] as const) {
+  test(`an awaited job takes ${entries} entries on a busy worker with the options ${JSON.stringify(options)}`, async () => {
+    const cluster = await startCluster(1, 3);
+    using _ = useVirtualTime(cluster.scheduler);
+    const { run, settle } = await startBusyWorker(cluster, options);
+    const readIndex = async (): Promise<number> => (await settle(cluster.nodes[0]!.engine!.maintenance.status())).appliedIndex;
+    const before = await readIndex();
+    for (let i = 0; i < 20; i++) await run();
+    assert.equal(Math.round(((await readIndex()) - before) / 20), entries);
+  });
+}
+
+test("a standing claim takes the most urgent of the jobs that are added together", async () => {
+  const cluster = await startCluster(1, 3);
+  using _ = useVirtualTime(cluster.scheduler);
+  const { queue, started } = await startBusyWorker(cluster);
+  void queue.addBulk([3, 1, 2].map((priority) => ({ name: String(priority), data: {}, opts: { priority } })));
+  await cluster.scheduler.advance(1_000);
+  assert.deepEqual(started, ["1", "2", "3"]);
 });
+
+const STOPS: Readonly<Record<string, (worker: Pick<Worker, "pause" | "close">) => Promise<void>>> = {
+  "pause()": (worker) => worker.pause(),
+  "pause(true)": (worker) => worker.pause(true),
+  "close()": (worker) => worker.close(),
+  "close(true)": (worker) => worker.close(true),
+};
+
+for (const [name, stop] of Object.entries(STOPS)) {
+  test(`a job that meets a standing claim during ${name} waits again, as one that has not started`, async () => {
+    const cluster = await startCluster(1, 3);
+    using _ = useVirtualTime(cluster.scheduler);
+    const { worker, queue, run, settle } = await startBusyWorker(cluster);
+    worker.once("completed", () => void Promise.all([queue.add("last", {}, { jobId: "last" }), stop(worker)]));
+    await run();
+    await cluster.scheduler.advance(1_000);
+    const job = (await settle(queue.getJob("last")))!;
+    assert.deepEqual([await settle(job.getState()), job.attemptsStarted, job.stalledCounter], ["waiting", 0, 0]);
+  });
+}

@@ -13,7 +13,7 @@ import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
-import { IS_FEATURE_LEASE, RESUMES_LEASE } from "../internal-calls.ts";
+import { IS_FEATURE_LEASE } from "../internal-calls.ts";
 import type { FeatureLease } from "./feature-leases.ts";
 
 /** Maximum number of leases that one engine keeps alive. Each has a timer and a slot in shared memory. */
@@ -36,7 +36,6 @@ interface Grant {
 
 interface InternalLeaseOptions {
   readonly [IS_FEATURE_LEASE]?: true;
-  readonly [RESUMES_LEASE]?: true;
 }
 
 /** One per engine and one per user client. */
@@ -75,9 +74,7 @@ export class LocalLeases implements Leases {
     const onEnded = entry === undefined ? () => {} : this.#heldLeases.ofFeatures.add(entry);
     try {
       // Pass the full timeout rather than the remaining time, because writes share a batch only if their timeouts are equal.
-      const granted = await (options[RESUMES_LEASE] === true
-        ? this.#resume(requestedId!, timeoutMs, signal)
-        : this.#grant(requestedId, ttlMs, timeoutMs, signal));
+      const granted = await this.#grant(requestedId, ttlMs, timeoutMs, signal);
       slot.extend(granted.sentAt, ttlMs);
       let { sentAt } = granted;
       if (slot.remainingMs(readClocks(clock)) < ttlMs / 3) {
@@ -119,12 +116,6 @@ export class LocalLeases implements Leases {
           throw error;
       }
     }
-  }
-
-  async #resume(id: LeaseId, timeoutMs: number, signal: AbortSignal | undefined): Promise<Grant> {
-    const sentAt = readClocks(this.#context.clock);
-    await this.#renew(id, timeoutMs, signal);
-    return { id, sentAt };
   }
 
   async list(options: CallOptions = {}): Promise<readonly LeaseId[]> {

@@ -59,6 +59,8 @@ export const QUEUE_CLAIM_BYTES_MAX = 131_072;
  * The number of jobs that one step of maintenance promotes, removes or requeues, before other queues get their turn. Replicated.
  */
 export const QUEUE_MAINTENANCE_STEP_JOBS = 128;
+/** How long a standing claim waits for a job. A worker that dies in that time can stall a job that it never ran. Replicated. */
+export const STANDING_CLAIM_MS = 50;
 /** An idle queue removes expired jobs this much later, so that one log entry removes many. Replicated. */
 export const RETENTION_SLACK_MS = 1_000;
 /** Maximum number of queues in the metrics, which bounds the cost and the cardinality of a scrape. */

@@ -206,7 +206,7 @@ export class EntryApplier {
 
   #beginRemoval(id: string, cause: "expiry" | "revocation"): void {
     this.#leaseChanges.beginRemoval(id, cause);
-    this.#context.features.onLeaseRemoved(id);
+    this.#context.features.onLeaseRemoved(id, cause);
   }
 
   /** Deletes keys of the lease being removed, all at the same revision. */

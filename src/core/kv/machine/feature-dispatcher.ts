@@ -52,8 +52,8 @@ export class FeatureDispatcher {
     for (const machine of this.#all) machine.onEntryEnd?.();
   }
 
-  onLeaseRemoved(lease: string): void {
-    for (const machine of this.#all) machine.onLeaseRemoved?.(lease);
+  onLeaseRemoved(lease: string, cause: "expiry" | "revocation"): void {
+    for (const machine of this.#all) machine.onLeaseRemoved?.(lease, cause);
   }
 
   /** Returns the prefixes of the records that depend on a lease. */

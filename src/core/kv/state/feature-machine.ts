@@ -58,7 +58,7 @@ export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
   /** Writes what it has put off until the entry's last command. It must take constant time. */
   onEntryEnd?(): void;
   /** A lease has expired or has been revoked. */
-  onLeaseRemoved?(lease: string): void;
+  onLeaseRemoved?(lease: string, cause: "expiry" | "revocation"): void;
   /** Returns the prefix of the records that depend on a lease. Using the lease requires write permission on it. */
   prefixOfLease?(lease: string): Uint8Array | undefined;
 }

@@ -133,7 +133,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   async disconnectBlocking(): Promise<void> {
     this.#interrupted.cancel(() => closedError("wait"));
-    this.#opened?.puller.interrupted.cancel(() => closedError("wait"));
+    await this.#opened?.puller.interrupt();
   }
 
   async reconnectBlocking(): Promise<void> {
@@ -241,7 +241,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   ): Result<"moveToCompleted"> {
     const retention = toRetention(removeOnComplete ?? this.#options.removeOnComplete);
     const value = toReturnValue(returned);
-    const ending = { command: "moveToFinished", outcome: "complete", value, retention } as const;
+    const ending = { command: "moveToFinished", outcome: "complete", value, retention, startedAt: job.processedOn } as const;
     return await this.#finish(job, "completed", token, ending, fetchNext);
   }
 
@@ -254,7 +254,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
       job,
       "failed",
       token,
-      { command: "moveToFinished", outcome: "giveUp", ...error, retention },
+      { command: "moveToFinished", outcome: "giveUp", ...error, retention, startedAt: job.processedOn },
       fetchNext,
     );
   }
@@ -308,12 +308,13 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async extendLock(jobId: string, token: string, duration: number): Promise<number> {
-    return Number(await (await this.#puller()).extendLock(jobId, token, duration));
+    return Number(await (await this.#puller()).extendLock(jobId, token, duration, "application"));
   }
 
   async extendLocks(jobIds: string[], tokens: string[], duration: number): Promise<string[]> {
-    const extended = await Promise.all(jobIds.map((id, at) => this.extendLock(id, tokens[at]!, duration)));
-    return jobIds.filter((_, at) => extended[at] === 0);
+    const puller = await this.#puller();
+    const extended = await Promise.all(jobIds.map((id, at) => puller.extendLock(id, tokens[at]!, duration, "worker")));
+    return jobIds.filter((_, at) => !extended[at]);
   }
 
   async moveStalledJobsToWait(): Promise<string[]> {

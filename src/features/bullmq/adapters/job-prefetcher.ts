@@ -12,7 +12,7 @@ const BURST_JOBS_MIN = 2;
 const GROWTH_FACTOR = 4;
 /** A burst has ended if the worker has not called for this long. It may advance a scheduler in between. */
 const BURST_GAP_MS_MAX = 100;
-const WORKER_TOKEN = /^(.+:)(\d{1,15})$/;
+const WORKER_TOKEN = /^([\da-f-]{36}:)(\d{1,15})$/;
 
 export interface Claims {
   claim(token: string): Promise<NextJob>;
@@ -94,7 +94,8 @@ export class JobPrefetcher {
   }
 }
 
-function tokenAfter(token: string): string | undefined {
+/** Returns undefined unless the token has the form of those that a worker's own loop creates. */
+export function tokenAfter(token: string): string | undefined {
   const [, workerId, number] = WORKER_TOKEN.exec(token) ?? [];
   return workerId && `${workerId}${Number(number) + 1}`;
 }

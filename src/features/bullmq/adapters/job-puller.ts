@@ -1,5 +1,5 @@
 /** Claims jobs for one of BullMQ's workers, and ends their runs. Every backend has one, because any Job object can end a run. */
-import { UnrecoverableError, type KeepJobs, type Worker, type WorkerOptions } from "bullmq";
+import { UnrecoverableError, type JobJson, type KeepJobs, type Worker, type WorkerOptions } from "bullmq";
 import type { Lease } from "../../../client/lease.ts";
 import { OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../../../client/limits.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
@@ -8,17 +8,19 @@ import { Cancellation } from "../../../host/async/cancellation.ts";
 import { workerOwner } from "../../queues/client/dispatcher.ts";
 import { decodeId, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
 import { countRun, type CountedOutcome } from "../../queues/client/run-counts.ts";
-import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX } from "../../queues/limits.ts";
+import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX, STANDING_CLAIM_MS } from "../../queues/limits.ts";
 import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
-import { decodeErrors } from "../../queues/state/records/queue-records.ts";
+import { decodeErrors, type JobRecord } from "../../queues/state/records/queue-records.ts";
 import { decodeClaim } from "../../queues/client/claimed-job.ts";
 import { retryIfEntryIsFull } from "../../queues/client/queue-calls.ts";
 import { checkStatus } from "./bullmq-errors.ts";
 import { toJobJson, toText, type NextJob } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
-import { JobPrefetcher } from "./job-prefetcher.ts";
+import { JobPrefetcher, tokenAfter } from "./job-prefetcher.ts";
 import { listJobsInState } from "./job-ranges.ts";
 import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
+import { readScheduler } from "./job-schedulers.ts";
+import { StandingClaim } from "./standing-claim.ts";
 import { WorkerLease } from "./worker-lease.ts";
 import { NARROW_RESULT_BYTES } from "../../../core/limits.ts";
 import {
@@ -40,6 +42,8 @@ const WORKER_NAME_BYTES_MAX = 200;
 /** BullMQ's defaults. */
 const LOCK_MS_DEFAULT = 30_000;
 const REMOVALS_MAX_DEFAULT = 1_000;
+/** A shorter lock could expire while its job waits to be delivered. */
+const STANDING_LOCK_MS_MIN = 1_000;
 const STALLED_TOO_OFTEN = "job stalled more than allowable limit";
 
 /** The result of a claim stays narrow, so that the claims of many slots share a log entry. */
@@ -52,15 +56,20 @@ export interface Ending extends Partial<Ack> {
   readonly outcome: RunOutcome;
   /** The name of the operation on Redis, for errors. */
   readonly command: string;
+  /** When the caller's Job object was claimed, if BullMQ passes that object. */
+  readonly startedAt?: number | undefined;
 }
 
-export type JobCanceler = Pick<Worker, "cancelJob">;
+export type JobCanceler = Pick<Worker, "id" | "concurrency" | "cancelJob">;
 
 interface Run {
   readonly lock: string;
   readonly name: string;
   /** Its fencing token, which tells it from a later run with the same lock. */
   readonly token: number;
+  readonly startedAt: number;
+  /** Set if the application has fetched it by hand. It has no lease then, and any process may end it. */
+  readonly isManual: boolean;
   expiresAt: number;
   /** Set once the grace period is over. Its processor may then fail only because the shutdown closes what it uses. */
   isCutOff?: boolean;
@@ -103,6 +112,13 @@ export class JobPuller {
   #stalled: string[] = [];
   #pullsInFlight = 0;
   #worker: WorkerLease | undefined;
+  #owner: Partial<JobCanceler> = {};
+  /** The token of the call with which BullMQ fills its next slot, if the last claim has just left no job for that. */
+  #futileLock: string | undefined;
+  #standingClaim: StandingClaim | undefined;
+  /** When a run last ended without a next job, and how long the next one took to arrive. */
+  #idleSince: number | undefined;
+  #lastIdleMs = Number.POSITIVE_INFINITY;
 
   constructor(queue: QueueClient, options: Partial<WorkerOptions>) {
     const { lockDuration = LOCK_MS_DEFAULT, limiter, name, concurrency = 1 } = options;
@@ -126,48 +142,83 @@ export class JobPuller {
   }
 
   /** Registers the worker. Resolves after the first attempt, or at once while a framework holds background work back. */
-  async start(canceler: Partial<JobCanceler>, onError: (error: unknown) => void): Promise<void> {
+  async start(owner: Partial<JobCanceler>, onError: (error: unknown) => void): Promise<void> {
     const { context } = this.#queue;
     const { name, concurrency } = this.#options;
     const info = encodeValue({ owner: workerOwner(), concurrency, name });
-    const isBusy = (): boolean => this.#pullsInFlight > 0 || this.#hasRuns();
-    const cutOff = (): void => this.#cutOff(canceler);
-    this.#worker = new WorkerLease(context, { info, lockMs: this.#lockMs, isBusy, cutOff, onError });
+    const isBusy = (): boolean => this.#pullsInFlight > 0 || this.#standingClaim?.isPending === true || this.#hasRuns();
+    const cutOff = (): void => this.#cutOff();
+    this.#owner = owner;
+    this.#worker = new WorkerLease(context, { info, isBusy, cutOff, onError });
     if (context.scope.heldUntil === undefined) await this.#awaitAttempt(this.#worker, new Cancellation());
   }
 
-  #cutOff(canceler: Partial<JobCanceler>): void {
+  #cutOff(): void {
     if (!this.#hasRuns()) return;
     this.#queue.warn(
       "has jobs that outlasted the grace period of the engine's shutdown; they are cut off, and count as stalled. " +
         "To let them finish, await worker.close() first, for example in your own handler of SIGTERM",
     );
     for (const [id, run] of this.#runs) {
-      run.isCutOff = true;
+      run.isCutOff = !run.isManual;
       // BullMQ returns false if the processor takes no signal.
-      run.isAborted = canceler.cancelJob?.(id, "d-engine is closing") === true;
+      run.isAborted = this.#owner.cancelJob?.(id, "d-engine is closing") === true;
     }
+  }
+
+  /** Ends the waits, and resolves once no further job can be started for this worker. */
+  async interrupt(): Promise<void> {
+    this.interrupted.cancel(() => closedError("wait"));
+    await this.#standingClaim?.withdraw();
   }
 
   async close(): Promise<void> {
     const worker = this.#worker;
-    this.interrupted.cancel(() => closedError("worker"));
+    void this.interrupt().then(() => worker?.notify());
     if (worker === undefined) return;
     await this.#prefetcher?.release();
-    // As on Redis, those jobs move once their locks have expired and another worker has checked.
-    if (this.#hasRuns()) worker.retire(this.#lockMs + Math.max(LOCK_MS_DEFAULT, toDuration(this.#options.stalledInterval ?? 0)));
-    else await this.#queue.awaitWork(worker.close());
+    await this.#queue.awaitWork(this.#hasRuns() ? worker.retire() : worker.close());
   }
 
   pull(lock: string): Promise<NextJob> {
+    if (this.#isManual(lock)) return this.#claim(lock);
+    if (this.#standingClaim !== undefined) return this.#collect(this.#standingClaim, lock);
     return this.#prefetcher?.next(lock) ?? this.#claim(lock);
   }
 
+  #isManual(lock: string): boolean {
+    const { id } = this.#owner;
+    return id === undefined ? tokenAfter(lock) === undefined : lock === id || !String(lock).startsWith(id);
+  }
+
+  /** A withdrawal may arrive twice, so no other claim may use its lock. Without a job, BullMQ asks again with its next token. */
+  async #collect(claim: StandingClaim, lock: string): Promise<NextJob> {
+    const found = this.#worker!.lease && claim.take(lock);
+    if (found === undefined) await claim.withdraw();
+    this.#standingClaim = undefined;
+    return found === undefined ? [] : await this.#accept(found, lock);
+  }
+
+  /** Returns the lock of the claim that should stand after this run, if the next job is likely to follow at once. */
+  #standingLockAfter(lock: string): string | undefined {
+    const { limiter, maxStalledCount = 1 } = this.#options;
+    const isOnlyRun = this.#owner.concurrency === 1 && this.#runs.size === 1 && this.#pullsInFlight === 0;
+    if (this.#lastIdleMs >= STANDING_CLAIM_MS || !isOnlyRun || this.#standingClaim !== undefined) return undefined;
+    const isSafe = limiter === undefined && maxStalledCount >= 1 && this.#lockMs >= STANDING_LOCK_MS_MIN;
+    return isSafe && !this.#isManual(lock) ? tokenAfter(lock) : undefined;
+  }
+
   async #claim(lock: string): Promise<NextJob> {
+    // BullMQ starts the job that it has only once this call returns.
+    if (this.#futileLock !== undefined && lock === this.#futileLock) return [];
     try {
       for (let lease; (lease = await this.#acquireLease("reject")) !== undefined;) {
         const next = await this.#pull(lease, lock, []);
-        if (next !== undefined) return next.job;
+        if (next === undefined) continue;
+        const { claims, hasMore, hasPoisonJobs, isRateLimited } = next.result;
+        const wasLast = claims.length > 0 && !(hasMore || hasPoisonJobs || isRateLimited || this.#isManual(lock));
+        this.#futileLock = wasLast ? tokenAfter(lock) : undefined;
+        return next.job;
       }
       return [];
     } catch (error) {
@@ -186,7 +237,8 @@ export class JobPuller {
     wantsNext: boolean,
   ): Promise<{ isDone: boolean; limitedMs: number; job: NextJob }> {
     const run = this.#runs.get(jobId);
-    const isOwn = run !== undefined && (run.lock === lock || lock === ANY_TOKEN || lock === undefined);
+    const isOwn = run !== undefined && isSameRun(run, lock, ending);
+    this.#futileLock = undefined;
     const isDiscarded = ending.outcome === "complete" ? run?.isAborted : ending.outcome in COUNTED && run?.isCutOff;
     if (isOwn && isDiscarded === true) {
       // The end of the lease requeues the job.
@@ -219,15 +271,16 @@ export class JobPuller {
     return { isDone, limitedMs: windowTtlMs, job: pulled?.job ?? [] };
   }
 
-  async extendLock(jobId: string, lock: string, lockMs: number): Promise<boolean> {
+  /** A lock that the application itself has extended outlives the process, which may have handed the job to another. */
+  async extendLock(jobId: string, lock: string, lockMs: number, caller: "application" | "worker"): Promise<boolean> {
     const command = { kind: "renewLock", id: toIdBytes(jobId), lock: toLock(lock), lockMs: toDuration(lockMs) } as const;
-    const isExtended = await this.#queue.send(command);
+    const isExtended = await this.#retry(() => this.#queue.send({ ...command, outlivesWorker: caller === "application" }));
     const run = this.#runs.get(jobId);
     if (run?.lock === lock) run.expiresAt = isExtended ? processClock.now() + command.lockMs : 0;
     return isExtended;
   }
 
-  /** Requeues the jobs whose locks have expired. The end of a worker's lease has already requeued its jobs. */
+  /** Requeues the jobs whose locks have expired. Those of a process that has ended have already moved. */
   async requeueStalled(): Promise<string[]> {
     const queue = this.#queue;
     try {
@@ -247,21 +300,31 @@ export class JobPuller {
   async waitForJob(timeoutMs: number): Promise<boolean> {
     const { interrupted } = this;
     const deadline = processClock.now() + timeoutMs;
+    this.#futileLock = undefined;
     for (let dueAt = Number.MAX_SAFE_INTEGER, lease; (lease = await this.#acquireLease("wait")) !== undefined;) {
       const stop = new Cancellation();
       const delayMs = dueAt - processClock.wallNow();
       stop.onCancel(stop.cancelWith(interrupted));
       stop.onCancel(this.#cancelWhenDue(stop, delayMs));
       const capacity = Math.max(1, Math.ceil(this.#options.concurrency ?? 1) - this.#runs.size);
-      const query = { kind: "claimable", lease: lease.id, capacity, wantsPoisonJobs: true, dueAt } as const;
+      const claim = this.#standingClaim;
+      const query = {
+        kind: "claimable",
+        lease: lease.id,
+        capacity,
+        wantsPoisonJobs: true,
+        dueAt,
+        standingLock: claim?.lock,
+      } as const;
       try {
-        const [isClaimable, firstDueAt] = await this.#queue.poll(
+        const wakeup = await this.#queue.poll(
           (options) => this.#queue.calls.pollClaimable(query, options),
           Math.min(delayMs, Math.max(1, deadline - processClock.now())),
           stop,
         );
-        dueAt = firstDueAt ?? Number.MAX_SAFE_INTEGER;
-        if (isClaimable) return true;
+        dueAt = wakeup.dueAt ?? Number.MAX_SAFE_INTEGER;
+        if (claim !== undefined) claim.job ??= wakeup.job;
+        if (wakeup.isClaimable) return true;
       } catch (error) {
         if (!stop.isCancelled() && !this.#queue.context.scope.isClosed) await this.#backOff(error);
       } finally {
@@ -313,11 +376,12 @@ export class JobPuller {
   ): Promise<{ result: AckAndClaimResult; job: NextJob } | undefined> {
     const nowMs = processClock.wallNow();
     const { lockMs, workerName, rateLimit } = this.#limits;
+    const standingLock = acks.length > 0 ? this.#standingLockAfter(lock) : undefined;
     this.#pullsInFlight++;
     try {
       const result = await this.#exchange({
         kind: "ackAndClaim",
-        lease: lease.id,
+        lease: this.#isManual(lock) ? undefined : lease.id,
         nowMs,
         acks,
         maxJobs: 1,
@@ -328,20 +392,31 @@ export class JobPuller {
         lockMs,
         workerName,
         rateLimit,
+        standingLock: standingLock === undefined ? undefined : toLock(standingLock),
       });
       const [claim] = result.claims;
-      if (claim === undefined)
+      if (claim === undefined) {
+        if (acks.length > 0) this.#idleSince = processClock.now();
+        if (standingLock !== undefined && !result.ackResults.some(isDeclined)) await this.#stand(lease, standingLock);
         return { result, job: result.isRateLimited && result.windowTtlMs > 0 ? [null, 0, result.windowTtlMs, 0] : [] };
+      }
       const found = claim.isAbridged ? await this.#readClaim(claim) : { id: claim.id, record: decodeClaim(claim) };
-      return { result, job: found === undefined ? [] : this.#accept(found, lock) };
+      return { result, job: found === undefined ? [] : await this.#accept(found, lock) };
     } catch (error) {
       if (isLeaseMissing(error)) this.#worker!.onLeaseMissing(lease);
       else await this.#backOff(error);
+      if (standingLock !== undefined) await this.#stand(lease, standingLock);
       return undefined;
     } finally {
       this.#pullsInFlight--;
       this.#worker!.notify();
     }
+  }
+
+  async #stand(lease: Lease, lock: string): Promise<void> {
+    const withdraw = (): Promise<boolean> => this.#queue.send({ kind: "withdrawClaim", lease: lease.id, lock: toLock(lock) });
+    this.#standingClaim = new StandingClaim(lock, () => this.#retry(withdraw));
+    if (this.interrupted.isCancelled()) await this.#standingClaim.withdraw();
   }
 
   /** Never rejects, because the run before it has ended. */
@@ -350,28 +425,41 @@ export class JobPuller {
     return found?.record.token === token ? found : undefined;
   }
 
-  #accept(found: Omit<FoundJob, "version">, lock: string): NextJob {
-    const { record } = found;
+  #accept(found: Omit<FoundJob, "version">, lock: string): NextJob | Promise<NextJob> {
+    const { token, startedAt, wasStalled } = found.record;
     const job = toJobJson(found);
+    const now = processClock.now();
+    const isManual = this.#isManual(lock);
     if (this.#runs.size >= this.#forgetAbove) this.#forgetExpiredRuns();
-    this.#runs.set(job.id, { lock, name: job.name, token: record.token, expiresAt: processClock.now() + this.#lockMs });
-    if (record.wasStalled) {
-      this.#count(job.name, "stalled");
-      // The check that finds an expired lock reports that stall itself. It has no description of a worker.
-      const isUnreported = decodeErrors(record.errors).at(-1)?.cause.length !== 0;
-      if (isUnreported && this.#stalled.length < RUNS_REMEMBERED) this.#stalled.push(job.id);
-      const isExhausted = record.stalls > (this.#options.maxStalledCount ?? 1) && job.repeatJobKey === undefined;
-      if (isExhausted) job.deferredFailure = STALLED_TOO_OFTEN;
+    this.#runs.set(job.id, { lock, name: job.name, token, startedAt, isManual, expiresAt: now + this.#lockMs });
+    if (this.#idleSince !== undefined) this.#lastIdleMs = now - this.#idleSince;
+    this.#idleSince = undefined;
+    return wasStalled ? this.#acceptStalled(job, found.record) : [job, job.id, 0, 0];
+  }
+
+  /** Never rejects. As on Redis, the job of a scheduler may stall any number of times, but only while that scheduler exists. */
+  async #acceptStalled(job: JobJson, { errors, stalls }: JobRecord): Promise<NextJob> {
+    this.#count(job.name, "stalled");
+    // The check that finds an expired lock reports that stall itself. It has no description of a worker.
+    const isUnreported = decodeErrors(errors).at(-1)?.cause.length !== 0;
+    if (isUnreported && this.#stalled.length < RUNS_REMEMBERED) this.#stalled.push(job.id);
+    if (stalls > (this.#options.maxStalledCount ?? 1)) {
+      const isScheduled = job.repeatJobKey && (await readScheduler(this.#queue, job.repeatJobKey).catch(() => true));
+      if (!isScheduled) job.deferredFailure = STALLED_TOO_OFTEN;
     }
     return [job, job.id, 0, 0];
   }
 
-  /** Its lock makes an outcome safe to repeat. */
-  async #endRun(end: Ack): Promise<AckAndClaimResult> {
+  #endRun(end: Ack): Promise<AckAndClaimResult> {
+    const command = { kind: "ackAndClaim", acks: [end], maxJobs: 0, maxBytes: 0, line: "any" } as const;
+    return this.#retry(() => this.#exchange({ ...command, nowMs: processClock.wallNow() }));
+  }
+
+  /** Repeats a worker's command through an outage. The lock that it names makes that safe. */
+  async #retry<T>(send: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
-        const nowMs = processClock.wallNow();
-        return await this.#exchange({ kind: "ackAndClaim", nowMs, acks: [end], maxJobs: 0, maxBytes: 0, line: "any" });
+        return await send();
       } catch (error) {
         if (this.#worker === undefined || this.#worker.state === "closed") throw error;
         await this.#backOff(error);
@@ -398,7 +486,7 @@ export class JobPuller {
 
   #hasRuns(): boolean {
     const now = processClock.now();
-    for (const { expiresAt } of this.#runs.values()) if (expiresAt > now) return true;
+    for (const { expiresAt, isManual } of this.#runs.values()) if (expiresAt > now && !isManual) return true;
     return false;
   }
 
@@ -407,6 +495,11 @@ export class JobPuller {
     for (const [id, { expiresAt }] of this.#runs) if (expiresAt <= now) this.#runs.delete(id);
     this.#forgetAbove = this.#runs.size + RUNS_REMEMBERED;
   }
+}
+
+/** Another process may have ended a manual run, and fetched its job again with the same token. */
+function isSameRun(run: Run, lock: string | undefined, { startedAt }: Ending): boolean {
+  return (run.lock === lock || lock === ANY_TOKEN || lock === undefined) && (!run.isManual || run.startedAt === startedAt);
 }
 
 /** As on Redis, the first claim of a window is always allowed. */

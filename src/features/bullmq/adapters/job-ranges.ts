@@ -47,7 +47,7 @@ export function stateOfList(list: number, priority: number): BullmqJobState {
 
 export function stateOf(job: records.JobRecord): BullmqJobState {
   const list = records.listOf(job);
-  return list === records.BLOCKED && !records.isWaitingForChildren(job) ? "delayed" : stateOfList(list, job.priority);
+  return list === records.BLOCKED && !records.isWaitingForChildren(job) ? "delayed" : stateOfList(list, records.rankOfJob(job));
 }
 
 /** Returns the number of jobs in each sequence of ranges. */

@@ -1,5 +1,5 @@
 /** Sends the commands and lookups of one queue. Lookups are linearizable. */
-import { mapKey } from "../../../core/bytes.ts";
+import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import type { CallOptions } from "../../../client/common-types.ts";
 import { malformedLookupError, type InternalCalls, type LookupOptions } from "../../../client/internal-calls.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
@@ -42,6 +42,14 @@ export const STATES_OF_LISTS: readonly JobState[] = [
 
 export function toQueueCounts({ waitingSince, ...counts }: JobCounts): QueueCounts {
   return waitingSince === undefined ? counts : { ...counts, oldestWaitingAt: dateOf(waitingSince) };
+}
+
+export interface ClaimWakeup {
+  readonly isClaimable: boolean;
+  /** When the first delayed job is due, if only a claim promotes it. */
+  readonly dueAt: number | undefined;
+  /** The job that the worker's standing claim has started. */
+  readonly job: FoundJob | undefined;
 }
 
 /** By caller and queue prefix. Each function claims for its worker, and returns false if the worker cannot do so right now. */
@@ -175,19 +183,17 @@ export class QueueCalls {
     const workers = this.#idleWorkers.get(this.#keyText) ?? new Set();
     this.#idleWorkers.set(this.#keyText, workers.add(claim));
     try {
-      return (await this.pollClaimable(query, options))[0];
+      return (await this.pollClaimable(query, options)).isClaimable;
     } finally {
       workers.delete(claim);
       if (workers.size === 0) this.#idleWorkers.delete(this.#keyText);
     }
   }
 
-  /** Resolves with whether a worker should claim, and when the first delayed job is due if only a claim promotes it. */
-  pollClaimable(
-    query: QueueLookup & { readonly kind: "claimable" },
-    options: LookupOptions,
-  ): Promise<[boolean, (number | null)?]> {
-    return this.#lookUpJson(query, options);
+  async pollClaimable(query: QueueLookup & { readonly kind: "claimable" }, options: LookupOptions): Promise<ClaimWakeup> {
+    const [isClaimable, dueAt, run] = await this.#lookUpJson<[boolean, (number | null)?, string?]>(query, options);
+    const job = run === undefined ? undefined : (decodeFoundJobs(mapKeyToBytes(run)) ?? malformedLookupError()).jobs[0];
+    return { isClaimable, dueAt: dueAt ?? undefined, job };
   }
 
   lookUp<Kind extends keyof DetailLookupResults>(

@@ -1,6 +1,7 @@
 /**
- * The commands of workers. A run has a fencing token, and lasts as long as its worker's lease, its lock, or both. A lock is a
- * secret that the worker chooses, with an expiry that it renews. Whoever knows the secret can end the run.
+ * The commands of workers. A run has a fencing token, and lasts as long as its lock, or else as its worker's lease. A lock
+ * is a secret that the worker chooses, with an expiry that it renews. Whoever knows the secret can end the run. Revoking a lease
+ * means that its worker has stopped, and ends the runs with locks too.
  */
 import type { CommandDeclarations } from "../../../core/kv/declarations/command-set.ts";
 import {
@@ -128,12 +129,22 @@ export interface AckAndClaim extends CallerClock {
   readonly workerName?: Uint8Array | undefined;
   /** A rate limit with a fixed window, which applies to this claim if the queue has none. */
   readonly rateLimit?: RateSettings | undefined;
+  /** If no job is waiting, the claim stands for a moment (standing-claims.ts). The run that it may start has this lock. */
+  readonly standingLock?: Uint8Array | undefined;
+}
+
+/** No other claim of the worker may have this lock. */
+export interface StandingClaimId {
+  readonly lease: string;
+  readonly lock: Uint8Array;
 }
 
 export interface LockRenewal {
   readonly id: Uint8Array;
   readonly lock: Uint8Array;
   readonly lockMs: number;
+  /** The run then depends on its lock alone. */
+  readonly outlivesWorker?: boolean | undefined;
 }
 
 export type RunCommand =
@@ -144,6 +155,8 @@ export type RunCommand =
   /** An ackAndClaim that only acknowledges one run, and returns the same result if it is repeated (report-receipts.ts). */
   | ({ readonly kind: "report" } & RunReport)
   | ({ readonly kind: "renewLock" } & LockRenewal)
+  /** Ends a standing claim. Its result is whether that had started a job, which then waits again. */
+  | ({ readonly kind: "withdrawClaim" } & StandingClaimId)
   /** Requeues a running job whose lock has expired. */
   | { readonly kind: "stall"; readonly id: Uint8Array }
   /** Makes the rate limit allow no claim for this long, and ends a fixed window. Its result is whether a window was open. */
@@ -181,7 +194,8 @@ function isPlainAck({ lock, outcome, checksCompletion, retention }: Ack): boolea
   return lock === undefined && outcome !== "waitForChildren" && !checksCompletion && retention === undefined;
 }
 
-function isAckAndClaimValid({ lease, lockMs, maxJobs, maxBytes, acks }: AckAndClaim): boolean {
+function isAckAndClaimValid({ lease, lockMs, maxJobs, maxBytes, acks, rateLimit, standingLock }: AckAndClaim): boolean {
+  if (standingLock !== undefined && (lease === undefined || lockMs === undefined || rateLimit !== undefined)) return false;
   // Nothing would ever end a run that has neither a lease nor a lock.
   if (maxJobs > 0 && (maxBytes < QUEUE_CLAIM_BYTES_MIN || (lease ?? lockMs) === undefined)) return false;
   return acks.every(isAckValid);
@@ -223,6 +237,7 @@ export const RUN_COMMANDS: CommandDeclarations<RunCommand, RunResults> = {
       lockMs: optionalField(DELAY),
       workerName: OPTIONAL_NAME,
       rateLimit: optionalField(codecOf<RateSettings>({ rateMax: integerField(1), rateWindowMs: DELAY })),
+      standingLock: optionalField(ID),
       acks: listField(QUEUE_BATCH_JOBS_MAX, ACK),
     },
     isValid: isAckAndClaimValid,
@@ -245,8 +260,15 @@ export const RUN_COMMANDS: CommandDeclarations<RunCommand, RunResults> = {
   renewLock: {
     ...CHANGE,
     code: 13,
-    layout: { id: ID, lock: ID_OR_EMPTY, lockMs: DELAY },
+    layout: { id: ID, lock: ID_OR_EMPTY, lockMs: DELAY, outlivesWorker: OPTIONAL_FLAG },
     audit: auditOfJob("JobLockRenew"),
+    countsTowardRate: false,
+  },
+  withdrawClaim: {
+    ...CHANGE,
+    code: 27,
+    layout: { lease: LEASE, lock: ID },
+    audit: { operation: "WorkerWithdrawClaim", fields: OF_WORKER },
     countsTowardRate: false,
   },
   stall: { ...CHANGE, code: 14, layout: { id: ID }, audit: auditOfJob("JobStall") },

@@ -16,6 +16,7 @@ import {
 import type { QueueMachine } from "../state/queue-machine.ts";
 import { READY, POISON, listOf, COMPLETED, DELAYED, type JobRecord } from "../state/records/queue-records.ts";
 import type { RunCounts, QueueListener, StoredQueue } from "../state/records/queue-store.ts";
+import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import type { CallId } from "../../../protocol/messages.ts";
 import type { QueueEvent } from "../state/reads/queue-events.ts";
@@ -204,6 +205,12 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     return dueAt - this.#machine.store.data.wallMsAt(this.#context.clockMs());
   }
 
+  /** Returns the job that the worker's standing claim has started, or 0. */
+  findStandingRun(queue: StoredQueue, { lease, standingLock }: ClaimWait["query"]): RecordRef {
+    if (standingLock === undefined) return 0;
+    return this.#machine.standingClaims.findRun(queue, { lease, lock: mapKeyToBytes(standingLock) });
+  }
+
   step(now: number): void {
     const machine = this.#machine;
     for (const wait of this.#changedWorkers)
@@ -252,6 +259,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     }
     const stored = claimers.size === 0 ? undefined : machine.store.findQueue(prefix);
     if (stored === undefined) return;
+    for (const wait of claimers) if (this.findStandingRun(stored, wait.query) !== 0) this.#end(wait);
     const isJobDue = this.#checkDelayedJobs(queue, stored, now);
     const waiting = machine.claims.countClaimable(stored, READY);
     const ready = waiting + Number(isJobDue);

@@ -27,6 +27,7 @@ import { JobClaims } from "./runs/job-claims.ts";
 import { JobLogs } from "./jobs/job-logs.ts";
 import { QueueWorkers } from "./runs/queue-workers.ts";
 import { RunEndings } from "./runs/run-endings.ts";
+import type { StandingClaims } from "./runs/standing-claims.ts";
 import { ScheduleChanges } from "./policies/schedule-changes.ts";
 
 /** One per state machine. */
@@ -37,6 +38,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   readonly jobs: JobTransitions;
   readonly maintenance: QueueMaintenance;
   readonly claims: JobClaims;
+  readonly standingClaims: StandingClaims;
   readonly #admission: QueueAdmission;
   readonly #adds: JobAdds;
   readonly #changes: JobChanges;
@@ -58,6 +60,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     this.#logs = new JobLogs(store, jobs.flows.families);
     this.#endings = new RunEndings(store, jobs, this.maintenance.retention);
     this.#workers = new QueueWorkers(store, jobs, this.claims, this.#endings, this.maintenance.retention);
+    this.standingClaims = this.#workers.standingClaims;
+    this.maintenance.onChanged = (queue) => this.standingClaims.onQueueChanged(queue);
     this.#schedules = new StoredSchedules(store);
     this.#admission = new QueueAdmission(store, jobs, this.#adds, this.#schedules);
     this.#scheduleChanges = new ScheduleChanges(store, this.#schedules, this.#adds, this.#admission);
@@ -105,12 +109,13 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   }
 
   onEntryEnd(): void {
+    this.standingClaims.serveAll((queue) => this.maintenance.afterChange(queue, undefined));
     this.store.saveJobNumbers();
   }
 
-  onLeaseRemoved(lease: string): void {
+  onLeaseRemoved(lease: string, cause: "expiry" | "revocation"): void {
     const ref = this.store.findWorkerOfLease(lease);
-    if (ref !== 0) this.maintenance.stalledJobs.endWorker(ref);
+    if (ref !== 0) this.maintenance.stalledJobs.endWorker(ref, cause);
   }
 
   prefixOfLease(lease: string): Uint8Array | undefined {
@@ -163,6 +168,8 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         return this.#workers.confirm(queue, command.lease, command.isConfirmed);
       case "renewLock":
         return this.#endings.renewLock(queue, command);
+      case "withdrawClaim":
+        return this.standingClaims.withdraw(queue, command);
       case "stall":
         return this.maintenance.stalledJobs.stall(queue, command.id);
       case "holdClaims":

@@ -17,6 +17,8 @@ import type { NewJob } from "../commands/job-commands.ts";
 export class QueueMaintenance {
   readonly stalledJobs: StalledJobs;
   readonly retention: JobRetention;
+  /** Called after every change to a queue. */
+  onChanged: (queue: StoredQueue) => void = () => {};
   readonly #store: QueueStore;
   readonly #jobs: JobTransitions;
 
@@ -77,6 +79,7 @@ export class QueueMaintenance {
       this.schedule(queue, this.#nextDueAt(queue));
       this.#jobs.groups.schedule(queue);
     }
+    this.onChanged(queue);
     store.listener?.onQueueChanged(queue.prefixText, lease);
   }
 
@@ -84,6 +87,7 @@ export class QueueMaintenance {
   afterAdd(queue: StoredQueue, { delayMs, placement, key, group }: NewJob): void {
     if (delayMs > 0 || placement === "delayed" || key.length > 0) this.schedule(queue, this.#jobsAndKeysDueAt(queue));
     if (group.length > 0) this.#jobs.groups.schedule(queue);
+    this.onChanged(queue);
     this.#store.listener?.onQueueChanged(queue.prefixText, undefined);
   }
 

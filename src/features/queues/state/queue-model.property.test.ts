@@ -49,7 +49,8 @@ test("queues agree with the reference model in long runs, which reach every outc
 test("flows, and workers with leases and with locks on one queue, agree with the reference model", () => {
   const commands = ["update", "detach", "log", "removeKey", "renewLock", "stall", "holdClaims", "publish", "trimEvents"];
   const declined = ["lockMissing", "lockMismatch", "pendingChildren", "failedChildren", "noPendingChild", "canceling"];
-  const missing = new Set([...commands, ...declined, "custom", "parentMissing", "parentTaken", "jobScheduled"]);
+  const standing = ["standing claim", "withdrawClaim"];
+  const missing = new Set([...commands, ...standing, ...declined, "custom", "parentMissing", "parentTaken", "jobScheduled"]);
   const run = (seed: number): void => {
     try {
       for (const outcome of simulate({ seed, steps: STEPS, isTight: false, isMixed: true }).keys()) missing.delete(outcome);
@@ -96,12 +97,12 @@ const MODEL_MUTANTS: readonly Mutant[] = [
     'if (ref === 0) return { code: "claimLost" };',
     "if (ref === 0) return;",
   ],
-  ["an overtaken ackAndClaim claims jobs", "runs/queue-workers.ts", "return serial > worker.serial;", "return true;"],
+  ["an overtaken ackAndClaim claims jobs", "runs/queue-workers.ts", "serial > worker.serial", "true"],
   ["a registration requeues a job that its worker has accepted", "runs/queue-workers.ts", "lastToken + 1", "lastToken"],
   [
     "the end of a lease leaves its jobs active",
     "queue-machine.ts",
-    "if (ref !== 0) this.maintenance.stalledJobs.endWorker(ref);",
+    "if (ref !== 0) this.maintenance.stalledJobs.endWorker(ref, cause);",
     "",
   ],
   ["a closing worker's jobs count a stall", "runs/stalled-jobs.ts", "isDeferred || worker.isClosing)", "isDeferred)"],
@@ -278,6 +279,9 @@ const MIXED_MUTANTS: readonly Mutant[] = [
   ],
   ["a parent whose children have all completed before is not released", "queue-machine.ts", "this.#adds.releaseParents();", ""],
   ["a retried child is not pending again", "jobs/job-changes.ts", "this.#jobs.flows.onRestarted(queue, id, job);", ""],
+  ["the expiry of a lease ends a lock", "runs/stalled-jobs.ts", "worker.hasExpired &&", "false &&"],
+  ["a standing claim never expires", "runs/standing-claims.ts", "store.windowMs < expiresAt", "true"],
+  ["a withdrawn claim still stands", "runs/standing-claims.ts", "standingClaim?.lease === id.lease", "false"],
   ["any lock ends a run", "runs/run-endings.ts", "equalBytes(job.lock, lock) && ", ""],
   ["a job stalls while its lock holds", "runs/stalled-jobs.ts", " || records.isOwned(job, store.windowMs)", ""],
   ["a log keeps one row too many", "jobs/job-logs.ts", "rows > maxRows", "rows > maxRows + 1"],

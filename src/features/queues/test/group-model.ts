@@ -1,5 +1,5 @@
 /** The groups of the reference model (queue-model.ts). Whatever follows from the jobs is recomputed from them. */
-import type { ModelJob } from "./model-job.ts";
+import { type ModelJob, urgencyOf } from "./model-job.ts";
 import type { GroupLimits, StoredSettings } from "../commands/queue-settings.ts";
 import type { QueueModel } from "./queue-model.ts";
 
@@ -84,7 +84,7 @@ export class GroupModel {
     const ungrouped = this.#queue.list(line).slice(0, 1);
     const turns = [
       ...this.#turns(line),
-      ...ungrouped.map((first) => ({ first, priority: first.priority, load: this.#loadOf(""), earliest: turn, latest: turn })),
+      ...ungrouped.map((first) => ({ first, priority: urgencyOf(first), load: this.#loadOf(""), earliest: turn, latest: turn })),
     ];
     return turns
       .filter((a) => !turns.some((b) => (b.priority - a.priority || b.load - a.load || b.latest - a.earliest) < 0))

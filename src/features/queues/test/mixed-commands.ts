@@ -50,7 +50,9 @@ export class MixedCommandGenerator {
     if (choice > 7) return this.#change(this.#storedId(machine, prefix), id, nowMs);
     const token = run && random.chance(0.5) ? machine.unversioned.header(run.ref).tiebreak + Number(random.chance(0.1)) : 0;
     const acks = choice === 3 || (run && random.chance(0.7)) ? [this.#ack(id, token)] : [];
-    return ackAndClaimCommand(random.chance(0.7) ? lease : undefined, {
+    const standingLock = random.chance(0.3) ? LOCKS[0] : undefined;
+    if (standingLock !== undefined && random.chance(0.3)) return { kind: "withdrawClaim", lease, lock: standingLock };
+    return ackAndClaimCommand(standingLock || random.chance(0.7) ? lease : undefined, {
       serial: undefined,
       nowMs,
       acks,
@@ -59,7 +61,8 @@ export class MixedCommandGenerator {
       lock: random.pick(LOCKS),
       lockMs: random.pick([50, 30_000, 30_000]),
       workerName: this.#bytes([0, 3]),
-      rateLimit: random.chance(0.3) ? { rateMax: random.pick([1, 2]), rateWindowMs: 1_000 } : undefined,
+      standingLock,
+      rateLimit: !standingLock && random.chance(0.3) ? { rateMax: random.pick([1, 2]), rateWindowMs: 1_000 } : undefined,
     });
   }
 
@@ -147,7 +150,7 @@ export class MixedCommandGenerator {
       { ...requeue, resetsStarts: flag },
       { kind: "remove", id, lists, releasesParent: true, ignoresPin: flag },
       { kind: "remove", id, lists, releasesParent: true, includesAncestors: true, isSilent: true },
-      { kind: "renewLock", id: runningId, lock: random.pick(LOCKS), lockMs: 100 },
+      { kind: "renewLock", id: runningId, lock: random.pick(LOCKS), lockMs: 100, outlivesWorker: flag },
       { kind: "stall", id: runningId },
       { kind: "update", id, payload: this.#bytes([0, 3, 1_025, 3_000]) },
       { kind: "update", id, nowMs, delayMs: this.#delayMs() },

@@ -82,6 +82,11 @@ export function isInBacklog(job: ModelJob): boolean {
   return !isFinished(job) && !isRunning(job);
 }
 
+/** Returns the priority by which a waiting job is claimed. */
+export function urgencyOf({ priority, wasStalled, order, group }: ModelJob): number {
+  return wasStalled && order < 0 && priority > 0 && group === "" ? 0 : priority;
+}
+
 export function isSelected({ state }: ModelJob, lists: number): boolean {
   return (lists & (1 << MODEL_STATES.indexOf(state))) !== 0;
 }

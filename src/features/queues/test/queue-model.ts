@@ -9,6 +9,7 @@ import {
   isSuccessor,
   keyOf,
   MODEL_STATES,
+  urgencyOf,
   type ModelJob,
   type ModelState,
 } from "./model-job.ts";
@@ -62,6 +63,8 @@ interface MachineChoices {
   readonly endedJobs: Iterable<string>;
 }
 
+export type WorkerEnd = "expiry" | "revocation" | "restore";
+
 type RunName = Pick<ProgressReport, "id" | "token">;
 
 const EMPTY = new Uint8Array(0);
@@ -78,6 +81,7 @@ export class QueueModel {
   readonly jobs: Map<string, ModelJob> = new Map();
   readonly workers: Map<string, ModelWorker> = new Map();
   settings: StoredSettings = DEFAULT_SETTINGS;
+  standingClaim: { readonly command: AckAndClaim; readonly until: number } | undefined;
   wallMs = 0;
   clockMs = 0;
   #counter = 0;
@@ -104,7 +108,7 @@ export class QueueModel {
   /** Returns the jobs in the order in which they leave this state. Running jobs are in the order of their tokens. */
   list(state: ModelState): ModelJob[] {
     const jobs = [...this.jobs.values()].filter((job) => job.state === state);
-    if (state === "ready" || state === "poison") return jobs.sort((a, b) => a.priority - b.priority || a.order - b.order);
+    if (state === "ready" || state === "poison") return jobs.sort((a, b) => urgencyOf(a) - urgencyOf(b) || a.order - b.order);
     if (state === "grouped") return jobs.sort((a, b) => a.group.localeCompare(b.group) || a.order - b.order);
     return jobs.sort((a, b) => (state === "delayed" || state === "blocked" ? a.dueAt - b.dueAt : 0) || a.since - b.since);
   }
@@ -252,6 +256,7 @@ export class QueueModel {
       case "ackAndClaim":
       case "report":
       case "renewLock":
+      case "withdrawClaim":
       case "stall":
       case "holdClaims":
         return this.#runOfWorker(command, job);
@@ -286,14 +291,32 @@ export class QueueModel {
       case "renewLock":
         if (named === undefined || command.lock.length === 0 || this.#checkLock(named, { ...command, token: 0 })) return false;
         named.lock!.until = this.clockMs + command.lockMs;
+        if (command.outlivesWorker) named.lease = "";
         return true;
+      case "withdrawClaim":
+        return this.#withdrawClaim(command.lease, mapKey(command.lock));
       case "stall":
         if (named === undefined || !isRunning(named) || this.isHeld(named)) return false;
-        this.#interrupt(Object.assign(named, { stalls: named.stalls + 1, wasStalled: true, errors: [...named.errors, ""] }));
+        this.#stall(named, "");
         return true;
       case "holdClaims":
         return this.rate.hold(command.forMs);
     }
+  }
+
+  #withdrawClaim(lease: string, lock: string): boolean {
+    const standing = this.standingClaim?.command;
+    if (standing?.lease === lease && mapKey(standing.lock!) === lock) this.standingClaim = undefined;
+    const job = this.list("active").findLast((each) => each.lease === lease);
+    if (job?.lock?.secret !== lock) return false;
+    job.attemptsStarted--;
+    this.#interrupt(job);
+    return true;
+  }
+
+  #stall(job: ModelJob, cause: string): void {
+    Object.assign(job, { stalls: job.stalls + 1, wasStalled: true, errors: [...job.errors, cause] });
+    this.#interrupt(job, 0, job.lock && "front");
   }
 
   #runOfQueue(command: Exclude<QueueCommand, JobCommand | RunCommand>, { hasSpace, endedJobs }: MachineChoices): boolean {
@@ -460,20 +483,20 @@ export class QueueModel {
     return true;
   }
 
-  endWorker(lease: string, isBlameless: boolean): void {
+  endWorker(lease: string, cause: WorkerEnd): void {
     const worker = this.workers.get(lease);
     if (worker === undefined) return;
     this.workers.delete(lease);
     for (const job of this.running()) {
       if (job.lease !== lease) continue;
-      if (!worker.isConfirmed && job.maxStalls > 0 && job.deferrals < 20) job.deferrals++;
-      else if (!worker.isClosing && !isBlameless)
-        Object.assign(job, {
-          stalls: job.stalls + 1,
-          wasStalled: true,
-          errors: [...job.errors, worker.info],
-        });
-      this.#interrupt(job);
+      if (cause === "expiry" && job.lock !== undefined && this.isHeld(job)) {
+        job.lease = "";
+        continue;
+      }
+      const isDeferred = !worker.isConfirmed && job.maxStalls > 0 && job.deferrals < 20;
+      if (isDeferred) job.deferrals++;
+      if (isDeferred || worker.isClosing || cause === "restore") this.#interrupt(job);
+      else this.#stall(job, worker.info);
     }
   }
 

@@ -29,7 +29,7 @@ import {
   isDeclined,
 } from "../commands/ack-and-claim-result.ts";
 import type { QueueCommand, ScheduleStep } from "../commands/queue-command.ts";
-import { READY, POISON } from "../state/records/queue-records.ts";
+import { ACTIVE, READY, POISON } from "../state/records/queue-records.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import * as commands from "./queue-commands.ts";
 import {
@@ -41,13 +41,14 @@ import {
   restoreSnapshot,
 } from "./queue-commands.ts";
 import { QueueComparison, readSchedules } from "./queue-comparison.ts";
-import { QueueModel } from "./queue-model.ts";
+import { QueueModel, type WorkerEnd } from "./queue-model.ts";
 import { RECORDS_QUOTA_SHARE } from "../../../core/kv/unversioned/space-budget.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import { retainedBytesOf } from "../../../core/kv/test/simple-table.ts";
 import type { MachineEntry } from "../../../core/kv/machine/entry-applier.ts";
 import { KEY_MODES, type AddedJob } from "../commands/job-commands.ts";
 import type { AckAndClaim } from "../commands/run-commands.ts";
+import { STANDING_CLAIM_MS } from "../limits.ts";
 import { maxJobBytes } from "../state/records/job-record.ts";
 
 export interface QueueSimulationOptions {
@@ -170,7 +171,7 @@ class QueueSimulation {
     const restore = (from: KvMachine): KvMachine => restoreSnapshot(readBootstrapSnapshot(from, 1_000), from.appliedIndex);
     [this.#machine, this.#replica, this.#snapshot] = [restore(this.#machine), restore(this.#replica), undefined];
     for (const lease of this.#leases.values()) lease.dueMs = this.#clockMs + lease.ttlMs;
-    this.#advanceModels([...this.#leases.keys()].sort(), true);
+    this.#advanceModels([...this.#leases.keys()].sort(), "restore");
     this.#openSession();
     this.#passTime(0, 0);
   }
@@ -228,17 +229,17 @@ class QueueSimulation {
   }
 
   /** Ends leases, and lets the models catch up with the clocks. */
-  #advanceModels(endedLeases: readonly string[], isBlameless = false): void {
-    for (const lease of isBlameless ? [] : endedLeases) this.#leases.delete(lease);
+  #advanceModels(endedLeases: readonly string[], cause: WorkerEnd = "expiry"): void {
+    for (const lease of cause === "restore" ? [] : endedLeases) this.#leases.delete(lease);
     const models = [...this.#models.values()];
     for (const model of models) Object.assign(model, { clockMs: this.#clockMs, wallMs: this.#clockMs + this.#wallOffsetMs });
-    for (const lease of endedLeases) for (const model of models) model.endWorker(lease, isBlameless);
+    for (const lease of endedLeases) for (const model of models) model.endWorker(lease, cause);
     for (const model of models) model.maintain();
     for (const prefix of PREFIXES) this.#touched.add(prefix);
   }
 
   #revoke(lease: string): void {
-    this.#advanceModels([lease]);
+    this.#advanceModels([lease], "revocation");
     this.#apply((batch) => batch.revokeLease(lease));
   }
 
@@ -293,8 +294,26 @@ class QueueSimulation {
 
   #mayClaim(model: QueueModel, { lease, serial }: AckAndClaim): boolean {
     if (lease === undefined) return true;
-    const [worker, { ttlMs, dueMs }] = [model.workers.get(lease)!, this.#leases.get(lease)!];
-    return !worker.isClosing && (serial === undefined ? dueMs - this.#clockMs > ttlMs / 10 : serial > worker.serial);
+    const worker = model.workers.get(lease)!;
+    return !worker.isClosing && (serial ?? Infinity) > worker.serial;
+  }
+
+  /** A standing claim may start one job, or none. The comparison finds any further run that the model does not know. */
+  #adoptStandingRun(model: QueueModel): void {
+    const { store } = this.#machine.features.queues;
+    const run = commands.namedRecords(this.#machine, model.prefix, ACTIVE).find(({ name, ref }) => {
+      return store.job(ref).token !== model.jobs.get(mapKey(name))?.token;
+    });
+    if (run === undefined) return;
+    const claim = model.standingClaim;
+    assert.ok(claim !== undefined && claim.until > this.#clockMs, "only a standing claim starts a job by itself");
+    assert.equal(model.workers.get(claim.command.lease!)?.isClosing, false, "a standing claim has a live worker");
+    const line = model.countClaimable("poison").max > 0 ? "poison" : "ready";
+    const job = model.groups.candidates(line).find(({ id }) => id === mapKey(run.name));
+    assert.ok(job !== undefined && model.countClaimable(line).max > 0, "a standing claim obeys the order and the limits");
+    model.claim(job, claim.command, (this.#lastToken = store.job(run.ref).token));
+    model.standingClaim = undefined;
+    this.#count("standing claim");
   }
 
   #checkAckAndClaim(model: QueueModel, ackAndClaim: AckAndClaim, modeledAcks: unknown, body: Uint8Array): void {
@@ -324,6 +343,10 @@ class QueueSimulation {
       assert.ok(claim.token > this.#lastToken, "tokens ascend");
       model.claim(job, ackAndClaim, (this.#lastToken = claim.token));
       this.#count(`claimed ${line}${job.group === "" ? "" : " group"}`);
+    }
+    if (wanted > 0 && claims.length === 0 && ackAndClaim.standingLock !== undefined) {
+      const command = { ...ackAndClaim, lock: ackAndClaim.standingLock };
+      model.standingClaim = { command, until: this.#clockMs + STANDING_CLAIM_MS };
     }
     if (claims.length < Math.min(wanted, owed) && model.countClaimable(line, rateLimit).min > 0) {
       const sizes = model.groups.candidates(line).map((job) => this.#claimBytes(model, job));
@@ -422,6 +445,7 @@ class QueueSimulation {
     }
     for (const prefix of this.#touched) {
       this.#models.get(prefix)!.maintain();
+      this.#adoptStandingRun(this.#models.get(prefix)!);
       checkWaitingParents(this.#machine, mapKeyToBytes(prefix));
     }
     for (const [prefix, comparison] of this.#comparisons)

@@ -51,7 +51,8 @@ export type QueueLookup =
   | { readonly kind: "worker"; readonly lease: string; readonly version: number }
   /**
    * Whether the worker should claim, and when the first delayed job is due. A wait lasts until it is its turn. A worker with
-   * its own clock passes `dueAt`, and also wakes if a job is due before that.
+   * its own clock passes `dueAt`, and also wakes if a job is due before that. One with a standing claim passes its lock,
+   * and wakes with the job that it has started.
    */
   | {
       readonly kind: "claimable";
@@ -59,6 +60,7 @@ export type QueueLookup =
       readonly capacity: number;
       readonly wantsPoisonJobs: boolean;
       readonly dueAt?: number | undefined;
+      readonly standingLock?: string | undefined;
     }
   | DetailLookup;
 
@@ -132,16 +134,16 @@ export function isQueueLookup(parsed: object): boolean {
     case "worker":
       return isLease(query.lease) && isCount(query.version);
     case "claimable":
-      return (
-        isLease(query.lease) &&
-        isCount(query.capacity) &&
-        query.capacity > 0 &&
-        typeof query.wantsPoisonJobs === "boolean" &&
-        isCount(query.dueAt ?? 0)
-      );
+      return isLease(query.lease) && isClaimWait(query);
     default:
       return isDetailLookup(query);
   }
+}
+
+function isClaimWait(query: QueueLookup & { readonly kind: "claimable" }): boolean {
+  const { capacity, wantsPoisonJobs, dueAt = 0, standingLock = "" } = query;
+  const isLock = typeof standingLock === "string" && standingLock.length <= JOB_ID_BYTES_MAX;
+  return isCount(capacity) && capacity > 0 && typeof wantsPoisonJobs === "boolean" && isCount(dueAt) && isLock;
 }
 
 export function countJobs(store: QueueStore, queue: StoredQueue | undefined): JobCounts {

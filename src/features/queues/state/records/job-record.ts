@@ -117,7 +117,7 @@ function sectionsOf(job: JobRecord): number {
   const runCounts = job.finishedAt + job.startedAt + job.attemptsStarted + job.attemptsMade + job.stalls + job.deferrals;
   const runBytes = job.workerName.length + job.progress.length + job.errors.length + job.stack.length + job.result.length;
   const hasOwnOrder = list <= records.GROUPED ? job.readyAt !== job.addedAt : job.order !== 0 || job.readyAt !== 0;
-  const hasOwnPriority = list >= records.GROUPED && job.priority !== 0;
+  const hasOwnPriority = job.priority !== (list < records.GROUPED ? records.rankOfJob(job) : 0);
   return (
     (runCounts + runBytes > 0 ? SECTION.runs : 0) |
     (hasOwnOrder || hasOwnPriority ? SECTION.position : 0) |

@@ -3,7 +3,7 @@
  * that many bytes.
  *
  *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips | f64 lastNumber
- *            | u8 emitsEvents. It is in WALL_TIMERS, at (when it has work, its ID).
+ *            | u8 emitsEvents | its standing claim, if any. It is in WALL_TIMERS, at (when it has work, its ID).
  *   j ID     a job (job-record.ts)
  *   0-5 ID   a value that is stored apart from its job (job-values.ts)
  *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
@@ -30,6 +30,9 @@ import * as format from "../../../../core/kv/unversioned/record-format.ts";
 import { DEFAULT_SETTINGS, readSettings, writeSettings, type StoredSettings } from "../../commands/queue-settings.ts";
 import { JOB_ID_BYTES_MAX, WORKER_INFO_BYTES_MAX } from "../../limits.ts";
 import type { FailurePolicy } from "../../commands/job-commands.ts";
+import { COUNT, DELAY, ID, ID_OR_EMPTY } from "../../commands/job-layouts.ts";
+import type { StandingClaimId } from "../../commands/run-commands.ts";
+import { codecOf, LEASE } from "../../../../core/kv/declarations/layout.ts";
 
 /** The number of errors that are stored with a job. Replicated. */
 export const JOB_ERRORS_MAX = 5;
@@ -101,7 +104,27 @@ export const FAMILIES = 15;
 export const AFTER_CHILDREN = -1;
 
 const FLAG_CLOSING = 1;
+const FLAG_EXPIRED = 2;
 const FLAG_UNCONFIRMED = 0x80;
+
+/** See standing-claims.ts. */
+export interface StandingClaim extends StandingClaimId {
+  readonly lockMs: number;
+  readonly workerName: Uint8Array;
+  /** On its worker's clock. */
+  readonly placedAt: number;
+  /** On the window clock. */
+  readonly expiresAt: number;
+}
+
+const STANDING_CLAIM = codecOf<StandingClaim>({
+  lease: LEASE,
+  lock: ID,
+  lockMs: DELAY,
+  workerName: ID_OR_EMPTY,
+  placedAt: COUNT,
+  expiresAt: COUNT,
+});
 
 export interface QueueRecord {
   readonly id: number;
@@ -117,6 +140,7 @@ export interface QueueRecord {
   /** The number of the last numbered add. */
   lastNumber: number;
   emitsEvents: boolean;
+  standingClaim: StandingClaim | undefined;
 }
 
 /** The byte arrays are views, which must not outlive the command. */
@@ -197,6 +221,8 @@ export interface WorkerRecord extends Pick<format.RecordHeader, "list" | "rank" 
   readonly isClosing: boolean;
   /** Whether it may never have received its claims. */
   readonly isUnconfirmed: boolean;
+  /** Whether it is dead only because its lease has expired. It may then still be running the jobs whose locks it holds. */
+  readonly hasExpired: boolean;
   readonly startedAt: number;
   readonly info: Uint8Array;
 }
@@ -237,7 +263,8 @@ export function isWaitingForChildren(job: JobRecord): boolean {
 /** Returns the rank of the job's position in its list. */
 export function rankOfJob(job: JobRecord): number {
   const list = listOf(job);
-  if (list < GROUPED) return job.priority;
+  // A job that has stalled with a lock runs first, whatever its priority.
+  if (list < GROUPED) return job.wasStalled && job.order < 0 ? Math.min(0, job.priority) : job.priority;
   if (list === GROUPED) return job.groupId;
   return list < ACTIVE ? job.dueAt : job.workerId;
 }
@@ -265,7 +292,8 @@ export function incremented(counter: number): number {
 }
 
 /** The encoders return a view that is valid until the next record is encoded. */
-export function encodeQueue({ id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents }: QueueRecord): Uint8Array {
+export function encodeQueue(queue: QueueRecord): Uint8Array {
+  const { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, standingClaim } = queue;
   const writer = beginPlain(TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
   writeSettings(writer, settings);
   writer.f64(turn);
@@ -274,6 +302,7 @@ export function encodeQueue({ id, dueAt, settings, turn, refreshFrom, skips, las
   writer.f64(skips);
   writer.f64(lastNumber);
   writer.u8(Number(emitsEvents));
+  if (standingClaim !== undefined) STANDING_CLAIM.write(writer, standingClaim);
   return writer.written();
 }
 
@@ -288,8 +317,10 @@ export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
   const skips = reader.f64();
   const lastNumber = reader.f64();
   const emitsEvents = reader.flag();
+  const claim = reader.hasMore ? STANDING_CLAIM.read(reader) : undefined;
+  const standingClaim = claim && { ...claim, lock: new Uint8Array(claim.lock), workerName: new Uint8Array(claim.workerName) };
   return reader.close() && isCount(skips) && isCount(lastNumber)
-    ? { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents }
+    ? { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, standingClaim }
     : undefined;
 }
 
@@ -332,7 +363,8 @@ export function appendError(errors: Uint8Array, entry: JobErrorEntry): Uint8Arra
 
 export function encodeWorker(worker: WorkerRecord, serial: number = worker.serial): Uint8Array {
   const { list, rank, tiebreak, id, isClosing, startedAt, info } = worker;
-  const flags = (isClosing ? FLAG_CLOSING : 0) | (worker.isUnconfirmed ? FLAG_UNCONFIRMED : 0);
+  const flags =
+    (isClosing ? FLAG_CLOSING : 0) | (worker.hasExpired ? FLAG_EXPIRED : 0) | (worker.isUnconfirmed ? FLAG_UNCONFIRMED : 0);
   const writer = format.beginRecord({ type: TYPE_WORKER, flags, extraBytes: 0, list, rank, tiebreak });
   writer.f64(id);
   writer.f64(serial);
@@ -354,7 +386,8 @@ export function decodeWorker(reader: ByteReader): WorkerRecord | undefined {
     serial: reader.f64(),
     startedAt: reader.f64(),
     info: reader.bytes(WORKER_INFO_BYTES_MAX),
-    isClosing: (flags & ~FLAG_UNCONFIRMED) === FLAG_CLOSING,
+    isClosing: (flags & FLAG_CLOSING) !== 0,
+    hasExpired: (flags & FLAG_EXPIRED) !== 0,
     isUnconfirmed: (flags & FLAG_UNCONFIRMED) !== 0,
   };
   return reader.close() ? worker : undefined;

@@ -121,6 +121,7 @@ export class QueueStore {
       skips: 0,
       lastNumber: 0,
       emitsEvents: false,
+      standingClaim: undefined,
     };
     const queue = this.#remember(prefix, record);
     this.saveQueue(queue);
@@ -331,7 +332,7 @@ export class QueueStore {
 
   #remember(
     prefix: Uint8Array,
-    { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents }: QueueRecord,
+    { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, standingClaim }: QueueRecord,
   ): StoredQueue {
     const copy = new Uint8Array(prefix);
     this.#lastQueue = {
@@ -343,6 +344,7 @@ export class QueueStore {
       skips,
       lastNumber,
       emitsEvents,
+      standingClaim,
       prefix: copy,
       prefixText: mapKey(prefix),
     };

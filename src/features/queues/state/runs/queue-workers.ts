@@ -14,12 +14,7 @@ import type { JobTransitions } from "../jobs/job-transitions.ts";
 import type { WorkerRecord } from "../records/queue-records.ts";
 import type { QueueStore, RunCounts, StoredQueue } from "../records/queue-store.ts";
 import type { RunEndings } from "./run-endings.ts";
-
-/**
- * A claim without a serial gets no job in this last fraction of its lease's TTL. Its worker has stopped claiming by then, so it
- * was delayed by an outage, and the expiry would stall a job that never ran (decision 190). Replicated.
- */
-const OVERDUE_TTL_FRACTION = 1 / 10;
+import { StandingClaims } from "./standing-claims.ts";
 
 export class QueueWorkers {
   readonly #store: QueueStore;
@@ -27,6 +22,7 @@ export class QueueWorkers {
   readonly #claims: JobClaims;
   readonly #endings: RunEndings;
   readonly #retention: JobRetention;
+  readonly standingClaims: StandingClaims;
 
   constructor(store: QueueStore, jobs: JobTransitions, claims: JobClaims, endings: RunEndings, retention: JobRetention) {
     this.#store = store;
@@ -34,6 +30,7 @@ export class QueueWorkers {
     this.#claims = claims;
     this.#endings = endings;
     this.#retention = retention;
+    this.standingClaims = new StandingClaims(store, jobs, claims);
   }
 
   register(queue: StoredQueue, { lease, serial, lastToken, isClosing, info }: WorkerRegistration): void {
@@ -42,7 +39,7 @@ export class QueueWorkers {
     if (previous !== undefined && serial <= previous.serial) return;
     const { id, startedAt } = previous ?? { id: store.records.sequence + 1, startedAt: store.wallMs };
     const position = { list: LEASED_RECORDS, rank: leaseHigh(lease), tiebreak: leaseLow(lease) };
-    const worker = { ...position, id, serial, isClosing, isUnconfirmed: false, startedAt, info };
+    const worker = { ...position, id, serial, isClosing, isUnconfirmed: false, hasExpired: false, startedAt, info };
     store.records.put(store.workerKey(queue.prefix, lease), records.encodeWorker(worker));
     // The worker never received the claims above `lastToken`.
     for (let i = 0; i < QUEUE_BATCHES_IN_FLIGHT_MAX * QUEUE_BATCH_JOBS_MAX; i++) {
@@ -83,8 +80,10 @@ export class QueueWorkers {
     this.#retention.trimToUsageLimits(queue, QUEUE_MAINTENANCE_STEP_JOBS + acks.length, store.context.user);
     if (command.maxJobs > 0 && !ackResults.some(isDeclined)) {
       this.#promoteDue(queue);
-      if (worker === undefined || this.#mayClaim(worker, command))
+      if (worker === undefined || mayClaim(worker, command)) {
         this.#claims.claim(queue, worker?.id ?? 0, command, result, activity);
+        if (command.standingLock !== undefined && activity.started === 0) this.standingClaims.place(queue, command);
+      }
     }
     if (activity.started > 0 && worker !== undefined && serial !== undefined)
       store.records.replace(workerRef, records.encodeWorker(worker, serial));
@@ -98,13 +97,6 @@ export class QueueWorkers {
     if (queue.settings.promotesOnClaim === 1 && !this.#store.context.isEntryFull) this.#jobs.promoteDue(queue);
   }
 
-  #mayClaim(worker: WorkerRecord, { lease, serial }: AckAndClaim): boolean {
-    if (worker.isClosing) return false;
-    if (serial !== undefined) return serial > worker.serial;
-    const { data, clockMs } = this.#store.context;
-    return data.leases.isLive(lease!, clockMs + OVERDUE_TTL_FRACTION * (data.leases.ttlOf(lease!) ?? 0));
-  }
-
   /** Returns whether the last job has finished. A worker that asks for more must also have no limit or delay to wait for. */
   #hasDrained(queue: StoredQueue, { maxJobs, rateLimit }: AckAndClaim, ackResults: readonly AckResult[]): boolean {
     const store = this.#store;
@@ -114,6 +106,10 @@ export class QueueWorkers {
     if (maxJobs === 0) return true;
     return store.count(queue, records.DELAYED) === 0 && this.#claims.allowance(queue, rateLimitOf(queue, rateLimit)) > 0;
   }
+}
+
+function mayClaim(worker: WorkerRecord, { serial }: AckAndClaim): boolean {
+  return !worker.isClosing && (serial === undefined || serial > worker.serial);
 }
 
 function isImmediateRetry({ outcome, delayMs, placement }: Ack): boolean {

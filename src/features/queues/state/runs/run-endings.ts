@@ -42,13 +42,14 @@ export class RunEndings {
   }
 
   /** Returns false if the caller no longer holds the lock. */
-  renewLock(queue: StoredQueue, { id, lock, lockMs }: LockRenewal): boolean {
+  renewLock(queue: StoredQueue, { id, lock, lockMs, outlivesWorker }: LockRenewal): boolean {
     const store = this.#store;
     const ref = store.findJob(queue.prefix, id);
     const job = ref === 0 ? undefined : store.job(ref);
     if (job === undefined || lock.length === 0 || this.#checkLock(job, lock, 0) !== undefined) return false;
     assert(job.lockedUntil > store.windowMs, "a lock that has expired is never renewed");
     job.lockedUntil = store.windowMs + Math.max(1, lockMs);
+    if (outlivesWorker) job.workerId = 0;
     store.saveJob(queue, ref, job);
     return true;
   }

@@ -1,6 +1,7 @@
 /**
  * Recovers the jobs of workers that have died. The end of a worker's lease invalidates its claims at once. Its jobs are then
- * requeued in bounded steps, each with one more stall, unless the job cannot be to blame.
+ * requeued in bounded steps, each with one more stall, unless the job cannot be to blame. A run whose lock still holds
+ * outlasts the expiry of the lease, but not its revocation.
  */
 import { assert } from "../../../../core/assert.ts";
 import { mapKey, EMPTY_BYTES } from "../../../../core/bytes.ts";
@@ -52,7 +53,7 @@ export class StalledJobs {
   }
 
   /** Invalidates a live worker's claims at once. Its jobs are requeued by later steps. */
-  endWorker(ref: RecordRef, cause: "leaseEnd" | "restore" = "leaseEnd"): void {
+  endWorker(ref: RecordRef, cause: "expiry" | "revocation" | "restore"): void {
     const store = this.#store;
     const { records: all } = store;
     const worker = store.worker(ref);
@@ -64,7 +65,7 @@ export class StalledJobs {
       const position = { list: records.DEAD_WORKERS, rank: 0, tiebreak: all.sequence + 1 };
       // A restore closes the workers of the old cluster, which is no fault of their jobs.
       const isClosing = worker.isClosing || cause === "restore";
-      all.replace(ref, records.encodeWorker({ ...worker, ...position, isClosing }));
+      all.replace(ref, records.encodeWorker({ ...worker, ...position, isClosing, hasExpired: cause === "expiry" }));
     }
     if (queue !== undefined) this.#afterChange(queue, lease);
   }
@@ -93,6 +94,11 @@ export class StalledJobs {
       }
       const job = store.job(ref);
       assert(job.workerId === worker.id, "a worker's death affects only its own jobs");
+      if (worker.hasExpired && job.lockedUntil > store.windowMs) {
+        job.workerId = 0;
+        store.saveJob(queue, ref, job);
+        continue;
+      }
       // An unconfirmed claim may have been run nevertheless, and a job that allows no stall must not run twice.
       const isDeferred = worker.isUnconfirmed && job.maxStalls > 0 && job.deferrals < UNCONFIRMED_CLAIMS_MAX;
       if (isDeferred) job.deferrals++;
@@ -111,7 +117,7 @@ export class StalledJobs {
     job.errors = records.appendError(job.errors, { startedAt: job.startedAt, failedAt: wallMs, cause });
     // A stack trace would be shown with the stall. A run with a lock stores those of all attempts instead.
     if (job.lockedUntil === 0) job.stack = EMPTY_BYTES;
-    this.#jobs.interrupt(queue, ref, job);
+    this.#jobs.interrupt(queue, ref, job, 0, job.lockedUntil > 0 ? "front" : undefined);
     this.#store.emit(queue, "stalled", ref);
   }
 }
