@@ -51,6 +51,7 @@ postgres    micromamba
 outbox      npm
 old-drivers npm
 bullmq      npm
+bullmq-5    npm
 shutdown    npm
 keyv        npm
 nextjs      npm
@@ -169,6 +170,12 @@ install_keyv() {
   npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
     keyv@5.6.0 keyv6@npm:keyv@6.2.0 @keyv/test-suite@2.1.2 @keyv/redis@5.1.6 cache-manager@7.2.9 @nestjs/cache-manager@12.0.5
   provide "KEYV_LIBRARIES=$PWD"
+}
+
+# The previous major version, whose queues importFromRedis() reads.
+install_bullmq-5() {
+  npm install --prefix . --ignore-scripts --no-audit --no-fund bullmq@5.81.6
+  provide "BULLMQ5_LIBRARIES=$PWD"
 }
 
 # Libraries that install signal handlers.

@@ -48,6 +48,7 @@ const SECTIONS = [
       ["guides/from-etcd3", "The etcd3 client"],
       ["guides/replacing-redis", "Redis"],
       ["guides/bullmq", "BullMQ"],
+      ["guides/importing-jobs", "Importing jobs"],
       ["guides/from-redlock", "redlock"],
       ["guides/from-postgres-advisory-locks", "Postgres advisory locks"],
     ],

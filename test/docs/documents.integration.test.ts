@@ -3,7 +3,15 @@
  * The README's code runs in the quick tier, the outbox's needs PostgreSQL, and replacing-redis.interop.test.ts has Keyv's.
  */
 import { test } from "node:test";
-import { DOCUMENTS, PAGES_WITH_KEYV, assertCompiles, createApplication, extractBlocks, runBlocks } from "./documents.ts";
+import {
+  DOCUMENTS,
+  PAGE_WITH_REDIS,
+  PAGES_WITH_KEYV,
+  assertCompiles,
+  createApplication,
+  extractBlocks,
+  runBlocks,
+} from "./documents.ts";
 
 const PAGES = DOCUMENTS.filter((name) => !PAGES_WITH_KEYV.includes(name));
 

@@ -57,8 +57,8 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     edits: [
       {
         file: "features/queues/state/records/queue-records.ts",
-        find: "return job.priority;",
-        replace: "return job.priority - job.order / 1e9;",
+        find: ": job.priority;",
+        replace: ": job.priority - job.order / 1e9;",
       },
     ],
   },

@@ -6,6 +6,9 @@ import { BullmqBackend } from "./bullmq-backend.ts";
 import type { JobCanceler } from "./job-puller.ts";
 import { SharedClient } from "./shared-client.ts";
 
+export type { RedisImportCounts, RedisImportOptions, RedisImportProgress, RedisImportResult } from "./import/api.ts";
+export { importFromRedis } from "./import/redis-import.ts";
+
 /** BullMQ adds only optional members to its backend interface within a major version. */
 const KNOWN_VERSIONS = /^6\./;
 

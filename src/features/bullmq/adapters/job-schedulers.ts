@@ -23,6 +23,7 @@ const CHANGE_TRIES_MAX = 100;
 /** BullMQ reserves this prefix for the IDs of its schedulers' jobs. */
 const ID_PREFIX = "repeat:";
 const ID_LENGTH_MAX = NAME_LENGTH_MAX - ID_PREFIX.length - ":8640000000000000".length;
+const NUMERIC_FIELDS = new Set(["every", "offset", "limit", "startDate", "endDate", "ic"]);
 const UNSTARTED = ["delayed", "prioritized", "waiting"];
 
 /** Apart from `next`, it has the fields that BullMQ reads. */
@@ -41,7 +42,7 @@ interface Scheduler extends Omit<RepeatableOptions, "offset"> {
 type Plan<T> = (current: Scheduler | undefined) => Promise<{ readonly result: T; readonly ops?: readonly Op[] }>;
 
 const keyOf = (queue: QueueClient, id = ""): string => queue.context.prefix + BULLMQ_SCHEDULERS + id;
-const jobIdOf = (id: string, dueAt: number): string => `${ID_PREFIX}${id}:${dueAt}`;
+export const jobIdOf = (id: string, dueAt: number): string => `${ID_PREFIX}${id}:${dueAt}`;
 const repeatOf = (options: JobsOptions & { readonly repeat?: RepeatOptions }): RepeatOptions | undefined => options.repeat;
 const unlessEmpty = (json: string): string | undefined => (json === "{}" ? undefined : json);
 /** Redis drops the options that are null. */
@@ -65,6 +66,20 @@ export async function isCurrentIteration(queue: QueueClient, jobId: string): Pro
 export function toFields(scheduler: Scheduler): Record<string, string> {
   const fields = Object.entries(scheduler).filter(([name]) => name !== "next");
   return Object.fromEntries(fields.map(([name, value]) => [name, String(value)]));
+}
+
+/** The inverse of toFields(), for what Redis has stored. */
+export function fromFields(fields: Readonly<Record<string, string>>, next: number): Scheduler {
+  const parsed = Object.entries(fields).map(([name, text]) => [name, NUMERIC_FIELDS.has(name) ? Number(text) : text]);
+  return { ...Object.fromEntries(parsed), next } as Scheduler;
+}
+
+export function toSchedulerPut(
+  queue: QueueClient,
+  id: string,
+  scheduler: Scheduler,
+): { readonly put: string; readonly value: string } {
+  return { put: keyOf(queue, id), value: toJson(scheduler) };
 }
 
 /** Returns IDs and due times in turns. */
@@ -165,7 +180,7 @@ function toOps(queue: QueueClient, id: string, scheduler: Scheduler, jobOptions:
   const jobId = jobIdOf(id, next);
   const opts = JSON.parse(toJson({ ...jobOptions, jobId, delay: Math.max(0, next - now) })) as JobsOptions;
   const command = toAddCommand(queue.namespace, { name, data, opts, timestamp: now, repeatJobKey: id }, jobId);
-  return [{ put: keyOf(queue, id), value: toJson(scheduler) }, queue.context.calls.toOp(jobId, command)];
+  return [toSchedulerPut(queue, id, scheduler), queue.context.calls.toOp(jobId, command)];
 }
 
 function removalOp(queue: QueueClient, jobId: string, states: readonly string[], { isSilent }: Pick<Removal, "isSilent">): Op {

@@ -121,11 +121,14 @@ export class QueueClient {
 
   /** Reports what must not fail a job, but must not go unnoticed either. */
   warn(event: string): void {
-    const message = `queue ${this.context.name} ${event}`;
-    const { log } = this.context.scope.host;
-    const count = warnings.record(message, processClock.now());
-    if (count === 0) return;
-    if (log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
-    else log({ level: "warn", message, fields: { count } });
+    warn(this.client, `queue ${this.context.name} ${event}`);
   }
+}
+
+export function warn(client: Client, message: string): void {
+  const { log } = scopeOf(client).host;
+  const count = warnings.record(message, processClock.now());
+  if (count === 0) return;
+  if (log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+  else log({ level: "warn", message, fields: { count } });
 }

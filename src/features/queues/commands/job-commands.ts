@@ -64,6 +64,10 @@ export const KEY_RULES = {
 export const FAILURE_POLICIES = ["wait", "failParent", "ignore", "detach", "continue"] as const;
 export type FailurePolicy = (typeof FAILURE_POLICIES)[number];
 
+/** "ignored" is a failure that its parent tolerates. A state's position is its encoding. */
+export const CHILD_STATES = ["pending", "completed", "ignored", "failed"] as const;
+export type ChildState = (typeof CHILD_STATES)[number];
+
 export interface ParentLink {
   readonly reference: Uint8Array;
   readonly ifFailed: FailurePolicy;

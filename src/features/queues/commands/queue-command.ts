@@ -18,8 +18,9 @@ import {
 } from "./job-layouts.ts";
 import { JOB_ID_BYTES_MAX, SCHEDULE_PAYLOAD_BYTES_MAX, SCHEDULE_TIMETABLE_BYTES_MAX, JOB_TEXT_BYTES_MAX } from "../limits.ts";
 import type { RejectionDeclaration, CommandSetDeclaration } from "../../../core/kv/declarations/command-set.ts";
-import { bytesField, codecOf, FLAG, OPTIONAL_FLAG } from "../../../core/kv/declarations/layout.ts";
+import { bytesField, codecOf, FLAG, OPTIONAL_FLAG, integerField, optionalField } from "../../../core/kv/declarations/layout.ts";
 import { JOB_COMMANDS, type JobCommand, type JobResults, type Removal } from "./job-commands.ts";
+import { IMPORT_COMMANDS, type ImportCommand } from "./import-commands.ts";
 import { RUN_COMMANDS, type RunCommand, type RunResults } from "./run-commands.ts";
 
 /** A job's ID is the name of its schedule followed by an at sign and a time. Replicated. */
@@ -77,7 +78,9 @@ type QueueWideCommand =
   | ScheduleCommand
   | GroupCommand
   | EventCommand
-  | ({ readonly kind: "configure" } & QueueOpening)
+  | ImportCommand
+  /** Later jobs get numbers above `reservedNumbers`. */
+  | ({ readonly kind: "configure"; readonly reservedNumbers?: number | undefined } & QueueOpening)
   | ({ readonly kind: "delete" } & QueueDeletion);
 
 export type QueueCommand = JobCommand | RunCommand | QueueWideCommand;
@@ -165,6 +168,8 @@ const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration
   },
 };
 
+/** It leaves more numbers than a queue can ever use. */
+const RESERVED_NUMBERS = integerField(0, 2 ** 50);
 const OF_NAME = { name: "name" };
 
 export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, QueueRejectionCode> = {
@@ -176,7 +181,13 @@ export const QUEUE_COMMANDS: CommandSetDeclaration<QueueCommand, QueueResults, Q
   commands: {
     ...JOB_COMMANDS,
     ...RUN_COMMANDS,
-    configure: { ...CHANGE, code: 16, layout: OPENING, audit: { operation: "QueueConfigure" } },
+    ...IMPORT_COMMANDS,
+    configure: {
+      ...CHANGE,
+      code: 16,
+      layout: { ...OPENING, reservedNumbers: optionalField(RESERVED_NUMBERS) },
+      audit: { operation: "QueueConfigure" },
+    },
     delete: {
       ...CHANGE,
       code: 17,

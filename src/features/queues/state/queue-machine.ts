@@ -24,6 +24,7 @@ import type { QueueOpening } from "../commands/job-layouts.ts";
 import { JobAdds } from "./jobs/job-adds.ts";
 import { JobChanges } from "./jobs/job-changes.ts";
 import { JobClaims } from "./runs/job-claims.ts";
+import { JobImports } from "./jobs/job-imports.ts";
 import { JobLogs } from "./jobs/job-logs.ts";
 import { QueueWorkers } from "./runs/queue-workers.ts";
 import { RunEndings } from "./runs/run-endings.ts";
@@ -43,6 +44,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
   readonly #adds: JobAdds;
   readonly #changes: JobChanges;
   readonly #logs: JobLogs;
+  readonly #imports: JobImports;
   readonly #endings: RunEndings;
   readonly #workers: QueueWorkers;
   readonly #schedules: StoredSchedules;
@@ -58,6 +60,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     this.#adds = new JobAdds(store, jobs);
     this.#changes = new JobChanges(store, jobs);
     this.#logs = new JobLogs(store, jobs.flows.families);
+    this.#imports = new JobImports(store, jobs, this.#logs);
     this.#endings = new RunEndings(store, jobs, this.maintenance.retention);
     this.#workers = new QueueWorkers(store, jobs, this.claims, this.#endings, this.maintenance.retention);
     this.standingClaims = this.#workers.standingClaims;
@@ -183,6 +186,9 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         return this.#respond(JOB_STATUS, this.#changes.apply(queue, command)) === "done";
       case "log":
         return this.#respond(LOG_RESULT, this.#logs.apply(queue, command)).status === "done";
+      case "importJob":
+      case "importChild":
+        return this.#imports.apply(queue, command);
       case "removeKey":
         return this.jobs.removeKey(queue, command.key, command.id);
       case "configureGroup":
@@ -190,6 +196,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         this.jobs.groups.configure(queue, command);
         return true;
       case "configure":
+        this.store.reserveJobNumbers(queue, command.reservedNumbers);
         this.maintenance.retention.trim(queue, QUEUE_MAINTENANCE_STEP_JOBS);
         return true;
       case "delete":

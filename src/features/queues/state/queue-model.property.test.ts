@@ -50,7 +50,17 @@ test("flows, and workers with leases and with locks on one queue, agree with the
   const commands = ["update", "detach", "log", "removeKey", "renewLock", "stall", "holdClaims", "publish", "trimEvents"];
   const declined = ["lockMissing", "lockMismatch", "pendingChildren", "failedChildren", "noPendingChild", "canceling"];
   const standing = ["standing claim", "withdrawClaim"];
-  const missing = new Set([...commands, ...standing, ...declined, "custom", "parentMissing", "parentTaken", "jobScheduled"]);
+  const missing = new Set([
+    ...commands,
+    ...standing,
+    "importJob",
+    "importChild",
+    ...declined,
+    "custom",
+    "parentMissing",
+    "parentTaken",
+    "jobScheduled",
+  ]);
   const run = (seed: number): void => {
     try {
       for (const outcome of simulate({ seed, steps: STEPS, isTight: false, isMixed: true }).keys()) missing.delete(outcome);
@@ -214,7 +224,7 @@ const MODEL_MUTANTS: readonly Mutant[] = [
   ["a dead worker's canceled job runs again", "jobs/job-transitions.ts", "list === records.CANCELING ||", "false ||"],
   ["a canceled run commits its transaction", "policies/queue-admission.ts", '{ code: "jobCanceled" }', "undefined"],
   ["a canceled run is not reported", "jobs/job-changes.ts", "store.listener?.onRunCanceled(queue.prefixText);", ""],
-  ["the end of a job is not reported", "jobs/job-transitions.ts", "store.reportEnd(queue, ref, job);", ""],
+  ["the end of a job is not reported", "jobs/job-transitions.ts", " store.reportEnd(queue, ref, job);", ""],
   ["a replaced job is not reported", "records/queue-store.ts", "this.listener.onJobChanged(", "void ("],
   [
     "a stale step advances a schedule",
@@ -282,6 +292,7 @@ const MIXED_MUTANTS: readonly Mutant[] = [
   ["the expiry of a lease ends a lock", "runs/stalled-jobs.ts", "worker.hasExpired &&", "false &&"],
   ["a standing claim never expires", "runs/standing-claims.ts", "store.windowMs < expiresAt", "true"],
   ["a withdrawn claim still stands", "runs/standing-claims.ts", "standingClaim?.lease === id.lease", "false"],
+  ["an import changes another job with its ID", "jobs/job-imports.ts", "job?.addedAt !== command.addedAt", "!job"],
   ["any lock ends a run", "runs/run-endings.ts", "equalBytes(job.lock, lock) && ", ""],
   ["a job stalls while its lock holds", "runs/stalled-jobs.ts", " || records.isOwned(job, store.windowMs)", ""],
   ["a log keeps one row too many", "jobs/job-logs.ts", "rows > maxRows", "rows > maxRows + 1"],

@@ -8,6 +8,7 @@ import { readDetail, type DetailLookupResults } from "../state/reads/detail-look
 import { ACTIVE, BLOCKED, CANCELED, COMPLETED, isWaitingForChildren, listOf, CANCELING } from "../state/records/queue-records.ts";
 import { ackAndClaimCommand, addCommand, namedRecords } from "./queue-commands.ts";
 import { FAILURE_POLICIES, type AddCommand, KEY_MODES } from "../commands/job-commands.ts";
+import type { ImportedJobId, JobHistory } from "../commands/import-commands.ts";
 import type { JobPlacement } from "../commands/job-layouts.ts";
 import type { QueueCommand } from "../commands/queue-command.ts";
 import { packSettings } from "../commands/queue-settings.ts";
@@ -31,6 +32,7 @@ export class MixedCommandGenerator {
   readonly #random: SimRandom;
   readonly #prefixes: readonly Uint8Array[];
   readonly #ids: number;
+  #imports = 0;
 
   constructor(random: SimRandom, prefixes: readonly Uint8Array[], ids: number) {
     this.#random = random;
@@ -69,6 +71,7 @@ export class MixedCommandGenerator {
   /** Returns a tree of jobs. Some of them exist already, or occur twice. */
   flow(nowMs: number): QueueOp[] {
     const random = this.#random;
+    if (random.chance(0.15)) return this.#importedFlow(nowMs);
     const ops: QueueOp[] = [];
     const add = (id: string, reference: Uint8Array | undefined, depth: number): void => {
       const key = random.pick(this.#prefixes);
@@ -84,6 +87,48 @@ export class MixedCommandGenerator {
     };
     add(random.chance(0.3) ? mapKey(this.#id()) : `flow${random.below(this.#ids)}`, undefined, 0);
     return ops;
+  }
+
+  /** A parent with one child that has ended, and one that is pending. */
+  #importedFlow(nowMs: number): QueueOp[] {
+    const random = this.#random;
+    const key = random.pick(this.#prefixes);
+    const newJob = (): ImportedJobId => ({ id: mapKeyToBytes(`imported${this.#imports++}`), addedAt: nowMs });
+    const [parent, child, ended] = [newJob(), newJob(), newJob()];
+    const referenceOf = ({ id }: ImportedJobId): Uint8Array => encodeJobReference(key, id);
+    const add = ({ id }: ImportedJobId): AddCommand =>
+      addCommand(mapKey(id), { ...this.#template(), nowMs, delayMs: 0, placement: "back" });
+    const state = { state: random.pick(["waiting", "delayed", "failed"] as const), at: nowMs + this.#delayMs() };
+    const commands: QueueCommand[] = [
+      add(parent),
+      { kind: "importJob", ...parent, state: "waitingForChildren", at: 0, history: this.#history(EMPTY_BYTES) },
+      { kind: "importChild", ...parent, child: referenceOf(ended), state: "completed", value: this.#bytes([0, 5]) },
+      { kind: "importChild", ...parent, child: referenceOf(child), state: "pending", value: EMPTY_BYTES },
+      add(child),
+      { kind: "importJob", ...child, ...state, history: this.#history(referenceOf(parent)) },
+      { kind: "importJob", ...parent, addedAt: nowMs + random.below(2), ...state },
+    ];
+    return commands.map((command) => ({ kind: "record", key, command }));
+  }
+
+  #history(parent: Uint8Array): JobHistory {
+    const random = this.#random;
+    const runs = random.below(3);
+    return {
+      delayMs: this.#delayMs(),
+      startedAt: runs,
+      attemptsStarted: runs,
+      attemptsMade: runs,
+      stalls: runs,
+      wasStalled: runs === 2,
+      progress: this.#bytes([0, 9]),
+      error: this.#bytes([0, 5, 1_025]),
+      stack: this.#bytes([0, 40]),
+      parent,
+      ifFailed: random.pick(FAILURE_POLICIES),
+      failedChild: EMPTY_BYTES,
+      log: Array.from({ length: runs }, () => ({ row: this.#bytes([0, 9]) })),
+    };
   }
 
   #add(nowMs: number): AddCommand {
@@ -161,7 +206,11 @@ export class MixedCommandGenerator {
       { kind: "detach", id },
       { kind: "removeKey", id: flag ? id : EMPTY_BYTES, key: random.pick(KEYS) },
       { kind: "holdClaims", ...OPENS, forMs: random.pick([0, 500]) },
-      { kind: "configure", settings: { [flag ? "hasFixedWindow" : "promotesOnClaim"]: random.below(2) } },
+      {
+        kind: "configure",
+        settings: { [flag ? "hasFixedWindow" : "promotesOnClaim"]: random.below(2) },
+        reservedNumbers: random.below(40),
+      },
       flag ? { kind: "trimEvents", maxCount: 1 } : { kind: "publish", value: this.#bytes([9]) },
     ]);
   }

@@ -16,6 +16,8 @@ import {
 import { AddModel } from "./add-model.ts";
 import { checkChange, runChange, runLog } from "./change-model.ts";
 import { childrenIn, type FlowModel } from "./flow-model.ts";
+import { runImport } from "./import-model.ts";
+import type { ImportCommand } from "../commands/import-commands.ts";
 import { RateModel } from "./rate-model.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import type { AckResult } from "../commands/ack-and-claim-result.ts";
@@ -249,6 +251,9 @@ export class QueueModel {
         return job === undefined ? "missing" : runChange(this, job, command, choices.hasSpace);
       case "log":
         return runLog(job, command);
+      case "importJob":
+      case "importChild":
+        return job !== undefined && runImport(this, job, command);
       case "removeKey":
         return this.adds.removeKey(keyOf(command.key), mapKey(command.id));
       case "register":
@@ -319,7 +324,10 @@ export class QueueModel {
     this.#interrupt(job, 0, job.lock && "front");
   }
 
-  #runOfQueue(command: Exclude<QueueCommand, JobCommand | RunCommand>, { hasSpace, endedJobs }: MachineChoices): boolean {
+  #runOfQueue(
+    command: Exclude<QueueCommand, JobCommand | RunCommand | ImportCommand>,
+    { hasSpace, endedJobs }: MachineChoices,
+  ): boolean {
     switch (command.kind) {
       case "configureGroup":
         this.groups.get(mapKey(command.name)).ownLimits = command.limits;
@@ -358,6 +366,8 @@ export class QueueModel {
         this.#configure(this.workers.size === 0 ? DEFAULT_SETTINGS : toInitialSettings(command.initialSettings));
         return true;
       case "configure":
+        this.adds.lastNumber = Math.max(this.adds.lastNumber, command.reservedNumbers ?? 0);
+        return true;
       case "publish":
       case "trimEvents":
         return true;

@@ -393,7 +393,9 @@ class QueueSimulation {
     assert.equal(results.number, ++this.#committedTxns, "a rejected transaction writes nothing");
     for (const { model, command } of ops) {
       results.next();
-      assert.equal(results.succeeded, (model.run(command) as Partial<AddedJob>).isAdded ?? true);
+      const modeled = model.run(command);
+      assert.equal(results.succeeded, typeof modeled === "boolean" ? modeled : ((modeled as Partial<AddedJob>).isAdded ?? true));
+      if (results.succeeded) this.#count(command.kind);
     }
     this.#flows.settle();
   }

@@ -18,10 +18,9 @@ import { maxQueueBytes, RESERVE_FACTOR, UNFINISHED_JOBS } from "../policies/queu
 import { beginPlain, FAMILIES, TAG_CHILD, TYPE_CHILD, type JobRecord } from "../records/queue-records.ts";
 import type { QueueStore, StoredQueue } from "../records/queue-store.ts";
 import { assert } from "../../../../core/assert.ts";
+import { CHILD_STATES, type ChildState } from "../../commands/job-commands.ts";
 
-/** "ignored" is a failure that its parent tolerates. A state's position is its encoding. */
-export const CHILD_STATES = ["pending", "completed", "ignored", "failed"] as const;
-export type ChildState = (typeof CHILD_STATES)[number];
+export { CHILD_STATES, type ChildState };
 
 export const FAMILY_ID_BYTES = 8;
 const ORPHANED = 0;

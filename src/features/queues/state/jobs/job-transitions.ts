@@ -14,6 +14,7 @@ import { assert } from "../../../../core/assert.ts";
 import { ReportReceipts } from "../runs/report-receipts.ts";
 import { GroupShares } from "../policies/group-shares.ts";
 import { JobFlows } from "./job-flows.ts";
+import type { ImportedState } from "../../commands/import-commands.ts";
 import { modeOf } from "../../commands/job-commands.ts";
 import type { JobPlacement } from "../../commands/job-layouts.ts";
 
@@ -76,6 +77,21 @@ export class JobTransitions {
     this.#store.emit(queue, "waiting-children", target, { from });
     this.#store.saveJob(queue, target, job);
     if (holdsSlot) this.leaveGroup(queue, job, true);
+  }
+
+  /** Moves an imported job, which has no group, to its state. A failure of the past is no event. */
+  restoreState(queue: StoredQueue, ref: RecordRef, job: JobRecord, { state, at }: ImportedState): void {
+    if (state === "waiting") return this.enqueue(queue, ref, job, 0, "back");
+    if (state === "waitingForChildren") return this.waitForChildren(queue, ref, job);
+    this.#moveTo(job, queue.id + (state === "delayed" ? records.DELAYED : records.FAILED));
+    job.order = 0;
+    if (state === "delayed") job.dueAt = at;
+    else {
+      job.finishedAt = at;
+      job.familyBytes = this.flows.families.chargeOf(queue, job);
+      this.#store.reportEnd(queue, ref, job);
+    }
+    this.#store.saveJob(queue, ref, job);
   }
 
   /** Makes a bounded number of the delayed jobs that are due wait for a worker. */

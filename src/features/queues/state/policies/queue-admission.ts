@@ -7,8 +7,6 @@
 import type { LimitExcess, CommandRejection } from "../../../../core/kv/rejections.ts";
 import type { StorageUsage } from "../../../../core/kv/state/usage-counters.ts";
 import { HEADER_BYTES, recordBytes, recordKey } from "../../../../core/kv/unversioned/record-format.ts";
-import { DEDUPLICATION_KEY_BYTES } from "../jobs/deduplication-keys.ts";
-import { FAMILY_ID_BYTES } from "../jobs/job-families.ts";
 import { GROUP_BYTES } from "./job-groups.ts";
 import type { JobTransitions } from "../jobs/job-transitions.ts";
 import { type QueueCommand, opensQueue } from "../../commands/queue-command.ts";
@@ -29,11 +27,12 @@ import {
   type Requeue,
   modeOf,
 } from "../../commands/job-commands.ts";
+import { isImport } from "../../commands/import-commands.ts";
 import { toInitialSettings } from "../../commands/queue-settings.ts";
 import type { WorkerRegistration } from "../../commands/run-commands.ts";
 import type { JobAdds } from "../jobs/job-adds.ts";
+import { growthOfImport, growthOfJob, logicalBytes } from "./job-growth.ts";
 import { isRequeued } from "../jobs/job-changes.ts";
-import { JOB_FIXED_BYTES } from "../records/job-record.ts";
 import { rewritesJob } from "../records/job-values.ts";
 import type { JobRecord } from "../records/queue-records.ts";
 import { TxnCost } from "./txn-cost.ts";
@@ -113,6 +112,7 @@ export class QueueAdmission {
     if (command.kind === "add")
       return this.checkAdd(prefix, queue, command, true) ?? this.#checkFlowSpace(prefix, queue, command);
     if (command.kind === "remove") return this.#checkRemoval(queue, command);
+    if (isImport(command)) return this.#checkGrowth(prefix, queue, command);
     assert(command.kind === "ackAndClaim", "a transaction has no other commands");
     return this.#checkClaim(prefix, command.lease, command.acks[0]!);
   }
@@ -133,6 +133,7 @@ export class QueueAdmission {
       bytes: prefix.length + 2 + name.length + valueBytes,
     });
     if (command.kind === "add") return this.#isDuplicate(queue, command, isInTxn) ? undefined : growthOfJob(prefix, command);
+    if (isImport(command)) return growthOfImport(prefix, command);
     if (command.kind === "requeue" || command.kind === "update") {
       const { id, payload } = command;
       const job = payload && this.#findJob(queue, id);
@@ -309,31 +310,4 @@ function checkPin(job: JobRecord | undefined): CommandRejection | undefined {
   return job?.isPinned && job.attemptsStarted === 0 && records.listOf(job) < records.ACTIVE
     ? { code: "jobScheduled" }
     : undefined;
-}
-
-/** Assumes that the job's group and deduplication key are new. */
-function growthOfJob(prefix: Uint8Array, job: NewJob): StorageUsage {
-  const { id, group, key, options, payload, metadata = EMPTY_BYTES, parent } = job;
-  const prefixBytes = prefix.length + 2;
-  let keys = 1 + Number(payload.length > JOB_INLINE_BYTES_MAX) + Number(metadata.length > JOB_INLINE_BYTES_MAX);
-  let bytes = keys * (prefixBytes + id.length + JOB_FIXED_BYTES) + options.length + metadata.length + payload.length;
-  // A group's name and a key's are stored twice: in the job, and as the name of their own record.
-  if (group.length > 0) {
-    keys++;
-    bytes += prefixBytes + 2 * group.length + GROUP_BYTES;
-  }
-  if (key.length > 0) {
-    keys++;
-    bytes += prefixBytes + 2 * key.length + DEDUPLICATION_KEY_BYTES + id.length;
-  }
-  // The parent's reference is in the job, and about as long as the prefix of the record that names the child.
-  if (parent !== undefined) {
-    keys++;
-    bytes += 2 * parent.reference.length + FAMILY_ID_BYTES + prefixBytes + id.length + HEADER_BYTES;
-  }
-  return { keys, bytes };
-}
-
-function logicalBytes({ keys, bytes }: StorageUsage): number {
-  return bytes + keys * recordBytes(0, 0);
 }

@@ -89,3 +89,20 @@ export function admitsGrowth(store: QueueStore, queue: StoredQueue, growth: Stor
   if (growth.bytes <= 0) return true;
   return !checkQueueSpace(store.data.budget, store.usedBytes(queue), growth.bytes) && isWithinUsageLimits(store, queue, growth);
 }
+
+export interface QueueSpace {
+  /** The size of this queue's unfinished jobs, and by how much those of all queues may grow. */
+  readonly usedBytes: number;
+  readonly freeBytes: number;
+  /** By how much the failed jobs of all queues may grow before any is evicted. */
+  readonly spareFailedBytes: number;
+}
+
+export function readSpace(store: QueueStore, queue: StoredQueue | undefined): QueueSpace {
+  const { budget } = store.data;
+  return {
+    usedBytes: queue === undefined ? 0 : store.usedBytes(queue),
+    freeBytes: budget.freeBytes(UNFINISHED_JOBS),
+    spareFailedBytes: budget.maxBytes(FAILED_JOBS) - budget.usedBytes(FAILED_JOBS),
+  };
+}

@@ -6,8 +6,9 @@ import * as records from "../records/queue-records.ts";
 import { mapKey } from "../../../../core/bytes.ts";
 import type { CommandRejection } from "../../../../core/kv/rejections.ts";
 import { ENTRY_WRITTEN_BYTES_MAX } from "../../../../core/kv/state/feature-machine.ts";
-import { recordKey } from "../../../../core/kv/unversioned/record-format.ts";
+import { recordBytes, recordKey } from "../../../../core/kv/unversioned/record-format.ts";
 import { type AddCommand, type NewJob, modeOf } from "../../commands/job-commands.ts";
+import { type ImportCommand, isImport } from "../../commands/import-commands.ts";
 import { decodeJobReference } from "../../commands/job-reference.ts";
 import type { QueueCommand } from "../../commands/queue-command.ts";
 import { JOB_RECORD_BYTES_MAX, maxJobBytes } from "../records/job-record.ts";
@@ -16,6 +17,8 @@ import type { QueueStore } from "../records/queue-store.ts";
 
 /** What one operation can rewrite: a job, its parent and its successor. */
 const OPERATION_BYTES_MAX = 3 * JOB_RECORD_BYTES_MAX;
+/** The name and the header of a row, or of the head of a family with its numbers. */
+const ROW_FIXED_BYTES = 64;
 
 export class TxnCost {
   readonly #store: QueueStore;
@@ -37,6 +40,7 @@ export class TxnCost {
   charge(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
     if (command.kind === "add") this.#bytes += this.#costOfKey(prefix, command) + this.#costOfAdd(prefix, command);
     else if (command.kind === "remove") this.#bytes += this.#costOfEnd(prefix, command.id);
+    else if (isImport(command)) this.#bytes += this.#costOfImport(prefix, command);
     else if (command.kind === "ackAndClaim") {
       const { id, value } = command.acks[0]!;
       this.#resultBytes = Math.max(this.#resultBytes, value.length);
@@ -62,6 +66,13 @@ export class TxnCost {
     if (isRepeated) return parentBytes + JOB_RECORD_BYTES_MAX + Math.max(job.result.length, this.#resultBytes);
     const isCopied = !this.#mayRemove && this.#jobs.flows.stateOf(queue, id, job) === "completed";
     return parentBytes + store.records.value(ref).length + (isCopied ? 0 : job.result.length);
+  }
+
+  /** Each row of a log is a record, and rewrites the head of its family. */
+  #costOfImport(prefix: Uint8Array, command: ImportCommand): number {
+    const rows = command.kind === "importJob" ? (command.history?.log.length ?? 0) : 0;
+    this.#name(prefix, records.TAG_JOB, command.id);
+    return OPERATION_BYTES_MAX + 2 * rows * recordBytes(prefix.length, ROW_FIXED_BYTES);
   }
 
   /** Only a debounce and the rules of a custom key change the job that holds it. */

@@ -9,6 +9,7 @@ import * as records from "../records/queue-records.ts";
 import type { QueueStore, StoredQueue } from "../records/queue-store.ts";
 import { HEADER_BYTES } from "../../../../core/kv/unversioned/record-format.ts";
 import { type RateWindow, readRateWindow } from "../runs/claim-rate-limit.ts";
+import { type QueueSpace, readSpace } from "../policies/queue-budget.ts";
 import { countRows, rankOfRows } from "../jobs/job-logs.ts";
 import type { JobTransitions } from "../jobs/job-transitions.ts";
 
@@ -38,6 +39,7 @@ export type DetailLookup =
   | { readonly kind: "log"; readonly id: string; readonly start: number; readonly end: number }
   | { readonly kind: "deduplicationKey"; readonly key: string }
   | { readonly kind: "rateWindow" }
+  | { readonly kind: "space" }
   /** An EventPage. Without `after`, it has only the current position. A wait lasts until there is an event. */
   | { readonly kind: "events"; readonly after?: EventPosition | undefined };
 
@@ -54,6 +56,7 @@ export interface DetailLookupResults {
   };
   readonly deduplicationKey: { readonly id?: string | undefined };
   readonly rateWindow: RateWindow;
+  readonly space: QueueSpace;
   readonly log: { readonly rows: readonly string[]; readonly count: number };
 }
 
@@ -72,6 +75,7 @@ export function isDetailLookup(query: DetailLookup): boolean {
     case "deduplicationKey":
       return isName(query.key, JOB_KEY_BYTES_MAX);
     case "rateWindow":
+    case "space":
       return true;
     case "events":
       return query.after === undefined || (Array.isArray(query.after) && query.after.length === 2 && query.after.every(isCount));
@@ -106,6 +110,8 @@ export function readDetail(
       const key = queue && jobs.keys.find(queue.prefix, mapKeyToBytes(query.key));
       return { id: key !== undefined && key.expiresAt > store.data.wallMsAt(clockMs) ? mapKey(key.job) : undefined };
     }
+    case "space":
+      return readSpace(store, queue);
     case "rateWindow":
       return queue === undefined ? { claims: 0, ttlMs: 0 } : readRateWindow(store, queue, windowMs);
   }

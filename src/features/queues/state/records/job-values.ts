@@ -20,7 +20,7 @@ const PROGRESS = 0;
 /** A job is charged for its progress in powers of two, from this one, so that most reports leave its record alone. Replicated. */
 const PROGRESS_CHARGE_MIN = 256;
 
-function chargeOfProgress({ length }: Uint8Array): number {
+export function chargeOfProgress({ length }: Uint8Array): number {
   return length === 0 ? 0 : Math.max(PROGRESS_CHARGE_MIN, 2 ** (32 - Math.clz32(length - 1)));
 }
 

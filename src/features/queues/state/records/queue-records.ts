@@ -108,7 +108,7 @@ const FLAG_EXPIRED = 2;
 const FLAG_UNCONFIRMED = 0x80;
 
 /** See standing-claims.ts. */
-export interface StandingClaim extends StandingClaimId {
+export interface StandingClaimRecord extends StandingClaimId {
   readonly lockMs: number;
   readonly workerName: Uint8Array;
   /** On its worker's clock. */
@@ -117,7 +117,7 @@ export interface StandingClaim extends StandingClaimId {
   readonly expiresAt: number;
 }
 
-const STANDING_CLAIM = codecOf<StandingClaim>({
+const STANDING_CLAIM = codecOf<StandingClaimRecord>({
   lease: LEASE,
   lock: ID,
   lockMs: DELAY,
@@ -140,7 +140,7 @@ export interface QueueRecord {
   /** The number of the last numbered add. */
   lastNumber: number;
   emitsEvents: boolean;
-  standingClaim: StandingClaim | undefined;
+  standingClaim: StandingClaimRecord | undefined;
 }
 
 /** The byte arrays are views, which must not outlive the command. */

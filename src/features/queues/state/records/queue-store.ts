@@ -135,6 +135,12 @@ export class QueueStore {
     return queue.lastNumber;
   }
 
+  reserveJobNumbers(queue: StoredQueue, count = 0): void {
+    if (count <= queue.lastNumber) return;
+    queue.lastNumber = count;
+    this.saveQueue(queue);
+  }
+
   saveJobNumbers(): void {
     if (this.#unsavedQueue !== undefined) this.saveQueue(this.#unsavedQueue);
   }

@@ -80,7 +80,7 @@ export class StandingClaims {
   }
 
   /** Returns whether the claim has ended. */
-  #serve(queue: StoredQueue, claim: records.StandingClaim, changedAt: number): boolean {
+  #serve(queue: StoredQueue, claim: records.StandingClaimRecord, changedAt: number): boolean {
     const store = this.#store;
     const { lease, lock, lockMs, workerName, placedAt, expiresAt } = claim;
     const worker = store.findLiveWorker(queue.prefix, lease);

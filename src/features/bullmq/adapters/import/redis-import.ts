@@ -1,0 +1,116 @@
+/** Imports BullMQ's queues from Redis. docs/guides/importing-jobs.md is the guide, and decision 206 explains the design. */
+import type { Client } from "../../../../client/client.ts";
+import {
+  checkCallback,
+  checkFlag,
+  checkNonEmptyString,
+  checkOptions,
+  checkSignal,
+  checkTimeout,
+  describeValue,
+} from "../../../../client/validation.ts";
+import { EngineError, invalidArgument } from "../../../../errors.ts";
+import { DEFAULT_PREFIX } from "../job-keys.ts";
+import { QueueClient, warn } from "../queue-client.ts";
+import { SharedClient } from "../shared-client.ts";
+import type { RedisImportOptions, RedisImportResult } from "./api.ts";
+import { toFingerprint, IMPORT_PREFIX, ImportLedger } from "./import-ledger.ts";
+import { importError, ImportRun } from "./import-run.ts";
+import { RedisSource, type RedisQueue } from "./redis-source.ts";
+
+const KNOWN: ReadonlySet<string> = new Set(["connection", "prefix", "queues", "dryRun", "onProgress", "timeoutMs", "signal"]);
+
+/**
+ * Copies the waiting, prioritized, delayed and failed jobs, the flows, the schedulers and the pauses that BullMQ 5 or 6 has
+ * stored in Redis, and changes nothing there. Await it before you create a Queue or a Worker. Each job arrives once, however
+ * often and from however many processes it is called, so an application can call it at every start.
+ *
+ * Rejects with REJECTED, before it has written anything, if a worker is still using Redis or the jobs do not fit. Rejects with
+ * UNAVAILABLE if Redis cannot be read, unless an earlier call has completed. Also rejects with INVALID_ARGUMENT or ABORTED.
+ *
+ * @example
+ * const { jobs } = await importFromRedis(engine, { connection: { url: process.env.REDIS_URL } });
+ */
+export async function importFromRedis(
+  client: Client | PromiseLike<Client>,
+  options: RedisImportOptions,
+): Promise<RedisImportResult> {
+  checkImportOptions(options);
+  const opened = await new SharedClient(client).opened;
+  const source = new RedisSource(options);
+  try {
+    return await importNewJobs(opened, source, options);
+  } finally {
+    source.close();
+  }
+}
+
+async function importNewJobs(client: Client, source: RedisSource, options: RedisImportOptions): Promise<RedisImportResult> {
+  const { prefix = DEFAULT_PREFIX, queues: names, dryRun = false, onProgress } = options;
+  const prefixes = [...new Set([prefix].flat())];
+  const findQueues = async (): Promise<RedisQueue[]> =>
+    (await Promise.all(prefixes.map((each) => source.findQueues(each, names)))).flat();
+  const openQueue = ({ key }: RedisQueue): QueueClient => new QueueClient(client, key);
+  // While no import is incomplete, this key has the version of the queues that the last one has seen.
+  const markerKey = `${IMPORT_PREFIX}completed/${toFingerprint(JSON.stringify([prefixes, names]))}`;
+  const completed = (await client.get(markerKey))?.text();
+  const queues = await findQueues().catch((error: unknown) => {
+    if (completed === undefined || dryRun || !EngineError.is(error, "UNAVAILABLE")) throw error;
+    warn(client, `${error.message}. An earlier import has completed; if Redis is gone, remove the call of importFromRedis()`);
+    return undefined;
+  });
+  if (queues === undefined) return { jobs: 0, queues: {}, problems: [] };
+  warnOfMissingQueues(client, queues, prefixes, names);
+  if (versionOf(queues) === completed) return { jobs: 0, queues: {}, problems: [] };
+
+  const run = new ImportRun({ source, ledger: new ImportLedger(client), queues, onProgress, openQueue });
+  const plan = await run.check();
+  if (dryRun) return plan;
+  if (plan.problems.length > 0) throw importError(plan.problems);
+  if (completed !== undefined) await client.delete(markerKey);
+  const result = await run.write();
+  await client.put(markerKey, versionOf(queues));
+  if (versionOf(await findQueues()) !== versionOf(queues))
+    warn(
+      client,
+      "something is still adding jobs to Redis; stop it, and call importFromRedis() again, or restart, to import them",
+    );
+  return result;
+}
+
+/** It changes with every add. */
+function versionOf(queues: readonly RedisQueue[]): string {
+  return toFingerprint(JSON.stringify(queues.map(({ key, lastNumber }) => [key, lastNumber])));
+}
+
+function warnOfMissingQueues(
+  client: Client,
+  found: readonly RedisQueue[],
+  prefixes: readonly string[],
+  names: readonly string[] = [],
+): void {
+  const missing = [
+    ...prefixes.filter((each) => !found.some(({ prefix }) => prefix === each)).map((prefix) => `with the prefix ${prefix}`),
+    ...names.filter((each) => !found.some(({ name }) => name === each)).map((name) => `named ${name}`),
+  ];
+  if (missing.length > 0)
+    warn(
+      client,
+      `importFromRedis() has found no queue ${missing.join(", or ")}; check its options connection, prefix and queues`,
+    );
+}
+
+function checkImportOptions(options: RedisImportOptions): void {
+  checkOptions(options ?? null, KNOWN, "options");
+  const { connection, prefix = [], queues = [], onProgress } = options;
+  if (typeof connection !== "object" || connection === null)
+    throw invalidArgument("connection", 'must be the connection that BullMQ has used, such as { url: "redis://localhost" }');
+  if (!Array.isArray(queues as unknown))
+    throw invalidArgument("queues", `must be an array of names, got ${describeValue(queues)}`);
+  for (const name of queues) checkNonEmptyString(name, "queues");
+  for (const each of [prefix].flat()) checkNonEmptyString(each, "prefix");
+  if (onProgress !== undefined) checkCallback(onProgress, "onProgress");
+  checkFlag(options.dryRun, "dryRun");
+  checkTimeout(options.timeoutMs);
+  checkSignal(options.signal);
+}
