@@ -168,7 +168,9 @@ install_bullmq() {
 # Both versions of Keyv, its test suite, and what builds on it. The benchmark compares with @keyv/redis.
 install_keyv() {
   npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
-    keyv@5.6.0 keyv6@npm:keyv@6.2.0 @keyv/test-suite@2.1.2 @keyv/redis@5.1.6 cache-manager@7.2.9 @nestjs/cache-manager@12.0.5
+    keyv@5.6.0 keyv6@npm:keyv@6.2.0 @keyv/test-suite@2.1.2 @keyv/redis@5.1.6 cache-manager@7.2.9 @nestjs/cache-manager@12.0.5 \
+    cacheable@2.6.0 better-auth@1.7.30
+  npm install --prefix 6 --ignore-scripts --no-audit --no-fund keyv@6.2.0 @keyv/redis@6.2.0
   provide "KEYV_LIBRARIES=$PWD"
 }
 

@@ -18,6 +18,7 @@ const SECTIONS = [
       "guides/watches",
       "guides/channels",
       ["guides/cache", "Cache"],
+      ["guides/keyv", "Keyv"],
       "guides/locks",
       "guides/tasks",
       "queues",

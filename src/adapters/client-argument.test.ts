@@ -4,9 +4,8 @@ import { createExpressStore } from "../features/rate-limits/adapters/express-rat
 import { createFastifyStore } from "../features/rate-limits/adapters/fastify-rate-limit.ts";
 import { createRunCoordinator } from "../features/tasks/adapters/node-cron.ts";
 
-test("an adapter rejects a client that is missing or was not awaited", () => {
+test("an adapter rejects a client that is missing", () => {
   for (const create of [createExpressStore, createFastifyStore, createRunCoordinator]) {
     assert.throws(() => create(undefined as never), { code: "INVALID_ARGUMENT", message: /got undefined/ });
-    assert.throws(() => create(Promise.resolve() as never), { code: "INVALID_ARGUMENT", message: /await .* got a Promise/ });
   }
 });

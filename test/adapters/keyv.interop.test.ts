@@ -1,15 +1,17 @@
-/** The store under Keyv 5 and 6, cache-manager and NestJS. They need the peer "keyv" of scripts/install-peers.sh. */
+/** The store under Keyv 5 and 6, and the libraries of the guides. They need the peer "keyv" of scripts/install-peers.sh. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { realpathSync, symlinkSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
+import { pathToFileURL } from "node:url";
 import { promisify } from "node:util";
 import type { DynamicModule } from "@nestjs/common";
 import { Engine } from "d-engine";
 import { createKeyvStore } from "d-engine/keyv";
 import { createTestCluster } from "d-engine/testing";
+import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const { KEYV_LIBRARIES } = process.env;
@@ -149,3 +151,52 @@ test("the CacheInterceptor of @nestjs/cache-manager serves a route from the cach
   assert.equal(await engine.cache("keyv").clear(), 1);
   assert.deepEqual(await request(), { calls: 2 });
 });
+
+test("cacheable serves no invalidated page after the cache has overflowed", { skip }, async (context) => {
+  const cluster = await createTestCluster({ nodes: 1, seed: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
+  context.after(() => cluster.close());
+  interface Tagged extends Pick<Keyv, "get"> {
+    set(key: string, value: string, options?: object): Promise<unknown>;
+    readonly tags: { invalidateTag(tag: string): Promise<unknown> };
+  }
+  const { Cacheable } = load("cacheable") as { readonly Cacheable: new (options: object) => Tagged };
+  const cache = new Cacheable({ primary: openKeyv("keyv", { store: createKeyvStore(cluster.engine("n1")) }), tags: true });
+  await cache.set("page", "old", { tags: ["news"] });
+  assert.equal(await cache.get("page"), "old");
+  await cache.tags.invalidateTag("news");
+  await cluster.clock.advance(5_000);
+  for (let at = 0; at < 50; at++) await cache.set(`other${at}`, "x".repeat(10_000));
+  assert.equal(await cache.get("page"), undefined);
+});
+
+test(
+  "with the guide's storage, better-auth signs up, accepts a reset token once, and limits rates",
+  { skip },
+  async (context) => {
+    const recipe = readText("docs/guides/cache.md")
+      .split(/^```.*$/m)
+      .find((block) => block.includes("const secondaryStorage"))!;
+    const file = path.join(temporaryDirectory(), "recipe.mts");
+    writeFileSync(file, `export function create(engine) { ${recipe} return secondaryStorage; }`);
+    const { create } = (await import(pathToFileURL(file).href)) as { create(this: void, engine: Engine): object };
+    const { betterAuth } = load("better-auth") as {
+      betterAuth(this: void, options: object): { handler(request: Request): Promise<Response> };
+    };
+    const baseURL = "https://example.com";
+    const user = { name: "Bo", email: "bo@example.com", password: "the old password" };
+    const reset = { token: "", newPassword: "the new password" };
+    const auth = betterAuth({
+      baseURL,
+      secret: "a-key-of-a-test-which-protects-nothing",
+      secondaryStorage: create(await openEngine(context)),
+      rateLimit: { enabled: true, customRules: { "/reset-password": { window: 600, max: 2 } } },
+      emailAndPassword: { enabled: true, sendResetPassword: ({ token }: typeof reset) => void (reset.token = token) },
+    });
+    const headers = { "content-type": "application/json", "x-forwarded-for": "192.0.2.7" };
+    const post = async (route: string, body: object): Promise<number> =>
+      (await auth.handler(new Request(`${baseURL}/api/auth/${route}`, { method: "POST", headers, body: JSON.stringify(body) })))
+        .status;
+    assert.deepEqual([await post("sign-up/email", user), await post("request-password-reset", user)], [200, 200]);
+    for (const status of [200, 400, 429]) assert.equal(await post("reset-password", reset), status);
+  },
+);

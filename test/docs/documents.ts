@@ -159,6 +159,10 @@ export async function runBlocks(
 }
 
 /** Their code imports Keyv, which only the interop tier installs. */
-export const PAGES_WITH_KEYV: readonly string[] = ["docs/guides/replacing-redis.md", "docs/guides/web-and-worker.md"];
+export const PAGES_WITH_KEYV: readonly string[] = [
+  "docs/guides/keyv.md",
+  "docs/guides/replacing-redis.md",
+  "docs/guides/web-and-worker.md",
+];
 /** Its code needs a Redis server, so test/bullmq/import.interop.test.ts runs it. */
 export const PAGE_WITH_REDIS = "docs/guides/importing-jobs.md";

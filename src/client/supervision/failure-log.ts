@@ -8,6 +8,8 @@ import { emitProcessWarning } from "../../host/process/node-process.ts";
 import { stackOf, toStoredError } from "./error-serializer.ts";
 import { EngineError } from "../../errors.ts";
 
+type Subject = Omit<ErrorContext, "kind"> & { readonly kind: ErrorContext["kind"] | "cache" };
+
 /** Each feature has its own rate limit, so that a noisy one cannot hide the failures of another. */
 export class FailureLog {
   readonly #limiter = new LogRateLimiter();
@@ -32,7 +34,7 @@ export class FailureLog {
   }
 
   /** `event` is appended to the name of the work that `context` describes, so it must start with a verb. */
-  warn(event: string, context: ErrorContext): void {
+  warn(event: string, context: Subject): void {
     const count = this.#limiter.record(event, this.#clock.now());
     if (count === 0) return;
     const message = `${describeSubject(context)} ${event}${count > 1 ? ` (${count} times since the last report)` : ""}`;
@@ -41,7 +43,7 @@ export class FailureLog {
   }
 }
 
-export function describeSubject({ kind, name, jobId, item }: ErrorContext): string {
+export function describeSubject({ kind, name, jobId, item }: Subject): string {
   if (kind === "queue") return `${jobId === undefined ? "worker" : `job ${jobId}`} of queue ${name}`;
   if (kind === "scheduleSet") return `declaration of the schedules of queue ${name}`;
   return `${item === undefined ? "" : `item ${item} of `}${kind} ${name}`;

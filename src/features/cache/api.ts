@@ -45,8 +45,9 @@ export interface CachePage<T = unknown> extends Page {
  * the older value. Any entry may be evicted at any time, and a restore from a backup starts with none.
  *
  * A value is a string, a Uint8Array or anything that JSON can encode, and is returned as a copy of the same kind. A key has at
- * most 1,024 bytes, and a value 1 MiB. Larger ones are rejected with INVALID_ARGUMENT. Without a quorum, calls reject with
- * TIMEOUT or UNAVAILABLE. Writes require permission to read and write the cache's prefix.
+ * most 1,024 bytes, and a longer one is rejected with INVALID_ARGUMENT. A value above 8 MiB, or one for which there is no space,
+ * counts as evicted at once, and causes a warning. Without a quorum, calls reject with TIMEOUT or UNAVAILABLE. Writes require
+ * permission to read and write the cache's prefix.
  *
  * @example
  * const prices = client.cache<number>("prices", { ttlMs: 60_000 });
@@ -63,7 +64,7 @@ export interface Cache<T = unknown> {
    * Resolves with the cached value, or else with that of `load`, which runs on one replica at a time. If that replica dies or is
    * cut off for four seconds, another takes over. The result is stored unless it is undefined, or the key has been written or
    * deleted since the load began. Every caller gets it as stored, so a Date becomes a string. Rejects with what `load` throws,
-   * and like set(): a result that is too large, or that JSON cannot encode, is an INVALID_ARGUMENT for all callers that share it.
+   * and like set(): a result that JSON cannot encode is an INVALID_ARGUMENT for all callers that share it.
    */
   getOrLoad<Loaded extends T | undefined>(key: string, load: CacheLoader<Loaded>): Promise<T | Loaded>;
   getOrLoad<Loaded extends T | undefined>(key: string, options: CacheLoadOptions, load: CacheLoader<Loaded>): Promise<T | Loaded>;

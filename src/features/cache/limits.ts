@@ -3,8 +3,8 @@
 export const CACHES_PREFIX = "__d-engine/caches/";
 /** Long enough for most URLs. Replicated. */
 export const CACHE_KEY_BYTES_MAX = 1_024;
-/** With its key, a value fits the default limit on requests. Replicated. */
-export const CACHE_VALUE_BYTES_MAX: number = 1 << 20;
+/** A value is one entry of the log, which delays other writes for tens of milliseconds at this size. Replicated. */
+export const CACHE_VALUE_BYTES_MAX: number = 8 << 20;
 /** About ten years. Replicated. */
 export const CACHE_TTL_MS_MAX: number = 3_660 * 86_400_000;
 /** Maximum number of keys in a report of reads. Replicated. */

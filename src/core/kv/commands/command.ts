@@ -14,7 +14,7 @@ import { copyBytes, EMPTY_BYTES, EMPTY_VIEW, ByteWriter, type KeyInterval } from
 import { packLeaseIds, canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { TxnCommand } from "./txn-command.ts";
 import * as header from "./command-header.ts";
-import { checkCommand, declarationOf, type CommandDeclaration, type KernelOpcode } from "./command-table.ts";
+import { commandSetOf, checkCommand, declarationOf, type CommandDeclaration, type KernelOpcode } from "./command-table.ts";
 import type { TxnReader } from "./txn-codec.ts";
 import type { RecordCommand, CommandSet } from "../declarations/command-set.ts";
 import { FEATURE_LEVEL_MIN } from "../../feature-levels.ts";
@@ -321,7 +321,8 @@ export class CommandBatch {
     shape.lease = lease;
     const rejection = checkCommand(shape, this.#featureLevel);
     if (rejection !== undefined) throw new CommandError(rejection);
-    if (length > this.#maxRequestBytes) throw new CommandError("requestBytes", this.#maxRequestBytes);
+    if (length > this.#maxRequestBytes && commandSetOf(op)?.declaration.hasOwnSizeLimit !== true)
+      throw new CommandError("requestBytes", this.#maxRequestBytes);
     this.#reserve(length);
     const buffer = this.#buffer;
     const view = this.#view;

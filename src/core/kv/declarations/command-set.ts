@@ -97,6 +97,8 @@ export interface CommandSetDeclaration<
    * Set if its records may be read under a read lease. Its responses then wait for the holders (node/consensus/read-leases.ts).
    */
   readonly isLeased?: true;
+  /** Set if only its layouts limit the size of the application's own commands. A server still applies `maxRequestBytes`. */
+  readonly hasOwnSizeLimit?: true;
   /**
    * Set if its records are evictable, and therefore stay out of backups. There, this command takes the place of every other. It
    * changes nothing, and its result is all zeros. All commands must have its permissions and the size of its result.

@@ -1,15 +1,13 @@
 /** d-engine/keyv: a store for Keyv 5 and 6, and thus for cache-manager and @nestjs/cache-manager. */
-import { checkClient } from "../../../adapters/client-argument.ts";
+import { whenOpen, type WhenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
 import { checkedLater, readOptions } from "../../../client/option-rules.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
-import { checkTimeout } from "../../../client/validation.ts";
-import { EngineError } from "../../../errors.ts";
-import type { Cache } from "../api.ts";
+import { checkTimeout, describeValue } from "../../../client/validation.ts";
+import { EngineError, invalidArgument } from "../../../errors.ts";
+import type { NamedCache } from "../client/named-cache.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_TTL_MS_MAX } from "../limits.ts";
-
-/** Keyv 5 passes a TTL, and Keyv 6 a time since 1970. This one is in 2001, and would be a TTL of 31 years. */
-const ABSOLUTE_EXPIRY_MIN = 1e12;
+import { CallOrder } from "./call-order.ts";
 
 export interface KeyvStoreOptions {
   /** The name of the cache. Defaults to "keyv". */
@@ -18,7 +16,7 @@ export interface KeyvStoreOptions {
   readonly timeoutMs?: number | undefined;
 }
 
-/** The storage adapter of Keyv 5 and 6. `expiry` is a TTL in milliseconds, or from 10^12 on, a time like Date.now(). */
+/** The storage adapter of Keyv 5 and 6. `expiry` is a TTL in milliseconds, or under Keyv 6, a time like Date.now(). */
 export interface KeyvStore {
   /** Set by Keyv. clear() and iterator() cover only this namespace. */
   namespace: string | undefined;
@@ -26,49 +24,61 @@ export interface KeyvStore {
   getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]>;
   has(key: string): Promise<boolean>;
   hasMany(keys: readonly string[]): Promise<boolean[]>;
-  /** A value above 1 MiB deletes the key, and rejects with INVALID_ARGUMENT. */
+  /** A value that cannot be cached deletes the key, and causes a warning. */
   set(key: string, value: unknown, expiry?: number): Promise<boolean>;
   setMany(entries: readonly { key: string; value: unknown; ttl?: number; expires?: number }[]): Promise<boolean[]>;
   delete(key: string): Promise<boolean>;
-  /** Under Keyv 5, it resolves with whether all keys existed, as that version expects. */
+  /** Under Keyv 5, it resolves with whether any key existed, as @keyv/redis does. */
   deleteMany(keys: readonly string[]): Promise<boolean[]>;
   clear(): Promise<void>;
-  /** A key above 1,024 bytes is stored only as its hash, so it cannot be recovered from here. clear() covers it. */
   iterator<Value>(): AsyncGenerator<[string, Awaited<Value>], void>;
-  /** The store emits no events, because its calls reject. */
+  /** Waits for the calls that have been made. The client stays open. */
+  disconnect(): Promise<void>;
+  /** Failed calls reject. Under Keyv 5, which reports only failed writes itself, a failed read also emits "error". */
   on(event: string, listener: (...values: never[]) => void): this;
 }
 
 /**
  * Creates a store whose entries are in `client.cache(name)`, under their namespace and a slash. Closing the client is up to the
- * application. Throws INVALID_ARGUMENT.
+ * application. Given the promise of a client, calls wait for it. Throws INVALID_ARGUMENT.
  *
  * Pass it to Keyv as `new Keyv({ store: createKeyvStore(engine) })`, and give each Keyv its own.
  */
-export function createKeyvStore(client: Client, options?: KeyvStoreOptions): KeyvStore {
-  checkClient(client);
+export function createKeyvStore(client: Client | PromiseLike<Client>, options?: KeyvStoreOptions): KeyvStore {
   const { name = "keyv", timeoutMs } = readOptions(options, { name: checkedLater, timeoutMs: checkTimeout });
-  return new CacheStore(client.cache(name), timeoutMs);
+  const cache = whenOpen(client, (opened) => opened.cache(name) as Cache);
+  return new CacheStore(cache, timeoutMs);
+}
+
+type Cache = NamedCache<unknown>;
+
+/** What is stored under the hash of a key, so that iterator() can yield the key. */
+interface HashedEntry {
+  readonly key: string;
+  readonly value?: unknown;
+  readonly base64?: string;
 }
 
 class CacheStore implements KeyvStore {
-  /** Makes Keyv 6 call the store directly. */
-  readonly capabilities = { expires: true };
-  readonly #cache: Cache;
+  /** Keyv 5 offers iterator() only for the dialects that it knows. */
+  readonly opts = { dialect: "etcd" };
+  readonly #cache: WhenOpen<Cache>;
   readonly #call: { readonly timeoutMs: number } | undefined;
+  readonly #order = new CallOrder();
+  readonly #errorListeners = new Set<(error: never) => void>();
   #namespace: string | undefined;
   #prefix = "/";
-  #isKeyv5 = false;
+  #isKeyv6 = false;
 
-  constructor(cache: Cache, timeoutMs: number | undefined) {
+  constructor(cache: WhenOpen<Cache>, timeoutMs: number | undefined) {
     this.#cache = cache;
     this.#call = timeoutMs === undefined ? undefined : { timeoutMs };
   }
 
-  /** Only Keyv 5 reads this, when it adopts the store. It offers iterator() only for the dialects that it knows. */
-  get opts(): object {
-    this.#isKeyv5 = true;
-    return { dialect: "etcd" };
+  /** Only Keyv 6 reads this, when it adopts the store. It then passes times of expiry instead of TTLs. */
+  get capabilities(): object {
+    this.#isKeyv6 = true;
+    return { expires: true };
   }
 
   get namespace(): string | undefined {
@@ -78,81 +88,162 @@ class CacheStore implements KeyvStore {
   set namespace(namespace: string | undefined) {
     this.#namespace = namespace;
     // No prefix starts with another.
-    this.#prefix = `${(namespace ?? "").replaceAll("%", "%25").replaceAll("/", "%2F")}/`;
+    this.#prefix = `${shortened(String(namespace ?? "").replaceAll(/[%/#]/g, encodeURIComponent))}/`;
   }
 
   get<Value>(key: string): Promise<Value | undefined> {
-    return this.#cache.get(this.#keyOf(key), this.#call) as Promise<Value | undefined>;
+    return this.#read((cache) => this.#get(cache, key) as Value | undefined);
   }
 
   getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
-    return Promise.all(keys.map((key) => this.get<Value>(key)));
+    return this.#read((cache) => Promise.all(keys.map((key) => this.#get(cache, key))) as Promise<(Value | undefined)[]>);
   }
 
   async has(key: string): Promise<boolean> {
-    return (await this.#cache.getTtl(this.#keyOf(key), this.#call)) !== undefined;
+    return (await this.hasMany([key]))[0]!;
   }
 
   hasMany(keys: readonly string[]): Promise<boolean[]> {
-    return Promise.all(keys.map((key) => this.has(key)));
+    return this.#read((cache) => Promise.all(keys.map((key) => this.#has(cache, key))));
   }
 
   set(key: string, value: unknown, expiry?: number): Promise<boolean> {
-    const ttlMs = ttlOf(expiry);
-    if (ttlMs <= 0) return this.delete(key).then(() => true);
-    return this.#cache.set(this.#keyOf(key), value, { ttlMs, timeoutMs: this.#call?.timeoutMs }).catch(async (error: unknown) => {
-      // Keyv turns the rejection into an event, so a value that has outgrown the limit would leave its predecessor to be served.
-      if (EngineError.is(error, "INVALID_ARGUMENT")) await this.delete(key);
-      throw error;
-    });
+    return this.#use((cache) => this.#set(cache, key, value, expiry));
   }
 
   setMany(entries: Parameters<KeyvStore["setMany"]>[0]): Promise<boolean[]> {
-    return Promise.all(entries.map(({ key, value, ttl, expires }) => this.set(key, value, expires ?? ttl)));
+    return this.#use((cache) =>
+      Promise.all(entries.map(({ key, value, ttl, expires }) => this.#set(cache, key, value, expires ?? ttl))),
+    );
   }
 
   delete(key: string): Promise<boolean> {
-    return this.#cache.delete(this.#keyOf(key), this.#call);
+    return this.#use((cache) => this.#delete(cache, key));
   }
 
   async deleteMany(keys: readonly string[]): Promise<boolean[]> {
-    const deleted = await Promise.all(keys.map((key) => this.delete(key)));
-    return this.#isKeyv5 ? (deleted.every(Boolean) as never) : deleted;
+    const deleted = await this.#use((cache) => Promise.all(keys.map((key) => this.#delete(cache, key))));
+    return this.#isKeyv6 ? deleted : (deleted.includes(true) as never);
   }
 
   async clear(): Promise<void> {
-    await this.#cache.deletePrefix(this.#prefix, this.#call);
+    await this.#use((cache) => this.#write(undefined, 0, () => cache.deletePrefix(this.#prefix, this.#call)));
   }
 
   async *iterator<Value>(): AsyncGenerator<[string, Awaited<Value>], void> {
     const prefix = this.#prefix;
+    await this.disconnect();
     let cursor: string | undefined;
     do {
-      const page = await this.#cache.list({ ...this.#call, prefix, cursor });
-      for (const { key, value } of page.entries) yield [key.slice(prefix.length).replace(/^##/, "#"), value as Awaited<Value>];
+      const options = { ...this.#call, prefix, cursor };
+      const page = await this.#read((cache) => cache.list(options));
+      for (const { key, value } of page.entries) {
+        if (this.#isHashed(key)) yield [(value as HashedEntry).key, valueOfHashed(value) as Awaited<Value>];
+        else yield [key.slice(prefix.length).replace(/^##/, "#"), value as Awaited<Value>];
+      }
       ({ cursor } = page);
     } while (cursor !== undefined);
   }
 
-  on(): this {
+  disconnect(): Promise<void> {
+    return this.#use(() => this.#write(undefined, 0, () => Promise.resolve()));
+  }
+
+  on(event: string, listener: (...values: never[]) => void): this {
+    if (event === "error") this.#errorListeners.add(listener);
     return this;
+  }
+
+  /** Waits for the client. Returns a promise only if the call has to wait, or has failed. */
+  #use<T>(call: (cache: Cache) => T): T | Promise<Awaited<T>> {
+    const cache = this.#cache.value;
+    if (cache === undefined) return this.#cache.use(() => Promise.resolve(this.#use(call)));
+    try {
+      this.#order.checkCapacity();
+      return call(cache);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  #read<T>(call: (cache: Cache) => T | Promise<T>): Promise<T> {
+    const result = this.#use(call);
+    if (this.#isKeyv6 || !(result instanceof Promise)) return Promise.resolve(result);
+    return result.catch((error: unknown) => {
+      for (const listener of this.#errorListeners) listener(error as never);
+      throw error;
+    });
+  }
+
+  #write<T>(key: string | undefined, bytes: number, start: () => Promise<T>): Promise<T> {
+    return this.#order.run({ key, isRead: false, bytes, start }) as Promise<T>;
+  }
+
+  #get(cache: Cache, original: string): unknown {
+    const key = this.#keyOf(original);
+    const value = this.#order.run({ key, isRead: true, bytes: 0, start: () => cache.read(key, this.#call) });
+    return this.#isHashed(key) ? Promise.resolve(value).then(valueOfHashed) : value;
+  }
+
+  async #has(cache: Cache, original: string): Promise<boolean> {
+    const key = this.#keyOf(original);
+    return (await this.#order.run({ key, isRead: true, bytes: 0, start: () => cache.getTtl(key, this.#call) })) !== undefined;
+  }
+
+  #set(cache: Cache, original: string, value: unknown, expiry: number | undefined): Promise<boolean> {
+    const key = this.#keyOf(original);
+    const stored = this.#isHashed(key) ? toHashedEntry(original, value) : value;
+    return this.#write(key, typeof value === "string" || value instanceof Uint8Array ? value.length : 0, () => {
+      try {
+        const ttlMs = this.#ttlOf(expiry);
+        return ttlMs > 0
+          ? cache.store(key, stored, { ttlMs, timeoutMs: this.#call?.timeoutMs })
+          : cache.delete(key, this.#call).then(() => true);
+      } catch (error) {
+        // Keyv turns the rejection into an event, so the older value would still be served.
+        if (EngineError.is(error, "INVALID_ARGUMENT"))
+          return cache.discard(key, error.message, this.#call).then(() => Promise.reject(error));
+        throw error;
+      }
+    });
+  }
+
+  #delete(cache: Cache, original: string): Promise<boolean> {
+    const key = this.#keyOf(original);
+    return this.#write(key, 0, () => cache.delete(key, this.#call));
   }
 
   /**
    * Keys are often URLs, whose length the application does not choose. One that is too long is replaced by "#" and its hash, so
-   * another that starts with "#" gets a second one.
+   * another that starts with "#" gets a second one. As on Redis, a lone surrogate becomes a replacement character.
    */
-  #keyOf(key: string): string {
+  #keyOf(original: string): string {
+    const key = (String(original) as string & { toWellFormed(): string }).toWellFormed();
     const escaped = key[0] === "#" ? `#${key}` : key;
     const whole = this.#prefix + escaped;
     const fits = 3 * whole.length <= CACHE_KEY_BYTES_MAX || Buffer.byteLength(whole) <= CACHE_KEY_BYTES_MAX;
     return fits ? whole : this.#prefix + shortened(escaped);
   }
+
+  #isHashed(key: string): boolean {
+    return key[this.#prefix.length] === "#" && key[this.#prefix.length + 1] !== "#";
+  }
+
+  /** Keyv 5 passes on whatever it was given, such as a string from the environment. Throws INVALID_ARGUMENT. */
+  #ttlOf(expiry: unknown): number {
+    if (this.#isKeyv6 ? expiry === undefined : !expiry) return Number.POSITIVE_INFINITY;
+    // oxlint-disable-next-line no-restricted-globals -- Keyv has computed it from the real time
+    const ttlMs = Math.ceil(Number(expiry) - (this.#isKeyv6 ? Date.now() : 0));
+    if (Number.isNaN(ttlMs)) throw invalidArgument("ttl", `must be a number of milliseconds, got ${describeValue(expiry)}`);
+    return ttlMs > CACHE_TTL_MS_MAX ? Number.POSITIVE_INFINITY : ttlMs;
+  }
 }
 
-function ttlOf(expiry: number | undefined): number {
-  if (typeof expiry !== "number" || expiry === 0) return Number.POSITIVE_INFINITY;
-  // oxlint-disable-next-line no-restricted-globals -- Keyv has computed it from the real time
-  const ttlMs = Math.ceil(expiry >= ABSOLUTE_EXPIRY_MIN ? expiry - Date.now() : expiry);
-  return ttlMs > CACHE_TTL_MS_MAX ? Number.POSITIVE_INFINITY : ttlMs;
+function toHashedEntry(key: string, value: unknown): HashedEntry {
+  return value instanceof Uint8Array ? { key, base64: Buffer.from(value).toString("base64") } : { key, value };
+}
+
+function valueOfHashed(entry: unknown): unknown {
+  const { value, base64 } = (entry ?? {}) as HashedEntry;
+  return base64 === undefined ? value : Buffer.from(base64, "base64");
 }

@@ -4,6 +4,8 @@ import { LeasedRecords } from "../../../client/leased-records.ts";
 import type { LeasedRecord } from "../../../client/data/reads.ts";
 import { malformedLookupError, type InternalCalls } from "../../../client/internal-calls.ts";
 import type { CallOptions } from "../../../client/kv.ts";
+import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
+import { FailureLog } from "../../../client/supervision/failure-log.ts";
 import { timeoutError } from "../../../client/validation.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { EMPTY_BYTES } from "../../../core/bytes.ts";
@@ -12,7 +14,8 @@ import { EngineError, withOverallTimeout } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { LOOKUP_QUERY_BYTES_MAX } from "../../../protocol/call-table.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
-import type { CacheCommand, CacheResult } from "../commands/cache-command.ts";
+import { SET_EVICTED, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
+import { CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 import { readCacheLookup, type CacheLookup, type CacheLookupResult } from "../state/cache-lookups.ts";
 import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "../state/cache-records.ts";
 
@@ -22,7 +25,10 @@ const LOOKUP_NAMES_MAX = 128;
 const LOOKUP_OVERHEAD_BYTES = 64;
 /** These delete more entries per round trip than a cluster can write, and delay other writes by milliseconds. */
 const DELETE_STEPS_IN_FLIGHT_MAX = 8;
+/** More than a "set" needs besides its prefix, key and value. */
+const SET_OVERHEAD_BYTES = 128;
 
+const warnings = new WeakMap<FeatureHost, FailureLog>();
 const reader = new ByteReader();
 /** Small values are copied into one buffer, so most reads can reuse the view of the last. */
 let view: DataView = new DataView(new ArrayBuffer(0));
@@ -31,8 +37,12 @@ export class CacheCalls {
   readonly records: LeasedRecords<CacheItem | undefined>;
   readonly #calls: InternalCalls;
   readonly #prefix: Uint8Array;
+  readonly #host: FeatureHost;
+  readonly #name: string;
 
-  constructor(calls: InternalCalls, prefix: Uint8Array) {
+  constructor({ internalCalls: calls, host }: Scope, name: string, prefix: Uint8Array) {
+    this.#host = host;
+    this.#name = name;
     this.#calls = calls;
     this.#prefix = prefix;
     this.records = new LeasedRecords(calls, prefix, {
@@ -43,6 +53,26 @@ export class CacheCalls {
       decode: decodeRecord,
       lookUp: (names, call) => this.#lookUpAll(names, call),
     });
+  }
+
+  /** Returns why a value is too large to be cached, if it is. */
+  describeExcess(name: string, { length }: Uint8Array): string | undefined {
+    if (length > CACHE_VALUE_BYTES_MAX) return `it exceeds ${CACHE_VALUE_BYTES_MAX >> 20} MiB; compress or split it`;
+    const { isRemote, maxRequestBytes } = this.#host;
+    if (isRemote !== true || this.#prefix.length + name.length + length + SET_OVERHEAD_BYTES <= maxRequestBytes) return undefined;
+    return `the server limits a request to ${maxRequestBytes} bytes; raise its maxRequestBytes`;
+  }
+
+  /** Takes the result of a "set". */
+  warnIfEvicted({ number }: CacheResult): void {
+    if (number === SET_EVICTED) this.warnOfUncached("the caches have too little space for it; raise limits.maxDataBytes");
+  }
+
+  /** It names no key, which may be a secret. */
+  warnOfUncached(reason: string): void {
+    const host = this.#host;
+    if (!warnings.has(host)) warnings.set(host, new FailureLog(host.clock, host.log));
+    warnings.get(host)!.warn(`has not stored a value: ${reason}`, { kind: "cache", name: this.#name });
   }
 
   /** Resolves with what `read` returns. May throw instead of rejecting. */
@@ -112,9 +142,9 @@ function decodeRecord({ value, clusterMs }: LeasedRecord): CacheItem | undefined
   const item = readCacheItem(openRecord(reader.openAt(view, byteOffset, length)), body, clusterMs);
   if (item === undefined) return undefined;
   // The next read reuses the memory of `value`.
-  const { format, remainingMs } = item;
+  const { format, readAtMs, remainingMs } = item;
   const text = format === "text" || format === "json" ? decodeText(body) : undefined;
   return text === undefined
-    ? { format, remainingMs, bytes: Buffer.from(body) }
-    : { format, remainingMs, bytes: EMPTY_BYTES, text };
+    ? { format, readAtMs, remainingMs, bytes: Buffer.from(body) }
+    : { format, readAtMs, remainingMs, bytes: EMPTY_BYTES, text };
 }

@@ -78,8 +78,8 @@ test("a loader that fails, hangs or finds nothing stores nothing, and holds up n
   assert.ok(Number(cluster.clock.now()) - Number(startedAt) < CACHE_CLAIM_MS);
 });
 
-test("a result that is too large fails all callers, after one load at a time on each replica", async (context) => {
-  const cluster = await openCluster(context, { nodes: 3 });
+test("a result that is too large reaches all callers, after one load at a time on each replica", async (context) => {
+  const cluster = await openCluster(context, { nodes: 3, engine: { log: () => {} } });
   const events: string[] = [];
   const load = async (): Promise<string> => {
     events.push("start");
@@ -88,9 +88,9 @@ test("a result that is too large fails all callers, after one load at a time on 
     return "x".repeat(CACHE_VALUE_BYTES_MAX + 1);
   };
   const startedAt = Number(cluster.clock.now());
-  const error = { code: "INVALID_ARGUMENT", message: /^load: cannot cache its result: .* at most 1048576 bytes/ };
   const callers = [...cluster.engines, ...cluster.engines];
-  await Promise.all(callers.map((engine) => assert.rejects(engine.cache("c").getOrLoad("a", load), error)));
+  for (const value of await Promise.all(callers.map((engine) => engine.cache<string>("c").getOrLoad("a", load))))
+    assert.equal(value.length, CACHE_VALUE_BYTES_MAX + 1);
   assert.deepEqual(events, ["start", "end", "start", "end", "start", "end"]);
   assert.ok(Number(cluster.clock.now()) - startedAt < CACHE_CLAIM_MS, "nobody waits for a claim to expire");
 });

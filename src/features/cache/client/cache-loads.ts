@@ -32,7 +32,7 @@ export interface Load {
 }
 
 /** Undefined if the loader has returned that. */
-type Loaded = Omit<CacheItem, "remainingMs"> | undefined;
+type Loaded = Omit<CacheItem, "remainingMs" | "readAtMs"> | undefined;
 
 interface Flight {
   /** The last call that had begun when the flight last read the cache or started its loader. Later ones may have seen a write. */
@@ -139,7 +139,12 @@ export class CacheLoads {
       const { format, value: transient } = blameArgument("load", () => encodeCacheValue(value), "cannot cache its result");
       const bytes = new Uint8Array(transient);
       const command = { kind: "set", key, claim, ifAbsent: false, ttlMs: load.ttlMs, format, value: bytes } as const;
-      if (isClaimed()) await this.#calls.run(command, undefined, () => (isStored = true));
+      const excess = this.#calls.describeExcess(load.name, bytes);
+      if (excess !== undefined) this.#calls.warnOfUncached(excess);
+      else if (isClaimed()) {
+        await this.#calls.run(command, undefined, (result) => this.#calls.warnIfEvicted(result));
+        isStored = true;
+      }
       return { format, bytes };
     } finally {
       renewal.cancel();

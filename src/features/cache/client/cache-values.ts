@@ -6,7 +6,7 @@ import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { blameArgument, invalidArgument, invalidValue } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { SetCommand } from "../commands/cache-command.ts";
-import { CACHE_KEY_BYTES_MAX, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
+import { CACHE_KEY_BYTES_MAX } from "../limits.ts";
 import type { CacheItem } from "../state/cache-records.ts";
 
 export type CacheValue = Pick<SetCommand, "format" | "value">;
@@ -34,13 +34,11 @@ export function encodeCacheValue(value: unknown): CacheValue {
   const source = format === "json" ? blameArgument("value", () => JSON.stringify(value)) : (value as string | Uint8Array);
   if (source === undefined)
     throw invalidArgument("value", `must be a string, a Uint8Array or a JSON value, got ${describeValue(value)}`);
-  const bytes = toValue(source);
-  if (bytes.length <= CACHE_VALUE_BYTES_MAX) return { format, value: bytes };
-  throw invalidArgument("value", `must be at most ${CACHE_VALUE_BYTES_MAX} bytes, got ${bytes.length}; compress or split it`);
+  return { format, value: toValue(source) };
 }
 
 /** Returns a new copy on each call. Throws INVALID_VALUE for bytes that only a client that bypasses this API can have stored. */
-export function decodeCacheValue(name: string, item: Omit<CacheItem, "remainingMs">): unknown {
+export function decodeCacheValue(name: string, item: Omit<CacheItem, "remainingMs" | "readAtMs">): unknown {
   const { format, bytes } = item;
   if (format === "bytes") return Buffer.from(bytes);
   const text = item.text ?? decodeText(bytes);

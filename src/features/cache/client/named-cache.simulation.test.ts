@@ -12,14 +12,15 @@ import { readCaches } from "./named-cache.ts";
 import { REPORT_INTERVAL_MS } from "./read-reporter.ts";
 
 const MIB = 1 << 20;
+const ENTRY_OVERHEAD_BYTES = 450;
 const VALUE = "x".repeat(1_000);
 
-/** The LRU cache has the same bytes, and spends all of them on values. The popular keys change halfway if `shifts`. */
+/** The LRU cache holds as many entries. The popular keys change halfway if `shifts`. */
 async function compareWithLru(context: TestContext, skew: number, quotaBytes: number, shifts: boolean): Promise<void> {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: quotaBytes } } });
   const engine = cluster.engine("n1");
   const cache = engine.cache("c");
-  const lru = new LRUCache<string, true>({ max: Math.floor(quotaBytes / 4 / VALUE.length) });
+  const lru = new LRUCache<string, true>({ max: Math.floor(quotaBytes / 5 / (VALUE.length + ENTRY_OVERHEAD_BYTES)) });
   let total = 0;
   const cumulative = Array.from({ length: 10 * lru.max }, (_, rank) => (total += (rank + 1) ** -skew));
   const random = new SimRandom(1);
@@ -40,7 +41,7 @@ async function compareWithLru(context: TestContext, skew: number, quotaBytes: nu
     await Promise.all(Array.from({ length: 24 }, read));
   }
   context.diagnostic(`hit rate ${(counts.ours / counts.reads).toFixed(3)}, LRU ${(counts.lru / counts.reads).toFixed(3)}`);
-  assert.ok(counts.ours >= 0.9 * counts.lru, JSON.stringify(counts));
+  assert.ok(counts.ours >= 0.95 * counts.lru, JSON.stringify(counts));
   await cluster.clock.advance(REPORT_INTERVAL_MS + 100);
   const [usage] = (await readCaches(new Lister(scopeOf(engine), ""), parseListOptions("caches"))).caches;
   assert.deepEqual([usage!.hits, usage!.hits + usage!.misses], [counts.allHits, 24 * rounds]);
@@ -55,7 +56,7 @@ for (const [skew, shifts] of [
     [0.99, true],
   ] as const),
 ])
-  test(`the hit rate is at least 0.9 of an LRU cache's, with a Zipf exponent of ${skew}${shifts ? " and a shift" : ""}`, (context) =>
+  test(`the hit rate is at least 0.95 of an LRU cache's, with a Zipf exponent of ${skew}${shifts ? " and a shift" : ""}`, (context) =>
     compareWithLru(context, skew, 2 << 20, shifts));
 
 test("a flooded cache takes no space from keys, and never fails once they have taken it all", async (context) => {
@@ -93,7 +94,7 @@ async function openSmallEngine(context: TestContext) {
   return { cluster, engine: cluster.engine("n1") };
 }
 
-/** Writes so many values, reads each so that it is protected, and resolves with how many are left. */
+/** Writes so many values, reads each, and resolves with how many are left. */
 async function fill(cache: Cache, count: number): Promise<number> {
   for (let at = 0; at < count; at++) await Promise.all([cache.set(String(at), VALUE), cache.get(String(at))]);
   return await sizeOf(cache);
@@ -102,6 +103,22 @@ async function fill(cache: Cache, count: number): Promise<number> {
 async function sizeOf(cache: Cache): Promise<number> {
   return (await cache.list({ limit: 1_000 })).entries.length;
 }
+
+test("no entry outlasts one that was written after its last use", async (context) => {
+  // With many pages, the cache is crowded when their reads are reported, which is after the tags were written.
+  for (const pages of [10, 100]) {
+    const { cluster, engine } = await openSmallEngine(context);
+    const [cache, other] = [engine.cache("c"), (await cluster.connect()).cache("c")];
+    await other.set("tag/overwritten", 1);
+    await fill(cache, pages);
+    await cluster.clock.advance(2 * REPORT_INTERVAL_MS);
+    await cache.getMany(["0", "1", "2"]);
+    await Promise.all([other.set("tag/overwritten", 2), other.set("tag/new", 1)]);
+    await cluster.clock.advance(2 * REPORT_INTERVAL_MS);
+    for (let at = 0; (await cache.list({ prefix: "tag/" })).entries.length === 2; at++) await cache.set(`flood${at}`, VALUE);
+    assert.match((await cache.list({ limit: 1 })).entries[0]!.key, /^flood/);
+  }
+});
 
 test("a flood of one cache evicts nothing from smaller ones, and a full one gives way to a new one", async (context) => {
   const { engine } = await openSmallEngine(context);

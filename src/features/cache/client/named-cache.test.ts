@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
 import type { Cache } from "../api.ts";
-import { CACHE_KEY_BYTES_MAX, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
+import { CACHE_KEY_BYTES_MAX } from "../limits.ts";
 import { CACHE_DELETE_STEP_ENTRIES } from "../state/cache-machine.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 
@@ -47,15 +47,17 @@ test("every operation works alike from memory and through a connection", async (
   }
 });
 
-test("the largest keys and values work, and larger or invalid ones are rejected", async (context) => {
+test("long keys and large values work through a server, and invalid ones are rejected", async (context) => {
   const cluster = await openCluster(context, { nodes: 1 });
-  const cache = (await cluster.connect()).cache("c");
+  const cache = (await cluster.connect({ log: () => {} })).cache("c");
   const keys = ["a", "b", "c", "d", "e", "f"].map((last) => last.padStart(CACHE_KEY_BYTES_MAX, "\0"));
-  const large = "x".repeat(CACHE_VALUE_BYTES_MAX);
+  const large = "x".repeat(1 << 20);
   const values = keys.map((_, at) => (at < 2 ? large : at));
   await Promise.all(keys.map((key, at) => cache.set(key, values[at])));
   assert.deepEqual([await cache.getMany(keys), await keysOf(cache, "", 100)], [values, keys]);
-  await assert.rejects(cache.set("a", `${large}x`), { code: "INVALID_ARGUMENT", message: /at most 1048576 bytes, got 1048577/ });
+  const tooLarge = large.repeat(2);
+  assert.deepEqual([await cache.set(keys[2]!, tooLarge, { ifAbsent: true }), await cache.get(keys[2]!)], [false, 2]);
+  assert.deepEqual([await cache.set(keys[2]!, tooLarge), await cache.get(keys[2]!)], [true, undefined]);
   for (const call of [
     cache.get(`${keys[0]}x`),
     cache.get("\ud800"),
@@ -162,5 +164,5 @@ test("a cache works in a namespace, needs permissions, and counts toward no limi
 test("a lookup of names ignores the fields of a listing, whatever they hold", async (context) => {
   const engine = (await openCluster(context, { nodes: 1 })).engine("n1");
   const query = { kind: "cache", names: [], limit: { valueOf: 0, toString: 0 } };
-  assert.deepEqual([...(await scopeOf(engine).internalCalls.lookUp(Buffer.from("c/"), query))], [0]);
+  assert.equal((await scopeOf(engine).internalCalls.lookUp(Buffer.from("c/"), query))[0], 0);
 });

@@ -9,7 +9,7 @@ import * as validation from "../../../client/validation.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
 import type * as api from "../api.ts";
-import { takenName, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
+import { SET_STORED, takenName, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_LOOKUP_ENTRIES_MAX, CACHE_TTL_MS_MAX, CACHES_PREFIX } from "../limits.ts";
 import type { CacheUsage } from "../state/cache-machine.ts";
 import type { CacheItem } from "../state/cache-records.ts";
@@ -45,16 +45,22 @@ export class NamedCache<T> implements api.Cache<T> {
     this.name = name;
     this.#context = scope.internalCalls.context;
     this.#ttlMs = options.ttlMs === undefined ? 0 : toTtl(options.ttlMs);
-    this.#calls = new CacheCalls(scope.internalCalls, toRecordPrefix(prefix));
+    this.#calls = new CacheCalls(scope, name, toRecordPrefix(prefix));
     this.#reporter = new ReadReporter(this.#context, this.#calls, prefix);
     this.#loads = new CacheLoads(scope, this.#calls, prefix);
   }
 
   async get(key: string, options?: CallOptions): Promise<T | undefined> {
     this.#check(options, CALL_OPTIONS);
+    const value = this.read(key, options);
+    return value instanceof Promise ? await value : value;
+  }
+
+  /** Like get(), but returns a promise only if it has to wait. May throw instead of rejecting. */
+  read(key: string, options: CallOptions | undefined): T | undefined | Promise<T | undefined> {
     const name = toName(key);
     const item = this.#calls.records.read(name, options);
-    return this.#onRead(name, item instanceof Promise ? await item : item);
+    return item instanceof Promise ? item.then((found) => this.#onRead(name, found)) : this.#onRead(name, item);
   }
 
   async getMany(keys: readonly string[], options?: CallOptions): Promise<(T | undefined)[]> {
@@ -92,16 +98,35 @@ export class NamedCache<T> implements api.Cache<T> {
   async set(key: string, value: T, options?: api.CacheSetOptions): Promise<boolean> {
     validation.checkOptions(options, SET_OPTIONS, "options");
     validation.checkFlag(options?.ifAbsent, "ifAbsent");
+    return await this.store(key, value, options);
+  }
+
+  /** Like set(), but throws INVALID_ARGUMENT instead of rejecting. */
+  store(key: string, value: T, options: api.CacheSetOptions | undefined): Promise<boolean> {
     const name = toName(key);
     const ttlMs = this.#ttlOf(options);
     const ifAbsent = options?.ifAbsent === true;
     this.#reporter.onWrite();
     const { format, value: bytes } = encodeCacheValue(value);
+    const excess = this.#calls.describeExcess(name, bytes);
+    if (excess !== undefined && !ifAbsent) return this.discard(key, excess, options);
+    if (excess !== undefined) {
+      this.#calls.warnOfUncached(excess);
+      return Promise.resolve(this.#calls.records.read(name, options)).then((item) => !hasValue(item));
+    }
     const command = { kind: "set", key: mapKeyToBytes(name), claim: 0, ifAbsent, ttlMs, format, value: bytes } as const;
-    return await this.#write(name, command, options, (result) => {
-      if (isDone(result)) this.#reporter.onWritten(result.number === 1);
+    return this.#write(name, command, options, (result) => {
+      this.#calls.warnIfEvicted(result);
+      if (isDone(result)) this.#reporter.onWritten(result.number !== SET_STORED);
       return isDone(result);
     });
+  }
+
+  /** Stands in for a set() whose value cannot be cached, as if that had been evicted at once. */
+  async discard(key: string, reason: string, options: CallOptions | undefined): Promise<true> {
+    this.#calls.warnOfUncached(reason);
+    await this.delete(key, { signal: options?.signal, timeoutMs: options?.timeoutMs });
+    return true;
   }
 
   async delete(key: string, options?: CallOptions): Promise<boolean> {
@@ -181,7 +206,7 @@ export class NamedCache<T> implements api.Cache<T> {
 
   #onRead(name: string, item: CacheItem | undefined): T | undefined {
     const isHit = hasValue(item);
-    this.#reporter.onRead(name, isHit);
+    this.#reporter.onRead(name, isHit ? item.readAtMs : undefined);
     return isHit ? (decodeCacheValue(name, item) as T) : undefined;
   }
 

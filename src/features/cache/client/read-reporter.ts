@@ -21,6 +21,8 @@ interface Reads {
   hits: number;
   misses: number;
   bytes: number;
+  /** When the first of `names` was read. */
+  sinceMs: number;
   readonly names: Set<string>;
   isPaused: boolean;
   /** False if the last write has found eviction to be far off. */
@@ -44,12 +46,14 @@ export class ReadReporter {
     readsByClient.set(context, this.#all);
   }
 
-  onRead(name: string, isHit: boolean): void {
+  /** `foundAtMs` is on the cluster's clock, and undefined for a miss. */
+  onRead(name: string, foundAtMs: number | undefined): void {
     const reads = this.#all.get(this.#prefix) ?? this.#begin(REPORT_INTERVAL_MS);
-    if (!isHit) return void reads.misses++;
+    if (foundAtMs === undefined) return void reads.misses++;
     reads.hits++;
     const { names } = reads;
     if (names.size === CACHE_REPORT_KEYS_MAX || reads.bytes >= REPORT_BYTES_MAX || names.has(name)) return;
+    reads.sinceMs = names.size === 0 ? foundAtMs : Math.min(reads.sinceMs, foundAtMs);
     names.add(name);
     reads.bytes += name.length;
   }
@@ -65,7 +69,7 @@ export class ReadReporter {
   }
 
   #begin(delayMs: number): Reads {
-    const reads = { hits: 0, misses: 0, bytes: 0, names: new Set<string>(), isPaused: false, isUrgent: true };
+    const reads = { hits: 0, misses: 0, bytes: 0, sinceMs: 0, names: new Set<string>(), isPaused: false, isUrgent: true };
     this.#all.set(this.#prefix, reads);
     const timer = this.#context.clock.setTimer(delayMs, () => {
       if (this.#all.get(this.#prefix) === reads) this.#all.delete(this.#prefix);
@@ -79,10 +83,11 @@ export class ReadReporter {
     const { hits, misses, names } = reads;
     if (reads.isPaused || hits + misses === 0) return;
     const keys = Array.from(names, (name) => ({ key: mapKeyToBytes(name) }));
+    const sinceMs = Math.max(0, Math.floor(reads.sinceMs));
     names.clear();
     Object.assign(reads, { hits: 0, misses: 0, bytes: 0 });
     try {
-      await this.#calls.run({ kind: "report", hits, misses, keys }, undefined, () => {});
+      await this.#calls.run({ kind: "report", hits, misses, sinceMs, keys }, undefined, () => {});
     } catch (error) {
       if (EngineError.is(error, "PERMISSION_DENIED")) this.#begin(DENIED_PAUSE_MS).isPaused = true;
     }

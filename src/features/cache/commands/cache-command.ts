@@ -28,7 +28,11 @@ interface Conditional {
   readonly claim: number;
 }
 
-/** Its result's number is 1 if the caches are so full that reports of reads are urgent. */
+/** The number in the result of a "set". If the caches are crowded, reports of reads are urgent. */
+export const SET_STORED = 0;
+export const SET_CROWDED = 1;
+export const SET_EVICTED = 2;
+
 export interface SetCommand extends Conditional {
   readonly kind: "set";
   readonly ifAbsent: boolean;
@@ -45,11 +49,13 @@ export interface IncrementCommand {
   readonly ttlMs: number;
 }
 
-/** Counts a client's reads since its last report, and protects the entries that it has found from eviction. */
+/** Counts a client's reads since its last report, and delays the eviction of the entries that it has found. */
 export interface ReportCommand {
   readonly kind: "report";
   readonly hits: number;
   readonly misses: number;
+  /** No key was read before this time on the cluster's clock. */
+  readonly sinceMs: number;
   readonly keys: readonly { readonly key: Uint8Array }[];
 }
 
@@ -114,6 +120,7 @@ export const CACHE_COMMANDS: CommandSetDeclaration<CacheCommand, CacheResults> =
   noun: "cache",
   overheadBytes: 0,
   isLeased: true,
+  hasOwnSizeLimit: true,
   placeholder: { kind: "placeholder" },
   rejections: {},
   commands: {
@@ -143,7 +150,7 @@ export const CACHE_COMMANDS: CommandSetDeclaration<CacheCommand, CacheResults> =
       code: 8,
       growth: "none",
       countsTowardRate: true,
-      layout: { hits: COUNT, misses: COUNT, keys: listField(CACHE_REPORT_KEYS_MAX, { key: KEY }) },
+      layout: { hits: COUNT, misses: COUNT, sinceMs: COUNT, keys: listField(CACHE_REPORT_KEYS_MAX, { key: KEY }) },
       audit: { operation: "CacheReport", isRoutine: true },
     },
   },

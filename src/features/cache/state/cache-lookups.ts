@@ -33,13 +33,14 @@ export function isCacheLookup(parsed: object): parsed is CacheLookup {
   return isName(prefix) && isName(from) && typeof limit === "number" && limit >= 1 && limit <= CACHE_LOOKUP_ENTRIES_MAX;
 }
 
-/** Returns `u8 isCutShort`, and then `name | f64 remainingMs | u8 format | bytes` per entry. A missing one has 0 ms left. */
+/** Returns `u8 isCutShort | f64 nowMs`, then `name | f64 remainingMs | u8 format | bytes` per entry. A missing one has 0 ms. */
 export function lookUpCache(data: MvccStore, prefix: Uint8Array, query: CacheLookup, clockMs: number): Uint8Array {
   const store = data.evictable;
   const nowMs = data.wallMsAt(clockMs);
   const names = "names" in query ? query.names.map(mapKeyToBytes) : listNames(data, prefix, query);
   const writer = new ByteWriter();
   writer.u8(0);
+  writer.f64(nowMs);
   let count = 0;
   for (const name of names) {
     if (writer.length > LOOKUP_RESULT_BYTES) break;
@@ -66,10 +67,11 @@ function listNames({ evictable }: MvccStore, prefix: Uint8Array, query: Extract<
 export function readCacheLookup(result: Uint8Array): CacheLookupResult | undefined {
   const reader = new ByteReader().open(result);
   const isCutShort = reader.flag();
+  const readAtMs = reader.f64();
   const items = new Map<string, CacheItem | undefined>();
   while (reader.hasMore) {
     const name = mapKey(reader.bytes());
-    const item = { remainingMs: reader.f64(), format: FORMAT.read(reader), bytes: reader.bytes() };
+    const item = { readAtMs, remainingMs: reader.f64(), format: FORMAT.read(reader), bytes: reader.bytes() };
     items.set(name, item.remainingMs > 0 ? item : undefined);
   }
   return reader.close() && (items.size > 0 || !isCutShort) ? { items, isCutShort } : undefined;

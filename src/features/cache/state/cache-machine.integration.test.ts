@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
 import { Engine } from "../../../index.ts";
+import { CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 
 function bytesUnder(directory: string): number {
   const files = readdirSync(directory, { recursive: true, encoding: "utf8" }).map((name) => statSync(path.join(directory, name)));
@@ -23,7 +24,7 @@ test("a cache survives a restart, but is in no backup, and empty after a restore
     return engine;
   };
   // Random values do not compress. These are enough for the record store to take over from the log.
-  const values = Array.from({ length: 200 }, () => randomBytes(100_000));
+  const values = Array.from({ length: 200 }, (_, at) => randomBytes(at === 0 ? CACHE_VALUE_BYTES_MAX : 100_000));
   const keys = values.map((_, index) => String(index));
   const first = await open("data");
   for (const [index, value] of values.entries()) await first.cache("c").set(keys[index]!, value);

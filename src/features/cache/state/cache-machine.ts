@@ -14,6 +14,8 @@ import {
   CACHE_FORMATS,
   CACHE_RESULT,
   isCacheKey,
+  SET_CROWDED,
+  SET_EVICTED,
   takenName,
   type CacheCommand,
   type CacheResult,
@@ -40,7 +42,8 @@ const STATS_MS = 3_600_000;
 const INTEGER_BYTES_MAX = 17;
 
 const DONE: CacheResult = { outcome: "done", number: 0 };
-const DONE_CROWDED: CacheResult = { outcome: "done", number: 1 };
+const DONE_CROWDED: CacheResult = { outcome: "done", number: SET_CROWDED };
+const DONE_EVICTED: CacheResult = { outcome: "done", number: SET_EVICTED };
 const MISSED: CacheResult = { outcome: "missed", number: 0 };
 const EXISTS: CacheResult = { outcome: "exists", number: 0 };
 const AGAIN: CacheResult = { outcome: "again", number: 0 };
@@ -159,7 +162,8 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     const deadline = this.#deadlineOf(command.ttlMs);
     const flags = CACHE_FORMATS.indexOf(command.format);
     const capacityBytes = cacheCapacityBytes(this.#context.data);
-    this.#write(prefix, command.key, ref, { position: records.VALUES, deadline, flags, body: command.value }, capacityBytes);
+    const entry = { position: records.VALUES, deadline, flags, body: command.value };
+    if (!this.#write(prefix, command.key, ref, entry, capacityBytes)) return DONE_EVICTED;
     return this.#isCrowded(capacityBytes) ? DONE_CROWDED : DONE;
   }
 
@@ -210,15 +214,14 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     return { outcome: refs.length === CACHE_DELETE_STEP_ENTRIES ? "again" : "done", number };
   }
 
-  #report(prefix: Uint8Array, { hits, misses, keys }: ReportCommand): CacheResult {
+  #report(prefix: Uint8Array, { hits, misses, sinceMs, keys }: ReportCommand): CacheResult {
     const isCrowded = this.#isCrowded(cacheCapacityBytes(this.#context.data));
-    for (const { key } of keys) this.#order.onRead(prefix, key, isCrowded);
+    if (isCrowded) for (const { key } of keys) this.#order.onRead(prefix, key, sinceMs);
     const stats = this.#statsOf(prefix);
     const body = packNumbers(stats.hits + hits, stats.misses + misses);
     const entry = { position: records.INTERNAL, deadline: this.#deadlineOf(STATS_MS), flags: 0, body };
-    this.#write(prefix, records.STATS_NAME, this.#entries.find(prefix, records.STATS_NAME), entry);
     // This also shows that the cache is in use.
-    this.#order.onRead(prefix, records.STATS_NAME, true);
+    this.#write(prefix, records.STATS_NAME, this.#entries.find(prefix, records.STATS_NAME), entry);
     return DONE;
   }
 
@@ -254,13 +257,12 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     writer.raw(body);
     if (ref === 0) store.put(format.recordKey(prefix, records.CACHE_ENTRIES.entryTag, name), writer.written());
     else store.replace(ref, writer.written());
-    if (ref !== 0 && !this.#isCrowded(capacityBytes)) return true;
     const list = this.#entries.listOf(prefix);
     assert(list !== format.NO_LIST, "a cache with an entry has its lists");
-    this.#order.onWritten(prefix, name, list, userHash, ref === 0);
+    this.#order.onWritten(prefix, name, list, userHash);
     const excessBytes = store.bytes - Math.max(bytesBefore, capacityBytes);
     if (excessBytes <= 0) return true;
-    this.#evict(excessBytes, { list, userHash, recency: this.#order.find(prefix, name) });
+    this.#evict(excessBytes, { list, userHash });
     return this.#entries.find(prefix, name) !== 0;
   }
 
@@ -282,7 +284,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     return bytesBefore - store.bytes;
   }
 
-  /** While eviction is far off, the order within a list is not worth a write. */
+  /** While eviction is far off, a read is not worth a write. */
   #isCrowded(capacityBytes: number): boolean {
     return this.#store.bytes > capacityBytes / 2;
   }

@@ -8,7 +8,7 @@
  *              a claim      f64 claim, while a loader runs
  *              internal     a taken value, or under STATS_NAME: f64 hits | f64 misses
  *   r NAME   no body: that entry's position in the order of eviction. A read moves it, and so need not copy the value.
- *            Its rank is the time of that move.
+ *            Its rank is the time of the last write or reported read.
  */
 import { classifyRecord, entryListOf, type ExpiringKind } from "../../../core/kv/unversioned/expiring-entries.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
@@ -30,9 +30,8 @@ export const TYPE_RECENCY = 34;
 export const VALUES = 0;
 export const CLAIMS = 1;
 export const INTERNAL = 2;
-/** The segments of its order of eviction, oldest first: the entries that have not been read yet, and the others. */
-export const PROBATION = 3;
-export const PROTECTED = 4;
+/** Its order of eviction, least recently used first. */
+export const RECENCY = 3;
 
 export const STATS_NAME: Uint8Array = Uint8Array.of(0xff);
 /** The deadline of an entry without a TTL. Replicated. */
@@ -41,6 +40,8 @@ export const NO_DEADLINE = 8e15;
 /** What a read finds. */
 export interface CacheItem {
   readonly format: CacheFormat | "claim";
+  /** On the cluster's clock. */
+  readonly readAtMs: number;
   readonly remainingMs: number;
   readonly bytes: Uint8Array;
   /** Takes the place of `bytes`, if they have been decoded. */
@@ -53,6 +54,7 @@ export function readCacheItem(header: format.RecordHeader, body: Uint8Array, now
   if (deadline <= nowMs) return undefined;
   return {
     format: entryListOf(list) === CLAIMS ? "claim" : CACHE_FORMATS[flags]!,
+    readAtMs: nowMs,
     remainingMs: deadline === NO_DEADLINE ? Number.POSITIVE_INFINITY : deadline - nowMs,
     bytes: body,
   };
@@ -65,7 +67,7 @@ export function isCacheRecord(record: format.SnapshotRecord): boolean {
   const bodyBytes = valueBytes - format.HEADER_BYTES;
   if (name.length > CACHE_KEY_BYTES_MAX || bodyBytes > CACHE_VALUE_BYTES_MAX) return false;
   if (tag === TAG_RECENCY) {
-    const isListed = list > format.LISTS_PER_PREFIX && [PROBATION, PROTECTED].includes(entryListOf(list));
+    const isListed = list > format.LISTS_PER_PREFIX && entryListOf(list) === RECENCY;
     return type === TYPE_RECENCY && isListed && Number.isSafeInteger(rank) && extraBytes + bodyBytes === 0;
   }
   const role = classifyRecord(CACHE_ENTRIES, record);

@@ -1,17 +1,15 @@
 /**
- * Decides which entry is evicted next (decision 183). Each cache orders its own entries by segmented LRU. The cache that loses
+ * Decides which entry is evicted next (decisions 183 and 220). Each cache orders its own entries by LRU. The cache that loses
  * one is the largest, of the user who holds the most, among the writer's and a sample of the others. So a flood displaces nothing
  * from a user who holds less, nor from a smaller cache of the same user.
  */
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
-import { entryListOf, firstListOf } from "../../../core/kv/unversioned/expiring-entries.ts";
+import { firstListOf } from "../../../core/kv/unversioned/expiring-entries.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
-import { CACHE_ENTRIES, PROBATION, PROTECTED, TAG_RECENCY, TYPE_RECENCY } from "./cache-records.ts";
+import { CACHE_ENTRIES, RECENCY, TAG_RECENCY, TYPE_RECENCY } from "./cache-records.ts";
 
-/** Entries that have been read are evicted only while they outnumber the others by more than this factor. Replicated. */
-const PROTECTED_FACTOR = 2;
 /** The number of caches that one eviction compares, which bounds its work. Replicated. */
 const SAMPLED_CACHES = 8;
 /** A cache that has been unused for this long goes first, or an abandoned one would keep its share forever. Replicated. */
@@ -22,8 +20,6 @@ export interface CacheWrite {
   /** The first list of its cache. */
   readonly list: number;
   readonly userHash: number;
-  /** Its position, which goes last within its cache. */
-  readonly recency: RecordRef;
 }
 
 interface Candidate {
@@ -47,19 +43,26 @@ export class EvictionOrder {
     return this.#store.find(format.recordKey(prefix, TAG_RECENCY, name));
   }
 
-  /** Moves an entry to the end of its segment. A new one is on probation. `list` is the first of its cache. */
-  onWritten(prefix: Uint8Array, name: Uint8Array, list: number, userHash: number, isNew: boolean): void {
-    const recency = isNew ? 0 : this.find(prefix, name);
-    this.#put(prefix, name, recency === 0 ? list + PROBATION : this.#store.header(recency).list, userHash);
+  /** Moves an entry to the end, even if the cluster's clock has been set back. `list` is the first of its cache. */
+  onWritten(prefix: Uint8Array, name: Uint8Array, list: number, userHash: number): void {
+    const store = this.#store;
+    const rank = Math.max(this.#context.wallMs, this.#lastUseOf(list));
+    store.put(format.recordKey(prefix, TAG_RECENCY, name), this.#encode(list + RECENCY, rank, userHash));
   }
 
-  /** Protects an entry. One that already is protected moves only if `mustMove`. */
-  onRead(prefix: Uint8Array, name: Uint8Array, mustMove: boolean): void {
+  /**
+   * Moves an entry to just before the time of its read. The time of the report would let it outlast an invalidation:
+   *
+   *   1. A reads a page.
+   *   2. B invalidates the page by writing a new version of its tag.
+   *   3. A reports its read. If the version were now evicted first, the page would be valid again.
+   */
+  onRead(prefix: Uint8Array, name: Uint8Array, readAtMs: number): void {
     const recency = this.find(prefix, name);
     if (recency === 0) return;
-    const { list, userHash } = this.#store.header(recency);
-    const segment = entryListOf(list);
-    if (mustMove || segment !== PROTECTED) this.#put(prefix, name, list - segment + PROTECTED, userHash);
+    const { list, rank, userHash } = this.#store.header(recency);
+    const newRank = Math.min(readAtMs, this.#context.wallMs) - 1;
+    if (newRank > rank) this.#store.replace(recency, this.#encode(list, newRank, userHash));
   }
 
   /** Returns the position of the entry to evict, or 0 if there is none. */
@@ -81,27 +84,28 @@ export class EvictionOrder {
 
   #candidateOf(list: number, write?: CacheWrite): Candidate | undefined {
     const store = this.#store;
-    const segments = [list + PROBATION, list + PROTECTED];
-    if (store.countOf(list + PROTECTED) > PROTECTED_FACTOR * store.countOf(list + PROBATION)) segments.reverse();
-    const oldest = segments.map((segment) => store.seek(segment)).filter((ref) => ref !== 0);
-    const recency = oldest.find((ref) => ref !== write?.recency) ?? oldest[0];
-    if (recency === undefined) return undefined;
+    const recency = store.seek(list + RECENCY);
+    if (recency === 0) return undefined;
     const userHash = write?.userHash ?? store.header(recency).userHash;
     const userBytes = store.bytesOfUser(userHash, CACHE_ENTRIES.entryType) + store.bytesOfUser(userHash, TYPE_RECENCY);
-    const cacheBytes = store.bytesOf(list, list + PROTECTED);
+    const cacheBytes = store.bytesOf(list, list + RECENCY);
     return {
       recency,
-      isIdle: segments.every((segment) => store.seek(segment, this.#context.wallMs - IDLE_MS) === 0),
+      isIdle: this.#lastUseOf(list) < this.#context.wallMs - IDLE_MS,
       // Otherwise one old entry of another user would shield a large cache.
       userBytes: Math.max(userBytes, cacheBytes),
       cacheBytes,
     };
   }
 
-  #put(prefix: Uint8Array, name: Uint8Array, list: number, userHash: number): void {
-    const rank = this.#context.wallMs;
+  #lastUseOf(list: number): number {
+    const last = this.#store.last(list + RECENCY);
+    return last === 0 ? 0 : this.#store.header(last).rank;
+  }
+
+  #encode(list: number, rank: number, userHash: number): Uint8Array {
     const header = { type: TYPE_RECENCY, flags: 0, userHash, extraBytes: 0, list, rank, tiebreak: this.#store.sequence + 1 };
-    this.#store.put(format.recordKey(prefix, TAG_RECENCY, name), format.beginRecord(header).written());
+    return format.beginRecord(header).written();
   }
 }
 

@@ -40,6 +40,7 @@ export const cacheCommand: fc.Arbitrary<CacheCommand> = fc.oneof(
   fc.record({
     kind: fc.constant("report"),
     hits: fc.nat(9),
+    sinceMs: fc.oneof(fc.nat(10_000), fc.maxSafeNat()),
     misses: fc.nat(9),
     keys: fc.array(fc.record({ key }), { maxLength: 3 }),
   }),

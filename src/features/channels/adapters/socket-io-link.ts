@@ -6,6 +6,7 @@
  */
 import { MessageType, type ClusterMessage, type ClusterResponse } from "socket.io-adapter";
 import type { Channel, Subscription } from "../api.ts";
+import type { WhenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
 import { scopeOf, type Scope, type ScopedResource } from "../../../client/scope/scope.ts";
 import { SOCKET_IO_HEADER_BYTES, SOCKET_IO_ID_BYTES, SocketIoSendQueue } from "./socket-io-send-queue.ts";
@@ -65,13 +66,15 @@ interface RollCall {
 /** A server's link closes with the last of its adapters. */
 export class SocketIoLink implements ScopedResource {
   isClosed = false;
-  readonly #scope: Scope;
-  readonly #channel: Channel<Buffer>;
   readonly #options: SocketIoAdapterOptions;
+  readonly #opened: WhenOpen<SocketIoSendQueue>;
+  /** These are set once the client is open. Nothing is received before that. */
+  #scope!: Scope;
+  #channel!: Channel<Buffer>;
+  #ready!: Promise<unknown>;
+  #sendQueue!: SocketIoSendQueue;
   /** Undefined for an emitter. */
-  readonly #subscription: Subscription<Buffer> | undefined;
-  readonly #ready: Promise<unknown>;
-  readonly #sendQueue: SocketIoSendQueue;
+  #subscription: Subscription<Buffer> | undefined;
   readonly #clock = withUnrefTimers(createNodeClock());
   /** The adapters that are open, or still wait for responses. */
   readonly #byId = new Map<string, LinkedAdapter>();
@@ -82,10 +85,14 @@ export class SocketIoLink implements ScopedResource {
   #rounds = 0;
   readonly #assembler = new MessageAssembler(SOCKET_IO_PARTIAL_BYTES_MAX);
 
-  constructor(client: Client, options: SocketIoAdapterOptions, role: "server" | "emitter") {
-    this.#scope = scopeOf(client);
-    this.#channel = client.channel<Buffer>(options.name ?? "socket.io", { codec: BYTES });
+  constructor(client: WhenOpen<Client>, options: SocketIoAdapterOptions, role: "server" | "emitter") {
     this.#options = options;
+    this.#opened = client.map((opened) => this.#open(opened, role));
+  }
+
+  #open(client: Client, role: "server" | "emitter"): SocketIoSendQueue {
+    this.#scope = scopeOf(client);
+    this.#channel = client.channel<Buffer>(this.#options.name ?? "socket.io", { codec: BYTES });
     if (role === "server") {
       this.#scope.register(this);
       this.#subscription = this.#channel.subscribe();
@@ -95,6 +102,7 @@ export class SocketIoLink implements ScopedResource {
     this.#ready = Promise.allSettled([this.#subscription?.ready() ?? this.#whileSubscribed(() => undefined)]);
     const host = { ready: this.#ready, confirm: () => this.#confirm(), onError: this.#onError };
     this.#sendQueue = new SocketIoSendQueue(this.#scope, this.#channel.name, host);
+    return this.#sendQueue;
   }
 
   add(adapter: LinkedAdapter, namespace?: string): void {
@@ -111,8 +119,12 @@ export class SocketIoLink implements ScopedResource {
     this.#byId.delete(adapter.id);
     this.isClosed = this.#byId.size === 0;
     if (!this.isClosed) return;
-    this.#scope.unregister(this);
-    void this.#sendQueue.close().then(() => this.#subscription?.close());
+    const closed = this.#opened.use(async (sendQueue) => {
+      this.#scope.unregister(this);
+      await sendQueue.close();
+      await this.#subscription?.close();
+    });
+    closed.catch(this.#onError);
   }
 
   /** A closing client takes its adapters with it, which notify the other servers. */
@@ -124,7 +136,11 @@ export class SocketIoLink implements ScopedResource {
 
   /** Never throws, and the caller may ignore a rejection. */
   send(message: object): Promise<void> {
-    return this.#sendQueue.send(message);
+    if (this.#opened.value !== undefined) return this.#sendQueue.send(message);
+    const sent = this.#opened.use((sendQueue) => sendQueue.send(message));
+    // The queue reports its own failures.
+    sent.catch((error: unknown) => this.#opened.value ?? this.#onError(error));
+    return sent;
   }
 
   respond(requester: string, response: ClusterResponse): void {
@@ -136,7 +152,7 @@ export class SocketIoLink implements ScopedResource {
 
   /** Resolves with the other servers' adapters of a namespace, or with undefined after a gap. Rejects if it takes too long. */
   async callRoll(namespace: string = MAIN, uid: string = this.#mainId): Promise<ReadonlySet<string> | undefined> {
-    await this.#ready;
+    await this.#opened.use(() => this.#ready);
     const id = randomId(this.#scope.host.random);
     const data = { requestId: ROLL_CALL + id, opts: { rooms: [ROLL_CALL + id], except: [] } };
     // The main namespace comes last, so that its response shows whether the server has the other one.

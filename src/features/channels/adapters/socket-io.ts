@@ -18,7 +18,7 @@ import { checkOptions, timeoutError } from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { createNodeClock } from "../../../host/time/node-clock.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
-import { checkClient } from "../../../adapters/client-argument.ts";
+import { whenOpen, type WhenOpen } from "../../../adapters/when-open.ts";
 import { toSocketIoEmitter, type SocketIoEmitter } from "./socket-io-emitter.ts";
 import {
   SOCKET_IO_TIMEOUT_MS,
@@ -69,8 +69,11 @@ const PUBLISHED = Promise.resolve("");
  * const io = new Server(3000, { adapter: createAdapter(engine) });
  * io.to("lobby").emit("hello");
  */
-export function createAdapter(client: Client, options: SocketIoAdapterOptions = {}): (namespace: unknown) => SocketIoAdapter {
-  checkArguments(client, options, ADAPTER_OPTIONS);
+export function createAdapter(
+  client: Client | PromiseLike<Client>,
+  options: SocketIoAdapterOptions = {},
+): (namespace: unknown) => SocketIoAdapter {
+  const opening = checkArguments(client, options, ADAPTER_OPTIONS);
   const links = new WeakMap<object, SocketIoLink>();
   // Socket.IO calls it with `new`, which an arrow function does not allow.
   return function (namespace) {
@@ -80,8 +83,9 @@ export function createAdapter(client: Client, options: SocketIoAdapterOptions = 
       throw new EngineError("UNSUPPORTED", message, { feature: "connectionStateRecovery", server: "d-engine" });
     }
     // A socket may still create a dynamic namespace after the client has closed, which must not throw.
-    if (!links.has(server) || (links.get(server)!.isClosed && !scopeOf(client).isClosed))
-      links.set(server, new SocketIoLink(client, options, "server"));
+    const isClientClosed = opening.value !== undefined && scopeOf(opening.value).isClosed;
+    if (!links.has(server) || (links.get(server)!.isClosed && !isClientClosed))
+      links.set(server, new SocketIoLink(opening, options, "server"));
     return new ChannelAdapter(namespace as IoNamespace, links.get(server)!);
   };
 }
@@ -92,17 +96,23 @@ export function createAdapter(client: Client, options: SocketIoAdapterOptions = 
  * @example
  * await createEmitter(engine).to("user-7").emit("report ready");
  */
-export function createEmitter(client: Client, options: SocketIoEmitterOptions = {}): SocketIoEmitter {
-  checkArguments(client, options, EMITTER_OPTIONS);
-  return toSocketIoEmitter(new SocketIoLink(client, options, "emitter"));
+export function createEmitter(client: Client | PromiseLike<Client>, options: SocketIoEmitterOptions = {}): SocketIoEmitter {
+  const opening = checkArguments(client, options, EMITTER_OPTIONS);
+  return toSocketIoEmitter(new SocketIoLink(opening, options, "emitter"));
 }
 
-function checkArguments(client: Client, options: SocketIoAdapterOptions, known: ReadonlySet<string>): void {
-  checkClient(client);
+function checkArguments(
+  client: Client | PromiseLike<Client>,
+  options: SocketIoAdapterOptions,
+  known: ReadonlySet<string>,
+): WhenOpen<Client> {
   checkOptions(options, known, "options");
   for (const name of ["onGap", "onError"] as const)
     if (options[name] !== undefined && typeof options[name] !== "function") throw invalidArgument(name, "must be a function");
-  if (options.name !== undefined) client.channel(options.name);
+  return whenOpen(client, (opened) => {
+    if (options.name !== undefined) opened.channel(options.name);
+    return opened;
+  });
 }
 
 /**

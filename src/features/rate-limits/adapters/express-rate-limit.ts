@@ -14,7 +14,7 @@ export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
  * @example
  * app.use(rateLimit({ limit: 100, windowMs: 60_000, store: createExpressStore(engine, { name: "api" }) }));
  */
-export function createExpressStore(client: Client, options?: RateLimitStoreOptions): Store {
+export function createExpressStore(client: Client | PromiseLike<Client>, options?: RateLimitStoreOptions): Store {
   const counters = new HitCounters(client, "express-rate-limit", options);
   let counter = counters.shared();
   let hit = describeHit({ windowMs: 60_000, limit: () => 0, requestPropertyName: "rateLimit" });

@@ -26,7 +26,10 @@ type Callback = Parameters<FastifyRateLimitStore["incr"]>[1];
  * @example
  * await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: createFastifyStore(app.engine) });
  */
-export function createFastifyStore(client: Client, options?: RateLimitStoreOptions): FastifyRateLimitStoreCtor {
+export function createFastifyStore(
+  client: Client | PromiseLike<Client>,
+  options?: RateLimitStoreOptions,
+): FastifyRateLimitStoreCtor {
   const counters = new HitCounters(client, "fastify-rate-limit", options);
   // Each instance has a limiter of its own, as each of the plugin's stores has its own counters.
   return class RouteStore implements FastifyRateLimitStore {

@@ -5,7 +5,7 @@ import type { RateLimitWindow } from "../api.ts";
 import { checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
 import type { WindowLimiter } from "../client/window-limiter.ts";
-import { checkClient } from "../../../adapters/client-argument.ts";
+import { whenOpen, type WhenOpen } from "../../../adapters/when-open.ts";
 import type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 import type { Penalty } from "../commands/limiter-command.ts";
 import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
@@ -57,40 +57,56 @@ class LimitNumbers {
 /** Those of the stores without a name, by client and library. */
 const unnamedLimits = new WeakMap<Client, Map<string, LimitNumbers>>();
 
+function numbersOfUnnamed(client: Client, library: string): LimitNumbers {
+  const byLibrary = unnamedLimits.get(client) ?? new Map<string, LimitNumbers>();
+  unnamedLimits.set(client, byLibrary);
+  if (!byLibrary.has(library)) byLibrary.set(library, new LimitNumbers());
+  return byLibrary.get(library)!;
+}
+
+interface Counting {
+  readonly client: Client;
+  readonly limiter: WindowLimiter;
+  readonly numbers: LimitNumbers;
+}
+
 /** Creates the limiters of one store. */
 export class HitCounters {
-  readonly #client: Client;
   readonly #options: RateLimitStoreOptions;
-  readonly #name: string;
-  readonly #numbers: LimitNumbers;
+  readonly #own: WhenOpen<Counting>;
 
-  constructor(client: Client, library: string, options: RateLimitStoreOptions = {}) {
-    checkClient(client);
+  constructor(client: Client | PromiseLike<Client>, library: string, options: RateLimitStoreOptions = {}) {
     checkOptions(options, STORE_OPTIONS, "options");
     checkTimeout(options.timeoutMs);
-    this.#client = client;
+    const { name } = options;
     this.#options = { ...options };
-    this.#name = options.name === undefined ? library : options.name;
-    const byLibrary = unnamedLimits.get(client) ?? new Map<string, LimitNumbers>();
-    unnamedLimits.set(client, byLibrary);
-    if (!byLibrary.has(library)) byLibrary.set(library, new LimitNumbers());
-    this.#numbers = options.name === undefined ? byLibrary.get(library)! : new LimitNumbers();
-    // Validates the remaining options.
-    this.shared();
+    this.#own = whenOpen(client, (opened) => ({
+      client: opened,
+      limiter: this.#createLimiter(opened, name === undefined ? library : name),
+      numbers: name === undefined ? numbersOfUnnamed(opened, library) : new LimitNumbers(),
+    }));
   }
 
   /** Returns the store's own limiter, or the one for a part of it, which every store of this name shares. */
   shared(part?: string): HitCounter {
-    const { maxKeys, ifFull, tolerance, timeoutMs } = this.#options;
-    const name = part === undefined ? this.#name : `${this.#name}/${shortened(part)}`;
-    // `max` and `windowMs` are placeholders, because each hit overrides them.
-    const limiter = this.#client.rateLimiter(name, { max: Number.MAX_SAFE_INTEGER, windowMs: 1, maxKeys, ifFull, tolerance });
-    return new HitCounter(limiter as WindowLimiter, { timeoutMs }, this.#numbers);
+    const counting = part === undefined ? this.#own : this.#own.map((own) => this.#partOf(own, part));
+    return new HitCounter(counting, this.#options.timeoutMs);
   }
 
   /** Returns a limiter that no other limit of this process uses, even if it has the same description. */
   separate(description: string): HitCounter {
-    return this.shared(this.#numbers.distinguish(description));
+    const counting = this.#own.map((own) => this.#partOf(own, own.numbers.distinguish(description)));
+    return new HitCounter(counting, this.#options.timeoutMs);
+  }
+
+  #partOf(own: Counting, part: string): Counting {
+    return { ...own, limiter: this.#createLimiter(own.client, `${own.limiter.name}/${shortened(part)}`) };
+  }
+
+  #createLimiter(client: Client, name: string): WindowLimiter {
+    const { maxKeys, ifFull, tolerance } = this.#options;
+    // `max` and `windowMs` are placeholders, because each hit overrides them.
+    return client.rateLimiter(name, { max: Number.MAX_SAFE_INTEGER, windowMs: 1, maxKeys, ifFull, tolerance }) as WindowLimiter;
   }
 }
 
@@ -101,53 +117,54 @@ export function describeLimit(max: unknown, windowMs: unknown): string {
 }
 
 export class HitCounter {
-  readonly #limiter: WindowLimiter;
+  readonly #counting: WhenOpen<Counting>;
   readonly #call: CallOptions;
-  readonly #numbers: LimitNumbers;
 
-  constructor(limiter: WindowLimiter, call: CallOptions, numbers: LimitNumbers) {
-    this.#limiter = limiter;
-    this.#call = call;
-    this.#numbers = numbers;
+  constructor(counting: WhenOpen<Counting>, timeoutMs: number | undefined) {
+    this.#counting = counting;
+    this.#call = { timeoutMs };
   }
 
+  /** Empty until the client is open. */
   get name(): string {
-    return this.#limiter.name;
+    return this.#counting.value?.limiter.name ?? "";
   }
 
   /** `used` includes this hit. `blockedMs` is the remaining time of the key's block, or 0. */
   async hit(key: string, hit: Hit): Promise<RateLimitWindow & { readonly blockedMs: number }> {
-    this.#numbers.isServing = true;
+    if (this.#counting.value === undefined) return await this.#counting.use(() => this.hit(key, hit));
+    const { limiter, numbers } = this.#counting.value;
+    numbers.isServing = true;
     const { max, batchesFrom = max, penalty = "none", restartsIfUnused = false } = hit;
     const cost = toCost(hit.cost ?? 1);
     const windowMs = toDuration(hit.windowMs);
     const blockMs = toDuration(hit.blockMs ?? 0, 0);
     const counted = { cost, max: Math.max(0, toAmount(max)), windowMs, penalty, blockMs, restartsIfUnused, batchesFrom };
-    const { outcome, used, resetAfterMs, waitMs } = await this.#limiter.countHit(key, counted, this.#call);
+    const { outcome, used, resetAfterMs, waitMs } = await limiter.countHit(key, counted, this.#call);
     if (outcome !== "full") return { used, resetAfterMs, blockedMs: waitMs };
-    if (this.#limiter.allowsIfFull) return { used: cost, resetAfterMs: windowMs, blockedMs: 0 };
+    if (limiter.allowsIfFull) return { used: cost, resetAfterMs: windowMs, blockedMs: 0 };
     return { used: toAmount(hit.deniedCount ?? max + 1), resetAfterMs: waitMs, blockedMs: 0 };
   }
 
   get(key: string): Promise<RateLimitWindow | undefined> {
-    return this.#limiter.getHits(key, this.#call);
+    return this.#counting.use(({ limiter }) => limiter.getHits(key, this.#call));
   }
 
   refund(key: string): Promise<RateLimitWindow | undefined> {
-    return this.#limiter.refundHit(key, this.#call);
+    return this.#counting.use(({ limiter }) => limiter.refundHit(key, this.#call));
   }
 
   async set(key: string, used: number, durationMs: number): Promise<RateLimitWindow> {
     const window = { used: toCost(used), resetAfterMs: toDuration(durationMs) };
-    await this.#limiter.setHits(key, window, this.#call);
+    await this.#counting.use(({ limiter }) => limiter.setHits(key, window, this.#call));
     return window;
   }
 
   reset(key: string): Promise<boolean> {
-    return this.#limiter.reset(key, this.#call);
+    return this.#counting.use(({ limiter }) => limiter.reset(key, this.#call));
   }
 
   resetAll(): Promise<number> {
-    return this.#limiter.resetAll(this.#call);
+    return this.#counting.use(({ limiter }) => limiter.resetAll(this.#call));
   }
 }

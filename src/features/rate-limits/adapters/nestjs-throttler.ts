@@ -15,7 +15,7 @@ export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
  *   useFactory: (client: Client) => ({ throttlers: [{ limit: 100, ttl: 60_000 }], storage: createThrottlerStorage(client) }),
  * });
  */
-export function createThrottlerStorage(client: Client, options?: RateLimitStoreOptions): ThrottlerStorage {
+export function createThrottlerStorage(client: Client | PromiseLike<Client>, options?: RateLimitStoreOptions): ThrottlerStorage {
   const counters = new HitCounters(client, "nestjs-throttler", options);
   // Bounded by the application's configuration. The guard hashes the route into the key, so routes cannot be separated.
   const throttlers = new Map<string, HitCounter>();

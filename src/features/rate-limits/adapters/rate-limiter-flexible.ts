@@ -10,9 +10,9 @@ import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 
 export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
-/** The library's options, with a d-engine client as `storeClient`. */
+/** The library's options, with a d-engine client or its promise as `storeClient`. */
 export type FlexibleLimiterSettings = Omit<IRateLimiterStoreOptions, "storeClient"> &
-  RateLimitStoreOptions & { readonly storeClient: Client };
+  RateLimitStoreOptions & { readonly storeClient: Client | PromiseLike<Client> };
 
 const StoreBase: typeof RateLimiterStoreAbstract = untypedStoreBase as typeof RateLimiterStoreAbstract;
 

@@ -2,7 +2,7 @@
 import type { RunCoordinator } from "node-cron";
 import type { Client } from "../../../client/client.ts";
 import { processName } from "../../../host/process/node-process.ts";
-import { checkClient } from "../../../adapters/client-argument.ts";
+import { whenOpen } from "../../../adapters/when-open.ts";
 
 const CLAIMS_PREFIX = "__d-engine/node-cron/";
 
@@ -13,11 +13,12 @@ const CLAIMS_PREFIX = "__d-engine/node-cron/";
  * setRunCoordinator(createRunCoordinator(engine));
  * schedule("0 3 * * *", backUp, { name: "backup", distributed: true });
  */
-export function createRunCoordinator(client: Client): RunCoordinator {
-  checkClient(client);
+export function createRunCoordinator(client: Client | PromiseLike<Client>): RunCoordinator {
+  const claims = whenOpen(client, (opened) => opened);
   // There is no onComplete(). A claim must outlive a short run, or a replica whose clock is behind
   // would run the occurrence again.
   return {
-    shouldRun: (key, ttlMs) => client.compareAndSwap(CLAIMS_PREFIX + key, undefined, processName(), { ttlMs: Math.ceil(ttlMs) }),
+    shouldRun: (key, ttlMs) =>
+      claims.use((opened) => opened.compareAndSwap(CLAIMS_PREFIX + key, undefined, processName(), { ttlMs: Math.ceil(ttlMs) })),
   };
 }

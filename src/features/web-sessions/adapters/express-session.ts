@@ -1,9 +1,10 @@
 /** d-engine/express-session: a store for express-session. */
 /* oxlint-disable typescript/no-misused-promises -- as with connect-redis, a call without a callback can be awaited */
 import expressSession, { type Session, type SessionData, type Store } from "express-session";
+import { whenOpen, type WhenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
 import { createPrivateSlot } from "../../../host/memory/private-slot.ts";
-import { CREATED, SessionBackend, originOfLoaded, type Callback, type SessionOrigin } from "./session-backend.ts";
+import { CREATED, SessionBackend, originOfLoaded, settle, type Callback, type SessionOrigin } from "./session-backend.ts";
 import type { UserSessions, ExpressSessionStoreOptions } from "../api.ts";
 import type { WebSession } from "../client/web-session-store.ts";
 
@@ -24,10 +25,12 @@ export type ExpressSessionStore = Store &
  * app.use(session({ store: createExpressSessionStore(engine), secret, resave: false, saveUninitialized: false }));
  */
 export function createExpressSessionStore(
-  client: Client,
+  client: Client | PromiseLike<Client>,
   options?: ExpressSessionStoreOptions<SessionData>,
 ): ExpressSessionStore {
-  return new BackendStore(new SessionBackend(client, options as ExpressSessionStoreOptions<WebSession>));
+  return new BackendStore(
+    whenOpen(client, (opened) => new SessionBackend(opened, options as ExpressSessionStoreOptions<WebSession>)),
+  );
 }
 
 type Listed<Listable> = Listable & { readonly id: string };
@@ -35,24 +38,23 @@ type Listed<Listable> = Listable & { readonly id: string };
 const dropResult = (): void => {};
 
 class BackendStore extends expressSession.Store {
-  readonly #backend: SessionBackend;
+  readonly #backend: WhenOpen<SessionBackend>;
   /**
    * set() does not say whether a session is new. One that has been in the store may only be updated, so that a late save
    * cannot revive it. It is recognized by its identity, or by that of its cookie, which a shallow copy shares.
    */
   readonly #origins = createPrivateSlot<readonly SessionOrigin[]>();
 
-  constructor(backend: SessionBackend) {
+  constructor(backend: WhenOpen<SessionBackend>) {
     super();
     this.#backend = backend;
   }
 
   get(id: string, callback?: Callback<SessionData | null>): Promise<SessionData | null> {
-    const loaded = this.#backend.get(id).then((stored) => {
-      if (stored === undefined) return null;
-      return this.#remember(stored.session as SessionData, originOfLoaded(id, stored));
+    return settle(this.#backend, callback, async (backend) => {
+      const stored = await backend.get(id);
+      return stored === undefined ? null : this.#remember(stored.session as SessionData, originOfLoaded(id, stored));
     });
-    return this.#backend.settle(loaded, callback);
   }
 
   override createSession(...[request, data]: Parameters<Store["createSession"]>): Session & SessionData {
@@ -64,57 +66,55 @@ class BackendStore extends expressSession.Store {
   set(id: string, session: SessionData, callback?: Callback): Promise<void> {
     const origin = this.#originOf(id, session) ?? { id, creation: undefined };
     this.#remember(session, origin);
-    return this.#backend.settle(this.#backend.createOrUpdate(origin, session), callback);
+    return settle(this.#backend, callback, (backend) => backend.createOrUpdate(origin, session));
   }
 
   override touch(id: string, session: SessionData, callback?: Callback): Promise<void> | void {
-    const backend = this.#backend;
+    const backend = this.#backend.value;
+    if (backend === undefined) return settle(this.#backend, callback, async () => await this.touch(id, session));
     const origin = this.#originOf(id, session) ?? { id, creation: undefined };
     let isDue: boolean;
     try {
       isDue = backend.touches && (origin.deadline === undefined || backend.isTouchDue(origin.deadline, backend.ttlOf(session)));
     } catch (error) {
-      return backend.settle(Promise.reject(error as Error), callback);
+      return settle(this.#backend, callback, () => Promise.reject(error as Error));
     }
     // If the callback is synchronous, express-session sends the response in one piece instead of two.
     if (!isDue) return callback?.(null);
-    return backend.settle(backend.extend(origin, session).then(dropResult), callback);
+    return settle(this.#backend, callback, () => backend.extend(origin, session).then(dropResult));
   }
 
   destroy(id: string, callback?: Callback): Promise<void> {
-    return this.#backend.settle(this.#backend.destroy(id).then(dropResult), callback);
+    return settle(this.#backend, callback, (backend) => backend.destroy(id).then(dropResult));
   }
 
   override clear(callback?: Callback): Promise<void> {
-    return this.#backend.settle(this.#backend.clear(), callback);
+    return settle(this.#backend, callback, (backend) => backend.clear());
   }
 
   override all(callback?: Callback<SessionData[]>): Promise<SessionData[]> {
-    const sessions = this.#map((session) => this.#rememberListed(session));
-    return this.#backend.settle(sessions, callback);
+    return settle(this.#backend, callback, (backend) => this.#map(backend, (session) => this.#rememberListed(session)));
   }
 
   ids(callback?: Callback<string[]>): Promise<string[]> {
-    const ids = this.#map(({ id }) => id);
-    return this.#backend.settle(ids, callback);
+    return settle(this.#backend, callback, (backend) => this.#map(backend, ({ id }) => id));
   }
 
   override length(callback?: Callback<number>): Promise<number> {
-    const count = this.#map(() => 0).then(({ length }) => length);
-    return this.#backend.settle(count, callback);
+    return settle(this.#backend, callback, (backend) => this.#map(backend, () => 0).then(({ length }) => length));
   }
 
   async listByUser(user: string | number): Promise<Listed<SessionData>[]> {
-    return (await this.#backend.listByUser(user)).map((session) => this.#rememberListed(session));
+    return (await this.#backend.use((backend) => backend.listByUser(user))).map((session) => this.#rememberListed(session));
   }
 
   destroyByUser(...args: Parameters<SessionBackend["logOut"]>): Promise<number> {
-    return this.#backend.logOut(...args);
+    return this.#backend.use((backend) => backend.logOut(...args));
   }
 
-  async #map<T>(map: (session: Listed<WebSession>) => T): Promise<T[]> {
+  async #map<T>(backend: SessionBackend, map: (session: Listed<WebSession>) => T): Promise<T[]> {
     const results: T[] = [];
-    for await (const session of this.#backend.list()) results.push(map(session));
+    for await (const session of backend.list()) results.push(map(session));
     return results;
   }
 

@@ -1,9 +1,10 @@
 /** d-engine/fastify-session: a store for @fastify/session. */
 import type { SessionStore } from "@fastify/session";
 import type { Session } from "fastify";
+import { whenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
 import type { WebSession } from "../client/web-session-store.ts";
-import { SessionBackend, CREATED, originOfLoaded, SESSION_STORE_RULES, type SessionOrigin } from "./session-backend.ts";
+import { SessionBackend, CREATED, originOfLoaded, settle, SESSION_STORE_RULES, type SessionOrigin } from "./session-backend.ts";
 import type { SessionStoreOptions, UserSessions } from "../api.ts";
 import { readOptions } from "../../../client/option-rules.ts";
 import { createPrivateSlot } from "../../../host/memory/private-slot.ts";
@@ -24,15 +25,16 @@ const ORIGIN = Symbol("origin");
  * await app.register(fastifySession, { store: createFastifySessionStore(engine), secret, saveUninitialized: false });
  */
 export function createFastifySessionStore(
-  client: Client,
+  client: Client | PromiseLike<Client>,
   options?: SessionStoreOptions<Session>,
 ): SessionStore & UserSessions<Session> {
-  const backend = new SessionBackend(client, readOptions(options as SessionStoreOptions<WebSession>, SESSION_STORE_RULES));
+  const settings = readOptions(options as SessionStoreOptions<WebSession>, SESSION_STORE_RULES);
+  const opening = whenOpen(client, (opened) => new SessionBackend(opened, settings));
   /** Those of the sessions that the plugin has passed to set(), which it does until a save has succeeded. */
   const origins = createPrivateSlot<SessionOrigin>();
 
   /** The plugin has no touch. By default it saves on every request, which must not cost a write each. */
-  async function replace(id: string, expected: string, session: FastifySession): Promise<boolean> {
+  async function replace(backend: SessionBackend, id: string, expected: string, session: FastifySession): Promise<boolean> {
     const generation = generationOf(id, session);
     const origin = [origins.get(session), findOrigin(session)].find((each) => each?.id === id) ?? { id, creation: CREATED };
     if (generation !== expected || session.isModified?.() !== false)
@@ -42,19 +44,20 @@ export function createFastifySessionStore(
 
   return {
     get: (id, callback) =>
-      void backend.settle(
+      void settle(opening, callback, (backend) =>
         backend.get(id).then((stored) => (stored && attachOrigin(stored.session, originOfLoaded(id, stored))) as never),
-        callback,
       ),
     set: (id, session, callback) => {
       if (origins.get(session)?.id !== id) origins.set(session, { id, creation: undefined });
-      void backend.settle(backend.createOrUpdate(origins.get(session)!, session, generationOf(id, session)), callback);
+      void settle(opening, callback, (backend) =>
+        backend.createOrUpdate(origins.get(session)!, session, generationOf(id, session)),
+      );
     },
     compareAndSet: (id, expected, session, callback) =>
-      void backend.settle(replace(id, expected, session).then(checkFound), callback),
-    destroy: (id, callback) => void backend.settle(backend.destroy(id), callback),
-    listByUser: (user) => backend.listByUser(user) as never,
-    destroyByUser: (user, destroyOptions) => backend.logOut(user, destroyOptions),
+      void settle(opening, callback, (backend) => replace(backend, id, expected, session).then(checkFound)),
+    destroy: (id, callback) => void settle(opening, callback, (backend) => backend.destroy(id)),
+    listByUser: (user) => opening.use((backend) => backend.listByUser(user)) as never,
+    destroyByUser: (user, destroyOptions) => opening.use((backend) => backend.logOut(user, destroyOptions)),
   };
 }
 

@@ -13,7 +13,7 @@ import {
   type StoredWebSession,
   type WebSessionCookie,
 } from "../client/web-session-store.ts";
-import { checkClient } from "../../../adapters/client-argument.ts";
+import type { WhenOpen } from "../../../adapters/when-open.ts";
 import type { ExpressSessionStoreOptions, SessionStoreOptions } from "../api.ts";
 import { encodeKey } from "../../../client/scope/record-names.ts";
 import { equalBytes } from "../../../core/bytes.ts";
@@ -65,10 +65,9 @@ export class SessionBackend extends WebSessionStore {
   /** Whether a request that changes nothing extends its session. */
   readonly touches: boolean;
   readonly #options: ExpressSessionStoreOptions<WebSession>;
-  readonly #onUnreportedError: (error: unknown) => void;
+  readonly onUnreportedError: (error: unknown) => void;
 
   constructor(client: Client, options: ExpressSessionStoreOptions<WebSession> = {}) {
-    checkClient(client);
     const defined = readOptions(options, EXPRESS_RULES);
     const { name = "default", disableTouch, disableTTL, userOf, serializer, consistency = "lease", timeoutMs } = defined;
     if (serializer !== undefined && (typeof serializer?.parse !== "function" || typeof serializer.stringify !== "function"))
@@ -79,7 +78,7 @@ export class SessionBackend extends WebSessionStore {
     this.#options = defined;
     // While the store is full or unavailable, every request fails in the same way.
     const warnings = new LogRateLimiter();
-    this.#onUnreportedError = (error) => {
+    this.onUnreportedError = (error) => {
       const times = warnings.record(EngineError.is(error) ? error.code : "other", scope.host.clock.now());
       const message = `a call to the session store failed: ${String(error)}`;
       if (times > 0) scope.host.log?.({ level: "warn", message, fields: { store: name, times } });
@@ -183,12 +182,20 @@ export class SessionBackend extends WebSessionStore {
         "must be an option of the store, such as (session) => session.userId, to find a user's sessions",
       );
   }
+}
 
-  /** Returns the promise, which need not be awaited: `request.session.destroy()` passes no callback, and must not crash. */
-  settle<T>(result: Promise<T>, callback: Callback<T> | undefined): Promise<T> {
-    void result.then(callback && ((value) => callback(null, value)), callback ?? this.#onUnreportedError);
-    return result;
-  }
+/** Returns the promise, which need not be awaited: `request.session.destroy()` passes no callback, and must not crash. */
+export function settle<T>(
+  backend: WhenOpen<SessionBackend>,
+  callback: Callback<T> | undefined,
+  call: (backend: SessionBackend) => Promise<T>,
+): Promise<T> {
+  const result = backend.use(call);
+  void result.then(
+    callback && ((value) => callback(null, value)),
+    callback ?? ((error: unknown) => backend.value?.onUnreportedError(error)),
+  );
+  return result;
 }
 
 /** Returns NaN if the cookie has no expiry. */
