@@ -8,11 +8,23 @@ import { root } from "./prepare.mjs";
 
 const read = (file) => (existsSync(file) ? readFileSync(file, "utf8").replaceAll("\r\n", "\n") : "");
 
-/** Returns the source of a codec's functions. `layout` is the variable that holds the fields. */
-function unroll(layout, fields, tag) {
-  const reads = [...(tag === undefined ? [] : [tag]), ...fields.map((name) => `${name}: ${layout}.${name}.read(reader)`)];
-  const writes = fields.map((name) => `${layout}.${name}.write(writer, value.${name});`);
-  return `{ read: (reader) => ({ ${reads.join(", ")} }), write(writer, value) { ${writes.join("\n")} } }`;
+/** Returns the source of a codec's functions. `variable` holds the layout. */
+function unroll(variable, layout, tag) {
+  const [reads, writes, bits] = [tag === undefined ? [] : [tag], [], []];
+  for (const [name, { optional }] of Object.entries(layout)) {
+    const isPresent = `(present & ${1 << bits.length}) !== 0`;
+    const readField = `${variable}.${name}.read(reader)`;
+    const writeField = `${variable}.${name}.write(writer, value.${name});`;
+    reads.push(`${name}: ${optional ? `${isPresent} ? ${readField} : undefined` : readField}`);
+    writes.push(optional ? `if (${isPresent}) ${writeField}` : writeField);
+    if (optional) bits.push(`(value.${name}${optional === "flag" ? "" : " !== undefined"} ? ${1 << bits.length} : 0)`);
+  }
+  const readBits = bits.length === 0 ? "" : `const present = reader.varint(); reader.check(present < ${1 << bits.length});`;
+  const writeBits = bits.length === 0 ? "" : `const present = ${bits.join(" | ")}; writer.varint(present);`;
+  return `{
+    read(reader) { ${readBits} return { ${reads.join(", ")} }; },
+    write(writer, value) { ${writeBits} ${writes.join("\n")} },
+  }`;
 }
 
 /** Commands that share a layout share their code. */
@@ -26,13 +38,13 @@ function generate(file, constant, typeArguments, { commands }) {
     if (kind !== kinds[0]) continue;
     const lists = Object.entries(layout).flatMap(([field, list]) => {
       if (list.layout === undefined) return [];
-      const item = unroll("item", Object.keys(list.layout));
+      const item = unroll("item", list.layout);
       return [`${field}: unrollList(commands.${kind}.layout.${field}, (item) => (${item}))`];
     });
     const fields = lists.length === 0 ? `commands.${kind}.layout` : `{ ...commands.${kind}.layout, ${lists.join(", ")} }`;
     functions.push(`function ${name}<Kind extends ${kinds.map((each) => `"${each}"`).join(" | ")}>(kind: Kind): CodecOf<${typeArguments[0]}, Kind, "${kind}"> {
       const fields = ${fields};
-      return ${unroll("fields", Object.keys(layout), "kind")};
+      return ${unroll("fields", layout, "kind")};
     }`);
   }
   const body = functions.join("\n\n");

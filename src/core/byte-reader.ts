@@ -63,7 +63,12 @@ export class ByteReader {
 
   /** Reads what ByteWriter.varint() wrote. */
   varint(): number {
-    let byte = this.u8();
+    const first = this.u8();
+    return first <= 0x7f ? first : this.#longVarint(first);
+  }
+
+  #longVarint(first: number): number {
+    let byte = first;
     let value = byte & 0x7f;
     for (let shift = 7; byte > 0x7f && shift < 32; shift += 7) {
       byte = this.u8();

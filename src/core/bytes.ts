@@ -179,9 +179,10 @@ export class ByteWriter {
 
   /** Writes a u32 in one to five bytes, as unsigned LEB128. */
   varint(value: number): void {
+    this.reserve(5);
     let rest = value;
-    for (; rest > 0x7f; rest >>>= 7) this.u8(rest | 0x80);
-    this.u8(rest);
+    for (; rest > 0x7f; rest >>>= 7) this.#buffer[this.length++] = rest | 0x80;
+    this.#buffer[this.length++] = rest;
   }
 
   raw(bytes: Uint8Array): void {

@@ -24,7 +24,7 @@ test("every TypeScript block in the documentation compiles without strictNullChe
   assertCompiles(PAGES.flatMap(extractBlocks), createApplication(), { strictNullChecks: false });
 });
 
-for (const document of PAGES.filter((name) => name !== "README.md" && name !== "docs/guides/outbox.md")) {
+for (const document of PAGES.filter((name) => !["README.md", "docs/guides/outbox.md", PAGE_WITH_REDIS].includes(name))) {
   const blocks = extractBlocks(document).filter(({ isRunnable }) => isRunnable);
   if (blocks.length > 0) test(`the code in ${document} runs`, { timeout: 60_000 }, (context) => runBlocks(context, blocks));
 }

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { ByteReader } from "../../byte-reader.ts";
+import { ByteWriter } from "../../bytes.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { CommandSet, type RecordDeclaration, type CommandSetDeclaration, type RecordCommand } from "./command-set.ts";
 import { bytesField, integerField, type Codec } from "./layout.ts";
@@ -56,31 +57,46 @@ test("omitting a command, a part of its declaration or a field of its layout doe
 });
 
 /** Mostly what a field could be, so that many inputs are valid. */
-const PARTS = ["00", "01", "00000000", "01000000", "0100000061", "020000000062", "000000000000f03f", "0000000000000000"];
+const PARTS = ["", "00", "01", "00000000", "01000000", "0100000061", "020000000062", "000000000000f03f", "0000000000000000"];
 
 test("the generated codecs read and write what their layouts do", () => {
   for (const commandSet of Object.values(COMMAND_SETS) as CommandSet[]) {
     const interpreted = new CommandSet(commandSet.declaration as CommandSetDeclaration<RecordCommand, never>, {});
     for (const { code, layout } of commandSet.declarations.filter(({ isHot }) => isHot)) {
-      // Each field gets bytes that it accepts by itself.
-      const fields = Object.values<Codec<unknown>>(layout).map((field) => {
-        const candidates = [...PARTS, ["01000000", "0100000061", PARTS[6], "00", PARTS[7], PARTS[4], PARTS[2]].join("")];
-        return fc.constantFrom(...candidates.filter((hex) => isAccepted(field, hex)));
-      });
       let decoded = 0;
-      const compare = (parts: readonly string[]): void => {
-        const bytes = Uint8Array.of(code, ...Buffer.from(parts.join(""), "hex"));
+      const compare = (hex: string): void => {
+        const bytes = Uint8Array.of(code, ...Buffer.from(hex, "hex"));
         const command = commandSet.read(bytes);
         assert.deepEqual(command, interpreted.read(bytes));
         if (command === undefined) return;
         assert.deepEqual(commandSet.pack(command), bytes);
         decoded++;
       };
-      fc.assert(fc.property(fc.tuple(...fields), compare));
+      fc.assert(fc.property(encodingsOf(layout), compare), { numRuns: 400 });
       assert.ok(decoded > 0, `${commandSet.declaration.name} ${code}`);
     }
   }
 });
+
+/** Each field gets bytes that it accepts by itself, and a list gets no item or one. */
+function encodingsOf(layout: object): fc.Arbitrary<string> {
+  const fields = Object.values(layout) as (Codec<unknown> & { readonly layout?: object })[];
+  const parts = fields.map((field): fc.Arbitrary<string | undefined> => {
+    if (field.layout !== undefined)
+      return fc.oneof(
+        fc.constant("00000000"),
+        encodingsOf(field.layout).map((hex) => `01000000${hex}`),
+      );
+    const accepted = PARTS.filter((hex) => isAccepted(field, hex));
+    return fc.constantFrom(...accepted, ...(field.optional === undefined ? [] : [undefined, ...accepted.map(() => undefined)]));
+  });
+  return fc.tuple(...parts).map((chosen) => {
+    const optional = chosen.filter((_, at) => fields[at]!.optional !== undefined);
+    const writer = new ByteWriter();
+    if (optional.length > 0) writer.varint(optional.reduce((bits, hex, at) => (hex === undefined ? bits : bits | (1 << at)), 0));
+    return Buffer.from(writer.written()).toString("hex") + chosen.join("");
+  });
+}
 
 function isAccepted(field: Codec<unknown>, hex: string): boolean {
   const reader = new ByteReader().open(Buffer.from(hex, "hex"));

@@ -1,7 +1,11 @@
 /**
  * Layouts describe the bytes of a feature's commands. Fields are encoded in the order of the layout's properties, without
  * padding. Numbers are little-endian, and a byte string is preceded by its length as a u32.
+ *
+ * A layout with optional fields starts with a varint that has one bit for each of them, from the lowest. Only those whose bit is
+ * set are encoded, so a field that a command does not use costs it nothing.
  */
+import { assert } from "../../assert.ts";
 import type { ByteReader } from "../../byte-reader.ts";
 import type { ByteWriter } from "../../bytes.ts";
 import { leaseFromWords, writeLease } from "../table/lease-id.ts";
@@ -10,6 +14,8 @@ import { leaseFromWords, writeLease } from "../table/lease-id.ts";
 export interface Codec<T> {
   readonly read: (reader: ByteReader) => T;
   readonly write: (writer: ByteWriter, value: T) => void;
+  /** Set for a field that may be undefined. A flag is also absent if it is false. The functions encode one that is present. */
+  readonly optional?: "value" | "flag";
 }
 
 /** A codec for every property of `T`, except for the tag of a command. */
@@ -18,17 +24,10 @@ export type Layout<T> = { readonly [Name in Exclude<keyof T, "kind">]: Codec<T[N
 export const FLAG: Codec<boolean> = { read: (reader) => reader.flag(), write: (writer, value) => writer.u8(Number(value)) };
 
 /** A flag that a sender may omit, which means false. */
-export const OPTIONAL_FLAG: Codec<boolean | undefined> = { read: FLAG.read, write: (writer, value) => writer.u8(value ? 1 : 0) };
+export const OPTIONAL_FLAG: Codec<boolean | undefined> = { optional: "flag", read: () => true, write: () => {} };
 
-/** `u8 1` followed by the field, or `u8 0` for undefined. */
-export function optionalField<T>(field: Codec<T>): Codec<T | undefined> {
-  return {
-    read: (reader) => (reader.flag() ? field.read(reader) : undefined),
-    write(writer, value) {
-      writer.u8(value === undefined ? 0 : 1);
-      if (value !== undefined) field.write(writer, value);
-    },
-  };
+export function optionalField<T>({ read, write }: Codec<T>): Codec<T | undefined> {
+  return { optional: "value", read, write: write as Codec<T | undefined>["write"] };
 }
 
 /** Two u32, high word first. A command with a field named `lease` requires permission to use that lease. */
@@ -121,15 +120,24 @@ export function unrollList<T>(field: Codec<readonly T[]>, unroll: (item: Layout<
 
 /** Interprets a layout. That takes about twice the CPU time of the code that scripts/codecs.mjs generates for hot commands. */
 export function codecOf<T>(layout: Layout<T>, tag: { readonly kind?: string } = {}): Codec<T> {
-  const fields = Object.entries(layout) as [keyof T, Codec<T[keyof T]>][];
+  let bits = 0;
+  const entries = Object.entries(layout) as [keyof T, Codec<T[keyof T]>][];
+  const fields = entries.map(([name, field]) => ({ name, field, bit: field.optional === undefined ? 0 : 1 << bits++ }));
+  assert(bits < 31, "a layout's bits fit a positive 32-bit integer");
   return {
     read(reader) {
-      const value = { ...tag } as T;
-      for (const [name, field] of fields) value[name] = field.read(reader);
-      return value;
+      const value = { ...tag } as Record<keyof T, unknown>;
+      const present = bits === 0 ? 0 : reader.varint();
+      reader.check(present < 1 << bits);
+      for (const { name, field, bit } of fields) value[name] = (present & bit) === bit ? field.read(reader) : undefined;
+      return value as T;
     },
     write(writer, value) {
-      for (const [name, field] of fields) field.write(writer, value[name]);
+      let present = 0;
+      for (const { name, field, bit } of fields)
+        if (bit !== 0 && (field.optional === "flag" ? value[name] : value[name] !== undefined)) present |= bit;
+      if (bits > 0) writer.varint(present);
+      for (const { name, field, bit } of fields) if ((present & bit) === bit) field.write(writer, value[name]);
     },
   };
 }

@@ -5,7 +5,7 @@ import { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import { ByteReader } from "../../byte-reader.ts";
 import { ByteWriter, mapKeyToBytes } from "../../bytes.ts";
 import type { CommandSet, RecordCommand } from "../declarations/command-set.ts";
-import type { Codec } from "../declarations/layout.ts";
+import { codecOf } from "../declarations/layout.ts";
 import { ENTRY_WRITTEN_BYTES_MAX } from "../state/feature-machine.ts";
 import { apply, newMachine, packBatch } from "./apply-helpers.ts";
 
@@ -54,10 +54,11 @@ class InventingReader extends ByteReader {
 
 /** Returns undefined if it finds no valid command with this code. */
 function invent(set: CommandSet, code: number, reader: InventingReader): RecordCommand | undefined {
+  const codec = codecOf<RecordCommand>(set.declarationAt(code)!.layout);
   for (let tries = 0; tries < TRIES_MAX; tries++) {
     const writer = new ByteWriter();
     writer.u8(code);
-    for (const field of Object.values<Codec<unknown>>(set.declarationAt(code)!.layout)) field.write(writer, field.read(reader));
+    codec.write(writer, codec.read(reader));
     const command = set.read(writer.take());
     if (command !== undefined) return command;
   }

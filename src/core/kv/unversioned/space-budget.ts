@@ -123,16 +123,16 @@ export class SpaceBudget {
   }
 
   /** Returns how much a kind can grow without any eviction. It can be negative. */
-  spareBytes(kind: SpaceKind): number {
+  spareBytes(kind: SpaceKind, unusedPoolBytes: number = this.headroomBytes - this.#unusedMinimums()): number {
     // Keys that are older than the first record, or a quota that has been lowered, may have taken the minimum.
-    return Math.min(this.#unusedMinimum(kind) + Math.max(0, this.headroomBytes - this.#unusedMinimums()), this.unusedQuotaBytes);
+    return Math.min(this.#unusedMinimum(kind) + Math.max(0, unusedPoolBytes), this.unusedQuotaBytes);
   }
 
   /** Returns how much a kind that is not evictable may grow. It can be negative. */
   freeBytes(kind: SpaceKind): number {
     // Eviction follows in later entries. A burst that outruns it has to wait, or it would take the others' minimums.
-    const hasSpace = this.headroomBytes > this.#unusedMinimums();
-    return this.spareBytes(kind) + (hasSpace ? this.#borrowedBytes() : 0);
+    const unusedPoolBytes = this.headroomBytes - this.#unusedMinimums();
+    return this.spareBytes(kind, unusedPoolBytes) + (unusedPoolBytes > 0 ? this.#borrowedBytes() : 0);
   }
 
   /** Returns the part of freeBytes() that is available to one prefix of this user (decision 157). */

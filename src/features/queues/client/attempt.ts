@@ -361,7 +361,6 @@ export class Attempt {
 
   #createContext(): QueueJobContext {
     const context = {
-      [CANCELLATION]: this.cancellation,
       token: this.claim.token,
       throwIfLost: () => this.#throwIfLost(),
       disableRetries: () => void (this.#mayRetry = false),
@@ -379,6 +378,8 @@ export class Attempt {
         this.#staged.compare.push(...(writes.compare ?? []));
         this.#staged.success.push(...(writes.success ?? []));
       },
+      // V8 adds the properties after a computed one slowly.
+      [CANCELLATION]: this.cancellation,
     };
     return Object.defineProperty(context, "signal", LAZY_SIGNAL) as typeof context & { readonly signal: AbortSignal };
   }

@@ -15,5 +15,9 @@ let view: DataView = new DataView(new ArrayBuffer(0));
 export function decodeClaim({ id, isAbridged, record }: EncodedClaim): Claim {
   if (view.buffer !== record.buffer) view = new DataView(record.buffer);
   const job = decodeJob(reader.openAt(view, record.byteOffset, record.length)) ?? malformedLookupError();
-  return Object.assign(job, { id, isAbridged });
+  // Object.assign() would cost as much as the decoding.
+  const claim = job as JobRecord & { id: Uint8Array; isAbridged: boolean };
+  claim.id = id;
+  claim.isAbridged = isAbridged;
+  return claim;
 }

@@ -111,8 +111,8 @@ export class JobTransitions {
     else this.enqueue(queue, ref, job, delayMs, placement);
   }
 
-  /** `group` must be the job's, and allow it to start. */
-  claim(queue: StoredQueue, ref: RecordRef, job: JobRecord, owner: RunOwner, group: Group | undefined): void {
+  /** `group` must be the job's, and allow it to start. Returns the job's encoding if that is still at hand. */
+  claim(queue: StoredQueue, ref: RecordRef, job: JobRecord, owner: RunOwner, group: Group | undefined): Uint8Array | undefined {
     assert(records.listOf(job) <= records.GROUPED, "only a waiting job is claimed");
     assert((group !== undefined) === job.group.length > 0, "a job is claimed through its group, if it has one");
     const store = this.#store;
@@ -125,9 +125,10 @@ export class JobTransitions {
     job.attemptsStarted = records.incremented(job.attemptsStarted);
     job.holdsSlot = group !== undefined;
     store.emit(queue, "active", ref, { from: records.READY });
-    store.saveJob(queue, ref, job);
+    const encoding = store.saveJob(queue, ref, job);
     assert(job.token <= store.records.sequence, "a fencing token is the sequence number of its claim, so tokens only increase");
     if (group !== undefined) this.groups.onClaimed(queue, group);
+    return group === undefined ? encoding : undefined;
   }
 
   /** Moves an unfinished job to a final list. It is deleted instead if the queue does not retain it, or unless it `fits`. */

@@ -5,13 +5,13 @@
  *   u8 sections | u8 traits | f64 addedAt | section ... | n maxAttempts | n maxStalls
  *   | text options | text metadata | text payload
  *
- *   1 runs         f64 finishedAt | f64 startedAt | n attemptsStarted | n attemptsMade | n stalls | n deferrals | text workerName
- *                  | text progress | text errors | text stack | text result
+ *   1 runs         f64 finishedAt | f64 startedAt | n attemptsStarted | n attemptsMade | n stalls | n deferrals
  *   2 position     f64 order | f64 readyAt | f64 priority. By default, a waiting job has these from its header and `addedAt`.
  *   4 delay        f64 delayMs
  *   8 names        text group | text key
  *   16 lock        text lock | f64 lockedUntil
  *   32 relatives   text parent | u8 ifFailed | text failedChild | f64 family | f64 log | n familyBytes
+ *   64 outputs     text workerName | text progress | text errors | text stack | text result. It follows the runs.
  *
  * The low six bits of the header's flags say which values are stored apart (job-values.ts), and are therefore empty here.
  */
@@ -19,13 +19,14 @@ import * as records from "./queue-records.ts";
 import type { ByteReader } from "../../../../core/byte-reader.ts";
 import { type ByteWriter, EMPTY_BYTES } from "../../../../core/bytes.ts";
 import { HEADER_BYTES, LISTS_PER_PREFIX, beginRecord, openRecord } from "../../../../core/kv/unversioned/record-format.ts";
+import { COMMAND_BYTES_MAX } from "../../../../core/limits.ts";
 import { FAILURE_POLICIES, type NewJob } from "../../commands/job-commands.ts";
 import { COUNT, DELAY } from "../../commands/job-layouts.ts";
 import { JOB_REFERENCE_BYTES_MAX } from "../../commands/job-reference.ts";
 import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX, JOB_OPTIONS_BYTES_MAX } from "../../limits.ts";
 import type { JobRecord } from "./queue-records.ts";
 
-const SECTION = { runs: 1, position: 2, delay: 4, names: 8, lock: 16, relatives: 32 } as const;
+const SECTION = { runs: 1, position: 2, delay: 4, names: 8, lock: 16, relatives: 32, outputs: 64 } as const;
 const TRAIT = { wasStalled: 1, isCharged: 2, keepsPayload: 4, isPinned: 8 } as const;
 export const FLAG_HOLDS_SLOT = 0x40;
 
@@ -115,11 +116,12 @@ export function encodeJob(job: JobRecord, valueFlags = 0, valueBytes = 0): Uint8
 function sectionsOf(job: JobRecord): number {
   const list = records.listOf(job);
   const runCounts = job.finishedAt + job.startedAt + job.attemptsStarted + job.attemptsMade + job.stalls + job.deferrals;
-  const runBytes = job.workerName.length + job.progress.length + job.errors.length + job.stack.length + job.result.length;
+  const outputBytes = job.workerName.length + job.progress.length + job.errors.length + job.stack.length + job.result.length;
   const hasOwnOrder = list <= records.GROUPED ? job.readyAt !== job.addedAt : job.order !== 0 || job.readyAt !== 0;
   const hasOwnPriority = job.priority !== (list < records.GROUPED ? records.rankOfJob(job) : 0);
   return (
-    (runCounts + runBytes > 0 ? SECTION.runs : 0) |
+    (runCounts > 0 ? SECTION.runs : 0) |
+    (outputBytes > 0 ? SECTION.outputs : 0) |
     (hasOwnOrder || hasOwnPriority ? SECTION.position : 0) |
     (job.delayMs > 0 ? SECTION.delay : 0) |
     (job.group.length + job.key.length > 0 ? SECTION.names : 0) |
@@ -136,6 +138,8 @@ function writeSections(writer: ByteWriter, job: JobRecord, sections: number): vo
     writer.varint(job.attemptsMade);
     writer.varint(job.stalls);
     writer.varint(job.deferrals);
+  }
+  if ((sections & SECTION.outputs) !== 0) {
     writeText(writer, job.workerName);
     writeText(writer, job.progress);
     writeText(writer, job.errors);
@@ -176,6 +180,7 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
   const traits = reader.u8();
   const addedAt = reader.f64();
   const hasRuns = (sections & SECTION.runs) !== 0;
+  const hasOutputs = (sections & SECTION.outputs) !== 0;
   const hasPosition = (sections & SECTION.position) !== 0;
   const hasNames = (sections & SECTION.names) !== 0;
   const hasLock = (sections & SECTION.lock) !== 0;
@@ -199,11 +204,11 @@ export function decodeJob(reader: ByteReader): JobRecord | undefined {
     attemptsMade: hasRuns ? reader.varint() : 0,
     stalls: hasRuns ? reader.varint() : 0,
     deferrals: hasRuns ? reader.varint() : 0,
-    workerName: hasRuns ? readText(reader, JOB_ID_BYTES_MAX) : EMPTY_BYTES,
-    progress: hasRuns ? readText(reader) : EMPTY_BYTES,
-    errors: hasRuns ? readText(reader) : EMPTY_BYTES,
-    stack: hasRuns ? readText(reader) : EMPTY_BYTES,
-    result: hasRuns ? readText(reader) : EMPTY_BYTES,
+    workerName: hasOutputs ? readText(reader, JOB_ID_BYTES_MAX) : EMPTY_BYTES,
+    progress: hasOutputs ? readText(reader) : EMPTY_BYTES,
+    errors: hasOutputs ? readText(reader) : EMPTY_BYTES,
+    stack: hasOutputs ? readText(reader) : EMPTY_BYTES,
+    result: hasOutputs ? readText(reader) : EMPTY_BYTES,
     order: hasPosition ? reader.f64() : isWaiting ? tiebreak : 0,
     readyAt: hasPosition ? reader.f64() : isWaiting ? addedAt : 0,
     priority: hasPosition ? reader.f64() : own < records.GROUPED ? rank : 0,
@@ -269,6 +274,7 @@ function writeText(writer: ByteWriter, bytes: Uint8Array): void {
   if (bytes.length > 0) writer.raw(bytes);
 }
 
-function readText(reader: ByteReader, maxLength = Number.POSITIVE_INFINITY): Uint8Array {
-  return reader.raw(reader.varint(), maxLength);
+function readText(reader: ByteReader, maxLength = COMMAND_BYTES_MAX): Uint8Array {
+  const length = reader.varint();
+  return length === 0 ? EMPTY_BYTES : reader.raw(length, maxLength);
 }

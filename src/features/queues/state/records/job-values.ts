@@ -62,8 +62,11 @@ export class JobValues {
     return job;
   }
 
-  /** `target` is the job's record, or the ID of a new job. That record is written first, so it gets the next sequence number. */
-  write(prefix: Uint8Array, target: RecordRef | Uint8Array, job: JobRecord): void {
+  /**
+   * `target` is the job's record, or the ID of a new job. That record is written first, so it gets the next sequence number. If
+   * it holds the whole job, its value is returned, which is valid until the next record is encoded.
+   */
+  write(prefix: Uint8Array, target: RecordRef | Uint8Array, job: JobRecord): Uint8Array | undefined {
     const flags = flagsOf(job);
     const oldFlags = typeof target === "number" ? this.#storedFlags(target) : 0;
     if ((flags | oldFlags) === 0) return this.#writeJob(prefix, target, encodeJob(job));
@@ -79,6 +82,7 @@ export class JobValues {
     this.#writeJob(prefix, target, encodeJob(inline, flags, bytes));
     for (const [at, name] of JOB_VALUES.entries()) if ((flags & (1 << at)) !== 0) this.#writeValue(prefix, at, id, job[name]);
     this.#deleteValues(prefix, id, oldFlags & ~flags);
+    return undefined;
   }
 
   /** rewritesJob() must be false. */
@@ -101,10 +105,11 @@ export class JobValues {
     return Math.max(records.sequenceOf(ref), records.sequenceOf(this.#find(prefix, PROGRESS, id) || ref));
   }
 
-  #writeJob(prefix: Uint8Array, target: RecordRef | Uint8Array, value: Uint8Array): void {
+  #writeJob(prefix: Uint8Array, target: RecordRef | Uint8Array, value: Uint8Array): Uint8Array {
     assert(value.length <= JOB_RECORD_BYTES_MAX, "a job's own record is small");
     if (typeof target === "number") this.#records.replace(target, value);
     else this.#records.put(recordKey(prefix, TAG_JOB, target), value);
+    return value;
   }
 
   /** Skips a value that is still the view that read() has returned. Comparing the bytes would cost as much as writing them. */

@@ -228,14 +228,16 @@ export class QueueStore {
     return ref !== 0 && records.listOf(this.records.header(ref)) === records.CANCELING ? this.job(ref) : undefined;
   }
 
-  saveJob(queue: StoredQueue, target: JobTarget, job: JobRecord): void {
+  /** Returns what JobValues.write() does. */
+  saveJob(queue: StoredQueue, target: JobTarget, job: JobRecord): Uint8Array | undefined {
     assertConsistent(job);
-    this.values.write(queue.prefix, target, job);
+    const encoding = this.values.write(queue.prefix, target, job);
     if (typeof target === "number") this.#reportChange(queue, target);
+    return encoding;
   }
 
   saveProgress(queue: StoredQueue, ref: RecordRef, job: JobRecord, progress: Uint8Array): void {
-    if (rewritesJob(job, progress)) return this.saveJob(queue, ref, { ...job, progress });
+    if (rewritesJob(job, progress)) return void this.saveJob(queue, ref, { ...job, progress });
     this.values.writeProgress(queue.prefix, this.nameOf(queue, ref), progress);
     this.#reportChange(queue, ref);
   }

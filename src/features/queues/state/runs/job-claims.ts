@@ -57,8 +57,9 @@ export class JobClaims {
       const isAbridged = bytes > spareBytes;
       // A large job is looked up later, unless the next ackAndClaim could return it.
       if (isAbridged && activity.started > 0 && (bytes < maxBytes / 2 || maxJobBytes(abridge(job)) > spareBytes)) return false;
-      this.#jobs.claim(queue, ref, job, owner, group);
-      writeClaim(result, { id, token: job.token, isAbridged, record: encodeJob(isAbridged ? abridge(job) : job) });
+      const stored = this.#jobs.claim(queue, ref, job, owner, group);
+      const record = isAbridged ? encodeJob(abridge(job)) : (stored ?? encodeJob(job));
+      writeClaim(result, { id, token: job.token, isAbridged, record });
       // A parent whose child has failed is claimed only to be failed.
       if (job.failedChild.length === 0) runs++;
       activity.started++;
