@@ -44,6 +44,8 @@ export interface ClientSettings {
   readonly isDeadlineKnown?: boolean;
   readonly maxPendingCalls: number;
   readonly maxRequestBytes: number;
+  /** Set if a server receives the requests, which makes no exception from `maxRequestBytes`. */
+  readonly isRemote?: boolean;
   readonly maxTxnOps: number;
   /** Maximum size of one log entry's results on this node. */
   readonly maxResponseBytes: number;

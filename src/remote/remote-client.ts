@@ -308,6 +308,7 @@ function clientSettingsOf(settings: ConnectSettings, limits: MemberLimits): Clie
   return {
     ...limits,
     maxRequestBytes: Math.min(limits.maxRequestBytes, limits.maxMessageBytes - getMaxBatchBytes(limits) - REQUEST_OVERHEAD_BYTES),
+    isRemote: true,
     consistency,
     timeoutMs,
     releaseOnExit,

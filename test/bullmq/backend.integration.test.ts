@@ -51,8 +51,8 @@ class Fixture {
       queue: (name = "q") => watched(new Queue(name, OPTIONS, factory)),
       events: (name = "q") => watched(new QueueEvents(name, OPTIONS, factory)),
       flows: () => watched(new FlowProducer(OPTIONS, factory)),
-      worker: (processor: Processor | string | null, options: Partial<WorkerOptions> = {}) =>
-        watched(new Worker("q", processor, { ...OPTIONS, ...options }, factory)),
+      worker: (processor: Processor | string | null, options: Partial<WorkerOptions> = {}, name = "q") =>
+        watched(new Worker(name, processor, { ...OPTIONS, ...options }, factory)),
     };
   }
 }
@@ -144,25 +144,80 @@ test("a user can neither touch another queue, nor tie a child to a parent there"
     await assert.rejects(denied, { code: "PERMISSION_DENIED" });
 });
 
-test("what is too large is rejected with advice, and a job keeps its newest log rows", async (context) => {
+test("failed jobs outlast caches and completed jobs, and their deletion is printed, counted and diagnosed", async (context) => {
+  const fixture = new Fixture(context);
+  const warnings: string[] = [];
+  const onWarning = ({ message }: Error): void => void warnings.push(message);
+  process.on("warning", onWarning);
+  context.after(() => process.off("warning", onWarning));
+  const options = { dataDir: temporaryDirectory(), log: undefined, limits: { maxDataBytes: 8 * MIB } };
+  const engine = await fixture.open(options);
+  const bullmq = fixture.on(engine);
+  const [queue, cache, data] = [bullmq.queue(), engine.cache("pages"), "x".repeat(50_000)];
+  const worker = bullmq.worker(async ({ name }) => assert.equal(name, "completed"));
+  const run = async (name: string, count: number): Promise<void> => {
+    for (let i = 0; i < count; i++) await Promise.all([once(worker, name), queue.add(name, data)]);
+  };
+  const keys = Array.from({ length: 20 }, (_, at) => `page ${at}`);
+  for (const key of keys) await cache.set(key, data);
+  await run("completed", 20);
+  await run("failed", 80);
+  assert.equal(await queue.getFailedCount(), 80);
+  assert.ok((await queue.getCompletedCount()) < 20);
+  assert.ok((await Promise.all(keys.map((key) => cache.get(key)))).includes(undefined));
+  assert.doesNotMatch(warnings.join(), /oldest failed/);
+
+  await run("failed", 40);
+  await waitUntil("it is printed", () => /queue "q" deletes its oldest failed jobs/.test(warnings.join()));
+  await worker.close();
+  await engine.close();
+  const reopened = await fixture.open(options);
+  const deleted = 120 - (await reopened.queue("q").counts()).failed;
+  assert.ok((await reopened.metrics()).includes(`d_engine_queue_evicted_jobs_total{queue="q",state="failed"} ${deleted}\n`));
+  assert.ok(JSON.stringify(await reopened.maintenance.diagnostics()).includes(`has deleted ${deleted} failed`));
+});
+
+test("after a gap in the events, a wait for a job that is gone rejects", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open();
+  const bullmq = fixture.on(engine);
+  const queue = bullmq.queue();
+  const events = fixture.own(
+    new QueueEvents("q", { ...OPTIONS, autorun: false, lastEventId: "0" }, createBackendFactory(engine)),
+  );
+  const jobs = await queue.addBulk([1, 2].map((data) => ({ name: "job", data, opts: { removeOnComplete: true } })));
+  const waits = Promise.all(jobs.map((job) => job.waitUntilFinished(events).catch(({ message }: Error) => message)));
+  const worker = bullmq.worker(null);
+  await (await worker.getNextJob("token")).moveToCompleted("lost", "token", false);
+  await queue.trimEvents(0);
+  await (await worker.getNextJob("token")).moveToCompleted("delivered", "token", false);
+  void events.run();
+  assert.match((await waits).join(), /^The outcome of job 1 is unknown.*,delivered$/);
+});
+
+test("a bulk change leaves a job that has taken a listed one's ID, and a long listing misses no resting job", async (context) => {
   const fixture = new Fixture(context);
   const bullmq = fixture.on(await fixture.open());
-  const queue = bullmq.queue();
-  const tooLarge = { code: "INVALID_ARGUMENT", message: /store large values elsewhere/ };
-  await assert.rejects(queue.add("job", "x".repeat(MIB)), tooLarge);
-  const job = await queue.add("job", "x".repeat(MIB - 2), { attempts: 3 });
-  await assert.rejects(job.updateProgress({ text: "x".repeat(70_000) }), tooLarge);
-  await assert.rejects(job.log("x".repeat(20_000)), tooLarge);
-  for (let row = 0; row < 70; row++) await job.log(String(row).padEnd(16_000));
-  assert.deepEqual(
-    (await queue.getJobLogs(job.id!)).logs.map(Number),
-    Array.from({ length: 64 }, (_, at) => 6 + at),
-  );
+  const [queue, other] = [bullmq.queue(), bullmq.queue()];
+  const ids = Array.from({ length: 10_100 }, (_, at) => `j${at}`);
+  await queue.addBulk(ids.map((jobId) => ({ name: "old", data: {}, opts: { jobId, priority: 1 } })));
+  const [listed] = await Promise.all([queue.getRanges(["prioritized"], 0, -1, true), other.remove("j0")]);
+  assert.deepEqual(listed.slice(1 - ids.length), ids.slice(1));
+  const drained = queue.drain();
+  while ((await other.getJob("j1")) !== undefined);
+  await Promise.all([other.remove(ids.at(-1)!), other.add("new", {}, { jobId: ids.at(-1)!, priority: 1 }), drained]);
+  assert.deepEqual(await queue.getRanges(["prioritized"], 0, -1), ids.slice(-1));
+});
 
-  await new Promise((resolve) => bullmq.worker(async ({ data }) => `${data} and more`).on("failed", resolve));
-  const failed = (await queue.getJob(job.id!))!;
-  assert.deepEqual([await failed.getState(), failed.attemptsMade, failed.data.length], ["failed", 1, MIB - 2]);
-  assert.match(failed.failedReason, /store it elsewhere/);
+test("bursts beyond the client's limits wait, and reads between their adds cost no commits", async (context) => {
+  const fixture = new Fixture(context);
+  const engine = await fixture.open({ limits: { maxPendingCalls: 2_500 } });
+  const queues = [fixture.on(engine).queue(), fixture.on(engine).queue()];
+  await Promise.all(queues.flatMap((queue) => Array.from({ length: 2_600 }, () => queue.add("job", {}))));
+  const before = await engine.maintenance.status();
+  const calls = Array.from({ length: 300 }, () => Promise.all([queues[0]!.add("job", {}), queues[0]!.count()]));
+  assert.ok((await Promise.all(calls)).every(([, count], at) => count > 5_200 + at));
+  assert.ok((await engine.maintenance.status()).appliedIndex - before.appliedIndex < 100);
 });
 
 test("a full queue rejects adds and drains, and finished jobs give way with a warning", async (context) => {
@@ -177,7 +232,7 @@ test("a full queue rejects adds and drains, and finished jobs give way with a wa
   await waitUntil("the queue has drained", async () => (await queue.getJobCountByTypes("waiting", "active")) === 0);
   const { completed = 0, failed } = await queue.getJobCounts();
   assert.ok(completed > 0 && completed < added && failed === 0, `${completed} of ${added}`);
-  await waitUntil("the log says so", () => fixture.logs.some((message) => message.includes("drops its oldest finished jobs")));
+  await waitUntil("the log says so", () => fixture.logs.some((message) => message.includes("deletes its oldest completed jobs")));
   await queue.add("job", {});
 });
 
@@ -461,11 +516,12 @@ test("an add without permission is denied, and fails no other call of its batch"
 test("BullMQ's calls leave the settings of an existing queue alone", async (context) => {
   const fixture = new Fixture(context);
   const engine = await fixture.open();
-  const [bullmq, ours] = [fixture.on(engine), engine.queue("q")];
+  const [bullmq, ours] = [fixture.on(engine), engine.queue("native")];
   await ours.add(null);
   const settings = await ours.getSettings();
-  await bullmq.queue().add("job", {});
-  await bullmq.worker(null).waitUntilReady();
+  await bullmq.queue("native").add("job", {});
+  bullmq.worker(async () => {}, {}, "native");
+  await waitUntil("it warns of their retention", () => fixture.logs.some((message) => message.includes("keeps only 1000")));
   assert.deepEqual(await ours.getSettings(), settings);
 });
 

@@ -3,13 +3,13 @@ import assert from "node:assert/strict";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { createRedisBackend, type IQueueBackend } from "bullmq";
-import { Engine } from "d-engine";
 import { createBackendFactory } from "d-engine/bullmq";
 import { startRedis } from "../../bench/redis.ts";
 import { seeds, unlessShort } from "../support/depth.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { findDifference, type Comparison } from "./comparison.ts";
 import { Program } from "./program.ts";
+import { ROLES } from "./roles.ts";
 import { REGRESSIONS } from "./regressions.ts";
 
 const skip = process.env["REDIS_SERVER"] === undefined && "run scripts/install-peers.sh redis";
@@ -18,12 +18,11 @@ const START = Date.UTC(2030, 0, 1);
 
 type Mutation = (backend: IQueueBackend) => void;
 
-async function openComparison(context: TestContext, mutate: Mutation = () => {}): Promise<Comparison> {
+async function openComparison(context: TestContext, mutate: Mutation = () => {}, open = ROLES["an owner"]!): Promise<Comparison> {
   const server = await startRedis(temporaryDirectory() + path.sep, "none");
-  const engine = await Engine.open({ dataDir: "memory:" });
+  const engine = await open(context, () => {});
   context.after(async () => {
     context.mock.timers.reset();
-    await engine.close();
     await server.close();
   });
   context.mock.timers.enable({ apis: ["Date"], now: START });
@@ -42,13 +41,14 @@ async function openComparison(context: TestContext, mutate: Mutation = () => {})
   };
 }
 
-test("generated programs have the same results, states and events as on Redis", { skip }, async (context) => {
-  const comparison = await openComparison(context);
-  for (const seed of seeds(8)) {
-    const difference = await findDifference(comparison, (queues) => new Program(seed, queues));
-    if (difference !== undefined) assert.fail(`seed ${seed}:\n${difference}`);
-  }
-});
+for (const [role, open] of Object.entries(ROLES))
+  test(`generated programs have the same results, states and events as on Redis, on ${role}`, { skip }, async (context) => {
+    const comparison = await openComparison(context, undefined, open);
+    for (const seed of seeds(role === "an owner" ? 8 : 1)) {
+      const difference = await findDifference(comparison, (queues) => new Program(seed, queues));
+      if (difference !== undefined) assert.fail(`seed ${seed}:\n${difference}`);
+    }
+  });
 
 test("the programs that once differed from Redis no longer do", { skip }, async (context) => {
   const comparison = await openComparison(context);

@@ -230,3 +230,27 @@ for (const [name, stop] of Object.entries(STOPS)) {
     assert.deepEqual([await settle(job.getState()), job.attemptsStarted, job.stalledCounter], ["waiting", 0, 0]);
   });
 }
+
+for (const [state, outage] of Object.entries({ "frozen disks": freezeDisks, "isolated members": isolateMembers }))
+  test(`adds wait through 20 seconds of ${state}, and longer if their connection says so`, async () => {
+    const cluster = await startCluster(1, 3);
+    const { scheduler, nodes } = cluster;
+    using _ = useVirtualTime(scheduler);
+    const factory = createBackendFactory(nodes[0]!.engine!);
+    const connections = [{ enableOfflineQueue: false }, {}, { maxRetriesPerRequest: null }];
+    const queues = connections.map((connection) => new Queue("q", { connection }, factory));
+    const addThrough = async (outageMs: number): Promise<boolean[]> => {
+      await scheduler.advance(1_000);
+      const endOutage = outage(cluster);
+      await scheduler.advance(8_000);
+      // The second add waits behind the drain.
+      const calls = queues.map((queue) => Promise.any([queue.add("job", {}), queue.drain(), queue.add("job", {})]));
+      const results = Promise.allSettled(calls);
+      await scheduler.advance(outageMs);
+      endOutage();
+      await scheduler.advance(20_000);
+      return (await results).map(({ status }) => status === "fulfilled");
+    };
+    assert.deepEqual(await addThrough(20_000), [false, true, true]);
+    assert.deepEqual(await addThrough(45_000), [false, false, true]);
+  });

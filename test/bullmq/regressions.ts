@@ -43,6 +43,11 @@ export const REGRESSIONS: Readonly<Record<string, (a: string, b: string) => Step
     const deduplication = { id: "d1", keepLastIfActive: true };
     return [add(a, { deduplication }), start(a), add(a, { deduplication }), complete(a, "1"), add(a, {})];
   },
+  "removing a job also removes the one that keepLastIfActive has kept": (a) => {
+    const options = { attempts: 2, backoff: 5_000, deduplication: { id: "d1", keepLastIfActive: true } };
+    const keepOne = (id: string): Step[] => [add(a, options), start(a), add(a, options), fail(a, id)];
+    return [...keepOne("1"), onQueue(a, "remove", "1"), ...keepOne("3"), onQueue(a, "drain", true), add(a, options)];
+  },
   "a child that is added again gets the new failure option": (a) => [
     add(a, {}),
     add(a, { ...childOf(a, "1"), jobId: "x", failParentOnFailure: true }),

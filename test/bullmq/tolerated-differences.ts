@@ -1,7 +1,6 @@
 /**
- * All known differences from BullMQ on Redis. Programs avoid those after which the states would differ, and the others are
- * removed from both results. The generator itself never gives a flow a child that has another parent, nor addBulk() a job that
- * must be rejected: we throw and add nothing of the flow, where Redis skips the child or returns an error code as its ID.
+ * The differences from BullMQ on Redis that generated programs can meet, each under its sentence in the guide. Programs avoid
+ * those after which the states would differ, and the others are removed from both results. known-differences.ts has the rest.
  */
 import { ErrorCode, type Job, type JobsOptions } from "bullmq";
 import type { Step } from "./program.ts";
@@ -47,12 +46,10 @@ const AVOIDED: Readonly<Record<string, (situation: Situation) => boolean>> = {
   "Redis keeps the delay of a job that promoteJobs() has moved, and applies it again once the job's children have ended": (
     situation,
   ) => calls(situation.step, "moveToWaitingChildren", "waitForChild") && (targetOf(situation)?.delay ?? 0) > 0,
-  "Redis orders the jobs that were moved to the front of one priority by their IDs, and we put the last one first": (situation) =>
+  "Redis sorts the jobs that were moved to the front of a priority by ID, and d-engine puts the last one first": (situation) =>
     movesToFront(situation.step) &&
     jobsIn(situation, "prioritized").some(({ id }) => situation.earlier.some((step) => step.id === id && movesToFront(step))),
-  "With more expired jobs than the `limit` of removeOnComplete or removeOnFail, Redis removes the newest, and we the oldest": (
-    situation,
-  ) => {
+  "With more expired jobs than the `limit` of a retention, Redis removes the newest, and d-engine the oldest": (situation) => {
     const { removeOnComplete, removeOnFail } = targetOf(situation)?.opts ?? {};
     const exceeds = (keep: unknown, state: State): boolean =>
       jobsIn(situation, state).length > (keep as { limit: number })?.limit;
@@ -71,7 +68,7 @@ const AVOIDED: Readonly<Record<string, (situation: Situation) => boolean>> = {
     const keptIds = earlier.flatMap(addedOptions).flatMap((options) => (keepsLast(options) && options.jobId) || []);
     return addedOptions(step).some(({ jobId }) => keptIds.includes(jobId!));
   },
-  "On Redis, a parent waits forever for a child that deduplication has replaced, and we fail it": (situation) =>
+  "On Redis, a parent waits forever for a child that deduplication has replaced, and here it fails": (situation) =>
     addedOptions(situation.step).some(({ deduplication }) =>
       jobsIn(situation, "delayed").some(
         (job) => deduplication?.replace && job.parentKey && job.deduplicationId === deduplication.id,
@@ -100,39 +97,52 @@ export function isFinal(situation: Situation, result: StepResult): boolean {
   return Object.values(FINAL).some((applies) => applies(situation, result));
 }
 
-/** An add that is rejected because the job has another parent uses up a job number only on Redis. Later IDs would differ. */
+const LAST_COMPARABLE = "An add that is rejected because the job has another parent uses up a job number only on Redis";
+
 export function isLastComparable({ outcome }: StepResult): boolean {
   return (outcome.error as { code?: unknown } | undefined)?.code === ErrorCode.ParentJobCannotBeReplaced;
 }
 
+const isRemoval = (step: Step): boolean => calls(step, "remove", "removeUnprocessedChildren");
+
+/** Those that have no later effect. Each function removes its difference from one queue's observation. */
+const HIDDEN: Readonly<Record<string, (queue: QueueObservation, before: QueueObservation, situation: Situation) => void>> = {
+  "Active jobs, and parents that began to wait in the same millisecond, are listed in another order": (queue) => {
+    for (const state of UNORDERED_STATES) queue.jobs[state].sort((a, b) => a.id!.localeCompare(b.id!));
+  },
+  "When it removes a flow, Redis emits `waiting` for the parents that it then removes too": (queue, before, { step }) => {
+    for (const { id } of isRemoval(step) ? before.jobs["waiting-children"] : []) {
+      if (queue.events.some(({ event, jobId }) => event === "removed" && jobId === id))
+        queue.events = [...queue.events.filter(({ jobId }) => jobId !== id), { event: "removed", jobId: id! }];
+    }
+  },
+  "If a child fails a delayed parent, Redis reports that parent as coming from `waiting-children`": (queue, before, { step }) => {
+    for (const { id } of calls(step, "moveToFailed") ? before.jobs.delayed : []) {
+      const isFailed = STATES.some((state) => queue.jobs[state].some((job) => job.id === id && job.deferredFailure));
+      if (isFailed) queue.events = queue.events.map((each) => (each.jobId === id ? { event: each.event, jobId: id! } : each));
+    }
+  },
+  "Redis emits no event for a parent that clean() or drain() has released": (queue, _, { step }) => {
+    if (calls(step, "clean", "drain")) queue.events = queue.events.filter(({ event }) => event !== "waiting");
+  },
+  "If one call removes jobs, the events of different jobs can have another order": (queue, _, situation) => {
+    if (isRemoval(situation.step) || (calls(situation.step, "moveToFailed") && targetOf(situation)?.opts.removeOnFail))
+      queue.events.sort((a, b) => String(a.jobId).localeCompare(String(b.jobId)));
+  },
+};
+
+export const TOLERATED: readonly string[] = [...Object.keys({ ...AVOIDED, ...FINAL, ...HIDDEN }), LAST_COMPARABLE];
+
 /** Returns what an application would serialize of the result, without the differences that have no later effect. */
 export function normalize(result: StepResult, situation: Situation): StepResult {
   const { step, earlier, before } = situation;
-  // Redis keeps `delay` in promoteJobs(). The events still show when each job is due.
+  // Redis keeps `delay` in promoteJobs(), as AVOIDED says. The events still show when each job is due.
   const hidesDelays = [...earlier, step].some((each) => calls(each, "promoteJobs"));
   const json = JSON.stringify(result, function (this: object, key, value: unknown) {
     return hidesDelays && key === "delay" && "attemptsMade" in this ? undefined : value;
   });
   const plain = JSON.parse(json) as StepResult;
-  const isRemoval = calls(step, "remove", "removeUnprocessedChildren");
-  for (const [name, queue] of Object.entries(plain.queues)) {
-    // Our active jobs have another order, and Redis sorts the parents of one millisecond by their IDs.
-    for (const state of UNORDERED_STATES) queue.jobs[state].sort((a, b) => a.id!.localeCompare(b.id!));
-    // Redis removes children first, and so reports that it has released the parents that it then removes.
-    for (const { id } of isRemoval ? before[name]!.jobs["waiting-children"] : []) {
-      if (queue.events.some(({ event, jobId }) => event === "removed" && jobId === id))
-        queue.events = [...queue.events.filter(({ jobId }) => jobId !== id), { event: "removed", jobId: id! }];
-    }
-    // Redis reports a delayed parent that its child has failed as coming from "waiting-children".
-    for (const { id } of calls(step, "moveToFailed") ? before[name]!.jobs.delayed : []) {
-      const isFailed = STATES.some((state) => queue.jobs[state].some((job) => job.id === id && job.deferredFailure));
-      if (isFailed) queue.events = queue.events.map((each) => (each.jobId === id ? { event: each.event, jobId: id! } : each));
-    }
-    // Redis does not report that clean() or drain() has released a parent.
-    if (calls(step, "clean", "drain")) queue.events = queue.events.filter(({ event }) => event !== "waiting");
-    // The events of different jobs have another order if a step removes some.
-    if (isRemoval || (calls(step, "moveToFailed") && targetOf(situation)?.opts.removeOnFail))
-      queue.events.sort((a, b) => String(a.jobId).localeCompare(String(b.jobId)));
-  }
+  for (const [name, queue] of Object.entries(plain.queues))
+    for (const hide of Object.values(HIDDEN)) hide(queue, before[name]!, situation);
   return plain;
 }

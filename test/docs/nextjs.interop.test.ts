@@ -7,11 +7,20 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { ROOT } from "../support/paths.ts";
 import { findPeer, PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { assertStopsAndResumes, GUIDE_PRELUDE, readExamples } from "./framework-guides.ts";
+import { assertStopsAndResumes, GUIDE_PRELUDE, readExamples, startOnEmptyDisk } from "./framework-guides.ts";
 
 const NEXTJS = findPeer("NEXTJS", "nextjs");
 const skip = WITHOUT_POSTGRES || (NEXTJS === undefined && "run scripts/install-peers.sh nextjs");
 const NEXT = "node_modules/next/dist/bin/next";
+const START_WORKER = 'if (process.env.RUNS_BULLMQ) (await import("./queues.js")).startWorker();';
+const REPORTS_ROUTE = `
+import { QueueEvents } from "bullmq";
+import { reports } from "../../queues.js";
+
+export async function POST(request) {
+  const job = await reports.add("daily", await request.text());
+  return new Response(await job.waitUntilFinished(new QueueEvents("reports", { connection: {} })));
+}`;
 
 type Manifest = { readonly dependencies?: Readonly<Record<string, string>> };
 
@@ -37,14 +46,31 @@ test("the guide to Next.js finishes a request and a job, and seals", { skip, tim
   };
   installDependencies(ROOT);
   installPackage("pg");
-  const [route, instrumentation] = readExamples("nextjs");
+  installPackage("bullmq");
+  installPackage("ioredis");
+  const [route, instrumentation, queues] = readExamples("nextjs");
   mkdirSync(path.join(cwd, "app/invitations"), { recursive: true });
   writeFileSync(path.join(cwd, "package.json"), JSON.stringify({ type: "module" }));
   writeFileSync(path.join(cwd, "app/invitations/route.js"), route!);
-  writeFileSync(path.join(cwd, "instrumentation.js"), GUIDE_PRELUDE + instrumentation!);
+  writeFileSync(
+    path.join(cwd, "instrumentation.js"),
+    GUIDE_PRELUDE + instrumentation!.replace("const engine", `${START_WORKER} $&`),
+  );
+  mkdirSync(path.join(cwd, "app/reports"));
+  writeFileSync(path.join(cwd, "app/reports/route.js"), REPORTS_ROUTE);
+  writeFileSync(path.join(cwd, "queues.js"), queues!);
   const environment = { NEXT_TELEMETRY_DISABLED: "1" };
   const build = new CliProcess(context, [NEXT, "build"], { command: [process.execPath], cwd, environment });
   assert.equal(await build.exited, 0, build.stdout + build.stderr);
 
   await assertStopsAndResumes(context, { cwd, args: [NEXT, "start"], url: server.url, status: 143, toBody: (to) => to });
+
+  const { program, port } = await startOnEmptyDisk(
+    context,
+    { cwd, args: [NEXT, "start"], url: server.url },
+    { RUNS_BULLMQ: "1" },
+  );
+  await program.waitForOutput(/Ready/);
+  const response = await fetch(`http://localhost:${port}/reports`, { method: "POST", body: "from the route" });
+  assert.equal(await response.text(), "from the route", program.stderr);
 });

@@ -110,7 +110,7 @@ export function createOutboxSuite(settings?: Readonly<Record<string, string>>): 
       return opened;
     };
     const open: OutboxFixture["open"] = (client, more) =>
-      openOutbox(client, { database: pool, onError: (error) => errors.push(error as EngineError), ...more });
+      openOutbox(Promise.resolve(client), { database: pool, onError: (error) => errors.push(error as EngineError), ...more });
     const engine = await openEngine();
     const outbox = await open(engine);
     await until(() => outbox.state === "running");

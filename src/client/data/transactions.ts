@@ -14,6 +14,11 @@ import { writeResultTooLargeError, packingError, withPrefixNames } from "../call
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { CallOptions, KeyValue } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
+import { countOps } from "../../core/kv/commands/txn-validation.ts";
+import { COMMAND_BYTES_MAX, TXN_OPS_MAX } from "../../core/limits.ts";
+
+/** By default, each of 10,000 jobs can then take about 750 bytes with its IDs and options. */
+const FLOW_REQUEST_FACTOR = 5;
 import { toTxnCommand } from "../calls/txn-arguments.ts";
 
 /** An untyped transaction result. The public type is more precise. */
@@ -33,6 +38,12 @@ export function runTransaction(context: SenderContext, input: unknown, options?:
   }
 }
 
+/** A flow cannot be split, so a transaction of more jobs than any other can have may also be larger. */
+function maxBytesOf({ success }: TxnCommand, { maxRequestBytes, maxTxnOps, isRemote }: SenderContext["settings"]): number {
+  const isLargeFlow = success.length > Math.min(maxTxnOps, TXN_OPS_MAX) && isRemote !== true && countOps(success) <= 1;
+  return Math.min(isLargeFlow ? FLOW_REQUEST_FACTOR * maxRequestBytes : maxRequestBytes, COMMAND_BYTES_MAX);
+}
+
 function send(context: SenderContext, txn: TxnCommand, timeoutMs: number, signal?: AbortSignal): Promise<AnyTxnResult> {
   const { settings, calls } = context;
   const packed = packTxn(txn, settings.maxTxnOps);
@@ -46,13 +57,13 @@ function send(context: SenderContext, txn: TxnCommand, timeoutMs: number, signal
   }
   if (signal === undefined) {
     const waiter = new TxnWaiter(txn, calls.maxResultBytes);
-    calls.beginWrite(timeoutMs).txn(packed, isWideTxn(txn));
+    calls.beginWrite(timeoutMs).txn(packed, isWideTxn(txn), maxBytesOf(txn, settings));
     calls.finishWrite(waiter);
     return waiter.promise;
   }
   return context.command(
     { signal, timeoutMs, enrichError: (error) => enrichTxnError(error, txn) },
-    (batch) => batch.txn(packed, isWideTxn(txn)),
+    (batch) => batch.txn(packed, isWideTxn(txn), maxBytesOf(txn, settings)),
     (result) => readTxnResult(txn, result, calls.maxResultBytes),
   );
 }

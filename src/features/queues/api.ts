@@ -565,4 +565,6 @@ export interface QueueInfo extends QueueCounts {
   readonly namespace: string;
   /** How many times its schedules have skipped occurrences. Absent if it has no schedules. */
   readonly skips?: number;
+  /** How many finished jobs it has deleted for lack of space, although it should have kept them. Absent if none. */
+  readonly evictions?: { readonly completed: number; readonly failed: number };
 }

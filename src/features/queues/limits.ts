@@ -22,7 +22,7 @@ export const JOB_ERROR_BYTES_MAX = 16_384;
 /** Maximum size of a job's progress. Replicated. */
 export const JOB_PROGRESS_BYTES_MAX = 65_536;
 /** Maximum size of what a library stores with a job, such as its own options. Replicated. */
-export const JOB_METADATA_BYTES_MAX = 16_384;
+export const JOB_METADATA_BYTES_MAX = 262_144;
 /** Maximum size of a row of a job's log, and of all its rows with the overhead of their records. Replicated. */
 export const JOB_LOG_ROW_BYTES_MAX = 16_384;
 export const JOB_LOG_BYTES_MAX: number = 1 << 20;
@@ -35,13 +35,15 @@ export const SCHEDULE_TIMETABLE_BYTES_MAX = 1_024;
 export const WORKER_INFO_BYTES_MAX = 512;
 /** Maximum magnitude of a priority. Replicated. */
 export const JOB_PRIORITY_MAX = 8_000_000;
-/** Maximum delay, backoff and rate limit window: about ten years. Replicated. */
-export const JOB_DELAY_MS_MAX: number = 3_660 * 86_400_000;
+/** Maximum delay, backoff and rate limit window: about 100 years. Replicated. */
+export const JOB_DELAY_MS_MAX: number = 36_600 * 86_400_000;
 /** The delays that a caller may pass. They are rounded up. */
 export const JOB_DELAY_RANGE: { min: number; max: number; integer: boolean } = { min: 0, max: JOB_DELAY_MS_MAX, integer: false };
 /** Limits on a page of jobs, which is read in one step. It ends with the first job beyond the size. Not replicated. */
 export const JOB_PAGE_JOBS_MAX = 1_000;
 export const JOB_PAGE_BYTES_MAX: number = 2 << 20;
+/** Maximum number of IDs or children in one page, which cost much less than whole jobs. It holds any flow. Not replicated. */
+export const JOB_PAGE_IDS_MAX = 10_000;
 /** Maximum number of jobs that one command acknowledges, claims or deletes, which takes a few milliseconds. Replicated. */
 export const QUEUE_BATCH_JOBS_MAX = 256;
 /**

@@ -22,6 +22,9 @@ export async function queueMetrics(lister: Lister): Promise<FeatureMetric[]> {
     JOB_STATES.map((state) => ({ labels: { ...labels, state }, value: counts[state] })),
   );
   const skips = queues.flatMap(({ counts, labels }) => (counts.skips === undefined ? [] : { labels, value: counts.skips }));
+  const evictions = queues.flatMap(({ counts, labels }) =>
+    (["completed", "failed"] as const).map((state) => ({ labels: { ...labels, state }, value: counts.evictions?.[state] ?? 0 })),
+  );
   return [
     privateMetric("gauge", "queue_jobs", "The number of jobs in each state.", jobs),
     privateMetric("gauge", "queue_oldest_waiting_job_age_seconds", "How long the oldest waiting job has been due, or 0.", ages),
@@ -33,6 +36,7 @@ export async function queueMetrics(lister: Lister): Promise<FeatureMetric[]> {
       "Total number of times that a schedule has skipped occurrences.",
       skips,
     ),
+    privateMetric("counter", "queue_evicted_jobs_total", "Total number of finished jobs deleted for lack of space.", evictions),
   ];
 }
 

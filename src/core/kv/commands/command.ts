@@ -180,7 +180,8 @@ export class CommandBatch {
   }
 
   /** Adds a transaction that packTxn() has packed. `isWide` is the result of isWideTxn(). */
-  txn(packed: Uint8Array, isWide = false): void {
+  txn(packed: Uint8Array, isWide = false, maxBytes: number = this.#maxRequestBytes): void {
+    if (header.COMMAND_HEADER_BYTES + packed.length > maxBytes) throw new CommandError("requestBytes", maxBytes);
     this.#appendValue(header.OP_TXN, packed);
     this.isWide ||= isWide;
   }
@@ -321,7 +322,7 @@ export class CommandBatch {
     shape.lease = lease;
     const rejection = checkCommand(shape, this.#featureLevel);
     if (rejection !== undefined) throw new CommandError(rejection);
-    if (length > this.#maxRequestBytes && commandSetOf(op)?.declaration.hasOwnSizeLimit !== true)
+    if (length > this.#maxRequestBytes && op !== header.OP_TXN && commandSetOf(op)?.declaration.hasOwnSizeLimit !== true)
       throw new CommandError("requestBytes", this.#maxRequestBytes);
     this.#reserve(length);
     const buffer = this.#buffer;

@@ -75,7 +75,8 @@ function checkBranches(txn: TxnCommand, maxOps: number, depth: number, counts: T
   return checkOps(success, maxOps - ownOps, depth, counts) ?? checkOps(failure, maxOps - ownOps, depth, counts);
 }
 
-function countOps(ops: readonly TxnCommandOp[]): number {
+/** Returns how many of the operations count toward `maxTxnOps`. */
+export function countOps(ops: readonly TxnCommandOp[]): number {
   let count = ops.length;
   for (const op of ops)
     if (op.kind === "record" && TXN_COMMAND_SET.declarationOf(op.command.kind).inTxn?.isExemptFromMaxOps?.(op.command)) count--;

@@ -2,15 +2,16 @@
  * Divides the storage quota among the kinds of records (decision 185). Every member computes the same, from the leader's quota.
  *
  * Records leave the last eighth of the quota free for keys. Each kind of record has a minimum, which neither keys nor other kinds
- * can take. Any kind may use what is left, the *pool*. Evictable kinds only borrow it, up to a quarter each, so they shrink as
- * the others grow.
+ * can take. Any kind may use what is left, the *pool*. Evictable kinds only borrow it, up to three quarters together, so
+ * they shrink as the others grow. Failed jobs may borrow all of that, and the other two kinds share what they leave.
  */
 import type { UnversionedStore } from "./unversioned-store.ts";
 import { principalOf, type Caller } from "../auth/caller.ts";
 
 /** Records grow the live data only up to this fraction of the quota, so the rest is always left to keys and locks. Replicated. */
 export const RECORDS_QUOTA_SHARE: number = 7 / 8;
-/** The part of the pool that one evictable kind may borrow. With at most three such kinds, some of it stays free. Replicated. */
+/** The part of the pool that all evictable kinds may borrow, and one that is not evicted last. Replicated. */
+const BORROWED_POOL_SHARE = 3 / 4;
 const EVICTABLE_POOL_SHARE = 1 / 4;
 /** The part of the space available to a user that all of that user's prefixes may take together. Replicated. */
 const USER_SHARE = 3 / 4;
@@ -37,6 +38,8 @@ export interface SpaceKind {
   readonly minShare: number;
   /** Set if its feature evicts whatever exceeds maxBytes(). */
   readonly isEvictable?: true;
+  /** Set for the one kind that loses nothing until the two other evictable ones have shrunk to their minimums. */
+  readonly isEvictedLast?: true;
   /** Set if a leader with less memory must not evict it by lowering the quota. */
   readonly survivesTakeover?: true;
 }
@@ -118,8 +121,11 @@ export class SpaceBudget {
 
   /** Returns how much an evictable kind may hold now. */
   maxBytes(kind: SpaceKind): number {
-    const poolBytes = this.headroomBytes - this.#unusedMinimums() + this.#borrowedBytes();
-    return this.share(kind.minShare) + Math.floor(Math.max(0, poolBytes) * EVICTABLE_POOL_SHARE);
+    const poolBytes = Math.max(0, this.headroomBytes - this.#unusedMinimums() + this.#borrowedBytes());
+    let bytes = poolBytes * BORROWED_POOL_SHARE;
+    if (kind.isEvictedLast) return this.share(kind.minShare) + Math.floor(bytes);
+    for (const other of this.kinds) if (other.isEvictedLast) bytes -= this.#borrowedBy(other);
+    return this.share(kind.minShare) + Math.floor(Math.max(0, Math.min(bytes / 2, poolBytes * EVICTABLE_POOL_SHARE)));
   }
 
   /** Returns how much a kind can grow without any eviction. It can be negative. */
@@ -163,7 +169,11 @@ export class SpaceBudget {
   /** Returns what the evictable kinds hold beyond their minimums. */
   #borrowedBytes(): number {
     let bytes = 0;
-    for (const kind of this.kinds) if (kind.isEvictable) bytes += Math.max(0, this.usedBytes(kind) - this.share(kind.minShare));
+    for (const kind of this.kinds) if (kind.isEvictable) bytes += this.#borrowedBy(kind);
     return bytes;
+  }
+
+  #borrowedBy(kind: SpaceKind): number {
+    return Math.max(0, this.usedBytes(kind) - this.share(kind.minShare));
   }
 }

@@ -2,8 +2,7 @@
 import { Queue, type BackendFactory } from "bullmq";
 import type { Client } from "../../../client/client.ts";
 import { EngineError } from "../../../errors.ts";
-import { BullmqBackend } from "./bullmq-backend.ts";
-import type { JobCanceler } from "./job-puller.ts";
+import { BullmqBackend, type BackendOwner } from "./bullmq-backend.ts";
 import { SharedClient } from "./shared-client.ts";
 
 export type { RedisImportCounts, RedisImportOptions, RedisImportProgress, RedisImportResult } from "./import/api.ts";
@@ -14,8 +13,10 @@ const KNOWN_VERSIONS = /^6\./;
 
 /**
  * Returns a factory that makes BullMQ store its queues in d-engine. `client` is an engine, the result of connect(), a namespace,
- * or a promise of one, for which all calls wait. BullMQ's `connection` options are then ignored. Closing the client waits for
- * the running jobs. Throws INVALID_ARGUMENT, or UNSUPPORTED for etcd and for an unknown major version of BullMQ.
+ * or a promise of one, for which all calls wait. The address in BullMQ's `connection` is then ignored, and its `db` selects a
+ * namespace. Closing the client waits for the running jobs.
+ *
+ * Throws INVALID_ARGUMENT, or UNSUPPORTED for etcd and for an unknown major version of BullMQ.
  *
  * If the promise rejects, every call rejects with its error, and a Worker that is not closed within a second fails the process.
  *
@@ -26,8 +27,8 @@ export function createBackendFactory(client: Client | PromiseLike<Client>): Back
   checkVersion();
   const shared = new SharedClient(client);
   // BullMQ calls a factory as a method of the object that needs the backend.
-  return function (this: Partial<JobCanceler> | undefined, name, options, role) {
-    return new BullmqBackend(shared, name, options, role?.withBlockingConnection === true ? (this ?? {}) : undefined);
+  return function (this: BackendOwner | undefined, name, options, role) {
+    return new BullmqBackend(shared, name, options, this ?? {}, role?.withBlockingConnection === true);
   };
 }
 

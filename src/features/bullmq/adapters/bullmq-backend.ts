@@ -10,7 +10,7 @@ import { Cancellation } from "../../../host/async/cancellation.ts";
 import { randomUuid } from "../../../host/node-builtins.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { workerOwner } from "../../queues/client/dispatcher.ts";
-import { decodeId, NO_BYTES } from "../../queues/client/job-codec.ts";
+import { decodeId, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
 import type { PackedJobs } from "../../queues/client/producer.ts";
 import type { QueueContext } from "../../queues/client/queue-context.ts";
 import { QUEUE_COMMAND_SET } from "../../queues/commands/queue-codecs.generated.ts";
@@ -23,17 +23,21 @@ import * as dependencies from "./job-dependencies.ts";
 import * as json from "./job-json.ts";
 import type { NextJob } from "./job-json.ts";
 import { DEFAULT_PREFIX, toIdBytes, toReference } from "./job-keys.ts";
-import { addFlowEntries, addJob, addJobs, toCommand } from "./job-producer.ts";
-import { LogPacer } from "./log-pacer.ts";
+import { addFlowEntries, addJob, addJobs, sizeOf, toCommand } from "./job-producer.ts";
+import { AwaitedJobs, type JobListeners } from "./awaited-jobs.ts";
+import { ALL_JOBS, CallSequencer, NO_JOB, weightOf, type AccessKind, type Subject } from "./call-sequencer.ts";
+import { selectDatabase, toCallOptions } from "./connection-options.ts";
+import { expand } from "./long-names.ts";
+import * as outputs from "./job-outputs.ts";
 import { failProcessUnless } from "./failed-open.ts";
-import { type JobCanceler, JobPuller, toReturnValue, toRetention, type Ending } from "./job-puller.ts";
+import { type JobCanceler, JobPuller, toRetention, type Ending } from "./job-puller.ts";
 import * as ranges from "./job-ranges.ts";
 import * as removal from "./job-removal.ts";
 import * as schedulers from "./job-schedulers.ts";
 import { processClock, QueueClient } from "./queue-client.ts";
-import { changeMetadata, MetricsRecorder, readMetadata, readMetrics } from "./queue-metadata.ts";
+import { changeMetadata, MetricsRecorder, readMetadata, readMetrics, warnOfDefaultRetention } from "./queue-metadata.ts";
 import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
-import type { JobChange, JobStatus } from "../../queues/commands/job-commands.ts";
+import type { JobChange } from "../../queues/commands/job-commands.ts";
 
 /** The arguments and the result of one of the interface's methods. */
 type Method<Name extends keyof IQueueBackend> = Extract<IQueueBackend[Name], (...args: never[]) => unknown>;
@@ -42,8 +46,12 @@ type Result<Name extends keyof IQueueBackend> = ReturnType<Method<Name>>;
 
 /** As on Redis, a worker's calls wait out any outage. Giving up on one would leave its outcome unknown. */
 const WORKER_CALLS = { timeoutMs: Number.POSITIVE_INFINITY };
-/** BullMQ's default number of jobs per step of retryJobs() and promoteJobs(). */
-const REQUEUE_JOBS_DEFAULT = 1_000;
+/** A client's writes are applied in turn, so only a few hundred log rows may be ahead of its other queues and its locks. */
+const LOG_ROW_WEIGHT = 8;
+
+/** The object of BullMQ's that uses the backend. It is empty if a wrapper of the factory has not passed `this` on. */
+export type BackendOwner = Partial<JobCanceler & JobListeners>;
+type Call<T> = (queue: QueueClient, onSent: () => void) => Promise<T>;
 
 export class BullmqBackend extends EventEmitter implements IQueueBackend {
   readonly qualifiedName: string;
@@ -55,33 +63,64 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   readonly #name: string;
   readonly #prefix: string;
   readonly #options: Partial<WorkerOptions>;
-  /** Set for the backend of a Worker. It is empty if a wrapper of the factory has not passed `this` on. */
+  /** Set for the backend of a Worker. */
   readonly #worker: Partial<JobCanceler> | undefined;
-  readonly #logs = new LogPacer();
+  readonly #order: CallSequencer;
   readonly #closed = new Cancellation();
-  readonly #events = new EventReader((error) => this.#report(error));
+  readonly #events: EventReader;
   readonly #metrics = new MetricsRecorder();
   /** Canceled while BullMQ wants no call to block. */
   #interrupted = new Cancellation();
-  /** A change takes several calls. Later ones wait for it, because a Queue does not await the one in its constructor. */
-  #metadataChanged: Promise<unknown> = Promise.resolve();
+  #hasCalls = false;
+  #isRetentionChecked = false;
   #ready: Promise<void> | undefined;
   #isStarted = false;
   /** The last wait has timed out. BullMQ claims next, which would cost an idle worker an entry each time. */
   #isIdle = false;
   #opened: { readonly queue: QueueClient; readonly puller: JobPuller } | undefined;
 
-  constructor(shared: SharedClient, name: string, options: Partial<WorkerOptions>, worker?: Partial<JobCanceler>) {
+  constructor(shared: SharedClient, name: string, options: Partial<WorkerOptions>, owner: BackendOwner = {}, isWorker = false) {
     super();
     this.#shared = shared;
     this.#name = name;
     this.#prefix = options.prefix ?? DEFAULT_PREFIX;
     this.#options = options;
-    this.#worker = worker;
+    this.#worker = isWorker ? owner : undefined;
+    this.#order = new CallSequencer({ outlastsOutages: isWorker });
+    this.#events = new EventReader(new AwaitedJobs(owner), (error) => this.#report(error));
     this.qualifiedName = `${this.#prefix}:${name}`;
   }
 
-  /** Calls that wait for the client resume in the order in which they were made. */
+  /** Makes the call in its turn. The first turn waits for the client, so that the later ones start synchronously. */
+  #call<T>(kind: AccessKind, subject: Subject, call: Call<T>, weight = 1): Promise<T> {
+    if (!this.#hasCalls) this.#order.run("exclusive", ALL_JOBS, 1, () => Promise.allSettled([this.#queue()])).catch(() => {});
+    this.#hasCalls = true;
+    return this.#order.run(kind, subject, weight, (onSent) => {
+      const queue = this.#queue();
+      return queue instanceof QueueClient ? call(queue, onSent) : queue.then((opened) => call(opened, onSent));
+    });
+  }
+
+  #read<T>(call: Call<T>): Promise<T> {
+    return this.#call("read", ALL_JOBS, call);
+  }
+
+  #readJob<T>(jobId: string, call: Call<T>): Promise<T> {
+    return this.#call("read", subjectOf(jobId), call);
+  }
+
+  #write<T>(call: Call<T>, weight?: number): Promise<T> {
+    return this.#call("write", ALL_JOBS, call, weight);
+  }
+
+  #writeJob<T>(jobId: string, call: Call<T>, weight?: number): Promise<T> {
+    return this.#call("write", subjectOf(jobId), call, weight);
+  }
+
+  #runAlone<T>(call: Call<T>): Promise<T> {
+    return this.#call("exclusive", ALL_JOBS, call);
+  }
+
   #queue(): QueueClient | Promise<QueueClient> {
     return this.#opened?.queue ?? this.#shared.opened.then((client) => this.#open(client).queue);
   }
@@ -92,8 +131,14 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   #open(client: Client): { readonly queue: QueueClient; readonly puller: JobPuller } {
     if (this.#opened !== undefined) return this.#opened;
-    const queue = new QueueClient(client, this.qualifiedName, this.#worker === undefined ? {} : WORKER_CALLS);
+    const queue = this.#createQueue(client, this.qualifiedName);
     return (this.#opened = { queue, puller: new JobPuller(queue, this.#options) });
+  }
+
+  #createQueue(client: Client, qualifiedName: string): QueueClient {
+    const { connection } = this.#options;
+    const options = this.#worker === undefined ? toCallOptions(client, connection) : WORKER_CALLS;
+    return new QueueClient(selectDatabase(client, connection), qualifiedName, options);
   }
 
   #report(error: unknown): void {
@@ -125,7 +170,14 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   close(): Promise<void> {
     this.#closed.cancel(() => closedError("queue"));
     this.#shared.listeners.delete(this);
-    return (this.closing ??= Promise.resolve(this.#opened?.puller.close()).then(() => this.#logs.backlog));
+    return (this.closing ??= this.#finishCalls());
+  }
+
+  /** A worker's calls wait out any outage, so it only sends them. */
+  async #finishCalls(): Promise<void> {
+    await this.#opened?.puller.close();
+    if (this.#shared.client === undefined) return;
+    await this.#order.run(this.#worker === undefined ? "exclusive" : "write", NO_JOB, 0, async () => {}).catch(() => {});
   }
 
   /** There is no connection to drop. */
@@ -162,7 +214,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   // Names
 
   forQueue(name: string, prefix?: string): BullmqBackend {
-    return new BullmqBackend(this.#shared, name, { prefix: prefix || this.#prefix });
+    return new BullmqBackend(this.#shared, name, { prefix: prefix || this.#prefix, connection: this.#options.connection ?? {} });
   }
 
   toKey(type: string): string {
@@ -181,23 +233,26 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   // Adding jobs
 
-  async addJob(...[job, jobId, options]: Args<"addJob">): Promise<string> {
-    const queue = await this.#queue();
-    return await addJob(queue, toCommand(queue, job, jobId, options), job.parentKey);
+  addJob(...[job, jobId, options]: Args<"addJob">): Promise<string> {
+    const subject = (job.parentKey ?? job.deduplicationId) === undefined ? (jobId ? subjectOf(jobId) : NO_JOB) : ALL_JOBS;
+    const add: Call<string> = (queue) => addJob(queue, toCommand(queue, job, jobId, options), job.parentKey);
+    return this.#call("write", subject, add, weightOf(sizeOf(job)));
   }
 
-  async addJobs(...args: Args<"addJobs">): Promise<string[]> {
-    return await addJobs(await this.#queue(), ...args);
+  addJobs(...args: Args<"addJobs">): Promise<string[]> {
+    return addJobs((send, weight) => this.#write(send, weight), ...args);
   }
 
   async addFlow(...[entries]: Args<"addFlow">): Result<"addFlow"> {
     const client = await this.#shared.opened;
     const queues = new Map<string, QueueClient>();
-    const ids = await addFlowEntries(({ prefix, queueName }) => {
+    const queueOf = ({ prefix, queueName }: (typeof entries)[number]): QueueClient => {
       const name = `${prefix || this.#prefix}:${queueName}`;
-      if (!queues.has(name)) queues.set(name, new QueueClient(client, name));
+      if (!queues.has(name)) queues.set(name, this.#createQueue(client, name));
       return queues.get(name)!;
-    }, entries);
+    };
+    const weight = entries.reduce((sum, { jobData }) => sum + weightOf(sizeOf(jobData)), 0);
+    const ids = await this.#order.run("write", ALL_JOBS, weight, () => addFlowEntries(queueOf, entries));
     return ids.map((id) => [null, id]);
   }
 
@@ -240,7 +295,8 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     ...[job, returned, removeOnComplete, token, fetchNext]: Args<"moveToCompleted">
   ): Result<"moveToCompleted"> {
     const retention = toRetention(removeOnComplete ?? this.#options.removeOnComplete);
-    const value = toReturnValue(returned);
+    let value = encodeValue(returned);
+    if (value.length > limits.JOB_PAYLOAD_BYTES_MAX) value = outputs.dropReturnValue(await this.#queue());
     const ending = { command: "moveToFinished", outcome: "complete", value, retention, startedAt: job.processedOn } as const;
     return await this.#finish(job, "completed", token, ending, fetchNext);
   }
@@ -249,7 +305,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     ...[job, failedReason, removeOnFail, token, fetchNext, fields]: Args<"moveToFailed">
   ): Result<"moveToFailed"> {
     const retention = toRetention(removeOnFail ?? this.#options.removeOnFail);
-    const error = json.toErrorFields({ ...fields, failedReason }, workerOwner());
+    const error = this.#toErrorFields({ ...fields, failedReason });
     return await this.#finish(
       job,
       "failed",
@@ -257,6 +313,11 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
       { command: "moveToFinished", outcome: "giveUp", ...error, retention, startedAt: job.processedOn },
       fetchNext,
     );
+  }
+
+  #toErrorFields(fields: Readonly<Record<string, unknown>> | undefined): ReturnType<typeof json.toErrorFields> {
+    const warn = (): void => this.#opened?.queue.warn("has cut the long message or the stack traces of a job's error");
+    return json.toErrorFields(fields, workerOwner(), warn);
   }
 
   async #finish(
@@ -267,11 +328,10 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     wantsNext: boolean,
   ): Result<"moveToFailed"> {
     const finishedOn = processClock.wallNow();
-    const puller = await this.#puller();
-    // Finishing can remove the job, whose remaining rows would then be rejected.
-    if (this.#logs.backlog !== undefined) await this.#logs.backlog;
-    const { job } = await puller.end(id!, token, ending, wantsNext);
+    const { job } = await this.#end(id!, token, ending, wantsNext);
     const { queue } = this.#opened!;
+    if (!this.#isRetentionChecked) warnOfDefaultRetention(queue).catch(() => {});
+    this.#isRetentionChecked = true;
     const maxDataPoints = this.#options.metrics?.maxDataPoints;
     // The next job has been claimed, and must be returned.
     if (maxDataPoints)
@@ -279,32 +339,40 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     return { result: job, finishedOn };
   }
 
+  /** It follows the job's unawaited calls, which would be rejected once finishing has removed the job. */
+  async #end(jobId: string, token: string | undefined, ending: Ending, wantsNext: boolean): ReturnType<JobPuller["end"]> {
+    const puller = this.#isStarted ? this.#opened!.puller : await this.#puller();
+    const end = (): ReturnType<JobPuller["end"]> => puller.end(jobId, token, ending, wantsNext);
+    return await this.#order.run("write", jobId, weightOf(ending.value?.length ?? 0), end);
+  }
+
   async moveToDelayed(...[jobId, , delay, token, options]: Args<"moveToDelayed">): Promise<NextJob> {
-    const error = json.toErrorFields(options?.fieldsToUpdate, workerOwner());
+    const error = this.#toErrorFields(options?.fieldsToUpdate);
     const outcome = options?.skipAttempt === true ? "release" : "retry";
-    const delayMs = json.toDelay(delay, "delay");
+    const delayMs = json.toDelay(delay);
     const ending = { command: "moveToDelayed", outcome, placement: "delayed", delayMs, ...error } as const;
-    const { job } = await (await this.#puller()).end(jobId, token, ending, options?.fetchNext === true);
+    const { job } = await this.#end(jobId, token, ending, options?.fetchNext === true);
     return job;
   }
 
   async retryJob(...[jobId, isLifo, token, options]: Args<"retryJob">): Promise<void> {
-    const error = json.toErrorFields(options?.fieldsToUpdate, workerOwner());
-    await (
-      await this.#puller()
-    ).end(jobId, token, { command: "retryJob", outcome: "retry", placement: json.toPlacement(isLifo), ...error }, false);
+    const error = this.#toErrorFields(options?.fieldsToUpdate);
+    await this.#end(
+      jobId,
+      token,
+      { command: "retryJob", outcome: "retry", placement: json.toPlacement(isLifo), ...error },
+      false,
+    );
   }
 
   async moveToWaitingChildren(...[jobId, token, options]: Args<"moveToWaitingChildren">): Promise<boolean> {
-    const puller = await this.#puller();
-    const value = options?.child ? toReference(this.#opened!.queue.namespace, options.child) : NO_BYTES;
-    return (await puller.end(jobId, token, { command: "moveToWaitingChildren", outcome: "waitForChildren", value }, false))
-      .isDone;
+    const value = options?.child ? toReference((await this.#queue()).namespace, options.child) : NO_BYTES;
+    return (await this.#end(jobId, token, { command: "moveToWaitingChildren", outcome: "waitForChildren", value }, false)).isDone;
   }
 
   async moveJobFromActiveToWait(jobId: string, token?: string): Promise<number> {
     const ending = { command: "moveJobFromActiveToWait", outcome: "release", placement: "front" } as const;
-    return (await (await this.#puller()).end(jobId, token, ending, false)).limitedMs;
+    return (await this.#end(jobId, token, ending, false)).limitedMs;
   }
 
   async extendLock(jobId: string, token: string, duration: number): Promise<number> {
@@ -325,7 +393,8 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   /** `name` is that of the operation on Redis. Resolves with whether the command had an effect. */
   async #change(name: string, jobId: string, command: JobChange, state?: string): Promise<boolean> {
-    return checkStatus(await (await this.#queue()).change(command), { command: name, jobId, state });
+    const weight = weightOf("payload" in command ? (command.payload?.length ?? 0) : 0);
+    return checkStatus(await this.#writeJob(jobId, (queue) => queue.change(command), weight), { command: name, jobId, state });
   }
 
   async retryFinishedJob(...[{ id, opts }, state, options]: Args<"retryFinishedJob">): Promise<void> {
@@ -339,7 +408,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async promote(jobId: string): Promise<void> {
-    const status = await (await this.#queue()).send(removal.toRequeue(jobId, "delayed"));
+    const status = await this.#writeJob(jobId, (queue) => queue.send(removal.toRequeue(jobId, "delayed")));
     checkStatus(status === "missing" ? "wrongState" : status, { command: "promote", jobId, state: "delayed" });
   }
 
@@ -349,7 +418,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async changeDelay(jobId: string, delay: number): Promise<void> {
-    const timing = { nowMs: processClock.wallNow(), delayMs: json.toDelay(delay, "delay") };
+    const timing = { nowMs: processClock.wallNow(), delayMs: json.toDelay(delay) };
     await this.#change("changeDelay", jobId, { kind: "update", id: toIdBytes(jobId), ...timing }, "delayed");
   }
 
@@ -359,41 +428,37 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async updateProgress(...[jobId, progress]: Args<"updateProgress">): Promise<void> {
-    const value = json.toText(JSON.stringify(progress), "progress", limits.JOB_PROGRESS_BYTES_MAX);
-    const queue = await this.#queue();
-    checkAnnotation(queue, await queue.send({ kind: "progress", id: toIdBytes(jobId), value }), "updateProgress", jobId);
+    const value = encodeValue(progress);
+    await this.#writeJob(jobId, (queue) => outputs.saveProgress(queue, jobId, value), weightOf(value.length));
   }
 
-  async addLog(jobId: string, text: string, keepLogs?: number): Promise<number> {
-    const row = json.toText(String(text), "logRow", limits.JOB_LOG_ROW_BYTES_MAX);
+  addLog(jobId: string, text: string, keepLogs?: number): Promise<number> {
+    const row = String(text ?? "");
     const maxRows = toMaxRows(keepLogs, Number.POSITIVE_INFINITY);
-    const queue = await this.#queue();
-    const { status, rows } = await this.#logs.send(() => queue.send({ kind: "log", id: toIdBytes(jobId), row, maxRows }));
-    checkAnnotation(queue, status, "addLog", jobId);
-    return rows;
+    return this.#writeJob(jobId, (queue) => outputs.appendLogRow(queue, jobId, row, maxRows), LOG_ROW_WEIGHT);
   }
 
   async clearLogs(jobId: string, keepLogs?: number): Promise<void> {
-    const queue = await this.#queue();
-    await this.#logs.send(() => queue.send({ kind: "log", id: toIdBytes(jobId), maxRows: toMaxRows(keepLogs, 0) }));
+    await this.#writeJob(jobId, (queue) => queue.send({ kind: "log", id: toIdBytes(jobId), maxRows: toMaxRows(keepLogs, 0) }));
   }
 
   async remove(jobId: string, removeChildren: boolean): Promise<number> {
-    return Number(await removal.removeJob(await this.#queue(), jobId, removeChildren));
+    const remove: Call<boolean> = (queue, onSent) => removal.removeJob(queue, jobId, removeChildren, onSent);
+    return Number(await this.#call("readThenWrite", subjectOf(jobId), remove));
   }
 
-  async removeUnprocessedChildren(jobId: string): Promise<void> {
-    await removal.removeUnprocessedChildren(await this.#queue(), jobId);
+  removeUnprocessedChildren(jobId: string): Promise<void> {
+    return this.#runAlone((queue) => removal.removeUnprocessedChildren(queue, jobId));
   }
 
   async removeChildDependency(jobId: string, parentKey: string): Promise<boolean> {
-    const status = await (await this.#queue()).send({ kind: "detach", id: toIdBytes(jobId) });
+    const status = await this.#write((queue) => queue.send({ kind: "detach", id: toIdBytes(jobId) }));
     return checkStatus(status, { command: "removeChildDependency", jobId, parentKey });
   }
 
   async removeDeduplicationKey(deduplicationId: string, jobId?: string): Promise<number> {
     const id = jobId === undefined ? NO_BYTES : toIdBytes(jobId);
-    const isRemoved = await (await this.#queue()).send({ kind: "removeKey", id, key: json.toKeyName(deduplicationId) });
+    const isRemoved = await this.#write((queue) => queue.send({ kind: "removeKey", id, key: json.toKeyName(deduplicationId) }));
     return Number(isRemoved);
   }
 
@@ -403,34 +468,31 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   // Changing the queue
 
-  async retryFinishedJobs(
-    state = "failed",
-    count: number = REQUEUE_JOBS_DEFAULT,
-    timestamp: number = processClock.wallNow(),
-  ): Promise<number> {
-    return Number(await removal.requeueJobs(await this.#queue(), state, count, timestamp));
+  /** It takes all steps itself, because BullMQ's next call would also find the jobs that have failed again meanwhile. */
+  async retryFinishedJobs(state = "failed", _count?: number, timestamp?: number): Promise<number> {
+    await this.#runAlone((queue) => removal.requeueJobs(queue, state, timestamp ?? Number.POSITIVE_INFINITY));
+    return 0;
   }
 
-  promoteJobs(count?: number): Promise<number> {
-    return this.retryFinishedJobs("delayed", count, Number.POSITIVE_INFINITY);
+  promoteJobs(): Promise<number> {
+    return this.retryFinishedJobs("delayed");
   }
 
   async pause(isPaused: boolean): Promise<void> {
-    const queue = await this.#queue();
-    const configured = queue.calls.run({ kind: "configure", ...BULLMQ_OPENING, settings: { paused: Number(isPaused) } });
-    await Promise.all([configured, queue.publish({ event: isPaused ? "paused" : "resumed" })]);
+    const command = { kind: "configure", ...BULLMQ_OPENING, settings: { paused: Number(isPaused) } } as const;
+    await this.#write((queue) => Promise.all([queue.send(command), queue.publish({ event: isPaused ? "paused" : "resumed" })]));
   }
 
   async drain(includesDelayed: boolean): Promise<void> {
-    await removal.drain(await this.#queue(), includesDelayed);
+    await this.#runAlone((queue) => removal.drain(queue, includesDelayed));
   }
 
   async cleanJobsByState(state: string, timestamp: number, limit = 0): Promise<string[]> {
-    return await removal.clean(await this.#queue(), state, timestamp, limit);
+    return await this.#runAlone((queue) => removal.clean(queue, state, timestamp, json.toInteger(limit, 0)));
   }
 
   async obliterate(...[{ force }]: Args<"obliterate">): Promise<number> {
-    await removal.obliterate(await this.#queue(), force);
+    await this.#runAlone((queue) => removal.obliterate(queue, force));
     return 0;
   }
 
@@ -445,19 +507,17 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async setRateLimit(expireTimeMs: number): Promise<void> {
-    await (
-      await this.#queue()
-    ).send({ kind: "holdClaims", ...BULLMQ_OPENING, forMs: json.toDelay(expireTimeMs, "expireTimeMs") });
+    await this.#write((queue) => queue.send({ kind: "holdClaims", ...BULLMQ_OPENING, forMs: json.toDelay(expireTimeMs) }));
   }
 
   async removeRateLimitKey(): Promise<number> {
-    return Number(await (await this.#queue()).send({ kind: "holdClaims", ...BULLMQ_OPENING, forMs: 0 }));
+    return Number(await this.#write((queue) => queue.send({ kind: "holdClaims", ...BULLMQ_OPENING, forMs: 0 })));
   }
 
   // Schedulers
 
   async addJobScheduler(...args: Args<"addJobScheduler">): Result<"addJobScheduler"> {
-    return await schedulers.upsertScheduler(await this.#queue(), ...args);
+    return await this.#call("readThenWrite", String(args[0]), (queue) => schedulers.upsertScheduler(queue, ...args));
   }
 
   async updateJobSchedulerNextMillis(...args: Args<"updateJobSchedulerNextMillis">): Promise<string | null> {
@@ -466,42 +526,42 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   /** Resolves with 0 if it existed. */
   async removeJobScheduler(id: string): Promise<number> {
-    return Number(!(await schedulers.removeScheduler(await this.#queue(), id)));
+    return Number(!(await this.#call("readThenWrite", String(id), (queue) => schedulers.removeScheduler(queue, id))));
   }
 
   async getJobScheduler(id: string): Result<"getJobScheduler"> {
-    const scheduler = await schedulers.readScheduler(await this.#queue(), id);
+    const scheduler = await this.#read((queue) => schedulers.readScheduler(queue, id));
     return scheduler === undefined
       ? [null, null]
       : [Object.entries(schedulers.toFields(scheduler)).flat(), String(scheduler.next)];
   }
 
   async isJobScheduler(id: string): Promise<boolean> {
-    return (await schedulers.readScheduler(await this.#queue(), id)) !== undefined;
+    return (await this.#read((queue) => schedulers.readScheduler(queue, id))) !== undefined;
   }
 
   async getJobSchedulerData(id: string): Promise<Record<string, string>> {
-    const scheduler = await schedulers.readScheduler(await this.#queue(), id);
+    const scheduler = await this.#read((queue) => schedulers.readScheduler(queue, id));
     return scheduler === undefined ? {} : schedulers.toFields(scheduler);
   }
 
   async getJobSchedulersRange(start: number, end: number, isAscending: boolean): Promise<string[]> {
-    return await schedulers.listSchedulers(await this.#queue(), start, end, isAscending);
+    return await this.#read((queue) => schedulers.listSchedulers(queue, start, end, isAscending));
   }
 
   async getJobSchedulersCount(): Promise<number> {
-    return await schedulers.countSchedulers(await this.#queue());
+    return await this.#read((queue) => schedulers.countSchedulers(queue));
   }
 
   // Reading jobs
 
   async getJobData(jobId: string): Promise<JobJson | undefined> {
-    const found = await (await this.#queue()).getJob(jobId);
+    const found = await this.#readJob(jobId, (queue) => queue.getJob(jobId));
     return found && json.toJobJson(found);
   }
 
   async getState(jobId: string): Result<"getState"> {
-    const found = await (await this.#queue()).getJob(jobId);
+    const found = await this.#readJob(jobId, (queue) => queue.getJob(jobId));
     return found === undefined ? "unknown" : ranges.stateOf(found.record);
   }
 
@@ -511,7 +571,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async isFinished(jobId: string, wantsValue?: boolean): Result<"isFinished"> {
-    const found = await (await this.#queue()).getJob(jobId);
+    const found = await this.#readJob(jobId, (queue) => queue.getJob(jobId));
     const state = found && ranges.stateOf(found.record);
     let result: [number, string] = [0, ""];
     if (found === undefined) result = [-1, `Missing key for job ${this.toKey(jobId)}. isFinished`];
@@ -521,82 +581,78 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async getJobLogs(jobId: string, start: number, end: number, isAscending: boolean): Result<"getJobLogs"> {
-    const toIndex = (index: number): number => Math.max(-(2 ** 32), Math.min(2 ** 32, Math.trunc(index) || 0));
-    const range = isAscending
-      ? { start: toIndex(start), end: toIndex(end) }
-      : { start: -1 - toIndex(end), end: -1 - toIndex(start) };
-    const id = mapKey(Buffer.from(String(jobId)));
-    if (id.length > limits.JOB_ID_BYTES_MAX) return { logs: [], count: 0 };
-    const { rows, count } = await (await this.#queue()).calls.lookUp({ kind: "log", id, ...range });
+    const query = { kind: "log", id: mapKey(toIdBytes(jobId)), ...ranges.toIndexes(start, end, isAscending) } as const;
+    const { rows, count } = await this.#readJob(jobId, (queue) => queue.lookUp(query));
     const logs = rows.map((row) => decodeId(mapKeyToBytes(row)));
     return { logs: isAscending ? logs : logs.toReversed(), count };
   }
 
   async getDeduplicationJobId(deduplicationId: string): Promise<string | null> {
     const key = mapKey(json.toKeyName(deduplicationId));
-    const { id } = await (await this.#queue()).calls.lookUp({ kind: "deduplicationKey", key });
-    return id === undefined ? null : decodeId(mapKeyToBytes(id));
+    const { id } = await this.#read((queue) => queue.lookUp({ kind: "deduplicationKey", key }));
+    return id === undefined ? null : await this.#opened!.queue.expandId(decodeId(mapKeyToBytes(id)));
   }
 
   async getCounts(types: string[], dueBefore?: number): Promise<number[]> {
     const rangesOf = (type: string): ReturnType<typeof ranges.rangesOf> =>
       type !== "delayed" || dueBefore === undefined ? ranges.rangesOf(type) : dueBefore > 0 ? [[DELAYED, 0, dueBefore - 1]] : [];
-    const counts = await ranges.countRanges(await this.#queue(), types.map(rangesOf));
+    const counts = await this.#read((queue) => ranges.countRanges(queue, types.map(rangesOf)));
     return types.includes("repeat") ? counts.with(types.indexOf("repeat"), await this.getJobSchedulersCount()) : counts;
   }
 
   async getCountsPerPriority(priorities: number[]): Promise<number[]> {
-    return await ranges.countRanges(await this.#queue(), priorities.map(Number).map(ranges.rangesOfPriority));
+    return await this.#read((queue) => ranges.countRanges(queue, priorities.map(Number).map(ranges.rangesOfPriority)));
   }
 
   async getRanges(types: string[], start = 0, end = 1, isAscending = false): Result<"getRanges"> {
-    const queue = await this.#queue();
     // BullMQ pairs the results with its types after it has dropped those that it does not know.
     const known = types.filter((type) => type === "repeat" || ranges.rangesOf(type).length > 0);
-    return (await Promise.all(known.map((type) => ranges.listIds(queue, type, start, end, isAscending)))) as [string][];
+    return (await this.#read((queue) => ranges.listIds(queue, known, start, end, isAscending))) as [string][];
   }
 
   async getDependencyCounts(jobId: string, types: string[]): Promise<number[]> {
-    return await dependencies.countDependencies(await this.#queue(), jobId, types);
+    return await this.#readJob(jobId, (queue) => dependencies.countDependencies(queue, jobId, types));
   }
 
   async getDependencies(...[jobId, options]: Args<"getDependencies">): Result<"getDependencies"> {
-    return await dependencies.getDependencies(await this.#queue(), jobId, options ?? {});
+    return await this.#readJob(jobId, (queue) => dependencies.getDependencies(queue, jobId, options ?? {}));
   }
 
   async getProcessedChildrenValues(jobId: string): Promise<Record<string, string>> {
-    const found = await dependencies.listDependencies(await this.#queue(), jobId, "completed");
+    const found = await this.#readJob(jobId, (queue) => dependencies.listDependencies(queue, jobId, "completed"));
     return dependencies.byKey(found.dependencies, dependencies.resultOf);
   }
 
   async getIgnoredChildrenFailures(jobId: string): Promise<Record<string, string>> {
-    const found = await dependencies.listDependencies(await this.#queue(), jobId, "ignored");
+    const found = await this.#readJob(jobId, (queue) => dependencies.listDependencies(queue, jobId, "ignored"));
     return dependencies.byKey(found.dependencies, dependencies.failureOf);
   }
 
   async paginate(...args: Args<"paginate">): Result<"paginate"> {
-    return await dependencies.paginate(await this.#queue(), ...args);
+    return await this.#read((queue) => dependencies.paginate(queue, ...args));
   }
 
   // Reading the queue
 
   async isMaxed(): Promise<boolean> {
-    const { calls } = await this.#queue();
-    const [{ globalConcurrency }, { active }] = await Promise.all([calls.settings(), calls.counts()]);
+    const [{ globalConcurrency }, { active }] = await this.#read(({ calls, options }) =>
+      Promise.all([calls.settings(options), calls.counts(options)]),
+    );
     return active >= globalConcurrency;
   }
 
   /** Without any limit, it resolves with -2 like Redis's PTTL if no window is open. */
   async getRateLimitTtl(maxJobs?: number): Promise<number> {
-    const { calls } = await this.#queue();
-    const [{ rateMax }, { claims, ttlMs }] = await Promise.all([calls.settings(), calls.lookUp({ kind: "rateWindow" })]);
+    const [{ rateMax }, { claims, ttlMs }] = await this.#read((queue) =>
+      Promise.all([queue.calls.settings(queue.options), queue.lookUp({ kind: "rateWindow" })]),
+    );
     const max = maxJobs || rateMax;
     if (max === Number.POSITIVE_INFINITY) return ttlMs > 0 ? ttlMs : -2;
     return claims >= max ? ttlMs : 0;
   }
 
   async getMetrics(type: string, start = 0, end = -1): Result<"getMetrics"> {
-    return await readMetrics(await this.#queue(), type, start, end);
+    return await this.#read((queue) => readMetrics(queue, type, start, end));
   }
 
   /** Imitates Redis's CLIENT LIST, with all workers of the queue, and the QueueEvents of this process. */
@@ -610,7 +666,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
       );
       for (const { name: id, info } of page.items.filter(({ state }) => state === "running")) {
         const { owner, name } = Object(decodeJson(mapKeyToBytes(info))) as { readonly owner?: string; readonly name?: string };
-        lines.push(`id=${id} addr=${owner} name=${this.clientName(name === undefined ? "" : `:w:${name}`)}`);
+        lines.push(`id=${id} addr=${owner} name=${this.clientName(name === undefined ? "" : `:w:${expand(String(name))}`)}`);
       }
       from = page.next;
     }
@@ -618,9 +674,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   setQueueMeta(values: Readonly<Record<string, string | number | undefined>>): Promise<number> {
-    const changed = this.#metadataChanged.then(async () => await changeMetadata(await this.#queue(), values));
-    this.#metadataChanged = changed.catch(() => {});
-    return changed;
+    return this.#runAlone((queue) => changeMetadata(queue, values));
   }
 
   removeQueueMetaFields(fields: string[]): Promise<number> {
@@ -628,8 +682,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async getQueueMeta(): Promise<Record<string, string>> {
-    await this.#metadataChanged;
-    return await readMetadata(await this.#queue());
+    return await this.#read(readMetadata);
   }
 
   async getQueueMetaFields(fields: string[]): Promise<(string | null)[]> {
@@ -664,23 +717,25 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   /** Resolves with the queue's last position, which is not before the event's. */
-  async publishEvent(fields: Record<string, string | number>): Promise<string> {
-    const queue = await this.#queue();
-    await queue.publish(fields);
-    return (await queue.calls.readEvents(undefined, {})).position.join("-");
+  publishEvent(fields: Record<string, string | number>): Promise<string> {
+    return this.#write(async (queue) => {
+      await queue.publish(fields);
+      return (await queue.calls.readEvents(undefined, queue.options)).position.join("-");
+    });
   }
 
-  async trimEvents(maxLength: number): Promise<number> {
-    const queue = await this.#queue();
-    const before = await queue.calls.readEvents(undefined, {});
-    await queue.send({ kind: "trimEvents", maxCount: toMaxRows(maxLength, 0) });
-    return Math.max(0, before.count - (await queue.calls.readEvents(undefined, {})).count);
+  trimEvents(maxLength: number): Promise<number> {
+    return this.#runAlone(async (queue) => {
+      const before = await queue.calls.readEvents(undefined, queue.options);
+      await queue.send({ kind: "trimEvents", maxCount: toMaxRows(maxLength, 0) });
+      return Math.max(0, before.count - (await queue.calls.readEvents(undefined, queue.options)).count);
+    });
   }
 }
 
-/** A full queue must not fail the jobs that drain it. */
-function checkAnnotation(queue: QueueClient, status: JobStatus, command: string, jobId: string): void {
-  if (!checkStatus(status, { command, jobId })) queue.warn("has dropped a job's progress or log row, because it is out of space");
+/** A scheduler's job also changes with the calls on its scheduler, whose subject is not its ID. */
+function subjectOf(jobId: string): Subject {
+  return schedulers.isIteration(jobId) ? ALL_JOBS : String(jobId);
 }
 
 function toMaxRows(count: number | undefined, otherwise: number): number {

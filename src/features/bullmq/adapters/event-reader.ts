@@ -3,6 +3,8 @@ import { EngineError } from "../../../errors.ts";
 import type { Cancellation } from "../../../host/async/cancellation.ts";
 import { decodeId, decodeValue } from "../../queues/client/job-codec.ts";
 import type { EventPosition, QueueEvent } from "../../queues/state/reads/queue-events.ts";
+import type { AwaitedJobs } from "./awaited-jobs.ts";
+import { expand } from "./long-names.ts";
 import { CANCELED_REASON, nameOf, reasonOf, textOf } from "./job-json.ts";
 import { stateOfList } from "./job-ranges.ts";
 import type { QueueClient } from "./queue-client.ts";
@@ -10,11 +12,13 @@ import type { QueueClient } from "./queue-client.ts";
 type StreamEntry = [id: string, fields: string[]];
 
 export class EventReader {
+  readonly #awaited: AwaitedJobs;
   readonly #onGap: (error: Error) => void;
   /** The ID with which BullMQ is expected to continue, and the position that stands for, which also advances without events. */
   #cursor: { readonly id: string; readonly position: EventPosition } | undefined;
 
-  constructor(onGap: (error: Error) => void) {
+  constructor(awaited: AwaitedJobs, onGap: (error: Error) => void) {
+    this.#awaited = awaited;
     this.#onGap = onGap;
   }
 
@@ -24,10 +28,18 @@ export class EventReader {
   }
 
   async read(queue: QueueClient, id: string, waitMs: number, stop: Cancellation): Promise<StreamEntry[]> {
-    if (id === "$" && this.#cursor?.id !== id) await this.start(queue);
+    if (id === "$" && this.#cursor?.id !== id) {
+      await this.start(queue);
+      this.#awaited.onGap();
+    }
     const after = this.#cursor?.id === id ? this.#cursor.position : parsePosition(id);
-    const page = await queue.poll((options) => queue.calls.readEvents(after, options), waitMs, stop);
-    const entries = page.events.map((event): StreamEntry => [event.position.join("-"), toFields(event)]);
+    const isRecovered = await stop.race(this.#awaited.recover(queue, after));
+    const page = await queue.poll((options) => queue.calls.readEvents(after, options), isRecovered ? waitMs : 0, stop);
+    const jobs = page.events.map((event) => ({ id: decodeId(event.id) }));
+    await queue.expandIds(jobs);
+    this.#awaited.expandIds(jobs);
+    const entries = page.events.map((event, at): StreamEntry => [event.position.join("-"), toFields(event, jobs[at]!.id)]);
+    if (page.hasGap) this.#awaited.onGap();
     this.#cursor = { id: entries.at(-1)?.[0] ?? id, position: page.position };
     // Whoever starts at 0 asks for what is left.
     if (page.hasGap && after[0] > 0) {
@@ -44,8 +56,8 @@ function parsePosition(id: string): EventPosition {
   return [index, serial];
 }
 
-function toFields(event: QueueEvent): string[] {
-  const { kind, id, from, number, value } = event;
+function toFields(event: QueueEvent, jobId: string): string[] {
+  const { kind, from, number, value } = event;
   if (kind === "published") {
     const fields = decodeValue(value)?.value;
     return Array.isArray(fields) ? fields.map(String) : [];
@@ -53,7 +65,7 @@ function toFields(event: QueueEvent): string[] {
   if (kind === "drained") return ["event", kind];
   const state = from === undefined || kind === "delayed" ? undefined : stateOfList(from, kind === "removed" ? number : 0);
   const previous = state === undefined ? [] : ["prev", kind === "removed" && state === "waiting" ? "wait" : state];
-  return ["event", kind, "jobId", decodeId(id), ...detailsOf(event), ...previous];
+  return ["event", kind, "jobId", jobId, ...detailsOf(event), ...previous];
 }
 
 function detailsOf({ kind, number, value }: QueueEvent): string[] {
@@ -71,7 +83,12 @@ function detailsOf({ kind, number, value }: QueueEvent): string[] {
     case "retries-exhausted":
       return ["attemptsMade", String(number)];
     case "deduplicated":
-      return ["deduplicationId", decodeId(value.subarray(0, number)), "deduplicatedJobId", decodeId(value.subarray(number))];
+      return [
+        "deduplicationId",
+        expand(decodeId(value.subarray(0, number))),
+        "deduplicatedJobId",
+        expand(decodeId(value.subarray(number))),
+      ];
     default:
       return [];
   }

@@ -1,15 +1,16 @@
 /** Converts between BullMQ's description of a job and our commands and records. */
 import type { JobJson, JobsOptions, ParentKeys } from "bullmq";
-import { checkNumber } from "../../../client/validation.ts";
+import { equalBytes } from "../../../core/bytes.ts";
 import { WALL_MS_MAX } from "../../../core/limits.ts";
 import { invalidArgument } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
-import { decodeId, decodeName, decodeValue, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
+import { decodeId, decodeValue, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
 import { QUEUE_STALLS_MAX_DEFAULT } from "../../queues/client/producer.ts";
 import * as limits from "../../queues/limits.ts";
 import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
 import { CANCELED, COMPLETED, decodeErrors, listOf, type JobRecord } from "../../queues/state/records/queue-records.ts";
-import { formatJobKey, fromReference, toIdBytes, toReference } from "./job-keys.ts";
+import { formatJobKey, fromReference, toIdBytes, toReference, type JobKey } from "./job-keys.ts";
+import { expand, isAbbreviation, toStoredName } from "./long-names.ts";
 import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
 import { KEY_RULES, type AddCommand, type FailurePolicy, KEY_MODES } from "../../queues/commands/job-commands.ts";
 import type { JobPlacement } from "../../queues/commands/job-layouts.ts";
@@ -36,19 +37,19 @@ export type NewJobJson = Pick<JobJson, "name" | "data" | "opts" | "timestamp" | 
 /** Throws INVALID_ARGUMENT. */
 export function toAddCommand(namespace: string, job: NewJobJson, jobId: string | undefined): AddCommand {
   const { opts, parent, repeatJobKey, deduplicationId } = job;
-  const { options, isCut } = encodeName(job.name);
-  const extras = repeatJobKey === undefined && !isCut ? undefined : { repeatJobKey, fullName: isCut ? job.name : undefined };
+  const { name, options, isCut } = encodeName(String(job.name ?? ""));
+  const extras = repeatJobKey === undefined && !isCut ? undefined : { repeatJobKey, fullName: isCut ? name : undefined };
   const rules = deduplicationId === undefined ? undefined : opts.deduplication;
   return {
     kind: "add",
     initialSettings: BULLMQ_OPENING.initialSettings,
     wantsEvents: BULLMQ_OPENING.wantsEvents,
-    id: jobId === undefined || jobId === "" ? NO_BYTES : toIdBytes(jobId),
+    id: jobId ? toIdBytes(jobId) : NO_BYTES,
     key: deduplicationId === undefined ? NO_BYTES : toKeyName(deduplicationId),
-    keyWindowMs: toDelay(rules?.ttl, "deduplication.ttl"),
+    keyWindowMs: toDelay(rules?.ttl),
     keyRules: rules && toKeyRules(rules),
     nowMs: toTime(job.timestamp),
-    delayMs: toDelay(opts.delay, "delay"),
+    delayMs: typeof opts.delay === "number" ? toDelay(opts.delay) : 0,
     placement: toPlacement(opts.lifo),
     isNumbered: true,
     keepsPayload: true,
@@ -71,13 +72,20 @@ export function toAddCommand(namespace: string, job: NewJobJson, jobId: string |
 
 function encodeName(name: string): typeof lastName {
   if (name === lastName.name) return lastName;
-  const isCut = typeof name === "string" && encodeValue(name).length > limits.JOB_NAME_BYTES_MAX;
+  const isCut = encodeValue(name).length > limits.JOB_NAME_BYTES_MAX;
   return (lastName = { name, options: encodeValue({ name: isCut ? name.slice(0, SHORT_NAME_LENGTH) : name }), isCut });
 }
 
 function encodeMetadata(json: string): Uint8Array {
-  if (json !== lastMetadata.json) lastMetadata = { json, bytes: toText(json, "opts", limits.JOB_METADATA_BYTES_MAX) };
+  if (json === lastMetadata.json) return lastMetadata.bytes;
+  const stored = json.includes(":null") ? toJsonWithoutNulls(JSON.parse(json) as object) : json;
+  lastMetadata = { json, bytes: toText(stored, "opts", limits.JOB_METADATA_BYTES_MAX) };
   return lastMetadata.bytes;
+}
+
+/** Redis drops the options that are null. */
+export function toJsonWithoutNulls(options: object): string {
+  return JSON.stringify(options, (_, each: unknown) => each ?? undefined);
 }
 
 function toKeyRules(options: NonNullable<JobsOptions["deduplication"]>): number {
@@ -94,7 +102,7 @@ function toPolicy(parent: ParentKeys | undefined): FailurePolicy {
 }
 
 export function toKeyName(deduplicationId: string): Uint8Array {
-  const id = toText(String(deduplicationId), "deduplication.id", limits.JOB_KEY_BYTES_MAX - 1);
+  const id = toStoredName(deduplicationId, limits.JOB_KEY_BYTES_MAX - 1);
   return Buffer.concat([Uint8Array.of(KEY_MODES.indexOf("custom")), id]);
 }
 
@@ -104,39 +112,41 @@ export function toText(text: string | undefined, argument: string, maxBytes: num
   throw invalidArgument(argument, `may take ${maxBytes} bytes, got ${bytes.length}: store large values elsewhere`);
 }
 
-/** As in BullMQ, what is not a positive number is no delay. */
-export function toDelay(delayMs: number | undefined, argument: string): number {
-  if (!(delayMs! > 0)) return 0;
-  checkNumber(Number(delayMs), argument, limits.JOB_DELAY_RANGE);
-  return Math.ceil(delayMs!);
+/** Returns the nearest integer within the limits, rounding up. Redis takes numbers in strings too. Anything else counts as 0. */
+export function toInteger(value: unknown, min: number, max: number = Number.MAX_SAFE_INTEGER): number {
+  return Math.max(min, Math.min(max, Math.ceil(Number(value)) || 0));
 }
 
+export function toDelay(delayMs: number | undefined): number {
+  return toInteger(delayMs, 0, limits.JOB_DELAY_MS_MAX);
+}
+
+/** As on Redis, a job with a negative priority still runs after those that have none. */
 export function toPriority(priority: number | undefined): number {
-  if (!priority) return 0;
-  checkNumber(priority, "priority", { min: 0, max: limits.JOB_PRIORITY_MAX });
-  return priority;
+  return Number(priority) ? toInteger(priority, 1, limits.JOB_PRIORITY_MAX) : 0;
 }
 
 export function toTime(timestamp: number): number {
-  const timeMs = Math.floor(Number(timestamp));
-  checkNumber(timeMs, "timestamp", { min: 0, max: WALL_MS_MAX });
-  return timeMs;
+  return toInteger(Math.floor(timestamp), 0, WALL_MS_MAX);
 }
 
 /** An error must always be recorded, so a long message is cut, and the oldest stack traces are dropped. */
 export function toErrorFields(
   fields: Readonly<Record<string, unknown>> | undefined,
   owner: string,
+  onCut: () => void = () => {},
 ): { readonly value: Uint8Array; readonly stack: Uint8Array } {
   if (fields === undefined) return { value: NO_BYTES, stack: NO_BYTES };
   const { failedReason, stacktrace } = fields;
   const encode = (message: string): Uint8Array => encodeValue({ name: "Error", message, owner });
-  const reason = typeof failedReason === "string" ? failedReason : (JSON.stringify(failedReason) ?? "");
+  const reason = typeof failedReason === "string" ? failedReason : (JSON.stringify(failedReason) ?? "null");
   let value = encode(reason);
+  if (value.length > limits.JOB_ERROR_BYTES_MAX) onCut();
   for (let length = reason.length; value.length > limits.JOB_ERROR_BYTES_MAX;)
     value = encode(`${reason.slice(0, (length = Math.min(length >> 1, limits.JOB_ERROR_BYTES_MAX)))}...`);
   let stack: Uint8Array = Buffer.from(typeof stacktrace === "string" ? stacktrace : "");
   if (stack.length <= limits.JOB_TEXT_BYTES_MAX) return { value, stack };
+  onCut();
   let stacks = (JSON.parse(stacktrace as string) as unknown[]).map((each) =>
     String(each).slice(0, limits.JOB_TEXT_BYTES_MAX / 8),
   );
@@ -165,8 +175,9 @@ export function toJobJson({ id, record }: Omit<FoundJob, "version">): JobJson {
   const opts = metadata ?? { attempts: record.maxAttempts };
   const name = metadata?.fullName ?? nameOf(record.options);
   if (metadata?.fullName !== undefined) delete metadata.fullName;
+  const storedId = decodeId(id);
   const job = {
-    id: decodeId(id),
+    id: isAbbreviation(storedId) ? (metadata?.jobId ?? storedId) : storedId,
     name,
     data: textOf(record.payload) ?? "{}",
     opts,
@@ -180,13 +191,13 @@ export function toJobJson({ id, record }: Omit<FoundJob, "version">): JobJson {
     finishedOn: record.finishedAt || undefined,
     processedOn: record.startedAt || undefined,
     repeatJobKey: metadata?.repeatJobKey,
-    deduplicationId: metadata?.deduplication?.id,
+    deduplicationId: metadata?.deduplication?.id?.toString(),
     failedReason: failedReasonOf(record),
     stacktrace: stackTracesOf(record),
     returnvalue: textOf(record.result) ?? (listOf(record) === COMPLETED ? "null" : undefined),
-    processedBy: decodeName(record.workerName),
+    processedBy: record.workerName.length === 0 ? undefined : expand(decodeId(record.workerName)),
   } as JobJson;
-  const parent = fromReference(record.parent);
+  const parent = parentOf(record, metadata);
   const failedChild = fromReference(record.failedChild);
   if (failedChild !== undefined) job.deferredFailure = `child ${formatJobKey(failedChild)} failed`;
   if (parent === undefined) return job;
@@ -194,6 +205,14 @@ export function toJobJson({ id, record }: Omit<FoundJob, "version">): JobJson {
   job.parent = { id: parent.id, queueKey: parent.queue };
   if (record.ifFailed !== "wait") job.parent[POLICY_FLAGS[record.ifFailed]] = true;
   return job;
+}
+
+/** The options have the parent's names in full, unless another parent has adopted the job. */
+function parentOf(record: JobRecord, metadata: Metadata | undefined): JobKey | undefined {
+  const stored = fromReference(record.parent);
+  const named = metadata?.parent;
+  if (stored === undefined || !named || !(isAbbreviation(stored.id) || isAbbreviation(stored.queue))) return stored;
+  return equalBytes(toReference("", named), toReference("", stored)) ? named : stored;
 }
 
 export function failedReasonOf(record: JobRecord): string | undefined {

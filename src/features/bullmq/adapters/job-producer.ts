@@ -6,50 +6,85 @@ import { addAtomically } from "../../queues/client/flow-producer.ts";
 import { bullmqError, toAddError } from "./bullmq-errors.ts";
 import { toAddCommand } from "./job-json.ts";
 import { formatJobKey } from "./job-keys.ts";
-import { BULK_COMMANDS_MAX, type QueueClient } from "./queue-client.ts";
+import { weightOf } from "./call-sequencer.ts";
+import { expand, isAbbreviation } from "./long-names.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { BULK_COMMANDS_MAX, processClock, type QueueClient } from "./queue-client.ts";
 import type { AddCommand } from "../../queues/commands/job-commands.ts";
 
-/** Maximum size of the payloads that addJobs() has in flight, unless one is larger. */
-const BULK_BYTES_MAX = 1 << 20;
+/** Maximum size of the payloads in one page of a bulk add, unless one is larger. */
+const PAGE_BYTES_MAX = 1 << 20;
+/** The limits of the client and its node, which the bursts of many Queue objects can reach together. */
+const BURST_LIMITS: readonly string[] = ["maxPendingCalls", "pendingBytes"];
 
+type BulkEntry = Parameters<IQueueBackend["addJobs"]>[0][number];
 type FlowEntry = Parameters<IQueueBackend["addFlow"]>[0][number];
 
 export function toCommand(queue: QueueClient, job: JobJson, jobId: string, options: ParentKeyOpts | undefined): AddCommand {
+  if (typeof job.opts.delay === "string") queue.warn("ignores a delay that is a string, as Redis does: pass a number");
   const command = toAddCommand(queue.namespace, job, jobId);
   return options?.addToWaitingChildren === true ? { ...command, waitsForChildren: true } : command;
 }
 
 /** Resolves with the job's ID, or with that of the job that has made it unnecessary. */
 export async function addJob(queue: QueueClient, command: AddCommand, parentKey: string | undefined): Promise<string> {
-  try {
-    const { id } = await queue.send(command);
-    return decodeId(id.length > 0 ? id : command.id);
-  } catch (error) {
-    throw toAddError(error, parentKey);
+  for (let waitedMs = 0; ; waitedMs += OUTAGE_RETRY_DELAY_MS) {
+    try {
+      const { id } = await queue.send(command);
+      const storedId = decodeId(id.length > 0 ? id : command.id);
+      return isAbbreviation(storedId) ? await queue.expandId(storedId).catch(() => storedId) : storedId;
+    } catch (error) {
+      const isBurst = EngineError.is(error, "OVERLOADED") && !error.mayHaveApplied && BURST_LIMITS.includes(error.details.limit);
+      if (!isBurst || waitedMs >= (queue.options.timeoutMs ?? 0)) throw toAddError(error, parentKey);
+      await new Cancellation().sleep(processClock, OUTAGE_RETRY_DELAY_MS);
+    }
   }
 }
 
-/** Validates all jobs, and then adds them in order. After an error, some may have been added. */
+/**
+ * Validates all jobs, and then adds them in order. After an error, some may have been added. All pages take their turns at once,
+ * so that no later call comes between them.
+ */
 export async function addJobs(
-  queue: QueueClient,
+  inTurn: (send: (queue: QueueClient) => Promise<void>, weight: number) => Promise<void>,
   ...[entries, onJobAdded]: Parameters<IQueueBackend["addJobs"]>
 ): Promise<string[]> {
-  const commands = entries.map(({ job, jobId, parentKeyOpts }) => toCommand(queue, job, jobId, parentKeyOpts));
-  const ids: string[] = [];
-  while (ids.length < commands.length) {
-    const start = ids.length;
-    let bytes = 0;
-    const page = commands
-      .slice(start, start + BULK_COMMANDS_MAX)
-      .filter(({ payload }, at) => (bytes += payload.length) <= BULK_BYTES_MAX || at === 0);
-    const results = await Promise.allSettled(page.map((each, at) => addJob(queue, each, entries[start + at]!.job.parentKey)));
-    for (const [at, result] of results.entries()) if (result.status === "fulfilled") onJobAdded?.(start + at, result.value);
-    for (const result of results) {
-      if (result.status === "rejected") throw result.reason;
-      ids.push(result.value);
+  const ids = new Array<string>(entries.length);
+  const errors: unknown[] = [];
+  let commands: AddCommand[] | undefined;
+  const send = async (queue: QueueClient, start: number, end: number): Promise<void> => {
+    if (errors.length > 0) return;
+    commands ??= entries.map(({ job, jobId, parentKeyOpts }) => toCommand(queue, job, jobId, parentKeyOpts));
+    const adds = commands.slice(start, end).map((command, at) => addJob(queue, command, entries[start + at]!.job.parentKey));
+    for (const [at, result] of (await Promise.allSettled(adds)).entries()) {
+      if (result.status === "rejected") errors.push(result.reason);
+      else {
+        ids[start + at] = result.value;
+        onJobAdded?.(start + at, result.value);
+      }
     }
-  }
+  };
+  const pages = Array.from(toPages(entries), ({ start, end, weight }) =>
+    inTurn((queue) => send(queue, start, end), weight).catch((error: unknown) => errors.push(error)),
+  );
+  await Promise.all(pages);
+  if (errors.length > 0) throw errors[0];
   return ids;
+}
+
+function* toPages(entries: readonly BulkEntry[]): Iterable<Readonly<Record<"start" | "end" | "weight", number>>> {
+  for (let start = 0, end = 0; start < entries.length; start = end) {
+    let bytes = 0;
+    while (end < Math.min(entries.length, start + BULK_COMMANDS_MAX) && bytes < PAGE_BYTES_MAX)
+      bytes += sizeOf(entries[end++]!.job);
+    yield { start, end, weight: weightOf(bytes, end - start) };
+  }
+}
+
+/** Data that JSON cannot express, such as a function, is undefined. */
+export function sizeOf({ data }: Partial<JobJson>): number {
+  return data?.length ?? 0;
 }
 
 /** Adds all jobs or none. A parent precedes its children. Redis would skip a child that already has another parent. */
@@ -73,7 +108,9 @@ export async function addFlowEntries(
     return { calls: queue.calls, command, mayExist: jobData.opts.jobId !== undefined };
   });
   try {
-    return await addAtomically(queueOf(entries[0]!).client, jobs, {});
+    const { client, options } = queueOf(entries[0]!);
+    const ids = await addAtomically(client, jobs, options);
+    return ids.map((id, at) => (id === decodeId(jobs[at]!.command.id) ? entries[at]!.jobId : expand(id)));
   } catch (error) {
     const isMissing = EngineError.is(error, "REJECTED") && error.details.reason === "parentMissing";
     const suspect = jobs.findIndex(

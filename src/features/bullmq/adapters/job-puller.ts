@@ -1,5 +1,5 @@
 /** Claims jobs for one of BullMQ's workers, and ends their runs. Every backend has one, because any Job object can end a run. */
-import { UnrecoverableError, type JobJson, type KeepJobs, type Worker, type WorkerOptions } from "bullmq";
+import type { JobJson, KeepJobs, Worker, WorkerOptions } from "bullmq";
 import type { Lease } from "../../../client/lease.ts";
 import { OUTAGE_RETRY_DELAY_MS, RESTART_DELAY_MS } from "../../../client/limits.ts";
 import { closedError, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
@@ -8,16 +8,17 @@ import { Cancellation } from "../../../host/async/cancellation.ts";
 import { workerOwner } from "../../queues/client/dispatcher.ts";
 import { decodeId, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
 import { countRun, type CountedOutcome } from "../../queues/client/run-counts.ts";
-import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX, STANDING_CLAIM_MS } from "../../queues/limits.ts";
+import { JOB_DELAY_MS_MAX, JOB_ID_BYTES_MAX, STANDING_CLAIM_MS } from "../../queues/limits.ts";
 import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
 import { decodeErrors, type JobRecord } from "../../queues/state/records/queue-records.ts";
 import { decodeClaim } from "../../queues/client/claimed-job.ts";
 import { retryIfEntryIsFull } from "../../queues/client/queue-calls.ts";
 import { checkStatus } from "./bullmq-errors.ts";
-import { toJobJson, toText, type NextJob } from "./job-json.ts";
+import { toJobJson, type NextJob } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
+import { toStoredName } from "./long-names.ts";
 import { JobPrefetcher, tokenAfter } from "./job-prefetcher.ts";
-import { listJobsInState } from "./job-ranges.ts";
+import { listOldest } from "./job-ranges.ts";
 import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
 import { readScheduler } from "./job-schedulers.ts";
 import { StandingClaim } from "./standing-claim.ts";
@@ -80,7 +81,10 @@ interface Run {
 /** Converts `removeOnComplete` or `removeOnFail`. */
 export function toRetention(option: boolean | number | KeepJobs | undefined): RunRetention | undefined {
   const keep = typeof option === "object" ? option : { count: typeof option === "number" ? option : option ? 0 : -1 };
-  const { count = -1, age = -1, limit = REMOVALS_MAX_DEFAULT } = (keep ?? {}) as { count?: number; age?: number; limit?: number };
+  const given = (keep ?? {}) as Readonly<Record<string, unknown>>;
+  const count = Number(given["count"] ?? -1);
+  const age = Number(given["age"] ?? -1);
+  const limit = Number(given["limit"] ?? REMOVALS_MAX_DEFAULT);
   const toLimit = (value: number): number => (value >= 0 && value < Number.MAX_SAFE_INTEGER ? Math.floor(value) : Infinity);
   if (toLimit(count) === Infinity && toLimit(age) === Infinity) return undefined;
   return {
@@ -88,14 +92,6 @@ export function toRetention(option: boolean | number | KeepJobs | undefined): Ru
     maxAgeMs: toLimit(age * 1_000),
     maxRemovals: Math.min(toLimit(limit), REMOVALS_MAX_DEFAULT),
   };
-}
-
-/** Running the job again would not make its result storable. */
-export function toReturnValue(value: unknown): Uint8Array {
-  const bytes = encodeValue(value);
-  if (bytes.length <= JOB_PAYLOAD_BYTES_MAX) return bytes;
-  const advice = "store it elsewhere, and return a reference";
-  throw new UnrecoverableError(`a job's return value may take ${JOB_PAYLOAD_BYTES_MAX} bytes, got ${bytes.length}: ${advice}`);
 }
 
 export class JobPuller {
@@ -127,7 +123,7 @@ export class JobPuller {
     this.#lockMs = toDuration(lockDuration);
     this.#limits = {
       lockMs: this.#lockMs,
-      workerName: name ? toText(name, "name", WORKER_NAME_BYTES_MAX) : undefined,
+      workerName: name ? toStoredName(name, WORKER_NAME_BYTES_MAX) : undefined,
       rateLimit: toRateLimit(limiter),
     };
     // A claim that is undone has still counted toward the rate limit.
@@ -144,7 +140,8 @@ export class JobPuller {
   /** Registers the worker. Resolves after the first attempt, or at once while a framework holds background work back. */
   async start(owner: Partial<JobCanceler>, onError: (error: unknown) => void): Promise<void> {
     const { context } = this.#queue;
-    const { name, concurrency } = this.#options;
+    const { concurrency } = this.#options;
+    const name = this.#limits.workerName && decodeId(this.#limits.workerName);
     const info = encodeValue({ owner: workerOwner(), concurrency, name });
     const isBusy = (): boolean => this.#pullsInFlight > 0 || this.#standingClaim?.isPending === true || this.#hasRuns();
     const cutOff = (): void => this.#cutOff();
@@ -284,7 +281,7 @@ export class JobPuller {
   async requeueStalled(): Promise<string[]> {
     const queue = this.#queue;
     try {
-      const expired = (await listJobsInState(queue, "active", 0, Number.POSITIVE_INFINITY)).filter(({ isLocked }) => !isLocked);
+      const expired = (await listOldest(queue, "active")).jobs.filter(({ isLocked }) => !isLocked);
       await changeEach(expired, async ({ id }) => {
         const isStalled = await queue.send({ kind: "stall", id: toIdBytes(id) });
         if (isStalled) this.#stalled.push(id);
@@ -504,12 +501,12 @@ function isSameRun(run: Run, lock: string | undefined, { startedAt }: Ending): b
 
 /** As on Redis, the first claim of a window is always allowed. */
 function toRateLimit(limiter: WorkerOptions["limiter"]): RateSettings | undefined {
-  if (limiter === undefined || !(limiter.max >= 0 && limiter.max < Number.MAX_SAFE_INTEGER)) return undefined;
+  if (!limiter || !(limiter.max >= 0 && limiter.max < Number.MAX_SAFE_INTEGER)) return undefined;
   return { rateMax: Math.max(1, Math.ceil(limiter.max)), rateWindowMs: toDuration(Math.abs(limiter.duration)) };
 }
 
 function toLock(token: string | undefined): Uint8Array {
-  return token === undefined || token === ANY_TOKEN ? NO_BYTES : toText(String(token), "token", JOB_ID_BYTES_MAX);
+  return token === undefined || token === ANY_TOKEN ? NO_BYTES : toStoredName(token, JOB_ID_BYTES_MAX);
 }
 
 function toDuration(ms: number): number {

@@ -1,8 +1,14 @@
 /** Counts and lists jobs by BullMQ's states, each of which is a sequence of ranges in our lists. */
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { decodeId } from "../../queues/client/job-codec.ts";
-import { JOB_PAGE_JOBS_MAX } from "../../queues/limits.ts";
-import { LOOKUP_RANGES_MAX, type DetailLookupResults, type ListRange } from "../../queues/state/reads/detail-lookups.ts";
+import {
+  LOOKUP_SLICES_MAX,
+  resolveIndexes,
+  type ListedJob,
+  type ListRange,
+  type ListSlice,
+} from "../../queues/state/reads/list-slices.ts";
+import { toInteger } from "./job-json.ts";
 import * as records from "../../queues/state/records/queue-records.ts";
 import type { QueueClient } from "./queue-client.ts";
 
@@ -22,7 +28,6 @@ const STATES: ReadonlyMap<string, readonly ListRange[]> = new Map([
   ["failed", [whole(records.FAILED), whole(records.CANCELED)]],
 ]);
 
-export type ListedJob = DetailLookupResults["ranges"]["jobs"][number];
 export type BullmqJobState = "waiting" | "prioritized" | "waiting-children" | "delayed" | "active" | "completed" | "failed";
 
 /** As on Redis, an unknown state has no jobs. Nor has "paused", because a pause moves none. */
@@ -52,50 +57,74 @@ export function stateOf(job: records.JobRecord): BullmqJobState {
 
 /** Returns the number of jobs in each sequence of ranges. */
 export async function countRanges(queue: QueueClient, sequences: readonly (readonly ListRange[])[]): Promise<number[]> {
-  const all = sequences.flat();
   const counts: number[] = [];
-  while (counts.length < all.length) {
-    const ranges = all.slice(counts.length, counts.length + LOOKUP_RANGES_MAX);
-    counts.push(...(await queue.calls.lookUp({ kind: "ranges", ranges, offset: 0, limit: 0 })).counts);
+  while (counts.length < sequences.length) {
+    const slices = sequences
+      .slice(counts.length, counts.length + LOOKUP_SLICES_MAX)
+      .map((ranges) => ({ ranges, start: 1, end: 0 }));
+    for (const { count } of (await queue.lookUp({ kind: "slices", slices })).slices) counts.push(count);
   }
-  return sequences.map(({ length }) => counts.splice(0, length).reduce((sum, count) => sum + count, 0));
+  return counts;
 }
 
-/** Returns up to `limit` jobs, which may be Infinity. A job that moves between two pages may be missed. */
-export async function listJobsInState(queue: QueueClient, state: string, offset: number, limit: number): Promise<ListedJob[]> {
-  const listed: ListedJob[] = [];
-  while (listed.length < limit) {
-    const slice = { offset: offset + listed.length, limit: Math.min(limit - listed.length, JOB_PAGE_JOBS_MAX) };
-    const { jobs } = await queue.calls.lookUp({ kind: "ranges", ranges: rangesOf(state), ...slice });
-    for (const job of jobs) listed.push({ ...job, id: decodeId(mapKeyToBytes(job.id)) });
-    if (jobs.length < slice.limit) break;
+/** Returns the jobs of each slice, and the sequence number of the state from which they are. */
+export async function listSlices(
+  queue: QueueClient,
+  slices: readonly ListSlice[],
+  withDetails = false,
+): Promise<{ readonly lists: ListedJob[][]; readonly enteredBy: number }> {
+  const { slices: found, sequence: enteredBy } = await queue.lookUp({ kind: "slices", slices, withDetails });
+  const lists: ListedJob[][] = [];
+  for (const first of found) {
+    const pages = [first.jobs];
+    for (let spans = first.rest; spans.length > 0;) {
+      const page = await queue.lookUp({ kind: "spans", spans, enteredBy, withDetails });
+      pages.push(page.jobs);
+      spans = page.rest;
+    }
+    const jobs = pages.flat().map((job) => ({ ...job, id: decodeId(mapKeyToBytes(job.id)) }));
+    await queue.expandIds(jobs);
+    lists.push(jobs);
   }
-  return listed;
+  return { lists, enteredBy };
 }
 
-/** Resolves Redis's indexes, which are inclusive, and count from the end if they are negative. */
-export function toSlice(start: number, end: number, length: number): { readonly offset: number; readonly limit: number } {
-  const resolve = (index: number): number => Math.trunc(Number(index) < 0 ? length + Number(index) : Number(index)) || 0;
-  const offset = Math.min(length, Math.max(0, resolve(start)));
-  return { offset, limit: Math.max(0, Math.min(length - 1, resolve(end)) - offset + 1) };
+/** Returns the first `limit` jobs of a state with their details, or all if that is 0. */
+export async function listOldest(
+  queue: QueueClient,
+  state: string,
+  limit = 0,
+): Promise<{ readonly jobs: ListedJob[]; readonly enteredBy: number }> {
+  const { lists, enteredBy } = await listSlices(queue, [{ ranges: rangesOf(state), start: 0, end: limit - 1 }], true);
+  return { jobs: lists[0]!, enteredBy };
+}
+
+/** Converts Redis's indexes into those of the ascending order. */
+export function toIndexes(start: number, end: number, isAscending = true): Pick<ListSlice, "start" | "end"> {
+  const toIndex = (index: number): number => toInteger(Math.trunc(index), -(2 ** 32), 2 ** 32);
+  return isAscending ? { start: toIndex(start), end: toIndex(end) } : { start: -1 - toIndex(end), end: -1 - toIndex(start) };
 }
 
 export function sliceOf<T>(items: readonly T[], start: number, end: number): T[] {
-  const { offset, limit } = toSlice(start, end, items.length);
-  return items.slice(offset, offset + limit);
+  const { first, last } = resolveIndexes(toIndexes(start, end), items.length);
+  return items.slice(first, Math.max(first, last + 1));
 }
 
 export async function listIds(
   queue: QueueClient,
-  state: string,
+  states: readonly string[],
   start: number,
   end: number,
   isAscending: boolean,
-): Promise<string[]> {
-  const [length = 0] = await countRanges(queue, [rangesOf(state)]);
-  const { offset, limit } = toSlice(start, end, length);
-  const jobs = await listJobsInState(queue, state, isAscending ? offset : length - offset - limit, limit);
-  const ids = jobs.map(({ id }) => id);
-  // BullMQ expects the newest first from the states that are lists on Redis, and reverses those itself.
-  return isAscending && !["waiting", "wait", "active"].includes(state) ? ids : ids.toReversed();
+): Promise<string[][]> {
+  const slices = states.map((state) => ({ ranges: rangesOf(state), ...toIndexes(start, end, isAscending) }));
+  return (await listSlices(queue, slices)).lists.map((jobs, at) => {
+    const ids = jobs.map(({ id }) => id);
+    // BullMQ expects the newest first from the states that are lists on Redis, and reverses those itself.
+    return isAscending && !isRedisList(states[at]!) ? ids : ids.toReversed();
+  });
+}
+
+export function isRedisList(state: string): boolean {
+  return ["waiting", "wait", "active"].includes(state);
 }

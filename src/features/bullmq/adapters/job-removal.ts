@@ -1,10 +1,16 @@
-/** Removes and requeues jobs, with one command each. Unlike on Redis, a call on many jobs is therefore not atomic. */
+/**
+ * Removes and requeues jobs. A call on many jobs lists them first, and then sends a command for each, which applies only if the
+ * job has not moved since the listing.
+ */
+import { TXN_OPS_MAX } from "../../../core/limits.ts";
+import { EngineError } from "../../../errors.ts";
+import { retryIfEntryIsFull } from "../../queues/client/queue-calls.ts";
+import type { ListedJob } from "../../queues/state/reads/list-slices.ts";
 import { CHILD_STATES, type ChildState } from "../../queues/state/jobs/job-families.ts";
-import { JOB_PAGE_JOBS_MAX } from "../../queues/limits.ts";
 import { bullmqError } from "./bullmq-errors.ts";
 import { listDependencies } from "./job-dependencies.ts";
 import { toIdBytes } from "./job-keys.ts";
-import { countRanges, listJobsInState, toListMask, rangesOf, stateOf, type ListedJob } from "./job-ranges.ts";
+import { countRanges, isRedisList, listOldest, listSlices, toListMask, rangesOf, stateOf } from "./job-ranges.ts";
 import { isCurrentIteration } from "./job-schedulers.ts";
 import { changeEach, processClock, type QueueClient } from "./queue-client.ts";
 import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
@@ -19,10 +25,10 @@ interface Descendant {
 
 /** A scheduler's current job is protected here, because only the scheduler's key says which that is. */
 const REMOVAL = { kind: "remove", releasesParent: true, ignoresPin: true } as const;
-const MODES = { remove: REMOVAL, clean: { ...REMOVAL, includesAncestors: true, isSilent: true } };
+const CLEANING = { ...REMOVAL, includesAncestors: true, isSilent: true };
 
-async function discard(queue: QueueClient, id: string, lists: number, mode: keyof typeof MODES): Promise<boolean> {
-  return (await queue.change({ ...MODES[mode], id: toIdBytes(id), lists })) === "done";
+async function discard({ queue, id }: Descendant, lists: number): Promise<boolean> {
+  return (await queue.change({ ...REMOVAL, id: toIdBytes(id), lists })) === "done";
 }
 
 export function toRequeue(jobId: string, state: string): JobChange & { readonly kind: "requeue" } {
@@ -59,64 +65,74 @@ async function isIn({ queue, id }: Descendant, ...states: readonly string[]): Pr
 }
 
 /** Resolves with false if the job or one of the children to be removed is active. */
-export async function removeJob(queue: QueueClient, id: string, removesChildren: boolean): Promise<boolean> {
+export async function removeJob(queue: QueueClient, id: string, removesChildren: boolean, onSent: () => void): Promise<boolean> {
   if (await isCurrentIteration(queue, id)) throw bullmqError("scheduled", { command: "removeJob", jobId: id });
   const descendants = removesChildren ? await listDescendants({ queue, id }, CHILD_STATES) : [];
-  if ((await changeEach(descendants, (job) => isIn(job, "active"))).length > 0) return false;
   // Parents go first, so that removing their children cannot start them.
-  if ((await queue.change({ ...REMOVAL, id: toIdBytes(id), lists: ALL_LISTS })) === "wrongState") return false;
-  await changeEach(descendants, (job) => discard(job.queue, job.id, ALL_LISTS, "remove"));
+  if (descendants.length > 0 && descendants.length < Math.min(TXN_OPS_MAX, queue.context.scope.host.maxTxnOps))
+    return await removeAtomically(queue, [{ queue, id }, ...descendants]);
+  if ((await changeEach(descendants, (job) => isIn(job, "active"))).length > 0) return false;
+  const status = queue.change({ ...REMOVAL, id: toIdBytes(id), lists: ALL_LISTS });
+  if (descendants.length === 0) onSent();
+  if ((await status) === "wrongState") return false;
+  await changeEach(descendants, (job) => discard(job, ALL_LISTS));
   return true;
+}
+
+async function removeAtomically({ client, options }: QueueClient, jobs: readonly Descendant[]): Promise<boolean> {
+  const success = jobs.map(({ queue, id }) => queue.calls.toOp(String(id), { ...REMOVAL, id: toIdBytes(id), lists: ALL_LISTS }));
+  try {
+    await retryIfEntryIsFull(() => client.txn({ success }, options));
+    return true;
+  } catch (error) {
+    if (EngineError.is(error, "REJECTED") && error.details.reason === "active") return false;
+    throw error;
+  }
 }
 
 export async function removeUnprocessedChildren(queue: QueueClient, id: string): Promise<void> {
   const descendants = await listDescendants({ queue, id }, ["pending"], async (job) => !(await isIn(job, "active", "failed")));
-  await changeEach(descendants, (job) => discard(job.queue, job.id, ALL_LISTS & ~toListMask("failed"), "remove"));
+  await changeEach(descendants, (job) => discard(job, ALL_LISTS & ~toListMask("completed", "failed")));
 }
 
-async function cleanJobs(queue: QueueClient, state: string, listed: readonly ListedJob[]): Promise<string[]> {
+async function cleanJobs(queue: QueueClient, state: string, listed: readonly ListedJob[], enteredBy: number): Promise<string[]> {
   // As from Redis's lists, the newest go first. That decides the order of the parents that this releases.
-  const jobs = ["wait", "waiting", "active"].includes(state) ? listed.toReversed() : listed;
+  const ids = (isRedisList(state) ? listed.toReversed() : listed).map(({ id }) => id);
   const isFinished = state === "completed" || state === "failed";
-  const removable = isFinished ? jobs : await changeEach(jobs, async ({ id }) => !(await isCurrentIteration(queue, id)));
-  return (await changeEach(removable, ({ id }) => discard(queue, id, toListMask(state), "clean"))).map(({ id }) => id);
+  const removable = isFinished ? ids : await changeEach(ids, async (id) => !(await isCurrentIteration(queue, id)));
+  const removal = { ...CLEANING, lists: toListMask(state), enteredBy };
+  return await changeEach(removable, async (id) => (await queue.change({ ...removal, id: toIdBytes(id) })) === "done");
 }
 
 /** Considers the first `limit` jobs of the state, or all if that is 0, and removes those that are not newer than `timestamp`. */
 export async function clean(queue: QueueClient, state: string, timestamp: number, limit: number): Promise<string[]> {
-  const jobs = await listJobsInState(queue, state, 0, limit > 0 ? limit : Number.POSITIVE_INFINITY);
-  const old = jobs.filter(({ time, isLocked }) => time <= timestamp && !isLocked);
-  const ids = await cleanJobs(queue, state, old);
+  const { jobs, enteredBy } = await listOldest(queue, state, limit);
+  const old = jobs.filter(({ time, isLocked }) => time! <= timestamp && !isLocked);
+  const ids = await cleanJobs(queue, state, old, enteredBy);
   await queue.publish({ event: "cleaned", count: ids.length });
   return ids;
 }
 
-/** It visits at most as many jobs as there were at the start, because producers may be faster. */
 export async function drain(queue: QueueClient, includesDelayed: boolean): Promise<void> {
-  for (const state of ["waiting", ...(includesDelayed ? ["delayed"] : []), "prioritized"]) {
-    let [remaining = 0] = await countRanges(queue, [rangesOf(state)]);
-    for (let kept = 0; remaining > 0;) {
-      const jobs = await listJobsInState(queue, state, kept, Math.min(remaining, JOB_PAGE_JOBS_MAX));
-      await cleanJobs(queue, state, jobs);
-      kept += (await changeEach(jobs, ({ id }) => isCurrentIteration(queue, id))).length;
-      remaining = jobs.length === 0 ? 0 : remaining - jobs.length;
-    }
-  }
+  const states = ["waiting", ...(includesDelayed ? ["delayed"] : []), "prioritized"];
+  const slices = states.map((state) => ({ ranges: rangesOf(state), start: 0, end: -1 }));
+  const { lists, enteredBy } = await listSlices(queue, slices);
+  for (const [at, state] of states.entries()) await cleanJobs(queue, state, lists[at]!, enteredBy);
 }
 
-/** Requeues up to `count` jobs that are not newer than `timestamp`. Resolves with whether there may be more. */
-export async function requeueJobs(queue: QueueClient, state: string, count: number, timestamp: number): Promise<boolean> {
-  const jobs = (await listJobsInState(queue, state, 0, count)).filter(({ time }) => time <= timestamp);
-  const requeued = await changeEach(jobs, async ({ id }) => (await queue.change(toRequeue(id, state))) === "done");
-  return jobs.length === count && requeued.length > 0;
+/** Requeues the jobs that are not newer than `timestamp`. */
+export async function requeueJobs(queue: QueueClient, state: string, timestamp: number): Promise<void> {
+  const { jobs, enteredBy } = await listOldest(queue, state);
+  const old = jobs.filter(({ time }) => time! <= timestamp);
+  await changeEach(old, async ({ id }) => (await queue.change({ ...toRequeue(id, state), enteredBy })) === "done");
 }
 
 export async function obliterate(queue: QueueClient, isForced: boolean): Promise<void> {
-  if ((await queue.calls.settings()).paused === 0) throw new Error("Cannot obliterate non-paused queue");
+  if ((await queue.calls.settings(queue.options)).paused === 0) throw new Error("Cannot obliterate non-paused queue");
   const [active = 0] = isForced ? [] : await countRanges(queue, [rangesOf("active")]);
   if (active > 0) throw new Error("Cannot obliterate queue with active jobs");
   // Schedulers go first, because they add jobs.
-  await queue.client.delete({ prefix: queue.keys });
+  await queue.client.delete({ prefix: queue.keys }, queue.options);
   const { initialSettings } = BULLMQ_OPENING;
   while (!(await queue.send({ kind: "delete", isForced: true, releasesParent: true, initialSettings })));
 }

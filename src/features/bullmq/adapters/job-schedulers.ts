@@ -4,12 +4,10 @@
  */
 import type { IQueueBackend, JobsOptions, RepeatableOptions, RepeatOptions } from "bullmq";
 import type { Op } from "../../../client/transaction.ts";
-import { checkName } from "../../../client/validation.ts";
-import { NAME_LENGTH_MAX } from "../../../client/limits.ts";
 import { overLimitError } from "../../../errors.ts";
 import { retryIfEntryIsFull } from "../../queues/client/queue-calls.ts";
 import { bullmqError } from "./bullmq-errors.ts";
-import { toAddCommand } from "./job-json.ts";
+import { toAddCommand, toJsonWithoutNulls } from "./job-json.ts";
 import { toIdBytes } from "./job-keys.ts";
 import { toListMask, sliceOf, stateOf } from "./job-ranges.ts";
 import { processClock, type QueueClient } from "./queue-client.ts";
@@ -22,12 +20,12 @@ const INTERVALS_TRIED_MAX = 32;
 const CHANGE_TRIES_MAX = 100;
 /** BullMQ reserves this prefix for the IDs of its schedulers' jobs. */
 const ID_PREFIX = "repeat:";
-const ID_LENGTH_MAX = NAME_LENGTH_MAX - ID_PREFIX.length - ":8640000000000000".length;
 const NUMERIC_FIELDS = new Set(["every", "offset", "limit", "startDate", "endDate", "ic"]);
 const UNSTARTED = ["delayed", "prioritized", "waiting"];
 
 /** Apart from `next`, it has the fields that BullMQ reads. */
-interface Scheduler extends Omit<RepeatableOptions, "offset"> {
+interface Scheduler extends Omit<RepeatableOptions, "every" | "offset"> {
+  readonly every?: number | undefined;
   readonly offset?: number | undefined;
   /** When its current iteration is due. */
   readonly next: number;
@@ -41,12 +39,11 @@ interface Scheduler extends Omit<RepeatableOptions, "offset"> {
 /** Without operations, nothing changes. */
 type Plan<T> = (current: Scheduler | undefined) => Promise<{ readonly result: T; readonly ops?: readonly Op[] }>;
 
-const keyOf = (queue: QueueClient, id = ""): string => queue.context.prefix + BULLMQ_SCHEDULERS + id;
+const keyOf = (queue: QueueClient, id = ""): string =>
+  queue.context.prefix + BULLMQ_SCHEDULERS + Buffer.from(String(id)).toString();
 export const jobIdOf = (id: string, dueAt: number): string => `${ID_PREFIX}${id}:${dueAt}`;
 const repeatOf = (options: JobsOptions & { readonly repeat?: RepeatOptions }): RepeatOptions | undefined => options.repeat;
 const unlessEmpty = (json: string): string | undefined => (json === "{}" ? undefined : json);
-/** Redis drops the options that are null. */
-const toJson = (value: object): string => JSON.stringify(value, (_, each: unknown) => each ?? undefined);
 
 /** The changes of one process take turns, by queue object and scheduler. */
 const lastChanges = new WeakMap<QueueClient, Map<string, Promise<unknown>>>();
@@ -55,9 +52,13 @@ export async function readScheduler(queue: QueueClient, id: string): Promise<Sch
   return (await queue.client.get(keyOf(queue, id), queue.options))?.json() as Scheduler | undefined;
 }
 
+export function isIteration(jobId: string): boolean {
+  return String(jobId).startsWith(ID_PREFIX);
+}
+
 /** Returns whether the job is the one with which a scheduler continues. Removing it would stop that in silence. */
 export async function isCurrentIteration(queue: QueueClient, jobId: string): Promise<boolean> {
-  if (!String(jobId).startsWith(ID_PREFIX)) return false;
+  if (!isIteration(jobId)) return false;
   const id = jobId.slice(ID_PREFIX.length, jobId.lastIndexOf(":"));
   const scheduler = await readScheduler(queue, id);
   return scheduler !== undefined && jobIdOf(id, scheduler.next) === jobId;
@@ -79,29 +80,30 @@ export function toSchedulerPut(
   id: string,
   scheduler: Scheduler,
 ): { readonly put: string; readonly value: string } {
-  return { put: keyOf(queue, id), value: toJson(scheduler) };
+  return { put: keyOf(queue, id), value: toJsonWithoutNulls(scheduler) };
 }
 
 /** Returns IDs and due times in turns. */
 export async function listSchedulers(queue: QueueClient, start: number, end: number, isAscending: boolean): Promise<string[]> {
   const prefix = keyOf(queue);
   const all: { readonly id: string; readonly next: number }[] = [];
-  for await (const kv of queue.client.scan({ prefix }))
+  for await (const kv of queue.client.scan({ prefix }, queue.options))
     all.push({ id: Buffer.from(kv.key).toString().slice(prefix.length), next: (kv.json() as Scheduler).next });
   all.sort((a, b) => a.next - b.next);
   return sliceOf(isAscending ? all : all.toReversed(), start, end).flatMap(({ id, next }) => [id, String(next)]);
 }
 
 export function countSchedulers(queue: QueueClient): Promise<number> {
-  return queue.client.count({ prefix: keyOf(queue) });
+  return queue.client.count({ prefix: keyOf(queue) }, queue.options);
 }
 
 /** Replaces the current iteration unless that has started. Resolves with the ID and the delay of the new one. */
 export function upsertScheduler(
   queue: QueueClient,
-  ...[id, dueAt, data, templateOptions, options, jobOptions]: Parameters<IQueueBackend["addJobScheduler"]>
+  ...[givenId, dueAt, data, templateOptions, given, jobOptions]: Parameters<IQueueBackend["addJobScheduler"]>
 ): Promise<[string, number]> {
-  checkName(id, "jobSchedulerId", ID_LENGTH_MAX);
+  const id = String(givenId);
+  const options = { ...given, every: Number(given.every) || undefined, offset: Number(given.offset) || undefined };
   const now = processClock.wallNow();
   const { every } = options;
   return change(queue, id, async (old) => {
@@ -125,7 +127,7 @@ export function upsertScheduler(
         throw bullmqError(every ? "busy" : "collision", { command: "addJobScheduler" });
       next += every;
     }
-    const template = { data: unlessEmpty(data), opts: unlessEmpty(toJson(templateOptions)) };
+    const template = { data: unlessEmpty(data), opts: unlessEmpty(toJsonWithoutNulls(templateOptions)) };
     const timing = { next, ic: old?.ic ?? 1, offset: isReplaced ? (options.offset ?? old!.offset) : offset };
     const scheduler = { ...options, ...template, ...timing };
     const ops = [
@@ -178,7 +180,7 @@ function nextInterval(
 function toOps(queue: QueueClient, id: string, scheduler: Scheduler, jobOptions: JobsOptions, now: number): Op[] {
   const { name, data = "{}", next } = scheduler;
   const jobId = jobIdOf(id, next);
-  const opts = JSON.parse(toJson({ ...jobOptions, jobId, delay: Math.max(0, next - now) })) as JobsOptions;
+  const opts = JSON.parse(toJsonWithoutNulls({ ...jobOptions, jobId, delay: Math.max(0, next - now) })) as JobsOptions;
   const command = toAddCommand(queue.namespace, { name, data, opts, timestamp: now, repeatJobKey: id }, jobId);
   return [toSchedulerPut(queue, id, scheduler), queue.context.calls.toOp(jobId, command)];
 }

@@ -11,11 +11,13 @@ import { createNodeClock } from "../../../host/time/node-clock.ts";
 import { emitProcessWarning } from "../../../host/process/node-process.ts";
 import { QueueCalls } from "../../queues/client/queue-calls.ts";
 import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "../../queues/client/queue-context.ts";
-import { JOB_ID_BYTES_MAX, JOB_TEXT_BYTES_MAX, QUEUE_WAIT_MS } from "../../queues/limits.ts";
+import { JOB_TEXT_BYTES_MAX, QUEUE_WAIT_MS } from "../../queues/limits.ts";
 import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
 import { BLOCKED, isWaitingForChildren, listOf } from "../../queues/state/records/queue-records.ts";
-import { toText } from "./job-json.ts";
-import { toQueueName } from "./job-keys.ts";
+import { toJobJson, toText } from "./job-json.ts";
+import { toIdBytes, toQueueName } from "./job-keys.ts";
+import { expand, isAbbreviation } from "./long-names.ts";
+import type { DetailLookup, DetailLookupResults } from "../../queues/state/reads/detail-lookups.ts";
 import { modeOf, type JobChange, type JobStatus } from "../../queues/commands/job-commands.ts";
 import type { QueueCommand, QueueResults } from "../../queues/commands/queue-command.ts";
 
@@ -90,10 +92,28 @@ export class QueueClient {
     await this.send({ kind: "publish", value: toText(JSON.stringify(flat), "event", JOB_TEXT_BYTES_MAX) });
   }
 
-  /** An ID that no job can have is not found. Nor is a job that waits for the one that holds its deduplication key. */
+  lookUp<Kind extends keyof DetailLookupResults>(
+    query: DetailLookup & { readonly kind: Kind },
+  ): Promise<DetailLookupResults[Kind]> {
+    return this.calls.lookUp<Kind>(query, this.options);
+  }
+
+  /** Undoes the abbreviation of a long ID, unless its job is gone and this process has not seen it. */
+  async expandId(storedId: string): Promise<string> {
+    const id = expand(storedId);
+    const found = isAbbreviation(id) ? await this.getJob(id) : undefined;
+    return found === undefined ? id : toJobJson(found).id;
+  }
+
+  /** Like expandId(), in place. */
+  async expandIds(jobs: readonly { id: string }[]): Promise<void> {
+    const abbreviated = jobs.filter(({ id }) => isAbbreviation(id));
+    await Promise.all(abbreviated.map(async (job) => (job.id = await this.expandId(job.id))));
+  }
+
+  /** A job that waits for the one that holds its deduplication key is not found. */
   async getJob(id: string): Promise<FoundJob | undefined> {
-    const bytes = Buffer.from(String(id));
-    if (bytes.length === 0 || bytes.length > JOB_ID_BYTES_MAX) return undefined;
+    const bytes = toIdBytes(id);
     // BullMQ's getters ask for all of their jobs at once.
     if (this.#readsInFlight < BULK_COMMANDS_MAX) this.#readsInFlight++;
     else await new Promise<void>((resolve) => this.#waitingReads.push(resolve));

@@ -1,7 +1,7 @@
 /** What BullMQ stores about a queue. Its limits and its pause are our settings, and the rest is in keys. */
-import { checkNumber } from "../../../client/validation.ts";
-import { DEFAULT_SETTINGS, type StoredSettings } from "../../queues/commands/queue-settings.ts";
+import { DEFAULT_SETTINGS, includesSettings, type StoredSettings } from "../../queues/commands/queue-settings.ts";
 import { JOB_DELAY_MS_MAX, QUEUE_EVENTS_MAX } from "../../queues/limits.ts";
+import { toInteger } from "./job-json.ts";
 import { sliceOf } from "./job-ranges.ts";
 import type { QueueClient } from "./queue-client.ts";
 import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
@@ -26,15 +26,15 @@ interface MetricsHistory {
 }
 
 export async function readMetadata(queue: QueueClient): Promise<Fields> {
-  const [settings, fields] = await Promise.all([queue.calls.settings(), readFields(queue)]);
+  const [settings, fields] = await Promise.all([queue.calls.settings(queue.options), readFields(queue)]);
   const isSet = (name: keyof StoredSettings): boolean => settings[name] !== DEFAULT_SETTINGS[name];
   for (const [field, name] of SETTINGS)
     if (isSet(field === "duration" ? "rateMax" : name)) fields[field] = String(settings[name]);
   return fields;
 }
 
-async function readFields({ client, keys }: QueueClient): Promise<Fields> {
-  return ((await client.get(`${keys}meta`))?.json() ?? {}) as Fields;
+async function readFields({ client, keys, options }: QueueClient): Promise<Fields> {
+  return ((await client.get(`${keys}meta`, options))?.json() ?? {}) as Fields;
 }
 
 /** Undefined removes a field. Resolves with the number of fields that were added or removed. */
@@ -49,21 +49,31 @@ export async function changeMetadata(
   for (const [field, value] of changed) {
     const name = SETTINGS.get(field);
     if (name === undefined) fields[field] = value?.toString();
-    else settings[name] = value === undefined ? DEFAULT_SETTINGS[name] : toSetting(field, Number(value));
+    else settings[name] = (value ?? "") === "" ? DEFAULT_SETTINGS[name] : toSetting(field, Number(value));
   }
   if ((settings.rateMax ?? settings.rateWindowMs) !== undefined) settings.hasFixedWindow = 1;
   if (Number(changes["opts.maxLenEvents"]) > QUEUE_EVENTS_MAX)
     queue.warn(`keeps only ${QUEUE_EVENTS_MAX} events, although its streams.events.maxLen is higher`);
-  if (Object.keys(settings).length > 0) await queue.calls.run({ kind: "configure", ...BULLMQ_OPENING, settings });
+  if (Object.keys(settings).length > 0) await queue.send({ kind: "configure", ...BULLMQ_OPENING, settings });
   if (Object.keys(fields).length > 0)
     await queue.client.update(`${queue.keys}meta`, (kv) => JSON.stringify({ ...(kv?.json() as Fields), ...fields }));
   return changed.filter(([field, value]) => value === undefined || before[field] === undefined).length;
 }
 
 function toSetting(field: string, value: number): number {
-  if (field === "concurrency" && value === Number.POSITIVE_INFINITY) return value;
-  checkNumber(value, field, field === "duration" ? { min: 1, max: JOB_DELAY_MS_MAX } : { min: 0 });
-  return value;
+  if (field === "duration") return toInteger(Math.floor(Math.abs(value)), 1, JOB_DELAY_MS_MAX);
+  // No count ever reaches NaN.
+  return value < Number.MAX_SAFE_INTEGER ? toInteger(value, 0) : Number.POSITIVE_INFINITY;
+}
+
+/** A queue that our own API has created has a default retention, which a program written for Redis does not expect. */
+export async function warnOfDefaultRetention(queue: QueueClient): Promise<void> {
+  const { completedMaxCount, completedMaxAgeMs, failedMaxCount, failedMaxAgeMs } = await queue.calls.settings();
+  if (!includesSettings(DEFAULT_SETTINGS, { completedMaxCount, completedMaxAgeMs, failedMaxCount, failedMaxAgeMs })) return;
+  queue.warn(
+    `was created by d-engine's own API, so it keeps only ${completedMaxCount} completed jobs for a day, and ` +
+      `${failedMaxCount} failed ones for a week. To change that, set keepCompleted and keepFailed with its configure()`,
+  );
 }
 
 /** Counts finished jobs for getMetrics(). One per worker. */

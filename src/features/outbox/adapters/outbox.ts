@@ -58,9 +58,10 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", "tableSc
  * Opens an outbox, which adds jobs as part of PostgreSQL transactions, and creates its table if necessary. Call it once on every
  * replica. It relays until it or its client closes. Rejects with UNAVAILABLE if the database or the cluster is, and with
  * PERMISSION_DENIED and the SQL to run if the role lacks a privilege. In a test cluster, advance the clock until getBacklog()
- * reports no rows.
+ * reports no rows. `opening` is a client, or the promise of one.
  */
-export async function openOutbox(client: Client, options: OutboxOptions): Promise<Outbox> {
+export async function openOutbox(opening: Client | PromiseLike<Client>, options: OutboxOptions): Promise<Outbox> {
+  const client = await opening;
   checkClient(client);
   checkOptions(options, KNOWN_OPTIONS, "options");
   const { database: source, name = "default" } = options ?? {};

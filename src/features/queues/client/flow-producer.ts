@@ -45,7 +45,7 @@ export async function addAtomically(client: Primitives, entries: readonly FlowEn
     return results.map(({ id }) => id);
   } catch (error) {
     if (!EngineError.is(error, "INVALID_ARGUMENT") || error.details.argument !== "value") throw error;
-    throw invalidArgument("flow", `is added with one request, and exceeds limits.maxRequestBytes: raise that, or ${advice}`);
+    throw invalidArgument("flow", `is added with one request, which is too large: raise limits.maxRequestBytes, or ${advice}`);
   }
 }
 

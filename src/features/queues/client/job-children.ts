@@ -2,7 +2,7 @@
 import type { CallOptions } from "../../../client/common-types.ts";
 import { checkNumber } from "../../../client/validation.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { JOB_PAGE_JOBS_MAX } from "../limits.ts";
+import { JOB_PAGE_IDS_MAX } from "../limits.ts";
 import { CHILD_STATES, type ChildState } from "../state/jobs/job-families.ts";
 import { parseStoredError } from "../../../client/supervision/error-serializer.ts";
 import { EngineError } from "../../../errors.ts";
@@ -17,7 +17,7 @@ export interface StoredChild {
   readonly value: Uint8Array | undefined;
 }
 
-/** Returns them in the order in which they have entered that state. `limit` may be Infinity. */
+/** Returns them in the order in which they have entered that state. `limit` may be Infinity. The counts are from the start. */
 export async function readStoredChildren(
   calls: QueueCalls,
   id: Uint8Array,
@@ -26,13 +26,15 @@ export async function readStoredChildren(
 ): Promise<{ readonly children: StoredChild[]; readonly counts: Readonly<Record<ChildState, number>> }> {
   checkNumber(offset, "cursor", { min: 0 });
   const children: StoredChild[] = [];
-  for (;;) {
-    const slice = { offset: offset + children.length, limit: Math.max(0, Math.min(limit - children.length, JOB_PAGE_JOBS_MAX)) };
+  let counts: Readonly<Record<ChildState, number>> | undefined;
+  for (let after: number | undefined; ;) {
+    const slice = { offset, after, limit: Math.max(0, Math.min(limit - children.length, JOB_PAGE_IDS_MAX)) };
     const page = await calls.lookUp({ kind: "children", id: mapKey(id), state, ...slice }, options);
     for (const { reference, value } of page.children)
       children.push({ reference: mapKeyToBytes(reference), value: value === undefined ? undefined : mapKeyToBytes(value) });
-    const { counts } = page;
-    if (page.children.length === 0 || children.length >= Math.min(limit, counts[state] - offset)) return { children, counts };
+    counts ??= page.counts;
+    after = page.after;
+    if (after === undefined || children.length >= Math.min(limit, counts[state] - offset)) return { children, counts };
   }
 }
 

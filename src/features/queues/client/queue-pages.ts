@@ -139,16 +139,17 @@ export async function readQueues(
 ): Promise<InspectionPage & { readonly queues: QueueInfo[] }> {
   // A queue's name has no slash, but its namespace may be below another queue's prefix.
   const findMarker = (path: string): number => path.lastIndexOf(QUEUES_PREFIX, path.length - QUEUES_PREFIX.length - 1);
-  type Item = { counts: JobCounts; skips?: number };
+  type Item = Pick<QueueInfo, "skips" | "evictions"> & { counts: JobCounts };
   const { items, cursor } = await lister.listPrefixes<Item>("queues", QUEUES_PREFIX, request, findMarker);
   const queues = items
     .filter(({ name }) => !name.includes("/"))
-    .map(({ name, namespace, counts, skips }) => ({
+    .map(({ name, namespace, counts, skips, evictions }) => ({
       name,
       prefix: `${namespace}${QUEUES_PREFIX}${name}/`,
       namespace,
       ...toQueueCounts(counts),
       ...(skips !== undefined && { skips }),
+      ...(evictions && { evictions: { completed: evictions.completed, failed: evictions.failed } }),
     }));
   return { queues, cursor, isIncomplete: false };
 }

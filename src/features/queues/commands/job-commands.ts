@@ -103,6 +103,8 @@ export interface NewJob extends JobTemplate, CallerClock {
 interface JobSelection {
   readonly id: Uint8Array;
   readonly lists: number;
+  /** The sequence number of a listing. A job that has taken its position since then counts as being in the wrong state. */
+  readonly enteredBy?: number | undefined;
 }
 
 /** Makes a delayed or finished job wait for a worker. A successor only loses its delay. */
@@ -185,6 +187,8 @@ export interface AddedJob {
 export interface LogResult {
   readonly status: JobStatus;
   readonly rows: number;
+  /** Whether the log has lost rows to its size limit that `maxRows` would have kept. */
+  readonly isTruncated: boolean;
 }
 
 export interface JobResults extends Readonly<Record<JobChange["kind"], JobStatus>> {
@@ -194,7 +198,7 @@ export interface JobResults extends Readonly<Record<JobChange["kind"], JobStatus
 }
 
 export const JOB_STATUS: Codec<JobStatus> = choiceField(JOB_STATUSES);
-export const LOG_RESULT: Codec<LogResult> = codecOf<LogResult>({ status: JOB_STATUS, rows: COUNT });
+export const LOG_RESULT: Codec<LogResult> = codecOf<LogResult>({ status: JOB_STATUS, rows: COUNT, isTruncated: FLAG });
 
 const KEY = bytesField(0, JOB_KEY_BYTES_MAX);
 const NEW_PAYLOAD = optionalField(bytesField(0, JOB_PAYLOAD_BYTES_MAX));
@@ -266,6 +270,7 @@ export const JOB_COMMANDS: CommandDeclarations<JobCommand, JobResults> = {
     layout: {
       id: ID,
       lists: u32Field(),
+      enteredBy: optionalField(COUNT),
       nowMs: CALLER_TIME,
       placement: PLACEMENT,
       resetsAttempts: OPTIONAL_FLAG,
@@ -281,6 +286,7 @@ export const JOB_COMMANDS: CommandDeclarations<JobCommand, JobResults> = {
     layout: {
       id: ID,
       lists: u32Field(),
+      enteredBy: optionalField(COUNT),
       releasesParent: OPTIONAL_FLAG,
       includesAncestors: OPTIONAL_FLAG,
       ignoresPin: OPTIONAL_FLAG,

@@ -17,7 +17,8 @@ const LOOKUPS: readonly QueueLookup[] = [
   { kind: "jobs", lists: [0, 0, 2, 4, 7], after: [0, 0, 0], limit: 2, isReversed: true },
   { kind: "worker", lease: LEASE, version: 0 },
   { kind: "claimable", lease: LEASE, capacity: 1, wantsPoisonJobs: false },
-  { kind: "ranges", ranges: [[0, 0, 7]], offset: 1, limit: 2 },
+  { kind: "slices", slices: [{ ranges: [[0, 0, 7]], start: 1, end: -1 }], withDetails: true },
+  { kind: "spans", spans: [[0, 0, 0, 7, 99]], enteredBy: 99 },
   { kind: "children", id: "flow0", state: "pending", offset: 0, limit: 2 },
   { kind: "log", id: "j1", start: 0, end: -1 },
   ...(["groups", "schedules", "workers"] as const).map((kind) => ({ kind, from: "", limit: 1 })),
@@ -54,7 +55,7 @@ test("a lookup with any JSON in one of its fields is rejected, or served within 
     if (!isQueueLookup(query)) continue;
     if (query.kind === "job") store.findJob(OWNER, mapKeyToBytes(query.id));
     else if (query.kind === "worker" || query.kind === "claimable") readWorkerState(store, OWNER, query.lease);
-    else if (query.kind === "ranges" || query.kind === "children" || query.kind === "log")
+    else if (query.kind === "slices" || query.kind === "spans" || query.kind === "children" || query.kind === "log")
       readDetail(queues, store.findQueue(OWNER), query, 0);
     else if ("limit" in query) {
       const queue = store.findQueue(OWNER);

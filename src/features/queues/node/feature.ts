@@ -2,6 +2,7 @@
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { DEFAULT_SETTINGS } from "../commands/queue-settings.ts";
 import { QueueWaits } from "./queue-waits.ts";
+import { diagnoseEvictions } from "./skip-log.ts";
 import { schedulesDueAt, planSchedules } from "./schedule-planner.ts";
 import { listNamedRecords } from "../state/reads/queue-listings.ts";
 import {
@@ -28,7 +29,7 @@ export const QUEUE_NODE: NodeFeature = {
       return listPrefixes(context, query, (prefix) => {
         const queue = store.findQueue(prefix);
         const skips = queue && store.count(queue, SCHEDULES) > 0 ? queue.skips : undefined;
-        return queue && { counts: countJobs(store, queue), skips };
+        return queue && { counts: countJobs(store, queue), skips, evictions: queue.evictions };
       });
     },
   },
@@ -45,7 +46,7 @@ export const QUEUE_NODE: NodeFeature = {
       waits,
       accepts: isQueueLookup,
       read: (call, query) => read(context, waits, call, query),
-      diagnose: (now) => waits.activity.unattended.diagnose(now),
+      diagnose: (now) => [...waits.activity.unattended.diagnose(now), ...diagnoseEvictions(context)],
     };
   },
   leaderTask: { dueAt: schedulesDueAt, plan: planSchedules },

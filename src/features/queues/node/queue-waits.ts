@@ -188,8 +188,8 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     this.events.trim(prefixText, maxCount);
   }
 
-  onEvicted(prefixText: string): void {
-    this.#skipLog.onEvicted(prefixText);
+  onEvicted(prefixText: string, state: "completed" | "failed"): void {
+    this.#skipLog.onEvicted(prefixText, state);
   }
 
   /** Returns when the queue's first delayed job is due, if only a claim would promote it. */

@@ -144,6 +144,15 @@ test("one entry cannot rewrite large jobs without limit, and the next entry clai
   assert.equal(queue.claim(20).length, 20);
 });
 
+test("a full entry rejects the first row of a log instead of dropping it, and admits the rows of other logs", () => {
+  const queue = new TestQueue();
+  queue.addMany(200, { payload: new Uint8Array(JOB_INLINE_BYTES_MAX) });
+  const log = (id: string) => ({ kind: "log", id: Buffer.from(id), row: new Uint8Array(1), maxRows: Infinity }) as const;
+  queue.run([log("0")]);
+  const cycles = Array.from({ length: 400 }, () => [queue.ackAndClaim(200), queue.register()]).flat();
+  assert.deepEqual(queue.run([...cycles, log("0"), log("1")]).slice(-2), ["applied", "entryFull"]);
+});
+
 test("a flow that names a large completed job as its child many times copies the result once, or is rejected whole", () => {
   const queue = new TestQueue();
   queue.run([add("large")]);

@@ -113,7 +113,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
 
   onEntryEnd(): void {
     this.standingClaims.serveAll((queue) => this.maintenance.afterChange(queue, undefined));
-    this.store.saveJobNumbers();
+    this.store.saveCounters();
   }
 
   onLeaseRemoved(lease: string, cause: "expiry" | "revocation"): void {
@@ -218,7 +218,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         this.#result,
         command.acks.map(({ lock }) => (lock === undefined ? "lost" : "missing")),
       );
-    else if (command.kind === "log") LOG_RESULT.write(this.#result, { status: "missing", rows: 0 });
+    else if (command.kind === "log") LOG_RESULT.write(this.#result, { status: "missing", rows: 0, isTruncated: false });
     else JOB_STATUS.write(this.#result, "missing");
     return command.kind === "delete";
   }
@@ -271,6 +271,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
     assert(isForced === true || !hasWorkers, "only a forced deletion is admitted while the queue has workers");
     queue.settings = toInitialSettings(hasWorkers ? initialSettings : undefined);
     queue.lastNumber = 0;
+    queue.evictions = undefined;
     store.deleteIfPresent(recordKey(queue.prefix, records.TAG_CLAIM_LOG));
     store.saveQueue(queue);
     if (queue.emitsEvents) store.listener?.onEventsTrimmed(queue.prefixText, 0);

@@ -274,6 +274,12 @@ const FLOW_MUTANTS: readonly Mutant[] = [
 ];
 
 const MIXED_MUTANTS: readonly Mutant[] = [
+  [
+    "a bulk change takes a job that is newer than its listing",
+    "jobs/job-changes.ts",
+    "command.enteredBy ?? Infinity",
+    "Infinity",
+  ],
   ["claims with a lock do not count toward the rate limit", "runs/job-claims.ts", "=== 0) runs++", "=== 0 && !lockMs) runs++"],
   [
     "initial settings change an existing queue",

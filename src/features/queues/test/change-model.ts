@@ -20,6 +20,8 @@ export function checkChange(queue: QueueModel, job: ModelJob, command: QueueComm
 }
 
 export function runChange(queue: QueueModel, job: ModelJob, command: JobChange, hasSpace: boolean): JobStatus {
+  // The model has no sequence numbers, so its listings precede or follow all jobs.
+  if ("enteredBy" in command && command.enteredBy === 0) return "wrongState";
   switch (command.kind) {
     case "requeue":
       if (!isSelected(job, command.lists) || !(isFinished(job) || isSuccessor(job) || job.state === "delayed"))
@@ -52,10 +54,10 @@ export function runChange(queue: QueueModel, job: ModelJob, command: JobChange, 
 }
 
 export function runLog(job: ModelJob | undefined, { row, maxRows }: LogChange): LogResult {
-  if (job === undefined) return { status: "missing", rows: 0 };
+  if (job === undefined) return { status: "missing", rows: 0, isTruncated: false };
   if (row !== undefined) job.log.push(mapKey(row));
   while (job.log.length > maxRows) job.log.shift();
-  return { status: "done", rows: job.log.length };
+  return { status: "done", rows: job.log.length, isTruncated: false };
 }
 
 function setPayload(queue: QueueModel, job: ModelJob, payload: Uint8Array, mayBeCharged: boolean): void {
@@ -94,6 +96,9 @@ function remove(queue: QueueModel, job: ModelJob, { includesAncestors, releasesP
       removed.add(parent.job);
   }
   for (const each of [...removed].toReversed()) {
+    const holdsKey = each.key.startsWith("custom") && queue.adds.heldKeys.get(each.key)?.id === each.id;
+    const successor = holdsKey ? queue.adds.successorOf(each.key) : undefined;
+    if (successor !== undefined) queue.delete(successor);
     queue.delete(each, releasesParent);
     if (each.key.startsWith("custom")) queue.adds.removeKey(each.key, each.id);
   }

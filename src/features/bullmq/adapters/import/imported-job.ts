@@ -59,7 +59,7 @@ export function toJobCommands(target: ImportTarget, job: RedisJob, state: Import
   const failedChild = job.state === "failed" ? undefined : FAILED_CHILD.exec(json.deferredFailure ?? "")?.[1];
   const { value: error, stack } = toErrorFields(json.failedReason === undefined ? undefined : { ...json }, OWNER);
   const history = {
-    delayMs: toDelay(json.delay, "delay"),
+    delayMs: toDelay(json.delay),
     startedAt: toTime(json.processedOn || 0),
     attemptsStarted: json.attemptsStarted ?? 0,
     attemptsMade: json.attemptsMade,

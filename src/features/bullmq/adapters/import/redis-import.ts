@@ -10,6 +10,7 @@ import {
   describeValue,
 } from "../../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../../errors.ts";
+import { selectDatabase } from "../connection-options.ts";
 import { DEFAULT_PREFIX } from "../job-keys.ts";
 import { QueueClient, warn } from "../queue-client.ts";
 import { SharedClient } from "../shared-client.ts";
@@ -39,7 +40,11 @@ export async function importFromRedis(
   const opened = await new SharedClient(client).opened;
   const source = new RedisSource(options);
   try {
-    return await importNewJobs(opened, source, options);
+    const database = selectDatabase(opened, options.connection);
+    const result = await importNewJobs(database, source, options);
+    if (database !== opened && result.jobs > 0)
+      warn(opened, "importFromRedis() keeps the number of the database, so your queues and workers need the same connection.db");
+    return result;
   } finally {
     source.close();
   }

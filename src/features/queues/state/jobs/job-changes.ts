@@ -31,6 +31,7 @@ export class JobChanges {
     const ref = this.#store.findJob(queue.prefix, command.id);
     if (ref === 0) return "missing";
     const job = this.#store.job(ref);
+    if ("enteredBy" in command && Math.abs(records.tiebreakOfJob(job)) > (command.enteredBy ?? Infinity)) return "wrongState";
     switch (command.kind) {
       case "requeue":
         return this.#requeue(queue, ref, job, command);
@@ -92,6 +93,7 @@ export class JobChanges {
     if (records.isOwned(target, store.windowMs)) return "wrongState";
     // Ancestors go first, so that none is released.
     for (const id of command.includesAncestors ? this.#withLoneAncestors(queue, command.id).toReversed() : [command.id]) {
+      this.#removeSuccessor(queue, id);
       const ref = store.findJob(queue.prefix, id);
       if (ref === 0) continue;
       const job = store.job(ref);
@@ -101,6 +103,16 @@ export class JobChanges {
       if (!command.isSilent) store.emit(queue, "removed", id, { from: records.listOf(job), number: job.priority });
     }
     return "done";
+  }
+
+  /** The successor of a custom key does not count as added yet, so it goes with the job that holds the key. */
+  #removeSuccessor(queue: StoredQueue, id: Uint8Array): void {
+    const store = this.#store;
+    const ref = store.findJob(queue.prefix, id);
+    const name = ref === 0 ? EMPTY_BYTES : store.job(ref).key;
+    const key = modeOf(name) === "custom" ? this.#jobs.keys.find(queue.prefix, name) : undefined;
+    const successor = key !== undefined && equalBytes(key.job, id) ? store.findJob(queue.prefix, key.successor) : 0;
+    if (successor !== 0) this.#jobs.delete(queue, successor);
   }
 
   #withLoneAncestors(queue: StoredQueue, id: Uint8Array): Uint8Array[] {

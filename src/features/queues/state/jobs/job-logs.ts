@@ -37,21 +37,22 @@ export class JobLogs {
   apply(queue: StoredQueue, { id, row, maxRows }: LogChange): LogResult {
     const store = this.#store;
     const ref = store.findJob(queue.prefix, id);
-    if (ref === 0) return { status: "missing", rows: 0 };
+    if (ref === 0) return { status: "missing", rows: 0, isTruncated: false };
     const job = store.job(ref);
     const isFirst = job.log === 0;
     const { isEntryFull } = store.context;
-    if (isFirst && row === undefined) return { status: "done", rows: 0 };
+    if (isFirst && row === undefined) return { status: "done", rows: 0, isTruncated: false };
     const bytes = row === undefined ? 0 : recordBytes(queue.prefix.length + 2 + 8, HEADER_BYTES + row.length);
-    if ((isFirst && isEntryFull) || !admitsGrowth(store, queue, { keys: 1, bytes }))
-      return { status: "noSpace", rows: countRows(store, queue, job.log) };
+    if (!admitsGrowth(store, queue, { keys: 1, bytes }))
+      return { status: "noSpace", rows: countRows(store, queue, job.log), isTruncated: false };
     if (isFirst) job.log = this.#families.create(queue);
     if (row !== undefined) this.#append(queue, job.log, row);
-    const rows = this.#trim(queue, job.log, bytes, maxRows);
+    const count = countRows(store, queue, job.log);
+    const rows = this.#trim(queue, job.log, { count, addedBytes: bytes }, maxRows);
     const isRecharged = records.listOf(job) >= records.COMPLETED && !isEntryFull;
     if (isRecharged) job.familyBytes = this.#families.chargeOf(queue, job);
     if (isFirst || isRecharged) store.saveJob(queue, ref, job);
-    return { status: "done", rows };
+    return { status: "done", rows, isTruncated: rows < Math.min(count, maxRows) };
   }
 
   #append(queue: StoredQueue, log: number, row: Uint8Array): void {
@@ -64,11 +65,11 @@ export class JobLogs {
   }
 
   /** Removes the oldest rows beyond the limits, and returns how many are left. */
-  #trim(queue: StoredQueue, log: number, addedBytes: number, maxRows: number): number {
+  #trim(queue: StoredQueue, log: number, { count, addedBytes }: Record<"count" | "addedBytes", number>, maxRows: number): number {
     const families = this.#families;
     const spareBytes = JOB_LOG_BYTES_MAX - families.sizeOf(queue, log);
     let growthBytes = addedBytes;
-    let rows = countRows(this.#store, queue, log);
+    let rows = count;
     for (; rows > maxRows || (rows > 0 && growthBytes > spareBytes); rows--) {
       const oldest = families.first(queue, log, "pending");
       assert(oldest !== 0, "a log has as many rows as it counts");

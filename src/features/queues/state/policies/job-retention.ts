@@ -66,8 +66,10 @@ export class JobRetention {
       const share = list === records.FAILED ? USAGE_SHARES.failed : USAGE_SHARES.other;
       const isExceeded = ({ maxKeys = Infinity, maxBytes = Infinity }): boolean =>
         store.count(queue, list) > share * maxKeys || store.records.bytesOf(queue.id + list) > share * maxBytes;
-      for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded) && !store.context.isEntryFull; i++)
+      for (let i = 0; i < maxJobs && store.count(queue, list) > 1 && limits.some(isExceeded) && !store.context.isEntryFull; i++) {
         this.#jobs.delete(queue, store.records.seek(queue.id + list));
+        store.noteEviction(queue, list);
+      }
     }
   }
 
@@ -119,8 +121,7 @@ export class JobRetention {
     }
     const list = records.listOf(store.records.header(oldest));
     this.#jobs.delete(queue, oldest);
-    if (Math.min(maxRetained(queue, list), maxAgeMs(queue, list)) === Number.POSITIVE_INFINITY)
-      store.listener?.onEvicted(queue.prefixText);
+    store.noteEviction(queue, list);
     return queue;
   }
 }

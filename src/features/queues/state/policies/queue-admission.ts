@@ -188,7 +188,7 @@ export class QueueAdmission {
         return job !== undefined && rewritesJob(job, command.value);
       }
       case "log":
-        return command.row === undefined;
+        return command.row === undefined || this.#findJob(queue, command.id)?.log === 0;
       case "publish":
       case "trimEvents":
         return false;

@@ -23,6 +23,7 @@ export const FAILED_JOBS: SpaceKind = {
   types: [records.TYPE_FAILED_JOB],
   minShare: 1 / 64,
   isEvictable: true,
+  isEvictedLast: true,
   survivesTakeover: true,
 };
 /** If all queues together may take less than this share of the quota, a rejection blames the other data. Replicated. */

@@ -2,7 +2,7 @@
 import { mapKey, mapKeyToBytes } from "../../../../core/bytes.ts";
 import { isCount } from "../../../../core/count.ts";
 import type { RecordRef } from "../../../../core/kv/table/table.ts";
-import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_KEY_BYTES_MAX, JOB_PAGE_BYTES_MAX, JOB_PAGE_IDS_MAX } from "../../limits.ts";
 import { CHILD_STATES, rankOfChildren, type ChildState } from "../jobs/job-families.ts";
 import type { EventPosition } from "./queue-events.ts";
 import * as records from "../records/queue-records.ts";
@@ -12,12 +12,14 @@ import { type RateWindow, readRateWindow } from "../runs/claim-rate-limit.ts";
 import { type QueueSpace, readSpace } from "../policies/queue-budget.ts";
 import { countRows, rankOfRows } from "../jobs/job-logs.ts";
 import type { JobTransitions } from "../jobs/job-transitions.ts";
-
-/** Maximum number of ranges in one lookup. Each takes a step per 64 jobs. */
-export const LOOKUP_RANGES_MAX = 32;
-
-/** The records of one of a queue's lists, from one rank through another. */
-export type ListRange = readonly [list: number, rank: number, lastRank: number];
+import {
+  isSliceLookup,
+  readSlices,
+  readSpans,
+  resolveIndexes,
+  type SliceLookup,
+  type SliceLookupResults,
+} from "./list-slices.ts";
 
 /** The parts of QueueMachine that these lookups read. */
 interface QueueState {
@@ -31,10 +33,9 @@ interface Slice {
 }
 
 export type DetailLookup =
-  /** Counts the jobs in each range, and lists a slice of their concatenation. */
-  | ({ readonly kind: "ranges"; readonly ranges: readonly ListRange[] } & Slice)
-  /** Counts a job's children in each state, and lists a slice of those in one. */
-  | ({ readonly kind: "children"; readonly id: string; readonly state: ChildState } & Slice)
+  | SliceLookup
+  /** Counts a job's children in each state, and lists a slice of those in one. `after` continues a page instead of `offset`. */
+  | ({ readonly kind: "children"; readonly id: string; readonly state: ChildState; readonly after?: number | undefined } & Slice)
   /** Counts the rows of a job's log, and lists those from `start` through `end`. A negative index counts from the last row. */
   | { readonly kind: "log"; readonly id: string; readonly start: number; readonly end: number }
   | { readonly kind: "deduplicationKey"; readonly key: string }
@@ -43,16 +44,13 @@ export type DetailLookup =
   /** An EventPage. Without `after`, it has only the current position. A wait lasts until there is an event. */
   | { readonly kind: "events"; readonly after?: EventPosition | undefined };
 
-export interface DetailLookupResults {
-  readonly ranges: {
-    readonly counts: readonly number[];
-    /** `time` is when the job finished, or else started, or else was added. A page may end before its limit. */
-    readonly jobs: readonly { readonly id: string; readonly time: number; readonly isLocked: boolean }[];
-  };
+export interface DetailLookupResults extends SliceLookupResults {
   readonly children: {
     readonly counts: Readonly<Record<ChildState, number>>;
     /** `value` is absent if there was no space for it. A page may end before its limit. */
     readonly children: readonly { readonly reference: string; readonly value?: string | undefined }[];
+    /** Set if more children follow. */
+    readonly after?: number | undefined;
   };
   readonly deduplicationKey: { readonly id?: string | undefined };
   readonly rateWindow: RateWindow;
@@ -62,14 +60,15 @@ export interface DetailLookupResults {
 
 export function isDetailLookup(query: DetailLookup): boolean {
   const isName = (name: unknown, maxLength: number): boolean => typeof name === "string" && name.length <= maxLength;
-  const isSlice = ({ offset, limit }: Slice): boolean => isCount(offset) && isCount(limit) && limit <= JOB_PAGE_JOBS_MAX;
+  const isSlice = ({ offset, limit }: Slice): boolean => isCount(offset) && isCount(limit) && limit <= JOB_PAGE_IDS_MAX;
   switch (query.kind) {
-    case "ranges":
-      return (
-        Array.isArray(query.ranges) && query.ranges.length <= LOOKUP_RANGES_MAX && query.ranges.every(isRange) && isSlice(query)
-      );
+    case "slices":
+    case "spans":
+      return isSliceLookup(query);
     case "children":
-      return isName(query.id, JOB_ID_BYTES_MAX) && CHILD_STATES.includes(query.state) && isSlice(query);
+      return (
+        isName(query.id, JOB_ID_BYTES_MAX) && CHILD_STATES.includes(query.state) && isSlice(query) && isCount(query.after ?? 0)
+      );
     case "log":
       return isName(query.id, JOB_ID_BYTES_MAX) && Number.isInteger(query.start) && Number.isInteger(query.end);
     case "deduplicationKey":
@@ -84,12 +83,6 @@ export function isDetailLookup(query: DetailLookup): boolean {
   }
 }
 
-function isRange(range: unknown): boolean {
-  if (!Array.isArray(range) || range.length !== 3 || !range.every(Number.isFinite)) return false;
-  const [list, rank, lastRank] = range as unknown as ListRange;
-  return isCount(list) && list <= records.CANCELED && rank <= lastRank;
-}
-
 /** `clockMs` is the current reading of the lease clock. The store's own clocks show the time of the last entry. */
 export function readDetail(
   machine: QueueState,
@@ -100,8 +93,10 @@ export function readDetail(
   const { store, jobs } = machine;
   const windowMs = store.data.windowMsAt(clockMs);
   switch (query.kind) {
-    case "ranges":
-      return queue === undefined ? { counts: query.ranges.map(() => 0), jobs: [] } : readRanges(store, queue, query, windowMs);
+    case "slices":
+      return readSlices(store, queue, query, windowMs);
+    case "spans":
+      return readSpans(store, queue, query, windowMs);
     case "children":
       return readChildren(machine, queue, query);
     case "log":
@@ -117,31 +112,10 @@ export function readDetail(
   }
 }
 
-function readRanges(
-  store: QueueStore,
-  queue: StoredQueue,
-  { ranges, offset, limit }: DetailLookup & { readonly kind: "ranges" },
-  windowMs: number,
-): DetailLookupResults["ranges"] {
-  const counts = ranges.map(([list, rank, lastRank]) => store.records.countRank(queue.id + list, rank, lastRank));
-  const jobs = [];
-  let skipped = 0;
-  for (const [at, [list, rank]] of ranges.entries()) {
-    const start = Math.max(0, offset - skipped);
-    for (const ref of slice(store, queue.id + list, rank, start, Math.min(counts[at]! - start, limit - jobs.length))) {
-      const job = store.job(ref);
-      const time = job.finishedAt || job.startedAt || job.addedAt;
-      jobs.push({ id: mapKey(store.nameOf(queue, ref)), time, isLocked: records.isOwned(job, windowMs) });
-    }
-    skipped += counts[at]!;
-  }
-  return { counts, jobs };
-}
-
 function readChildren(
   { store, jobs }: QueueState,
   queue: StoredQueue | undefined,
-  { id, state, offset, limit }: DetailLookup & { readonly kind: "children" },
+  { id, state, offset, limit, after }: DetailLookup & { readonly kind: "children" },
 ): DetailLookupResults["children"] {
   const parent = queue === undefined ? 0 : store.findJob(queue.prefix, mapKeyToBytes(id));
   const family = parent === 0 ? 0 : store.job(parent).family;
@@ -151,12 +125,18 @@ function readChildren(
   for (const each of CHILD_STATES) counts[each] = store.records.countRank(list, rankOfChildren(family, each));
   const children = [];
   let bytes = 0;
-  for (const ref of slice(store, list, rankOfChildren(family, state), offset, Math.min(counts[state] - offset, limit))) {
+  const rank = rankOfChildren(family, state);
+  let last = after;
+  let ref = after === undefined ? store.records.seekOffset(list, rank, offset) : store.records.seek(list, rank, after + 1);
+  while (ref !== 0 && store.records.header(ref).rank === rank) {
     const { reference, value, isDropped } = jobs.flows.families.read(queue, ref);
     bytes += reference.length + value.length;
     // JSON takes two bytes for most of those that it does not copy.
-    if (children.length > 0 && 2 * bytes > JOB_PAGE_BYTES_MAX) break;
+    if (children.length === limit || (children.length > 0 && 2 * bytes > JOB_PAGE_BYTES_MAX))
+      return { counts, children, after: last };
     children.push({ reference: mapKey(reference), value: isDropped ? undefined : mapKey(value) });
+    last = store.records.header(ref).tiebreak;
+    ref = store.records.seek(list, rank, last + 1);
   }
   return { counts, children };
 }
@@ -170,8 +150,7 @@ function readLog(
   const ref = store.findJob(queue.prefix, mapKeyToBytes(id));
   const log = ref === 0 ? 0 : store.job(ref).log;
   const count = countRows(store, queue, log);
-  const first = Math.max(0, start < 0 ? count + start : start);
-  const last = Math.min(count - 1, end < 0 ? count + end : end);
+  const { first, last } = resolveIndexes({ start, end }, count);
   const refs = slice(store, queue.id + records.FAMILIES, rankOfRows(log), first, last - first + 1);
   return { rows: Array.from(refs, (row) => mapKey(store.records.value(row).subarray(HEADER_BYTES))), count };
 }

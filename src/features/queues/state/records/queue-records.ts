@@ -3,7 +3,8 @@
  * that many bytes.
  *
  *   q        the queue: its settings | f64 turn | u8 isRefreshing | bytes refreshFrom | f64 skips | f64 lastNumber
- *            | u8 emitsEvents | its standing claim, if any. It is in WALL_TIMERS, at (when it has work, its ID).
+ *            | u8 flags | its evictions and its standing claim, if any.
+ *            It is in WALL_TIMERS, at (when it has work, its ID).
  *   j ID     a job (job-record.ts)
  *   0-5 ID   a value that is stored apart from its job (job-values.ts)
  *   w LEASE  a worker: f64 ID | f64 serial of its last registration or claim | f64 startedAt | bytes info
@@ -140,8 +141,15 @@ export interface QueueRecord {
   /** The number of the last numbered add. */
   lastNumber: number;
   emitsEvents: boolean;
+  evictions: Evictions | undefined;
   standingClaim: StandingClaimRecord | undefined;
 }
+
+/** Counts the finished jobs that were deleted for lack of space. `lastAt` is on the cluster's wall clock. */
+type Evictions = Readonly<Record<"completed" | "failed" | "lastAt", number>>;
+
+const EVICTIONS = codecOf<Evictions>({ completed: COUNT, failed: COUNT, lastAt: COUNT });
+const QUEUE_FLAG = { emitsEvents: 1, hasEvictions: 2 } as const;
 
 /** The byte arrays are views, which must not outlive the command. */
 export interface JobRecord {
@@ -293,7 +301,7 @@ export function incremented(counter: number): number {
 
 /** The encoders return a view that is valid until the next record is encoded. */
 export function encodeQueue(queue: QueueRecord): Uint8Array {
-  const { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, standingClaim } = queue;
+  const { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, evictions, standingClaim } = queue;
   const writer = beginPlain(TYPE_QUEUE, format.WALL_TIMERS, dueAt, id);
   writeSettings(writer, settings);
   writer.f64(turn);
@@ -301,7 +309,8 @@ export function encodeQueue(queue: QueueRecord): Uint8Array {
   writer.bytes(refreshFrom ?? new Uint8Array(0));
   writer.f64(skips);
   writer.f64(lastNumber);
-  writer.u8(Number(emitsEvents));
+  writer.u8((emitsEvents ? QUEUE_FLAG.emitsEvents : 0) | (evictions === undefined ? 0 : QUEUE_FLAG.hasEvictions));
+  if (evictions !== undefined) EVICTIONS.write(writer, evictions);
   if (standingClaim !== undefined) STANDING_CLAIM.write(writer, standingClaim);
   return writer.written();
 }
@@ -316,11 +325,13 @@ export function decodeQueue(reader: ByteReader): QueueRecord | undefined {
   const refreshFrom = isRefreshing ? new Uint8Array(nextGroup) : undefined;
   const skips = reader.f64();
   const lastNumber = reader.f64();
-  const emitsEvents = reader.flag();
+  const flags = reader.u8();
+  const emitsEvents = (flags & QUEUE_FLAG.emitsEvents) !== 0;
+  const evictions = (flags & QUEUE_FLAG.hasEvictions) === 0 ? undefined : EVICTIONS.read(reader);
   const claim = reader.hasMore ? STANDING_CLAIM.read(reader) : undefined;
   const standingClaim = claim && { ...claim, lock: new Uint8Array(claim.lock), workerName: new Uint8Array(claim.workerName) };
   return reader.close() && isCount(skips) && isCount(lastNumber)
-    ? { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, standingClaim }
+    ? { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, evictions, standingClaim }
     : undefined;
 }
 

@@ -13,7 +13,7 @@ import { assert } from "../../../../core/assert.ts";
 import { limitAppliesTo } from "../../../../core/kv/state/usage-counters.ts";
 import type { LimitValues } from "../../../../core/kv/auth/usage-limits.ts";
 import type { EventCommand } from "../../commands/queue-command.ts";
-import { toInitialSettings } from "../../commands/queue-settings.ts";
+import { DEFAULT_SETTINGS, includesSettings, toInitialSettings } from "../../commands/queue-settings.ts";
 import type { Ack } from "../../commands/run-commands.ts";
 import { JobValues, rewritesJob } from "./job-values.ts";
 
@@ -54,8 +54,8 @@ export interface QueueListener {
   /** `index` is that of the current entry. The event's bytes are views. */
   onEvent(prefixText: string, index: number, event: QueueEvent): void;
   onEventsTrimmed(prefixText: string, maxCount: number): void;
-  /** A finished job has been removed for lack of space, although its queue retains all of them. */
-  onEvicted(prefixText: string): void;
+  /** A finished job has been removed for lack of space. */
+  onEvicted(prefixText: string, state: "completed" | "failed"): void;
 }
 
 /** The 16 digits of a lease ID. */
@@ -71,7 +71,7 @@ export class QueueStore {
   readonly values: JobValues;
   /** Consecutive commands usually address the same queue. */
   #lastQueue: StoredQueue | undefined = undefined;
-  /** A queue whose record lacks its last job numbers. It is written once per entry, and not once per add. */
+  /** A queue whose record lacks its last job numbers or evictions. It is written once per entry, and not once per add. */
   #unsavedQueue: StoredQueue | undefined = undefined;
 
   constructor(context: RecordContext) {
@@ -121,6 +121,7 @@ export class QueueStore {
       skips: 0,
       lastNumber: 0,
       emitsEvents: false,
+      evictions: undefined,
       standingClaim: undefined,
     };
     const queue = this.#remember(prefix, record);
@@ -130,7 +131,7 @@ export class QueueStore {
 
   takeJobNumber(queue: StoredQueue): number {
     queue.lastNumber = Math.min(queue.lastNumber + 1, Number.MAX_SAFE_INTEGER);
-    if (this.#unsavedQueue !== queue) this.saveJobNumbers();
+    if (this.#unsavedQueue !== queue) this.saveCounters();
     this.#unsavedQueue = queue;
     return queue.lastNumber;
   }
@@ -141,7 +142,24 @@ export class QueueStore {
     this.saveQueue(queue);
   }
 
-  saveJobNumbers(): void {
+  /** Counts a finished job that is deleted for lack of space. Our default retention of completed jobs promises nothing. */
+  noteEviction(queue: StoredQueue, list: number): void {
+    const { completedMaxCount, completedMaxAgeMs } = queue.settings;
+    if (list === records.CANCELED) return;
+    if (list === records.COMPLETED && includesSettings(DEFAULT_SETTINGS, { completedMaxCount, completedMaxAgeMs })) return;
+    const state = list === records.COMPLETED ? "completed" : "failed";
+    const before = queue.evictions ?? { completed: 0, failed: 0 };
+    queue.evictions = {
+      ...before,
+      [state]: Math.min(before[state] + 1, Number.MAX_SAFE_INTEGER),
+      lastAt: Math.max(0, Math.floor(this.wallMs)),
+    };
+    if (this.#unsavedQueue !== queue) this.saveCounters();
+    this.#unsavedQueue = queue;
+    this.listener?.onEvicted(queue.prefixText, state);
+  }
+
+  saveCounters(): void {
     if (this.#unsavedQueue !== undefined) this.saveQueue(this.#unsavedQueue);
   }
 
@@ -340,7 +358,7 @@ export class QueueStore {
 
   #remember(
     prefix: Uint8Array,
-    { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, standingClaim }: QueueRecord,
+    { id, dueAt, settings, turn, refreshFrom, skips, lastNumber, emitsEvents, evictions, standingClaim }: QueueRecord,
   ): StoredQueue {
     const copy = new Uint8Array(prefix);
     this.#lastQueue = {
@@ -352,6 +370,7 @@ export class QueueStore {
       skips,
       lastNumber,
       emitsEvents,
+      evictions,
       standingClaim,
       prefix: copy,
       prefixText: mapKey(prefix),

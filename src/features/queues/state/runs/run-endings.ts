@@ -6,7 +6,7 @@ import type { RecordRef } from "../../../../core/kv/table/table.ts";
 import type { AckResult, DeclinedAck } from "../../commands/ack-and-claim-result.ts";
 import type { Ack, LockRenewal, RunRetention } from "../../commands/run-commands.ts";
 import type { JobRetention } from "../policies/job-retention.ts";
-import { type JobTransitions, dropsPayload } from "../jobs/job-transitions.ts";
+import { type JobTransitions, dropsPayload, maxRetained } from "../jobs/job-transitions.ts";
 import { FAILED_JOBS, admitsGrowth, admitsResult, isWithinUsageLimits } from "../policies/queue-budget.ts";
 import type { JobRecord, WorkerRecord } from "../records/queue-records.ts";
 import type { QueueStore, StoredQueue } from "../records/queue-store.ts";
@@ -96,6 +96,7 @@ export class RunEndings {
     const bytes = job.result.length - (dropsPayload(job) ? job.payload.length : 0);
     const fits = bytes <= 0 || (admitsResult(store.data.budget, bytes) && isWithinUsageLimits(store, queue, { keys: 0, bytes }));
     this.#jobs.finish(queue, ref, job, list, fits && retention?.maxCount !== 0);
+    if (!fits && retention?.maxCount !== 0 && maxRetained(queue, list) > 0) store.noteEviction(queue, list);
     if (retention !== undefined && retention.maxCount > 0) this.#retention.trimTo(queue, list, retention);
   }
 
