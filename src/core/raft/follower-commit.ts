@@ -11,6 +11,24 @@ import type { Progress } from "./progress.ts";
 import { isQuorumWith } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 
+/**
+ * Reads wait until an announced index is committed. So a follower that takes longer than this to acknowledge one gets no
+ * announcements, until it has been faster for PROMPT_AGAIN_MS. That costs its writes a round trip (decision 223).
+ */
+const ACKNOWLEDGMENT_MS_MAX = 100;
+const PROMPT_AGAIN_MS = 60_000;
+
+/** Times one durable index at a time, whether or not it is announced. Called before announcing, and after acknowledgments. */
+export function timeAcknowledgment(state: RaftState, progress: Progress): void {
+  const { now, log } = state;
+  if (progress.timedIndex > 0 && now - progress.timedSince > ACKNOWLEDGMENT_MS_MAX) progress.slowUntil = now + PROMPT_AGAIN_MS;
+  if (progress.timedIndex > progress.matchIndex) return;
+  const isTimed =
+    log.persistedIndex > Math.max(state.commitIndex, progress.matchIndex) && progress.commitAwaited > state.commitIndex;
+  progress.timedIndex = isTimed ? log.persistedIndex : 0;
+  progress.timedSince = now;
+}
+
 /** Returns whether an announcement would let the follower commit an entry that one of its callers is waiting for. */
 export function needsDurableIndex(state: RaftState, progress: Progress): boolean {
   const { configuration } = state;
@@ -23,6 +41,8 @@ export function needsDurableIndex(state: RaftState, progress: Progress): boolean
 /** Announces the leader's durable index to a follower that needs it. */
 export function sendDurableIndex(state: RaftState, progress: Progress): void {
   const index = state.log.persistedIndex;
+  timeAcknowledgment(state, progress);
+  if (state.now < progress.slowUntil) return;
   if (index <= Math.max(state.commitIndex, progress.durableIndexSent) || !needsDurableIndex(state, progress)) return;
   progress.durableIndexSent = index;
   state.minReadIndex = Math.max(state.minReadIndex, index);

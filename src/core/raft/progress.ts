@@ -49,6 +49,10 @@ export class Progress {
   commitAwaited = 0;
   /** The highest durable index announced to this member (follower-commit.ts). */
   durableIndexSent = 0;
+  /** The durable index whose acknowledgment is being timed, or 0, and until when the member is too slow for announcements. */
+  timedIndex = 0;
+  timedSince = 0;
+  slowUntil: number = Number.NEGATIVE_INFINITY;
   /** The time at which the member was last sent entries. */
   entriesSentAt: number = Number.NEGATIVE_INFINITY;
   /** Whether those entries followed an idle period, in which case no further append is expected soon. */

@@ -12,7 +12,7 @@ import { confirmRounds } from "./read-index.ts";
 import type { RaftState } from "./state.ts";
 import { continueTransfer } from "./transfer.ts";
 import { isJoint } from "./membership.ts";
-import { sendDurableIndex } from "./follower-commit.ts";
+import { timeAcknowledgment, sendDurableIndex } from "./follower-commit.ts";
 
 /**
  * How long the leader may delay notifying a follower of a commit, so that the notification can
@@ -159,6 +159,7 @@ function onAccepted(state: RaftState, progress: Progress, index: number): void {
     progress.advancedAt = state.now;
     progress.nextIndex = Math.max(progress.nextIndex, index + 1);
     progress.inflight.acknowledge(index);
+    timeAcknowledgment(state, progress);
   }
   // A follower that was waiting for a snapshot can resume replication once the log contains its
   // next entry.
