@@ -1,5 +1,6 @@
 /** d-engine/express-session: a store for express-session. */
 /* oxlint-disable typescript/no-misused-promises -- as with connect-redis, a call without a callback can be awaited */
+import { Writable } from "node:stream";
 import expressSession, { type Session, type SessionData, type Store } from "express-session";
 import { whenOpen, type WhenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
@@ -44,6 +45,7 @@ class BackendStore extends expressSession.Store {
    * cannot revive it. It is recognized by its identity, or by that of its cookie, which a shallow copy shares.
    */
   readonly #origins = createPrivateSlot<readonly SessionOrigin[]>();
+  readonly #pendingSaves = createPrivateSlot<Promise<void> | undefined>();
 
   constructor(backend: WhenOpen<SessionBackend>) {
     super();
@@ -66,12 +68,35 @@ class BackendStore extends expressSession.Store {
   set(id: string, session: SessionData, callback?: Callback): Promise<void> {
     const origin = this.#originOf(id, session) ?? { id, creation: undefined };
     this.#remember(session, origin);
-    return settle(this.#backend, callback, (backend) => backend.createOrUpdate(origin, session));
+    return settle(this.#backend, callback, (backend) => this.#holdResponse(session, backend.createOrUpdate(origin, session)));
+  }
+
+  /**
+   * express-session sends all of a response but its last byte before the save has finished, and a browser follows a redirect as
+   * soon as it has the headers. Corking keeps them in the process until every replica has the session (decision 222).
+   */
+  #holdResponse(session: SessionData, save: Promise<void>): Promise<void> {
+    const { req: request } = session as { readonly req?: { readonly stream?: unknown; readonly socket?: unknown } };
+    // With HTTP/2, the socket is shared with other requests.
+    const stream = request?.stream instanceof Writable ? request.stream : request?.socket;
+    if (!(stream instanceof Writable)) return save;
+    stream.cork();
+    const release = (): void => {
+      if (this.#pendingSaves.get(session) === released) this.#pendingSaves.set(session, undefined);
+      // By then, the last byte has joined the rest.
+      process.nextTick(() => stream.uncork());
+    };
+    const released = save.then(release, release);
+    this.#pendingSaves.set(session, released);
+    return save;
   }
 
   override touch(id: string, session: SessionData, callback?: Callback): Promise<void> | void {
     const backend = this.#backend.value;
-    if (backend === undefined) return settle(this.#backend, callback, async () => await this.touch(id, session));
+    // After a save() that the handler did not await, the response ends with this call.
+    const save = this.#pendingSaves.get(session);
+    if (backend === undefined || save !== undefined)
+      return settle(this.#backend, callback, () => Promise.resolve(save).then(() => this.touch(id, session)));
     const origin = this.#originOf(id, session) ?? { id, creation: undefined };
     let isDue: boolean;
     try {
