@@ -56,6 +56,7 @@ import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watcher
 import { measureOutbox } from "./outbox.ts";
 import { measureBullMq } from "./bullmq.ts";
 import { measureCache, measureCacheFlood } from "./cache.ts";
+import { measureHotKeys, measureShapes } from "./shapes.ts";
 import { measureGrowth, measureTransferLatency } from "./growth.ts";
 
 const { values: flags } = parseArgs({
@@ -536,6 +537,8 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   sustained: () => measureSustainedLoad(context),
   sessions: () => measureSessions(context),
   cache: () => measureCache(context),
+  shapes: () => measureShapes(context),
+  hotkeys: () => measureHotKeys(context),
   cacheflood: () => measureCacheFlood(context),
   growth: () => measureGrowth(context),
   transfer: () => measureTransferLatency(context),
