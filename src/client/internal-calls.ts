@@ -16,6 +16,8 @@ import { withUnrefTimers } from "../host/time/clock.ts";
 import { encodeJson, decodeJson } from "../host/text.ts";
 import type { Tracing } from "../host/telemetry/tracing.ts";
 import { ANY_STALENESS } from "../protocol/messages.ts";
+import { decodeLeasedResult, type LeasedLookup, type LeasedResult } from "../protocol/leased-lookup.ts";
+import type { RecordCopies } from "./record-copies.ts";
 import type { LocalReads } from "./data/reads.ts";
 
 /** Interval at which a caller polls for a change while its member has no capacity for another long poll. */
@@ -60,7 +62,9 @@ const readPlacement = ({ revision, counter }: ResultReader): Placement => ({ rev
 export class InternalCalls {
   readonly context: SenderContext;
   /** Set if the caller may read the node's memory, which a user or a remote client may not. */
-  reads: Pick<LocalReads, "readLeased" | "isSettled"> | undefined;
+  reads: Pick<LocalReads, "readLeased" | "sharesMemory"> | undefined;
+  /** Undefined for engine.as(), whose reads are authorized one by one. */
+  copies: RecordCopies | undefined;
   /** Puts a key, and counts the others that have the same prefix up to its last slash. */
   readonly putCandidate: (key: string, value: Value, lease: LeaseId, timeoutMs: number) => Promise<Placement>;
   /** Deletes a key if it has this create revision and lease, and resolves with whether it did. */
@@ -106,9 +110,20 @@ export class InternalCalls {
     const { signal, waitMs = 0 } = options;
     const timeoutMs = Math.min(Number.MAX_SAFE_INTEGER, context.timeout(options.timeoutMs, signal) + waitMs);
     const { consistency = "linearizable" } = options;
-    const freshness = { consistency, minRevision: 0, maxStalenessMs: consistency === "eventual" ? ANY_STALENESS : undefined };
-    const lookup = { kind: "lookup", key, query: encodeJson(query), waitMs, ...freshness } as const;
-    const response = context.request<"listing">({ signal, timeoutMs }, lookup);
+    const maxStalenessMs = consistency === "eventual" ? ANY_STALENESS : undefined;
+    const { call: id, reply } = context.calls.request<"listing">(timeoutMs, (call) => ({
+      kind: "lookup",
+      call,
+      key,
+      query: encodeJson(query),
+      waitMs,
+      consistency,
+      minRevision: 0,
+      maxStalenessMs,
+      timeoutMs,
+      issuedAt: undefined,
+    }));
+    const response = context.cancellable(signal, id, reply);
     try {
       return (await response).result;
     } catch (error) {
@@ -119,6 +134,10 @@ export class InternalCalls {
     await delay.sleep(withUnrefTimers(context.clock), LOOKUP_POLL_INTERVAL_MS);
     undo();
     return await this.lookUp(key, query, { signal, timeoutMs: options.timeoutMs });
+  }
+
+  async lookUpLeased(prefix: Uint8Array, query: LeasedLookup, options: LookupOptions): Promise<LeasedResult> {
+    return decodeLeasedResult(await this.lookUp(prefix, query, options)) ?? malformedLookupError();
   }
 
   /** Resolves once the current tick's calls have been made, so that a feature can batch its lookups. */

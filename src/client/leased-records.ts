@@ -1,12 +1,18 @@
 /**
- * Reads the leased records under one prefix, for session stores and caches: from shared memory while the node's read lease
- * allows (node/consensus/read-leases.ts), and otherwise with one lookup for all reads of a tick.
+ * Reads the leased records under one prefix, for session stores and caches: from shared memory or from the client's own copies
+ * while a read lease allows (node/consensus/read-leases.ts), and otherwise with one lookup for all reads of a tick.
  */
 import { mapKey } from "../core/bytes.ts";
 import { recordKeyOfText } from "../core/kv/unversioned/record-format.ts";
-import type { InternalCalls } from "./internal-calls.ts";
+import { LOOKUP_QUERY_BYTES_MAX } from "../protocol/call-table.ts";
+import { LEASED_NAMES_MAX, type RecordTableName } from "../protocol/leased-lookup.ts";
+import { RELEASES_BYTES_MAX, type RecordCopies } from "./record-copies.ts";
+import { malformedLookupError, type InternalCalls } from "./internal-calls.ts";
 import type { CallOptions } from "./kv.ts";
-import type { LeasedRecord, RecordTableName } from "./data/reads.ts";
+import type { LeasedRecord } from "./data/reads.ts";
+
+/** What a query has left for the names that it reads. */
+const NAMES_BYTES_MAX = LOOKUP_QUERY_BYTES_MAX - RELEASES_BYTES_MAX - 512;
 
 /** How a feature's records are found and decoded. Names have one character per byte. */
 export interface LeasedSource<Item> {
@@ -14,10 +20,9 @@ export interface LeasedSource<Item> {
   readonly tag: number;
   /** False if every read must go to the node. */
   readonly usesLease: boolean;
-  /** Maximum number of names per lookup. */
-  readonly maxNames: number;
+  /** The timeout of a lookup whose caller has no options. */
+  readonly timeoutMs?: number | undefined;
   decode(record: LeasedRecord): Item;
-  lookUp(names: readonly string[], call: CallOptions | undefined): Promise<ReadonlyMap<string, Item>>;
 }
 
 interface Batch<Item> {
@@ -64,6 +69,7 @@ export class LeasedRecords<Item> {
     const forget = (): void => void (byKey.get(key) === settled && byKey.delete(key));
     const settled = write.then(forget, forget);
     byKey.set(key, settled);
+    this.#copies?.find(this.#stem)?.release(name);
     return write;
   }
 
@@ -81,11 +87,11 @@ export class LeasedRecords<Item> {
     return write;
   }
 
-  /** Returns a promise only if the read has to wait. The result is undefined if a lookup has not found the record. */
+  /** Returns a promise only if the read has to wait. */
   read(name: string, call?: CallOptions): Item | Promise<Item | undefined> {
     const { byKey, ranges } = this.#pending;
     const write = byKey.size + ranges.size === 0 ? undefined : this.#pendingWriteOf(this.#stem + name);
-    if (write === undefined) return this.#read(name, call);
+    if (write === undefined) return this.#copies?.pace(this.#calls)?.then(() => this.#read(name, call)) ?? this.#read(name, call);
     // A write that times out ends the wait, so only the caller's own options need a timer.
     const wait = call === undefined ? write : this.#calls.context.waitFor(call, write, "a pending write to the same key");
     return wait.then(() => this.#read(name, call));
@@ -103,24 +109,55 @@ export class LeasedRecords<Item> {
 
   #read(name: string, call: CallOptions | undefined): Item | Promise<Item | undefined> {
     const source = this.#source;
-    const record = source.usesLease
-      ? this.#calls.reads?.readLeased(source.table, recordKeyOfText(this.#prefix, source.tag, name))
-      : undefined;
-    return record === undefined ? this.#lookUp(name, call) : source.decode(record);
+    if (!source.usesLease) return this.lookUp(name, call);
+    const copies = this.#copies;
+    const record =
+      copies === undefined
+        ? this.#calls.reads?.readLeased(source.table, recordKeyOfText(this.#prefix, source.tag, name))
+        : copies.find(this.#stem)?.read(name);
+    return record === undefined ? this.lookUp(name, call) : source.decode(record);
+  }
+
+  get #copies(): RecordCopies | undefined {
+    const { copies, reads } = this.#calls;
+    return copies === undefined || !this.#source.usesLease || reads?.sharesMemory === true ? undefined : copies;
   }
 
   /** No read joins a lookup that has been sent, which could miss a write that was acknowledged since. */
-  async #lookUp(name: string, call: CallOptions | undefined): Promise<Item | undefined> {
+  async lookUp(name: string, call?: CallOptions): Promise<Item | undefined> {
     let batch = this.#batch;
-    if (batch === undefined || batch.call !== call || batch.names.size === this.#source.maxNames) {
+    if (batch === undefined || batch.call !== call || batch.names.size === LEASED_NAMES_MAX) {
       const names = new Set<string>();
       const items = this.#calls.endOfTick().then(() => {
         if (this.#batch?.names === names) this.#batch = undefined;
-        return this.#source.lookUp([...names], call);
+        return this.#lookUpAll([...names], call);
       });
       batch = this.#batch = { names, call, items };
     }
     batch.names.add(name);
     return (await batch.items).get(name);
+  }
+
+  /** Long names and large values take several lookups. */
+  async #lookUpAll(all: readonly string[], call: CallOptions | undefined): Promise<Map<string, Item>> {
+    const { table, usesLease, timeoutMs } = this.#source;
+    const options = {
+      signal: call?.signal,
+      timeoutMs: call?.timeoutMs ?? timeoutMs,
+      consistency: usesLease ? "lease" : "linearizable",
+    } as const;
+    const items = new Map<string, Item>();
+    for (let rest = all; rest.length > 0; rest = rest.filter((name) => !items.has(name))) {
+      let bytes = 0;
+      // In JSON, a byte takes at most six.
+      const names = rest.filter((name) => (bytes += 6 * name.length + 3) <= NAMES_BYTES_MAX);
+      const holder = this.#copies?.open(this.#stem, this.#prefix, table);
+      const { records, clusterMs, settledSequence } = await (holder?.lookUp(names, options, this.#calls) ??
+        this.#calls.lookUpLeased(this.#prefix, { kind: "leased", table, names }, options));
+      if (records[0]?.name !== names[0]) malformedLookupError();
+      for (const { name, value, sequence } of records)
+        items.set(name, this.#source.decode({ value, clusterMs, isSettled: sequence <= settledSequence }));
+    }
+    return items;
   }
 }

@@ -81,6 +81,7 @@ export class Lifecycle {
     const { port, context, status, closeStreams } = this.#options;
     const { calls, clock } = context;
     context.isClosed = true;
+    context.onClosing?.();
     // This tick's calls must be sent before the close message.
     calls.flush();
     calls.rejectNewCalls(engineClosedError());

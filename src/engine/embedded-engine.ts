@@ -38,6 +38,7 @@ import type { ShutdownHandler, ShutdownServer } from "../client/background-work.
 import { CloseDeadline } from "../client/close-deadline.ts";
 import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/telemetry/node-tracing.ts";
+import { RecordCopies } from "../client/record-copies.ts";
 import { InternalCalls } from "../client/internal-calls.ts";
 import { assert } from "../core/assert.ts";
 import type { LocalReads } from "../client/data/reads.ts";
@@ -198,6 +199,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     };
     const internalCalls = new InternalCalls(context, tracing);
     internalCalls.reads = reads;
+    if (port.revision !== undefined) internalCalls.copies = new RecordCopies(internalCalls, context.calls, random);
     this.#scope = addFeatures(this, host, { internalCalls });
     exposeInternals(this, {
       settings,

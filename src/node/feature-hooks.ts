@@ -1,5 +1,7 @@
 /** What a node asks of the features besides applying their commands. features/node.ts lists those that provide any of it. */
 import type { KvMachine } from "../core/kv/machine/machine.ts";
+import type { ExpiringKind } from "../core/kv/unversioned/expiring-entries.ts";
+import type { RecordTableName } from "../protocol/leased-lookup.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Clock } from "../host/time/clock.ts";
 import type { NodeComponent } from "./context/node-component.ts";
@@ -14,6 +16,8 @@ import type { CallId, FromNode, NodeInspection } from "../protocol/messages.ts";
 export interface NodeFeature extends UsageSource {
   /** By kind. */
   readonly listings?: Readonly<Record<string, Listing>>;
+  /** Set if its entries are leased records. Each table has one such kind. */
+  readonly leasedRecords?: { readonly table: RecordTableName; readonly entries: ExpiringKind };
   /** Called once per node. */
   readonly createLookups?: (context: LookupContext) => FeatureLookups;
   /** Called once per node. */
@@ -30,8 +34,6 @@ export interface LookupContext {
   readonly machine: KvMachine;
   /** The lease clock, which is never behind the last applied entry. */
   clockMs(): number;
-  /** Returns the sequence number through which the unversioned records are visible on every member. */
-  settledSequence?(): number;
   log(record: Omit<FromNode & { readonly kind: "log" }, "kind">): void;
   /** Ends a wait. Without a result, the lookup is served from the current state. */
   resume(wait: LookupWait, result?: Uint8Array): void;
@@ -47,6 +49,8 @@ export interface LookupWait<Query = object> {
 export interface FeatureLookups<Query extends object = object> {
   /** Returns whether a parsed query, which may come from any client, is a valid one of this feature. */
   accepts(query: object): boolean;
+  /** Called before the lookup is queued, possibly in the middle of an entry. */
+  onArrived?(call: Call<"lookup">, query: Query): void;
   read(call: Call<"lookup">, query: Query): Uint8Array;
   /** Returns a bounded number of problems for the doctor. Only administrators see them, so they may name anything. */
   diagnose?(now: number): readonly FeatureFinding[];

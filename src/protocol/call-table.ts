@@ -194,5 +194,5 @@ function toRead(where: Uint8Array | KeyInterval): readonly RequiredPermission[] 
   return [{ kind: "read", where }];
 }
 
-/** Maximum size of a remote client's encoded lookup query: WEB_SESSION_LOOKUP_MAX IDs with every byte escaped. */
+/** Maximum size of a remote client's encoded lookup query. It fits a few of the longest names, with every byte escaped. */
 export const LOOKUP_QUERY_BYTES_MAX = 25_600;

@@ -35,6 +35,7 @@ import type { FeatureHost } from "../client/scope/scope.ts";
 import type { Calls } from "../client/calls/calls.ts";
 import { traceOperations, type Propagate } from "../client/traced-operations.ts";
 import type { Tracing } from "../host/telemetry/tracing.ts";
+import { RecordCopies } from "../client/record-copies.ts";
 import { InternalCalls } from "../client/internal-calls.ts";
 import type { Primitives } from "../client/primitives.ts";
 import type { ConnectionEvent } from "./connection-events.ts";
@@ -236,7 +237,9 @@ class RemotePort implements RouterListener {
       deadline,
       processRef: context.processRef,
     };
-    const scope = addFeatures(client, host, { internalCalls: new InternalCalls(context, tracing, propagate) });
+    const internalCalls = new InternalCalls(context, tracing, propagate);
+    internalCalls.copies = new RecordCopies(internalCalls, context.calls, random);
+    const scope = addFeatures(client, host, { internalCalls });
     context.processRef.setMode("whileInUse");
     return client as RemoteClient;
   }

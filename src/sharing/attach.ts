@@ -84,6 +84,7 @@ export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngi
     sharing: { ...settings.sharing, runsNode: () => port.isHost, member: () => port.member, handOver },
   });
   const internals: EngineInternals = internalsOf(engine)!;
+  internals.reads.ofMember = () => port.memberReads;
   if (successor !== undefined) warnOfErrors(internals.status);
   internals.scope.deadline!.onStart = () => port.announceStop();
   // Several batches must fit in the session's window at once.

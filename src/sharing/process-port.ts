@@ -8,7 +8,7 @@ import { existsSync } from "node:fs";
 import { dirname } from "node:path";
 import { assert, InvariantError } from "../core/assert.ts";
 import type { LogRecord } from "../client/settings.ts";
-import { internalsOf } from "../engine/engine-internals.ts";
+import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
 import type { EngineCloseOptions, Engine } from "../engine/engine.ts";
 import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/time/clock.ts";
@@ -158,6 +158,14 @@ export class ProcessPort implements NodePort, TakeoverWaits {
     return this.member !== undefined;
   }
 
+  /** Undefined unless this process runs the node, and has checked that it has the expected data. */
+  get memberReads(): EngineInternals["reads"] | undefined {
+    const { member } = this;
+    if (member === undefined || this.#failure !== undefined || this.#connection.isEnded) return undefined;
+    const { reads, context } = internalsOf(member)!;
+    return context.isClosed || this.#connection.status.hasCaughtUp !== true ? undefined : reads;
+  }
+
   /** Less than the default, because the later steps of a call get only what remains of its timeout. */
   get minTimeoutMs(): number {
     return this.#options.timeoutMs / 2;
@@ -185,6 +193,7 @@ export class ProcessPort implements NodePort, TakeoverWaits {
 
   post(messages: readonly ToNode[]): void {
     if (this.#failure === undefined && messages.some(({ kind }) => kind === "keepAlive")) this.#leaseRenewer.ensureThread();
+    if (messages.length > 1) this.#connection.cork();
     for (const message of this.#leaseRenewer.intercept(messages)) {
       if (message.kind === "close") void this.#close();
       else if (this.#failure !== undefined) this.#reject(message, this.#failure);
@@ -199,6 +208,7 @@ export class ProcessPort implements NodePort, TakeoverWaits {
         this.#connection.send(this.#announcement);
       }
     }
+    this.#connection.flush();
   }
 
   ref(): void {

@@ -76,4 +76,10 @@ test("an attached process shares its host's cache, and keeps it when the host is
   await host.kill();
   assert.equal(await loaded, "taken over");
   assert.deepEqual(await cache.getMany(["fromHost", "count", "large"]), [19, 20, Buffer.alloc(1 << 20, 1)]);
+  // Like the first owner, it now needs no I/O even for a key that it has never read.
+  let unread = 0;
+  await until(() => {
+    const reads = Promise.all([cache.get(String(unread++)), engine.get("key", { consistency: "lease" })]);
+    return Promise.race([reads.then(() => true), new Promise<boolean>((resolve) => setImmediate(resolve, false))]);
+  }, WAIT_MS_MAX);
 });

@@ -152,7 +152,7 @@ test("large results that were lost with their host are returned in full", TIMEOU
 });
 
 test("a version with another protocol cannot attach, and fails the engines that it strands", TIMEOUT, async (t) => {
-  const newer = await importCopy(NEXT_VERSION, ["protocol: 5,", "protocol: 6,"], ["protocol !== 5", "protocol !== 6"]);
+  const newer = await importCopy(NEXT_VERSION, ["protocol: 6,", "protocol: 7,"], ["protocol !== 6", "protocol !== 7"]);
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
   const message = /process \d+ runs the node with d-engine \S+, which cannot share a data directory with 99\.0\.0/;
@@ -411,7 +411,7 @@ test("the node serves the messages of version 1.0.0, and survives those that it 
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
   await host.put("k", "v");
-  const hello = { kind: "hello", protocol: 5, isSuccessor: false };
+  const hello = { kind: "hello", protocol: 6, isSuccessor: false };
   const client = await RawClient.open(dataDir);
   let call = (await client.request(hello, "opened"))["firstCall"] as number;
   const fresh = { consistency: "linearizable", minRevision: 0, timeoutMs: 60_000 };
@@ -438,7 +438,7 @@ test("the node serves the messages of version 1.0.0, and survives those that it 
   await client.request({ kind: "close" }, "closed");
 
   const newer = await RawClient.open(dataDir);
-  assert.equal((await newer.request({ ...hello, protocol: 6 }, "welcome"))["protocol"], 5);
+  assert.equal((await newer.request({ ...hello, protocol: 7 }, "welcome"))["protocol"], 6);
   await until(() => newer.socket.closed);
   const foreignId = Buffer.concat([
     encodeProcessFrame(hello),

@@ -21,16 +21,17 @@ const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
 
 for (const [name, profile] of Object.entries(CLUSTERS)) {
   test(`no read misses an acknowledged save or logout, with ${name}`, async (context) => {
-    const totals = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0 };
+    const totals = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0, copyReads: 0 };
     for (const seed of seeds(3)) {
       // Some seeds leave little time for writes.
       if (IS_SHORT && totals.sessionWrites > 50) break;
       const { faults } = await simulate({ seed, profile }).catch((error: unknown) => {
         throw new Error(`seed ${seed}: ${String(error)}`, { cause: error });
       });
-      for (const count of ["sessionWrites", "sessionReads", "localSessionReads"] as const) totals[count] += faults[count]!;
+      for (const count of ["sessionWrites", "sessionReads", "localSessionReads", "copyReads"] as const)
+        totals[count] += faults[count]!;
     }
     context.diagnostic(JSON.stringify(totals));
-    assert.ok(totals.sessionWrites > 50 && totals.localSessionReads > totals.sessionReads / 10);
+    assert.ok(totals.sessionWrites > 50 && totals.localSessionReads > totals.sessionReads / 10 && totals.copyReads > 0);
   });
 }

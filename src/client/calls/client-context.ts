@@ -48,6 +48,8 @@ export class ClientContext<Sender extends CallSender = Calls> {
    * memory after that.
    */
   isClosed = false;
+  /** Cancels the calls for which closing must not wait. */
+  onClosing: (() => void) | undefined;
 
   constructor(deps: Pick<ClientContext<Sender>, "calls" | "clock" | "settings" | "processRef">) {
     this.processRef = deps.processRef;

@@ -32,6 +32,7 @@ import { createKeyMeta, createKeyValue, createKeyValueWithKey } from "../decoded
 import { LocalScan } from "./scan.ts";
 import { applyCursor, createRangeRequest, REVISION_FILTERS } from "../calls/range-request.ts";
 import type { Page, PageOptions } from "../common-types.ts";
+import type { RecordTableName } from "../../protocol/leased-lookup.ts";
 import { encodeCursor } from "../cursor.ts";
 import { decodeKvs, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import { readResultsTooLargeError } from "../calls/rejection-errors.ts";
@@ -47,11 +48,9 @@ const READ_LEASE_REPORT_INTERVAL_MS = 10_000;
 export interface LeasedRecord {
   readonly value: Uint8Array | undefined;
   readonly clusterMs: number;
-  /** The sequence number of its last write. */
-  readonly sequence: number;
+  /** Whether a session's last write is known to be visible everywhere. */
+  readonly isSettled: boolean;
 }
-
-export type RecordTableName = "records" | "evictable";
 
 export class LocalReads {
   #revision = 1;
@@ -63,6 +62,8 @@ export class LocalReads {
   shared: SharedTableReader | undefined;
   /** The node's unversioned records, once it has held a read lease. */
   sharedRecords: Readonly<Record<RecordTableName, SharedTableReader | undefined>> = { records: undefined, evictable: undefined };
+  /** Once this process has taken over the node, returns the reads of the engine that runs it, whose memory this one shares. */
+  ofMember: (() => LocalReads | undefined) | undefined;
   #leaseUsedAt = Number.NEGATIVE_INFINITY;
   /**
    * Returns whether a watch request from this thread is still in flight. A later linearizable read
@@ -105,7 +106,7 @@ export class LocalReads {
     if (maxStalenessMs === undefined && this.#canReadShared(consistency, minRevision)) {
       const shortKeyLength = encodeShortKey(key);
       const sharedKey = shortKeyLength > 0 ? shortKeyBuffer : toKey(key);
-      const hit = this.shared!.get(sharedKey, shortKeyLength > 0 ? shortKeyLength : sharedKey.byteLength);
+      const hit = this.#memory.shared!.get(sharedKey, shortKeyLength > 0 ? shortKeyLength : sharedKey.byteLength);
       if (hit !== "retry") {
         this.sharedReadCount++;
         const kv = hit && createKeyValueWithKey(typeof key === "string" ? key : new Uint8Array(sharedKey), hit);
@@ -139,7 +140,7 @@ export class LocalReads {
 
   /** Returns the node's latest applied revision, as far as this thread knows. */
   revision(): number {
-    if (this.seenRevision !== undefined) return this.seenRevision();
+    if (this.seenRevision !== undefined) return Math.max(this.seenRevision(), this.ofMember?.()?.revision() ?? 0);
     const published = this.shared?.published() ?? 0;
     // Never go backwards: a repair replaces the table with one that may have an older revision.
     if (published > this.#revision) this.#revision = published;
@@ -157,7 +158,7 @@ export class LocalReads {
    * the node.
    */
   peek(key: Uint8Array, consistency: Consistency): SharedHit | undefined | "retry" {
-    const hit = this.#canReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
+    const hit = this.shared !== undefined && this.#canReadShared(consistency, 0) ? this.shared.get(key) : "retry";
     if (hit !== "retry") this.sharedReadCount++;
     return hit;
   }
@@ -169,8 +170,8 @@ export class LocalReads {
    * are loaded in the opposite order.
    */
   readLeased(table: RecordTableName, key: Uint8Array): LeasedRecord | undefined {
-    const { shared } = this;
-    const sharedRecords = this.sharedRecords[table];
+    const { shared, sharedRecords: tables } = this.#memory;
+    const sharedRecords = tables[table];
     const { clock, isClosed } = this.#context;
     if (isClosed || shared === undefined || sharedRecords === undefined) return undefined;
     const now = clock.now();
@@ -185,12 +186,16 @@ export class LocalReads {
     const hit = sharedRecords.get(key);
     if (hit === "retry") return undefined;
     this.sharedReadCount++;
-    return { value: hit?.value, clusterMs: now + shared.shared(SHARED_CLUSTER_TIME_OFFSET), sequence: hit?.modRevision ?? 0 };
+    const isSettled = table === "records" && (hit?.modRevision ?? 0) <= shared.shared(SHARED_SETTLED_SEQUENCE);
+    return { value: hit?.value, clusterMs: now + shared.shared(SHARED_CLUSTER_TIME_OFFSET), isSettled };
   }
 
-  /** Returns whether the unversioned write with this sequence number is known to be visible on every member. */
-  isSettled(sequence: number): boolean {
-    return sequence <= (this.shared?.shared(SHARED_SETTLED_SEQUENCE) ?? 0);
+  get sharesMemory(): boolean {
+    return this.#memory.shared !== undefined;
+  }
+
+  get #memory(): LocalReads {
+    return this.ofMember?.() ?? this;
   }
 
   /** Returns the version of the node's auth store, or NaN if this thread shares no memory with the node. */
@@ -212,7 +217,7 @@ export class LocalReads {
    * committed anything.
    */
   #canReadShared(consistency: Consistency, minRevision: number): boolean {
-    const shared = this.shared;
+    const { shared } = this.#memory;
     const { clock, isClosed } = this.#context;
     if (isClosed || shared === undefined) return false;
     if (consistency === "linearizable") {

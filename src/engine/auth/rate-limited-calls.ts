@@ -66,7 +66,7 @@ export function applyRateLimits(
   else if (
     call.kind === "readTxn" ||
     call.kind === "listing" ||
-    (call.kind === "lookup" && !isWorkerPoll(call.query)) ||
+    (call.kind === "lookup" && !isExemptLookup(call.query)) ||
     (call.kind === "range" && call.pinned === 0)
   )
     excess = rateLimiter.charge(caller, required);
@@ -76,8 +76,9 @@ export function applyRateLimits(
 
 /**
  * A queue worker's polls are exempt, like keep-alives. Otherwise idle workers could use up the limit and leave none for claims.
+ * So are the lookups that only maintain a client's read lease, because other users' writes wait for them.
  */
-function isWorkerPoll(query: Uint8Array): boolean {
-  const { kind }: { readonly kind?: unknown } = decodeJson(query) ?? {};
-  return kind === "claimable" || kind === "worker";
+function isExemptLookup(query: Uint8Array): boolean {
+  const { kind, names }: { readonly kind?: unknown; readonly names?: unknown } = decodeJson(query) ?? {};
+  return kind === "claimable" || kind === "worker" || (kind === "leased" && Array.isArray(names) && names.length === 0);
 }

@@ -12,6 +12,9 @@
  *      of earlier leaders, but their leases end within READ_LEASE_MS of its election.
  *
  * A lease that is requested after a commit covers it, so a response never waits longer than READ_LEASE_MS. Nothing is resent.
+ *
+ * A holder also speaks for its clients (data/client-leases.ts). So that a slow client delays only the writes to what it holds,
+ * steps 2 to 4 list the entries that still wait for one, and are followed by another message once those are covered too.
  */
 import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -20,8 +23,9 @@ import { EngineError, toWire } from "../../errors.ts";
 import type { CallId, ReadCall } from "../../protocol/messages.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { ReadLease } from "../context/replicated-state.ts";
+import type { Coverage, ReadLease } from "../context/replicated-state.ts";
 import { readLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-frames.ts";
+import { coversAll, exceedsCoverage, intersectCoverage, NO_COVERAGE } from "./lease-coverage.ts";
 
 /** How long other members assume that a lease lasts, and thus how long a dead holder delays a write. The same on all members. */
 export const READ_LEASE_MS = 500;
@@ -37,12 +41,12 @@ const GRANT_CALL = Number.MIN_SAFE_INTEGER;
 /** What the leader knows about a member that holds a lease or publishes writes. */
 interface Participant {
   leaseUntil: number;
-  /** The last index sent to it in "invalidate", and the last index that it is known to wait for before it serves a read. */
+  /** The last index sent to it in "invalidate", and the entries that its reads are known to cover. */
   invalidating: number;
-  invalidated: number;
-  /** The last index that it asked to publish, and the last that was confirmed to it. */
+  invalidated: Coverage;
+  /** The last index that it asked to publish, and what was last confirmed to it. */
   publishing: number;
-  published: number;
+  published: Coverage;
 }
 
 interface HeldResponse {
@@ -69,6 +73,10 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   readonly #held = new Map<CallId, HeldResponse>();
   #heldIndex = 0;
   #publishingIndex = 0;
+  /** Set until this member has confirmed all entries up to `index` to a leader. */
+  #owed: { readonly to: MemberId; readonly index: number; sent: Coverage } | undefined;
+  /** Whether a publication waits for this leader's own clients. */
+  #awaitsClients = false;
   /** Empty unless this member is the leader of #term. */
   readonly #participants = new Map<MemberId, Participant>();
   #term = 0;
@@ -103,6 +111,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   }
 
   isIdle(): boolean {
+    if (this.#owed !== undefined || this.#awaitsClients) return false;
     return this.#held.size === 0 && this.#usedAt === Number.NEGATIVE_INFINITY && this.#publishAt === Number.POSITIVE_INFINITY;
   }
 
@@ -115,16 +124,44 @@ export class ReadLeases implements PolledComponent, PendingCalls {
       this.#send(raft.leader!, { step: "request", id, index: 0 }, raft, now);
     }
     if (this.#heldIndex > this.#publishingIndex && raft.leader !== undefined) {
-      this.#publishingIndex = this.#heldIndex;
-      this.#send(raft.leader, { step: "publish", id: 0, index: this.#heldIndex }, raft, now);
+      const sent = this.#coverage(this.#heldIndex, now);
+      if (sent.index > this.#publishingIndex) {
+        this.#publishingIndex = sent.index;
+        if (sent.except.length > 0 && raft.leader !== raft.id) this.#owe(raft.leader, sent.index, sent);
+        this.#send(raft.leader, { step: "publish", id: 0, ...sent }, raft, now);
+      }
     }
-    if (now >= this.#publishAt) this.#publish(raft, now);
-    this.#release(0, now);
+    this.#confirm(raft, now);
+    if (this.#awaitsClients || now >= this.#publishAt) this.#publish(raft, now);
+    this.#release(NO_COVERAGE, now);
   }
 
   deadline(raft: Raft): number {
     const safeAt = this.#held.values().next().value?.safeAt ?? Number.POSITIVE_INFINITY;
-    return Math.min(safeAt, this.#publishAt, this.#renewAt(raft, RENEWAL_MS.max));
+    const isUnpublished = this.#held.size > 0 && this.#heldIndex > this.#publishingIndex && raft.leader !== undefined;
+    const clients =
+      isUnpublished || this.#awaitsClients || this.#owed !== undefined ? this.#context.state.leaseClients : undefined;
+    return Math.min(safeAt, this.#publishAt, this.#renewAt(raft, RENEWAL_MS.max), clients?.coverageGrowsAt ?? safeAt);
+  }
+
+  /** This member must have applied `through`, or have raised the index of its lease to it. */
+  #coverage(through: number, now: number): Coverage {
+    const { leaseClients } = this.#context.state;
+    return intersectCoverage(through, leaseClients === undefined ? [] : [leaseClients.coverage(now)]);
+  }
+
+  #owe(to: MemberId, index: number, sent: Coverage): void {
+    this.#owed = { to, index: Math.max(index, this.#owed?.index ?? 0), sent };
+  }
+
+  #confirm(raft: Raft, now: number): void {
+    const owed = this.#owed;
+    if (owed === undefined) return;
+    const coverage = this.#coverage(owed.index, now);
+    if (coversAll(coverage, owed.index)) this.#owed = undefined;
+    if (!exceedsCoverage(coverage, owed.sent)) return;
+    owed.sent = coverage;
+    this.#send(owed.to, { step: "invalidated", id: 0, ...coverage }, raft, now);
   }
 
   #renewAt(raft: Raft, intervalMs: number): number {
@@ -143,23 +180,24 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   }
 
   /** A statement about a committed index never becomes false, so a message is valid however late it arrives, and in any term. */
-  #receive(from: MemberId, { step, id, index }: ReadLeaseMessage, raft: Raft, now: number): void {
+  #receive(from: MemberId, { step, id, index, except = [] }: ReadLeaseMessage, raft: Raft, now: number): void {
     if (step === "grant") return this.#onGrant(id, index);
-    if (step === "published") return this.#release(index, now);
+    if (step === "published") return this.#release({ index, except }, now);
     if (step === "invalidate") {
       this.#setLease({ ...this.#lease, index: Math.max(this.#lease.index, index) });
-      return this.#send(from, { step: "invalidated", id, index }, raft, now);
+      this.#owe(from, index, this.#owed?.to === from ? this.#owed.sent : NO_COVERAGE);
+      return this.#confirm(raft, now);
     }
     if (!this.#isLeader(raft)) return;
     let participant = this.#participants.get(from);
-    participant ??= { leaseUntil: 0, invalidating: 0, invalidated: 0, publishing: 0, published: 0 };
+    participant ??= { leaseUntil: 0, invalidating: 0, invalidated: NO_COVERAGE, publishing: 0, published: NO_COVERAGE };
     this.#participants.set(from, participant);
     if (step === "request") {
       participant.leaseUntil = now + READ_LEASE_MS;
       return this.#grant(from, id, raft, now);
     }
     // A member that publishes an index has applied it.
-    participant.invalidated = Math.max(participant.invalidated, index);
+    if (exceedsCoverage({ index, except }, participant.invalidated)) participant.invalidated = { index, except };
     if (step === "publish") participant.publishing = Math.max(participant.publishing, index);
     this.#publish(raft, now);
   }
@@ -178,11 +216,12 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     this.#context.state.publishReadLease?.(lease);
   }
 
-  #release(publishedIndex: number, now: number): void {
+  #release(published: Coverage, now: number): void {
     for (const [call, { index, sequence, safeAt, results }] of this.#held) {
-      if (index > publishedIndex && now < safeAt) return;
+      if (index > published.index && now < safeAt) return;
+      if (published.except.includes(index) && now < safeAt) continue;
       this.#held.delete(call);
-      this.#context.state.onPublished?.(sequence);
+      if (now >= safeAt || coversAll(published, index)) this.#context.state.onPublished?.(sequence);
       this.#context.post({ kind: "written", call, results });
     }
   }
@@ -191,6 +230,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   #isLeader(raft: Raft): boolean {
     if (raft.role === "leader" && raft.term === this.#term) return true;
     this.#participants.clear();
+    this.#awaitsClients = false;
     this.#publishAt = Number.POSITIVE_INFINITY;
     this.#term = raft.term;
     return raft.role === "leader";
@@ -213,24 +253,26 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     const participants = [...this.#participants];
     const target = Math.max(0, ...participants.map(([, { publishing }]) => publishing));
     const inheritedUntil = raft.electedAt + READ_LEASE_MS;
-    let safeIndex = now < inheritedUntil ? 0 : target;
+    const safeIndex = now < inheritedUntil ? 0 : target;
     this.#publishAt = safeIndex < target ? inheritedUntil : Number.POSITIVE_INFINITY;
     if (target > this.#lease.index) this.#setLease({ ...this.#lease, index: target });
+    const coverages = [this.#coverage(target, now)];
+    this.#awaitsClients = !coversAll(coverages[0]!, target);
     for (const [id, holder] of participants) {
-      if (id === raft.id || now >= holder.leaseUntil || holder.invalidated >= target) continue;
-      safeIndex = Math.min(safeIndex, holder.invalidated);
+      if (id === raft.id || now >= holder.leaseUntil || coversAll(holder.invalidated, target)) continue;
+      coverages.push(holder.invalidated);
       this.#publishAt = Math.min(this.#publishAt, holder.leaseUntil);
-      if (holder.invalidating >= target) continue;
+      if (Math.max(holder.invalidating, holder.invalidated.index) >= target) continue;
       holder.invalidating = target;
       raft.awaitCommit(id, target);
       this.#send(id, { step: "invalidate", id: 0, index: target }, raft, now);
     }
     for (const [id, origin] of participants) {
-      const index = Math.min(safeIndex, origin.publishing);
-      if (index === origin.publishing && now >= origin.leaseUntil) this.#participants.delete(id);
-      if (index <= origin.published) continue;
-      origin.published = index;
-      this.#send(id, { step: "published", id: 0, index }, raft, now);
+      const published = intersectCoverage(Math.min(safeIndex, origin.publishing), coverages);
+      if (coversAll(published, origin.publishing) && now >= origin.leaseUntil) this.#participants.delete(id);
+      if (!exceedsCoverage(published, origin.published)) continue;
+      origin.published = published;
+      this.#send(id, { step: "published", id: 0, ...published }, raft, now);
     }
   }
 

@@ -166,6 +166,7 @@ export interface ReplicatedState extends PendingCalls {
   publish?(raft: Raft | undefined): void;
   /** Lets callers' threads read leased records under this lease. */
   publishReadLease?(lease: ReadLease): void;
+  readonly leaseClients?: LeaseClients;
   /** No read lease can miss the unversioned writes up to this sequence number any longer. */
   onPublished?(sequence: number): void;
   /**
@@ -225,4 +226,18 @@ export interface ReadLease {
   readonly index: number;
   readonly until: number;
   readonly wallUntil: number;
+}
+
+/** The entries that no read under a lease can miss: those up to `index`, except a few that wait for a client. */
+export interface Coverage {
+  readonly index: number;
+  readonly except: readonly number[];
+}
+
+/** The clients to which a member has passed its read lease on. */
+export interface LeaseClients {
+  /** Returns the entries that neither this member nor any of its clients can miss. */
+  coverage(now: number): Coverage;
+  /** When the last result of coverage() may grow, unless an entry is applied first. */
+  readonly coverageGrowsAt: number;
 }

@@ -99,6 +99,7 @@ export class KvState implements ReplicatedState {
   /** Always true, because a new state is restored alongside the current one. */
   readonly isReady = true;
   readonly handlers: StateHandlers;
+  readonly leaseClients: Lookups["clients"];
   readonly unread: UnreadResponses;
   readonly growth: typeof classifyGrowth = classifyGrowth;
   readonly withoutGrowth: typeof rejectGrowth = rejectGrowth;
@@ -163,7 +164,8 @@ export class KvState implements ReplicatedState {
     };
     this.#ranges = new RangeReads(this.#context, maxIterationRecords);
     this.#leases = new LeaseQueries(this.#context);
-    this.#lookups = new Lookups(this.#context, () => this.#settled.at(clock.now()));
+    this.#lookups = new Lookups(this.#context, { clock, random, settledSequence: () => this.#settled.at(clock.now()) });
+    this.leaseClients = this.#lookups.clients;
     this.#maintenance = new MaintenanceCalls(this.#context);
     this.#readers = [this.#ranges, this.#leases, this.#lookups, this.#maintenance];
     this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
@@ -251,6 +253,7 @@ export class KvState implements ReplicatedState {
     const isPulled = call === undefined || delivery?.isRelayed === true;
     this.#maxValueBytes = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (maxResponseBytes - unread.freeBytes(call));
     kv.setMaxResultBytes(isCallerFarBehind ? 0 : maxResponseBytes);
+    this.leaseClients.onEntryBegin(entry.index);
     kv.begin(entry, call !== undefined);
   }
 
@@ -258,6 +261,7 @@ export class KvState implements ReplicatedState {
     const { kv } = this.#machine;
     const isFinished = kv.step(maxRecords);
     if (!isFinished) return false;
+    this.leaseClients.onEntryEnd();
     this.#sharedTables.records?.publish(kv.unversioned.sequence);
     this.#sharedTables.evictable?.publish(kv.data.evictable.sequence);
     return true;
@@ -386,8 +390,10 @@ export class KvState implements ReplicatedState {
     });
   }
 
-  publishReadLease({ index, until, wallUntil }: ReadLease): void {
+  publishReadLease(lease: ReadLease): void {
+    const { index, until, wallUntil } = lease;
     const { table, kv } = this.#machine;
+    this.leaseClients.lease = lease;
     if (until > 0 && !kv.applying && !kv.unversioned.hasStaleClocks) {
       this.#shareRecords("records", kv.unversioned);
       this.#shareRecords("evictable", kv.data.evictable);

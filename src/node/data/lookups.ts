@@ -13,6 +13,7 @@ import type { CallId } from "../../protocol/messages.ts";
 import { queueTimeoutError } from "../call-errors.ts";
 import { NODE_FEATURES } from "../../features/node.ts";
 import type { FeatureLookups, LookupContext, LookupWaits, LookupWait } from "../feature-hooks.ts";
+import { ClientLeases, type ClientLeasesOptions } from "./client-leases.ts";
 import type { ReadContext } from "./read-context.ts";
 import { diagnoseSpace } from "../listings/space-findings.ts";
 
@@ -32,7 +33,7 @@ interface PendingLookup extends LookupWait {
 }
 
 export class Lookups implements LookupContext {
-  readonly settledSequence: () => number;
+  readonly clients: ClientLeases;
   readonly #context: ReadContext;
   readonly #features: readonly FeatureLookups[];
   readonly #waits: readonly LookupWaits[];
@@ -40,10 +41,10 @@ export class Lookups implements LookupContext {
   readonly #pending = new Map<CallId, PendingLookup>();
   #findings: readonly FeatureFinding[] = [];
 
-  constructor(context: ReadContext, settledSequence: () => number) {
-    this.settledSequence = settledSequence;
+  constructor(context: ReadContext, options: ClientLeasesOptions) {
+    this.clients = new ClientLeases(this, options);
     this.#context = context;
-    this.#features = NODE_FEATURES.flatMap(({ createLookups }) => createLookups?.(this) ?? []);
+    this.#features = [this.clients, ...NODE_FEATURES.flatMap(({ createLookups }) => createLookups?.(this) ?? [])];
     this.#waits = this.#features.flatMap(({ waits }) => waits ?? []);
   }
 
@@ -89,6 +90,7 @@ export class Lookups implements LookupContext {
     const feature = query !== undefined && isRecordPrefix(call.key) ? this.#featureOf(query) : undefined;
     if (query === undefined || feature === undefined)
       return this.#context.fail(call.call, invalidArgument("query", "is malformed, or needs a newer version on this member"));
+    feature.onArrived?.(call, query);
     const waitMs = Math.min(call.waitMs, call.timeoutMs - LOOKUP_WAIT_MARGIN_MS);
     const waitUntil = waitMs > 0 ? now + waitMs : 0;
     this.#pending.set(call.call, { call, query, feature, deadline: now + call.timeoutMs, waitUntil });

@@ -11,7 +11,12 @@ import { getUnreadBytes } from "../../protocol/call-table.ts";
 import { PROCESS_ATTACHMENTS_MAX, PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { digestOption } from "../../protocol/processes/option-digest.ts";
-import { encodeProcessFrame, ProcessFrameReader, type ProcessFrame } from "../../protocol/processes/process-frames.ts";
+import {
+  encodeProcessFrame,
+  ProcessFrameReader,
+  writeProcessFrames,
+  type ProcessFrame,
+} from "../../protocol/processes/process-frames.ts";
 import {
   isSharedCall,
   NODE_SOCKET,
@@ -29,6 +34,8 @@ import type { Attachment, AttachmentPort, Attachments } from "./attachments.ts";
  * and watches have much lower limits of their own, so this only catches notifications.
  */
 const PROCESS_UNSENT_BYTES_MAX = 1 << 30;
+/** Sent responses are reported to the node in units of this size, because each report costs an iteration. */
+const CONSUMED_REPORT_BYTES = 256 << 10;
 
 /** Plain data, passed to the node's thread. */
 export interface ProcessListenerOptions {
@@ -137,6 +144,7 @@ class AttachedProcess implements AttachmentPort {
   #isElsewhere = false;
   #isWelcomed = false;
   #isAccepted = false;
+  #unreportedBytes = 0;
 
   constructor(socket: Socket, description: HostDescription, succession: Succession, node: ConnectionNode) {
     this.#socket = socket;
@@ -249,7 +257,7 @@ class AttachedProcess implements AttachmentPort {
   post(messages: readonly FromNode[]): void {
     const sent: FromNode[] = [];
     let reader = 0;
-    let bytes = 0;
+    let bytes = this.#unreportedBytes;
     for (const message of messages) {
       if (message.kind === "shared" || message.kind === "sharedGrowth") continue;
       sent.push(message.kind === "opened" ? { ...message, shared: undefined } : message);
@@ -258,22 +266,24 @@ class AttachedProcess implements AttachmentPort {
         bytes += getUnreadBytes(message);
       }
     }
+    this.#unreportedBytes = bytes < CONSUMED_REPORT_BYTES ? bytes : 0;
     // A response that the kernel has accepted no longer takes this process's memory.
-    this.#send(sent, bytes === 0 ? undefined : () => this.#attachment?.receive([{ kind: "consumed", reader, bytes }]));
+    this.#send(
+      sent,
+      bytes < CONSUMED_REPORT_BYTES ? undefined : () => this.#attachment?.receive([{ kind: "consumed", reader, bytes }]),
+    );
   }
 
   #send(messages: readonly ToProcess[], onWritten?: () => void): void {
     const socket = this.#socket;
-    if (!socket.writable) return;
+    if (!socket.writable || messages.length === 0) return;
     if (socket.writableLength > PROCESS_UNSENT_BYTES_MAX) {
       socket.destroy();
       return;
     }
     const revision = this.#node.revision();
-    socket.cork();
-    for (const [i, message] of messages.entries())
-      socket.write(encodeProcessFrame(message, revision), i === messages.length - 1 ? onWritten : undefined);
-    socket.uncork();
+    const frames = messages.map((message) => encodeProcessFrame(message, revision));
+    writeProcessFrames(socket, frames, onWritten);
   }
 
   close(): void {

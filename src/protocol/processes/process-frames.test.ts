@@ -26,3 +26,20 @@ test("frames are read however the stream is split", () => {
 test("a frame that is too large is rejected by its header", () => {
   assert.throws(() => new ProcessFrameReader(50).push(Buffer.from(encodeProcessFrame(MESSAGE).subarray(0, 16))), RangeError);
 });
+
+test("the most frequent messages have no JSON, and keep every field", () => {
+  const bytes = Uint8Array.of(1, 2, 3);
+  const call = { call: 2 ** 50 + 1, timeoutMs: Number.POSITIVE_INFINITY, issuedAt: 0.5 };
+  const flags = { inSessions: false, isUrgent: false, isAuthChange: false, isWide: false, isRelayed: false };
+  const lookup = { kind: "lookup", ...call, key: Uint8Array.of(9), query: bytes, waitMs: 7, minRevision: 8, caller: undefined };
+  for (const message of [
+    ...Object.keys(flags).map((flag) => ({ kind: "write", ...call, record: bytes, commands: 2, ...flags, [flag]: true })),
+    { ...lookup, consistency: "lease", maxStalenessMs: undefined },
+    { ...lookup, consistency: "eventual", maxStalenessMs: 5 },
+    { kind: "written", call: 1, results: bytes },
+    { kind: "listing", call: 1, result: new Uint8Array(100_000).fill(1) },
+  ]) {
+    const frame = Buffer.from(encodeProcessFrame(message, 3));
+    assert.deepEqual([frame.readUInt32LE(0), new ProcessFrameReader(1 << 20).push(frame)], [0, [{ message, revision: 3 }]]);
+  }
+});

@@ -5,8 +5,14 @@
  *   u32 JSON bytes | u32 payload bytes | f64 revision | JSON | payload
  *
  * In the JSON, `{"$":[offset,length]}` stands for bytes of the payload, and `{"$":"Infinity"}` for
- * a number that JSON lacks. The revision is the node's, and 0 in frames sent to it.
+ * a number that JSON lacks. The revision is the node's, and 0 in frames sent to it. Without JSON, the payload is a
+ * packed message.
  */
+import type { FromNode, ToNode } from "../messages.ts";
+import { packMessage, unpackMessage } from "./packed-messages.ts";
+
+/** Up to this size, joining frames costs less than a vectored write. */
+const JOINED_BYTES_MAX = 64 << 10;
 const HEADER_BYTES = 16;
 
 export interface ProcessFrame {
@@ -15,6 +21,8 @@ export interface ProcessFrame {
 }
 
 export function encodeProcessFrame(message: { readonly kind: string }, revision = 0): Uint8Array {
+  const packed = packMessage(message as ToNode | FromNode, HEADER_BYTES);
+  if (packed !== undefined) return withHeader(packed, 0, revision);
   const payload: Uint8Array[] = [];
   let payloadBytes = 0;
   const toJson = (value: unknown): unknown => {
@@ -33,15 +41,35 @@ export function encodeProcessFrame(message: { readonly kind: string }, revision 
   const json = JSON.stringify(toJson(message));
   const jsonBytes = Buffer.byteLength(json);
   const frame = Buffer.allocUnsafe(HEADER_BYTES + jsonBytes + payloadBytes);
-  frame.writeUInt32LE(jsonBytes, 0);
-  frame.writeUInt32LE(payloadBytes, 4);
-  frame.writeDoubleLE(revision, 8);
   let offset = HEADER_BYTES + frame.write(json, HEADER_BYTES);
   for (const bytes of payload) {
     frame.set(bytes, offset);
     offset += bytes.length;
   }
+  return withHeader(frame, jsonBytes, revision);
+}
+
+function withHeader(frame: Buffer, jsonBytes: number, revision: number): Buffer {
+  frame.writeUInt32LE(jsonBytes, 0);
+  frame.writeUInt32LE(frame.length - HEADER_BYTES - jsonBytes, 4);
+  frame.writeDoubleLE(revision, 8);
   return frame;
+}
+
+interface FrameSink {
+  write(bytes: Uint8Array, onWritten?: () => void): unknown;
+  cork(): void;
+  uncork(): void;
+}
+
+/** Writes one or more frames with one system call. */
+export function writeProcessFrames(socket: FrameSink, frames: readonly Uint8Array[], onWritten?: () => void): void {
+  if (frames.length === 1) return void socket.write(frames[0]!, onWritten);
+  const bytes = frames.reduce((sum, { length }) => sum + length, 0);
+  if (bytes <= JOINED_BYTES_MAX) return void socket.write(Buffer.concat(frames, bytes), onWritten);
+  socket.cork();
+  for (const frame of frames) socket.write(frame, frame === frames.at(-1) ? onWritten : undefined);
+  socket.uncork();
 }
 
 /** One per socket. */
@@ -77,6 +105,7 @@ export class ProcessFrameReader {
 
 function decodeFrame(frame: Buffer): ProcessFrame {
   const payloadAt = HEADER_BYTES + frame.readUInt32LE(0);
+  if (payloadAt === HEADER_BYTES) return { message: unpackMessage(frame.subarray(payloadAt)), revision: frame.readDoubleLE(8) };
   const fromJson = (value: unknown): unknown => {
     if (typeof value !== "object" || value === null) return value;
     const fields = value as Record<string, unknown>;

@@ -8,7 +8,12 @@ import { ownProcessKey } from "../../host/process/node-process-identity.ts";
 import { RUNTIME } from "../../host/node-runtime.ts";
 import { PROCESS_CALL_BYTES_MAX } from "../../protocol/limits.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../protocol/messages.ts";
-import { encodeProcessFrame, ProcessFrameReader, type ProcessFrame } from "../../protocol/processes/process-frames.ts";
+import {
+  encodeProcessFrame,
+  ProcessFrameReader,
+  writeProcessFrames,
+  type ProcessFrame,
+} from "../../protocol/processes/process-frames.ts";
 import {
   NODE_SOCKET,
   PROCESS_PROTOCOL,
@@ -87,7 +92,8 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   readonly #socket: Socket;
   readonly #onHandshake: (error?: EngineError) => void;
   #firstCall = 0;
-  #isCorked = false;
+  /** The frames that wait for flush(). */
+  #corked: Uint8Array[] | undefined;
   #silentIntervals = 0;
   /** The node's own status, while `status` reports its silence. */
   #statusBeforeSilence: NodeStatus | undefined;
@@ -184,17 +190,26 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   #write(message: FromProcess): boolean {
     const frame = encodeProcessFrame(message);
     if (frame.length > PROCESS_CALL_BYTES_MAX) return false;
-    if (!this.#socket.writable) return true;
-    // A lone call goes out at once, in case the caller blocks next. Those that follow it share one system call.
-    this.#socket.write(frame);
-    if (this.#isCorked) return true;
-    this.#isCorked = true;
-    this.#socket.cork();
-    queueMicrotask(() => {
-      this.#isCorked = false;
-      this.#socket.uncork();
-    });
+    if (this.#corked !== undefined) this.#corked.push(frame);
+    else if (this.#socket.writable) {
+      // A lone call goes out at once, in case the caller blocks next. Those that follow it share one system call.
+      this.#socket.write(frame);
+      this.cork();
+    }
     return true;
+  }
+
+  /** Holds frames back until flush(), or at most until the next microtask. */
+  cork(): void {
+    if (this.#corked !== undefined) return;
+    this.#corked = [];
+    void Promise.resolve().then(() => this.flush());
+  }
+
+  flush(): void {
+    const frames = this.#corked ?? [];
+    this.#corked = undefined;
+    if (frames.length > 0 && this.#socket.writable) writeProcessFrames(this.#socket, frames);
   }
 
   #onFrame(frame: ProcessFrame): void {
@@ -216,7 +231,10 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     else if (message.kind === "closed") this.isReleased = true;
     else if (message.kind === "status") this.#setStatus(message.status);
     else if (message.kind === "authUpdate") this.onNotice?.({ ...message, call: this.#fromNodeId(message.call) });
-    else if ("call" in message) this.emit({ ...message, call: this.#fromNodeId(message.call) });
+    else if ("call" in message) {
+      (message as { call: CallId }).call = this.#fromNodeId(message.call);
+      this.emit(message);
+    }
   }
 
   #toNodeCall(call: ToNode): ToNode {

@@ -47,7 +47,11 @@ export class SimClients {
   }
 
   /** Settles as connect() does. The client uses all nodes as endpoints, and they treat it as `caller`. */
-  async connect(options: Omit<ConnectOptions, "endpoints">, caller: Caller = ANONYMOUS): Promise<RemoteClient> {
+  async connect(
+    options: Omit<ConnectOptions, "endpoints">,
+    caller: Caller = ANONYMOUS,
+    host?: SimProcess,
+  ): Promise<RemoteClient> {
     const { nodes, scheduler } = this.#cluster;
     const settings = resolveConnectOptions({ ...options, tls: undefined, endpoints: nodes.map(clientUrl) });
     if (settings.protocol === "etcd")
@@ -58,7 +62,7 @@ export class SimClients {
     const name = `c${this.names.length + 1}`;
     this.names.push(name);
     for (const node of nodes) this.serve(node);
-    const process = new SimProcess(new SimMachine({ name, scheduler }));
+    const process = host ?? new SimProcess(new SimMachine({ name, scheduler }));
     const dial: Dial = (address, attempt) => {
       const node = nodes.find((candidate) => clientUrl(candidate) === address);
       if (node?.engine === undefined || node.process === undefined) return Promise.reject(noEndpointError("connection refused"));

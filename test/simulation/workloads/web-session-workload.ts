@@ -13,10 +13,12 @@ import type { ObservedCluster } from "../observed-cluster.ts";
 import { openSessions, saveSession, scopeOnPath } from "../scripted-cluster.ts";
 import type { Workload } from "./workload.ts";
 import type { FaultyNode } from "../../../src/testing/test/faulty-cluster.ts";
-import type { FaultyProcess } from "../../../src/testing/test/faulty-process.ts";
+import { FaultyMachine, FaultyProcess } from "../../../src/testing/test/faulty-process.ts";
 
 const USERS = 4;
 const REMOTE_CLIENTS = 2;
+/** The longest fault of a remote client, and the longest time between two. */
+const CLIENT_FAULT_MS = { duration: 600, interval: 3_000 };
 const THINK_MS = 60;
 const TIMEOUT_MS = 1_500;
 /** Reads choose among this many of the last acknowledged sessions. */
@@ -60,12 +62,11 @@ const OPENERS = {
 interface Replica {
   readonly name: string;
   readonly store: VersionStore;
-  /** Undefined for a remote client. */
-  readonly process: FaultyProcess | undefined;
+  readonly process: FaultyProcess;
 }
 
 export class WebSessionWorkload {
-  readonly counts = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0 };
+  readonly counts = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0, copyReads: 0 };
   readonly #cluster: ObservedCluster;
   readonly #workload: Workload;
   readonly #random: SimRandom;
@@ -83,23 +84,54 @@ export class WebSessionWorkload {
 
   start(): void {
     const clients = new SimClients(this.#cluster, { advertises: false });
-    for (let i = 1; i <= REMOTE_CLIENTS; i++)
-      this.#spawn(clients.connect({}).then((client) => this.#add(`c${i}`, this.#open(client, "node"), undefined)));
+    const { scheduler } = this.#cluster;
+    const connect = (): void => {
+      if (this.#workload.isStopped) return;
+      const name = `c${clients.names.length + 1}`;
+      const process = new FaultyProcess(new FaultyMachine({ name, scheduler, rate: this.#random.between(0.95, 1.05) }));
+      const connected = clients.connect({}, undefined, process).then((client) => {
+        this.#add(name, this.#open(client, "shared"), process);
+        scheduler.after(this.#random.between(0, CLIENT_FAULT_MS.interval), () =>
+          this.#disturb(process, () => {
+            // It would now be on probation, so a new client takes its place once it has had the chance to serve a stale copy.
+            scheduler.after(CLIENT_FAULT_MS.duration, () => process.kill());
+            connect();
+          }),
+        );
+      });
+      this.#spawn(connected);
+    };
+    for (let i = 0; i < REMOTE_CLIENTS; i++) connect();
     for (let i = 0; i < USERS; i++) this.#write(undefined);
   }
 
-  attach({ name, process }: FaultyNode, engine: Engine): void {
-    for (const path of ["shared", "node"] as const) this.#add(`${name} (${path})`, this.#open(engine, path), process);
+  /** Pauses a remote client, suspends its machine, or keeps all responses from it. */
+  #disturb(process: FaultyProcess, onHealed: () => void): void {
+    const { network, nodes, scheduler } = this.#cluster;
+    const { machine } = process;
+    const setCut = (cut: boolean): void => {
+      for (const { name } of nodes) network.setLinkFaults(name, machine.name, { ...network.linkFaults(name, machine.name), cut });
+    };
+    this.#random.pick([() => process.pause(), () => machine.suspend(), () => setCut(true)])();
+    scheduler.after(this.#random.between(0, CLIENT_FAULT_MS.duration), () => {
+      setCut(false);
+      machine.wake();
+      process.resume(this.#random);
+      onHealed();
+    });
   }
 
-  #add(name: string, store: VersionStore, process: FaultyProcess | undefined): void {
+  attach({ name, process }: FaultyNode, engine: Engine): void {
+    for (const path of ["shared", "node"] as const) this.#add(`${name} (${path})`, this.#open(engine, path), process!);
+  }
+
+  #add(name: string, store: VersionStore, process: FaultyProcess): void {
     const replica = { name, store, process };
-    this.#replicas = [...this.#replicas.filter((other) => other.process?.alive !== false), replica];
+    this.#replicas = [...this.#replicas.filter((other) => other.process.alive), replica];
     const readSoon = (): void => {
       if (this.#workload.isStopped) return;
       const delayMs = this.#random.fraction() * 2 * THINK_MS;
-      if (process === undefined) this.#cluster.scheduler.after(delayMs, readSoon);
-      else process.applicationClock.setTimer(delayMs, readSoon);
+      process.applicationClock.setTimer(delayMs, readSoon);
       if (this.#recent.length > 0) this.#spawn(this.#read(replica, this.#random.pick(this.#recent)));
     };
     readSoon();
@@ -121,7 +153,7 @@ export class WebSessionWorkload {
       abandonment.cancel();
       scheduler.after(this.#random.fraction() * 2 * THINK_MS, () => this.#write(version === ENDED ? undefined : session));
     };
-    const running = this.#replicas.filter(({ process }) => process?.isRunning !== false);
+    const running = this.#replicas.filter(({ process }) => process.isRunning);
     if (running.length > 0) this.#runOn(this.#random.pick(running), run);
   }
 
@@ -140,6 +172,7 @@ export class WebSessionWorkload {
     const version = (await store.read(session.id)) ?? (session.issued === ENDED ? ENDED : 0);
     this.counts.sessionReads++;
     if (scheduler.now === startedAt) this.counts.localSessionReads++;
+    if (scheduler.now === startedAt && name.startsWith("c")) this.counts.copyReads++;
     if (version >= acknowledged && version <= session.issued) return;
     const expected = acknowledged === ENDED ? "its logout" : `version ${acknowledged}`;
     throw new CheckFailure("web sessions", `${name} read version ${version} of ${session.id} at ${startedAt}, after ${expected}`);
@@ -147,8 +180,7 @@ export class WebSessionWorkload {
 
   #runOn(replica: Replica, run: (replica: Replica) => Promise<void>): void {
     const start = (): void => this.#spawn(run(replica));
-    if (replica.process === undefined) start();
-    else replica.process.deliver(start, "application");
+    replica.process.deliver(start, "application");
   }
 
   /** Faults are expected to fail calls, but a correct engine never returns certain errors. */

@@ -97,6 +97,8 @@ export interface CommandSetDeclaration<
    * Set if its records may be read under a read lease. Its responses then wait for the holders (node/consensus/read-leases.ts).
    */
   readonly isLeased?: true;
+  /** Returns the name of the only leased record that a command concerns, or undefined if it may concern any under its prefix. */
+  leasedName?(command: Command): Uint8Array | undefined;
   /** Set if only its layouts limit the size of the application's own commands. A server still applies `maxRequestBytes`. */
   readonly hasOwnSizeLimit?: true;
   /**

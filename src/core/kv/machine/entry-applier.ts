@@ -68,6 +68,7 @@ export class EntryApplier {
   omittedRevision = 1;
   /** Whether the current or last entry has a command on leased records, even a duplicate. Only set if its results are wanted. */
   hasLeasedWrite = false;
+  onLeasedCommand: ((command: CommandContext["commands"]) => void) | undefined = undefined;
   readonly #context: CommandContext;
   readonly #pins: Pins;
   readonly #onAuthChanged: control.AuthChangeListener;
@@ -204,6 +205,13 @@ export class EntryApplier {
     this.#unchargedCost = features.cost - cost;
   }
 
+  /** A change to users or roles may revoke the permission to read a leased record, if there are any records. */
+  #affectsLeases(op: number): boolean {
+    if (op !== header.OP_AUTH) return commandSetOf(op)?.declaration.isLeased === true;
+    const { unversioned, evictable } = this.#context.data;
+    return unversioned.sequence + evictable.sequence > 0;
+  }
+
   #beginRemoval(id: string, cause: "expiry" | "revocation"): void {
     this.#leaseChanges.beginRemoval(id, cause);
     this.#context.features.onLeaseRemoved(id, cause);
@@ -251,7 +259,10 @@ export class EntryApplier {
       context.reject(rejection);
       return true;
     }
-    if (this.#wantsResults && commandSetOf(commands.op)?.declaration.isLeased === true) this.hasLeasedWrite = true;
+    if ((this.#wantsResults || this.onLeasedCommand !== undefined) && this.#affectsLeases(commands.op)) {
+      this.hasLeasedWrite = true;
+      this.onLeasedCommand?.(commands);
+    }
     if (entry.session !== undefined) {
       // Every member encodes the result for the session to cache, even if no local caller is
       // waiting. For a plain put, the revision is enough.

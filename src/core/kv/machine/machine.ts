@@ -247,6 +247,11 @@ export class KvMachine {
     return offsetMs === undefined ? undefined : clockMs + offsetMs;
   }
 
+  /** Calls `observer` before each command that must wait for the holders of read leases, even before a duplicate. */
+  observeLeasedCommands(observer: EntryApplier["onLeasedCommand"]): void {
+    this.#applier.onLeasedCommand = observer;
+  }
+
   /** Whether the response to the entry that was just finished must wait for the holders of read leases. */
   get wroteLeasedRecords(): boolean {
     return this.#applier.hasLeasedWrite;

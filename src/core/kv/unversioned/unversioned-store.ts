@@ -82,6 +82,8 @@ export class UnversionedStore implements UnversionedScalars {
   supersededBytes = 0;
   /** Created by the first write, because most machines never need it. */
   table: PackedTable | undefined = undefined;
+  /** Is notified of each write and deletion of a record of one type. Not replicated state. */
+  observer: { readonly type: number; onChange(key: Uint8Array): void } | undefined = undefined;
   readonly #options: TableOptions;
   readonly #usage: UsageRecorder;
   readonly #index = new ListIndex();
@@ -212,6 +214,7 @@ export class UnversionedStore implements UnversionedScalars {
 
   delete(ref: RecordRef): void {
     const header = this.header(ref);
+    if (this.observer?.type === header.type) this.observer.onChange(this.key(ref));
     this.#account(ref, header, -1);
     if (header.list !== NO_LIST) this.#index.remove(header);
     this.table!.delete(ref, ++this.sequence, "request");
@@ -291,6 +294,7 @@ export class UnversionedStore implements UnversionedScalars {
   #onWritten(ref: RecordRef, previous: RecordRef): void {
     this.writtenBytes += this.table!.valueBytes(ref);
     const header = this.header(ref);
+    if (this.observer?.type === header.type) this.observer.onChange(this.key(ref));
     const before = previous === 0 ? undefined : this.header(previous);
     // Count the new record before removing the old one, so that the totals of a prefix with one record are not
     // dropped in between.

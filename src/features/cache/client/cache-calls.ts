@@ -12,17 +12,12 @@ import { EMPTY_BYTES } from "../../../core/bytes.ts";
 import { HEADER_BYTES, openRecord } from "../../../core/kv/unversioned/record-format.ts";
 import { EngineError, withOverallTimeout } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
-import { LOOKUP_QUERY_BYTES_MAX } from "../../../protocol/call-table.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
 import { SET_EVICTED, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
 import { CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 import { readCacheLookup, type CacheLookup, type CacheLookupResult } from "../state/cache-lookups.ts";
 import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "../state/cache-records.ts";
 
-/** Maximum number of reads that share a lookup. */
-const LOOKUP_NAMES_MAX = 128;
-/** What a query needs besides its names. */
-const LOOKUP_OVERHEAD_BYTES = 64;
 /** These delete more entries per round trip than a cluster can write, and delay other writes by milliseconds. */
 const DELETE_STEPS_IN_FLIGHT_MAX = 8;
 /** More than a "set" needs besides its prefix, key and value. */
@@ -49,9 +44,7 @@ export class CacheCalls {
       table: "evictable",
       tag: CACHE_ENTRIES.entryTag,
       usesLease: true,
-      maxNames: LOOKUP_NAMES_MAX,
       decode: decodeRecord,
-      lookUp: (names, call) => this.#lookUpAll(names, call),
     });
   }
 
@@ -116,21 +109,6 @@ export class CacheCalls {
   async lookUp(query: CacheLookup, call: CallOptions | undefined): Promise<CacheLookupResult> {
     const options = { signal: call?.signal, timeoutMs: call?.timeoutMs, consistency: "lease" } as const;
     return readCacheLookup(await this.#calls.lookUp(this.#prefix, query, options)) ?? malformedLookupError();
-  }
-
-  /** Long keys and large values take several lookups. */
-  async #lookUpAll(all: readonly string[], call: CallOptions | undefined): Promise<Map<string, CacheItem | undefined>> {
-    const found = new Map<string, CacheItem | undefined>();
-    for (let rest = all; rest.length > 0;) {
-      let bytes = LOOKUP_OVERHEAD_BYTES;
-      // In JSON, a byte takes at most six.
-      const names = rest.filter((name) => (bytes += 6 * name.length + 3) <= LOOKUP_QUERY_BYTES_MAX);
-      const { items } = await this.lookUp({ kind: "cache", names }, call);
-      if (items.size === 0) malformedLookupError();
-      for (const [name, item] of items) found.set(name, item);
-      rest = rest.slice(items.size);
-    }
-    return found;
   }
 }
 

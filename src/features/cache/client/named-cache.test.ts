@@ -4,7 +4,6 @@ import { openCluster } from "../../queues/test/queue-fixture.ts";
 import type { Cache } from "../api.ts";
 import { CACHE_KEY_BYTES_MAX } from "../limits.ts";
 import { CACHE_DELETE_STEP_ENTRIES } from "../state/cache-machine.ts";
-import { scopeOf } from "../../../client/scope/scope.ts";
 
 async function keysOf(cache: Cache, prefix: string, limit: number): Promise<string[]> {
   const keys: string[] = [];
@@ -159,10 +158,4 @@ test("a cache works in a namespace, needs permissions, and counts toward no limi
     () => open("readwrite", "other").get("a"),
   ])
     await assert.rejects(call(), { code: "PERMISSION_DENIED" });
-});
-
-test("a lookup of names ignores the fields of a listing, whatever they hold", async (context) => {
-  const engine = (await openCluster(context, { nodes: 1 })).engine("n1");
-  const query = { kind: "cache", names: [], limit: { valueOf: 0, toString: 0 } };
-  assert.equal((await scopeOf(engine).internalCalls.lookUp(Buffer.from("c/"), query))[0], 0);
 });

@@ -84,6 +84,7 @@ export interface CacheResult {
 
 export type CacheResults = Readonly<Record<CacheCommand["kind"], CacheResult>>;
 
+const NO_KEY = Uint8Array.of(INTERNAL_NAME_BYTE);
 const KEY = bytesField(0, CACHE_KEY_BYTES_MAX);
 const TTL = integerField(0, CACHE_TTL_MS_MAX);
 const COUNT = integerField(0);
@@ -120,6 +121,7 @@ export const CACHE_COMMANDS: CommandSetDeclaration<CacheCommand, CacheResults> =
   noun: "cache",
   overheadBytes: 0,
   isLeased: true,
+  leasedName: (command) => (command.kind === "deletePrefix" ? undefined : "key" in command ? command.key : NO_KEY),
   hasOwnSizeLimit: true,
   placeholder: { kind: "placeholder" },
   rejections: {},

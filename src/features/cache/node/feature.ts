@@ -2,8 +2,10 @@
 import type { FeatureLookups, NodeFeature } from "../../../node/feature-hooks.ts";
 import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
 import { isCacheLookup, lookUpCache, type CacheLookup } from "../state/cache-lookups.ts";
+import { CACHE_ENTRIES } from "../state/cache-records.ts";
 
 export const CACHE_NODE: NodeFeature = {
+  leasedRecords: { table: "evictable", entries: CACHE_ENTRIES },
   listings: {
     caches(context, query) {
       const { features, data } = context.machine;

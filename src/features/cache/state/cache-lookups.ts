@@ -1,4 +1,4 @@
-/** Reads a cache's entries for callers that cannot read shared memory, and for listings. Names have one character per byte. */
+/** Lists a cache's entries. Names have one character per byte. */
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter, EMPTY_BYTES, mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { choiceField } from "../../../core/kv/declarations/layout.ts";
@@ -12,13 +12,15 @@ import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "./cache-records.ts
 const LOOKUP_RESULT_BYTES = 1 << 20;
 const FORMAT = choiceField([...CACHE_FORMATS, "claim"]);
 
-/** Reads these names, or else up to `limit` entries whose keys start with `prefix` and are not before `prefix + from`. */
-export type CacheLookup = { readonly kind: "cache" } & (
-  | { readonly names: readonly string[] }
-  | { readonly prefix: string; readonly from: string; readonly limit: number }
-);
+/** Reads up to `limit` entries whose keys start with `prefix` and are not before `prefix + from`. */
+export interface CacheLookup {
+  readonly kind: "cache";
+  readonly prefix: string;
+  readonly from: string;
+  readonly limit: number;
+}
 
-/** An item is undefined if there is no such entry, or it has expired. With `isCutShort`, later names were left out. */
+/** An item is undefined if its entry has expired. With `isCutShort`, later names were left out. */
 export interface CacheLookupResult {
   readonly items: ReadonlyMap<string, CacheItem | undefined>;
   readonly isCutShort: boolean;
@@ -26,18 +28,17 @@ export interface CacheLookupResult {
 
 /** Returns whether a parsed query, which may come from any client, is a valid CacheLookup. */
 export function isCacheLookup(parsed: object): parsed is CacheLookup {
-  const { kind, names, prefix, from, limit } = parsed as Readonly<Record<string, unknown>>;
+  const { kind, prefix, from, limit } = parsed as Readonly<Record<string, unknown>>;
   if (kind !== "cache") return false;
   const isName = (name: unknown): boolean => typeof name === "string" && name.length <= CACHE_KEY_BYTES_MAX + 1;
-  if ("names" in parsed) return Array.isArray(names) && names.length <= CACHE_LOOKUP_ENTRIES_MAX && names.every(isName);
   return isName(prefix) && isName(from) && typeof limit === "number" && limit >= 1 && limit <= CACHE_LOOKUP_ENTRIES_MAX;
 }
 
-/** Returns `u8 isCutShort | f64 nowMs`, then `name | f64 remainingMs | u8 format | bytes` per entry. A missing one has 0 ms. */
+/** Returns `u8 isCutShort | f64 nowMs`, then `name | f64 remainingMs | u8 format | bytes` per entry. Expired ones have 0 ms. */
 export function lookUpCache(data: MvccStore, prefix: Uint8Array, query: CacheLookup, clockMs: number): Uint8Array {
   const store = data.evictable;
   const nowMs = data.wallMsAt(clockMs);
-  const names = "names" in query ? query.names.map(mapKeyToBytes) : listNames(data, prefix, query);
+  const names = listNames(data, prefix, query);
   const writer = new ByteWriter();
   writer.u8(0);
   writer.f64(nowMs);
@@ -45,7 +46,7 @@ export function lookUpCache(data: MvccStore, prefix: Uint8Array, query: CacheLoo
   for (const name of names) {
     if (writer.length > LOOKUP_RESULT_BYTES) break;
     const ref = store.find(recordKey(prefix, CACHE_ENTRIES.entryTag, name));
-    const item = ref === 0 ? undefined : readCacheItem(store.header(ref), store.value(ref).subarray(HEADER_BYTES), nowMs);
+    const item = readCacheItem(store.header(ref), store.value(ref).subarray(HEADER_BYTES), nowMs);
     writer.bytes(name);
     writer.f64(item?.remainingMs ?? 0);
     FORMAT.write(writer, item?.format ?? "bytes");
@@ -53,11 +54,11 @@ export function lookUpCache(data: MvccStore, prefix: Uint8Array, query: CacheLoo
     count++;
   }
   const result = writer.written().slice();
-  result[0] = Number(count < names.length || (!("names" in query) && count >= query.limit));
+  result[0] = Number(count < names.length || count >= query.limit);
   return result;
 }
 
-function listNames({ evictable }: MvccStore, prefix: Uint8Array, query: Extract<CacheLookup, { limit: number }>): Uint8Array[] {
+function listNames({ evictable }: MvccStore, prefix: Uint8Array, query: CacheLookup): Uint8Array[] {
   const keyOf = (name: string): Uint8Array => recordKey(prefix, CACHE_ENTRIES.entryTag, mapKeyToBytes(name)).slice();
   const refs = evictable.withPrefix(keyOf(query.prefix), keyOf(query.prefix + query.from), query.limit);
   return refs.map((ref) => evictable.key(ref).subarray(prefix.length + 2)).filter(isCacheKey);

@@ -98,10 +98,7 @@ test("damaged commands, records, queries and results are rejected or harmless", 
   fc.assert(property, propertyRuns(100));
   const text = fc.string({ unit: "binary" });
   const field = fc.oneof(fc.jsonValue(), text, fc.array(text), fc.double(), fc.constant(undefined));
-  const queries = fc.record(
-    { kind: fc.constant("cache"), names: field, prefix: field, from: field, limit: field },
-    { requiredKeys: ["kind"] },
-  );
+  const queries = fc.record({ kind: fc.constant("cache"), prefix: field, from: field, limit: field }, { requiredKeys: ["kind"] });
   const { data } = newMachine();
   fc.assert(
     fc.property(queries, (query: object) => !isCacheLookup(query) || !!readCacheLookup(lookUpCache(data, PREFIX, query, 0))),

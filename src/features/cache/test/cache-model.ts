@@ -15,8 +15,8 @@ import { readCommands } from "../../../node/consensus/applier.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
 import { takenName, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
 import { CACHE_CLAIM_MS } from "../limits.ts";
-import { lookUpCache, readCacheLookup } from "../state/cache-lookups.ts";
-import type { CacheItem } from "../state/cache-records.ts";
+import { HEADER_BYTES, recordKeyOfText } from "../../../core/kv/unversioned/record-format.ts";
+import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "../state/cache-records.ts";
 import { cacheCapacityBytes } from "../state/cache-space.ts";
 
 const PREFIXES = ["c/", "c/d/"];
@@ -60,8 +60,10 @@ interface ModelEntry {
 }
 
 export function readItem(machine: KvMachine, prefix: string, name: string): CacheItem | undefined {
-  const result = lookUpCache(machine.data, mapKeyToBytes(prefix), { kind: "cache", names: [name] }, machine.clockMs);
-  return readCacheLookup(result)!.items.get(name);
+  const { data, clockMs } = machine;
+  const store = data.evictable;
+  const ref = store.find(recordKeyOfText(mapKeyToBytes(prefix), CACHE_ENTRIES.entryTag, name));
+  return ref === 0 ? undefined : readCacheItem(store.header(ref), store.value(ref).slice(HEADER_BYTES), data.wallMsAt(clockMs));
 }
 
 /** Returns the outcome, and the number if the model can know it. A claim's text is its number, which `actual` supplies. */

@@ -6,7 +6,7 @@ import { decodeJson, decodeText, encodeText } from "../../../host/text.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 import { encodeKey, toRecordName, toRecordPrefix, shortened } from "../../../client/scope/record-names.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX, WEB_SESSION_LOOKUP_MAX } from "../limits.ts";
+import { WEB_SESSION_BYTES_MAX, WEB_SESSION_TTL_MS_MAX } from "../limits.ts";
 import { malformedLookupError } from "../../../client/internal-calls.ts";
 import { checkName, describeValue } from "../../../client/validation.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
@@ -70,8 +70,7 @@ type StoreSettings = Pick<ExpressSessionStoreOptions<WebSession>, "userOf" | "se
 
 /** By ID, with one character per byte. An expired session has no time remaining. */
 type Records = ReadonlyMap<string, TimedBody>;
-/** Only a read from shared memory has a `sequence`. */
-type TimedBody = WebSessionBody & { readonly remainingMs: number; readonly sequence?: number };
+type TimedBody = WebSessionBody & { readonly remainingMs: number; readonly isSettled?: boolean };
 
 export class WebSessionStore {
   readonly #scope: Scope;
@@ -90,9 +89,8 @@ export class WebSessionStore {
       table: "records",
       tag: WEB_SESSIONS.entryTag,
       usesLease: settings.consistency === "lease",
-      maxNames: WEB_SESSION_LOOKUP_MAX,
+      timeoutMs: call.timeoutMs,
       decode: toTimedBody,
-      lookUp: (ids) => this.#lookUp({ ids }, settings.consistency),
     });
   }
 
@@ -106,16 +104,14 @@ export class WebSessionStore {
    * which another request may have written a moment ago.
    */
   async getSettled(id: string): Promise<StoredWebSession | undefined> {
-    const { reads } = this.#scope.internalCalls;
     const name = toRecordName(id);
-    let body = reads === undefined ? undefined : await this.#records.read(name);
-    if (body?.sequence === undefined)
-      body = (await this.#lookUp({ ids: [name], onlySettled: true }, this.#settings.consistency)).get(name);
-    else if (!reads!.isSettled(body.sequence)) body = undefined;
-    if (body !== undefined) return await this.#toStored(body);
-    const stored = await this.get(id);
+    const local = this.#records.read(name);
+    // What is known here may be as old as the lease.
+    const body = await (local instanceof Promise || local?.isSettled !== false ? local : this.#records.lookUp(name));
+    const stored = await this.#toStored(body);
+    if (body?.isSettled === true) return stored;
     // This changes nothing, but like any write, it is acknowledged only once all replicas have the state before it.
-    await this.#run("", { ...BLANK, kind: "touch", expected: NO_GENERATION }, toOutcome);
+    await this.#run("", { ...BLANK, kind: "touch", id: encodeKey(id), expected: NO_GENERATION }, toOutcome);
     return stored;
   }
 
@@ -256,9 +252,8 @@ export class WebSessionStore {
     return this.#records.track(toRecordName(id), write);
   }
 
-  async #lookUp(query: Omit<WebSessionLookup, "kind">, consistency?: StoreSettings["consistency"]): Promise<Records> {
-    const options = { ...this.#call, consistency };
-    const result = await this.#scope.internalCalls.lookUp(this.#prefix, { kind: "webSessions", ...query }, options);
+  async #lookUp(query: Omit<WebSessionLookup, "kind">): Promise<Records> {
+    const result = await this.#scope.internalCalls.lookUp(this.#prefix, { kind: "webSessions", ...query }, this.#call);
     const reader = new ByteReader().open(result);
     const records = new Map<string, TimedBody>();
     while (reader.hasMore) records.set(mapKey(reader.bytes()), { remainingMs: reader.f64(), ...readWebSessionBody(reader) });
@@ -319,8 +314,8 @@ function toSession({ cookie, data }: WebSessionBody): WebSession {
   return cookie.length === 0 ? { ...decodeJson(data) } : { cookie: decodeJson(cookie), ...decodeJson(data) };
 }
 
-function toTimedBody({ value, clusterMs, sequence }: LeasedRecord): TimedBody | undefined {
+function toTimedBody({ value, clusterMs, isSettled }: LeasedRecord): TimedBody | undefined {
   if (value === undefined) return undefined;
   const { generation, cookie, data, deadline } = readWebSessionRecord(new ByteReader().open(value));
-  return { generation, cookie, data, remainingMs: deadline - clusterMs, sequence };
+  return { generation, cookie, data, remainingMs: deadline - clusterMs, isSettled };
 }

@@ -137,6 +137,7 @@ export const WEB_SESSION_COMMANDS: CommandSetDeclaration<WebSessionCommand, WebS
   noun: "session store",
   overheadBytes: UNVERSIONED_RECORD_OVERHEAD_BYTES,
   isLeased: true,
+  leasedName: (command) => (command.kind === "clear" || command.kind === "destroyByUser" ? undefined : command.id),
   rejections: {},
   commands: {
     // In a full store, users stay logged in, and can log out.

@@ -2,8 +2,10 @@
 import { type WebSessionMachine, isWebSessionLookup, type WebSessionLookup } from "../state/web-session-machine.ts";
 import type { LookupContext, NodeFeature, FeatureLookups } from "../../../node/feature-hooks.ts";
 import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
+import { WEB_SESSIONS } from "../state/web-session-records.ts";
 
 export const WEB_SESSION_NODE: NodeFeature = {
+  leasedRecords: { table: "records", entries: WEB_SESSIONS },
   listings: {
     webSessions: (context, query) =>
       listPrefixes(context, query, (prefix) => {
@@ -17,7 +19,7 @@ export const WEB_SESSION_NODE: NodeFeature = {
   },
   createLookups: (context): FeatureLookups<WebSessionLookup> => ({
     accepts: isWebSessionLookup,
-    read: ({ key }, query) => machineOf(context).lookUp(key, query, context.clockMs(), context.settledSequence?.()),
+    read: ({ key }, query) => machineOf(context).lookUp(key, query, context.clockMs()),
   }),
 };
 

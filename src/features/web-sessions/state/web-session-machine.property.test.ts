@@ -140,7 +140,7 @@ const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionComma
       expire();
       for (const [name, model] of models) {
         const all = new Map([...model].map(([id, { user: _user, ...session }]) => [id, session]));
-        for (const ids of [undefined, ["", "a"]]) assert.deepEqual(read(machine, name, { ids }, nowMs), all);
+        assert.deepEqual(read(machine, name, {}, nowMs), all);
         const { unversioned, features } = machine;
         const isScan = unversioned.countOf(features.webSessions.entries.listOf(bytesOf(name))) > 0;
         assert.ok(isScan || [...model.values()].every(({ user }) => user !== undefined));
@@ -219,7 +219,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
     fc.constant(undefined),
   );
   const machine = newMachine();
-  const queries = fc.record({ kind: fc.constant("webSessions"), ids: field, from: field, user: field });
+  const queries = fc.record({ kind: fc.constant("webSessions"), from: field, user: field });
   fc.assert(
     fc.property(
       queries,

@@ -57,12 +57,9 @@ const EMPTY_SESSIONS_SHARE = 1 / 4;
 /** How long a store remembers that it has evicted a session, which is longer than a request takes. Replicated. */
 const EVICTION_MEMORY_MS = 600_000;
 
-/** Reads the sessions with these IDs, or else the next ones in the order of their IDs. Names have one character per byte. */
+/** Reads the next sessions in the order of their IDs. Names have one character per byte. */
 export interface WebSessionLookup {
   readonly kind: "webSessions";
-  readonly ids?: readonly string[] | undefined;
-  /** Skips those of `ids` whose last write may not be visible on every member yet. */
-  readonly onlySettled?: boolean | undefined;
   readonly from?: string | undefined;
   /** Skips the sessions of other users, unless some sessions are not indexed. The caller must therefore check each. */
   readonly user?: string | undefined;
@@ -197,15 +194,12 @@ export class WebSessionMachine implements FeatureMachine<WebSessionCommand> {
   }
 
   /** Returns `id | f64 remainingMs | generation | cookie | data` for each record. An expired one has no time remaining. */
-  lookUp(prefix: Uint8Array, query: WebSessionLookup, clockMs: number, settledSequence = 0): Uint8Array {
+  lookUp(prefix: Uint8Array, query: WebSessionLookup, clockMs: number): Uint8Array {
     const nowMs = this.#data.wallMsAt(clockMs);
     const writer = new ByteWriter();
-    for (const id of query.ids?.map(mapKeyToBytes) ?? this.#page(prefix, query)) {
-      const ref = this.entries.find(prefix, id);
-      const isHidden = query.onlySettled === true && ref !== 0 && this.#records.sequenceOf(ref) > settledSequence;
-      const stored = isHidden ? undefined : this.#read(ref);
+    for (const id of this.#page(prefix, query)) {
+      const stored = this.#read(this.entries.find(prefix, id));
       // A page reports an index entry that has outlived its session as expired, so that the next page starts behind it.
-      if (stored === undefined && query.ids !== undefined) continue;
       writer.bytes(id);
       writer.f64(Math.max(0, (stored?.deadline ?? 0) - nowMs));
       for (const field of [stored?.generation, stored?.cookie, stored?.data]) writer.bytes(field ?? EMPTY_BYTES);
@@ -326,7 +320,7 @@ function indexNameBytes(user: Uint8Array, id: Uint8Array): number {
 
 /** Returns whether a parsed query, which may come from any client, is a valid WebSessionLookup. */
 export function isWebSessionLookup(parsed: object): parsed is WebSessionLookup {
-  const { kind, ids = [], from = "", user = "" } = parsed as WebSessionLookup;
-  if (kind !== "webSessions" || !Array.isArray(ids) || ids.length > WEB_SESSION_LOOKUP_MAX) return false;
-  return [from, user, ...(ids as unknown[])].every((id) => typeof id === "string" && id.length <= RECORD_NAME_BYTES_MAX + 1);
+  const { kind, from = "", user = "" } = parsed as WebSessionLookup;
+  if (kind !== "webSessions") return false;
+  return [from, user].every((id) => typeof id === "string" && id.length <= RECORD_NAME_BYTES_MAX + 1);
 }

@@ -1,0 +1,291 @@
+/** Races of clients that keep copies of cache entries (decision 221). */
+import assert from "node:assert/strict";
+import type { Client } from "../../src/client/client.ts";
+import { ANONYMOUS, createCaller, type Caller } from "../../src/core/kv/auth/caller.ts";
+import type { Cache } from "../../src/features/cache/api.ts";
+import { CLIENT_LEASE_MS } from "../../src/protocol/leased-lookup.ts";
+import { scopeOf } from "../../src/client/scope/scope.ts";
+import { SimClients } from "../../src/testing/simulated/sim-clients.ts";
+import type { FaultyClusterOptions, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { FaultyMachine, FaultyProcess } from "../../src/testing/test/faulty-process.ts";
+import type { Scenarios } from "./scenario-tests.ts";
+import { openSessions, saveSession, ScriptedCluster } from "./scripted-cluster.ts";
+
+/** Upper limits on a write that waits for no lease, and on one that waits for a client's. */
+const PROMPT_MS = 20;
+const DELAYED_MS = CLIENT_LEASE_MS / 0.9 + PROMPT_MS;
+
+const cacheOf = ({ engine }: FaultyNode): Cache => engine!.cache("c");
+
+/** A client of one member, whose clock is as slow as the guarantee allows. */
+class Reader {
+  readonly process: FaultyProcess;
+  client!: Client;
+  readonly #cluster: ScriptedCluster;
+
+  constructor(cluster: ScriptedCluster) {
+    this.#cluster = cluster;
+    this.process = new FaultyProcess(new FaultyMachine({ name: "c1", scheduler: cluster.scheduler, rate: 0.91 }));
+  }
+
+  async connect(member: FaultyNode, caller: Caller = ANONYMOUS): Promise<this> {
+    this.reachOnly(member);
+    const clients = new SimClients(this.#cluster, { advertises: false });
+    this.client = await this.#cluster.wait(clients.connect({}, caller, this.process));
+    return this;
+  }
+
+  reachOnly(member?: FaultyNode): void {
+    const { network, nodes } = this.#cluster;
+    for (const node of nodes) {
+      const link = { ...network.linkFaults("c1", node.name), cut: node !== member };
+      network.setLinkFaults("c1", node.name, link);
+      network.setLinkFaults(node.name, "c1", link);
+    }
+  }
+
+  get(key = "a"): Promise<unknown> {
+    return this.client.cache("c").get(key);
+  }
+
+  /** Reads a few times, and resolves with whether the last read was local. */
+  async readOften(read: () => Promise<unknown> = () => this.get()): Promise<boolean> {
+    for (let reads = 0; reads < 3; reads++) {
+      await this.#cluster.wait(read());
+      await this.#cluster.scheduler.advance(3);
+    }
+    return (await this.#cluster.resultsWithin(0.001, [read()])).length === 1;
+  }
+
+  async hold(read?: () => Promise<unknown>): Promise<void> {
+    assert.ok(await this.readOften(read), "the client reads its own copy");
+  }
+
+  /** The read may wait or fail. */
+  async assertFresh(): Promise<void> {
+    assert.ok(!(await this.#cluster.resultsWithin(5, [this.get()])).includes("old"), "stale copy");
+  }
+}
+
+/** The reader holds the entry "a", through the member at this position. The leader is the first. */
+async function open(options: FaultyClusterOptions, position = 0): Promise<readonly [ScriptedCluster, Reader]> {
+  const cluster = await ScriptedCluster.open(options);
+  await cluster.wait(cacheOf(cluster.members[0]).set("a", "old"));
+  const reader = await new Reader(cluster).connect(cluster.members[position]!);
+  await reader.hold();
+  return [cluster, reader];
+}
+
+/** The positions of the reader's member and of the writer. */
+const PLACEMENTS = [
+  [0, 0],
+  [0, 1],
+  [1, 0],
+  [1, 1],
+  [1, 2],
+] as const;
+
+export const SCENARIOS: Scenarios = {
+  "every kind of write promptly invalidates a copy, or the copy of a miss": async (seed) => {
+    for (const [position, origin] of PLACEMENTS) {
+      const [cluster, reader] = await open({ seed, nodes: 3 }, position);
+      const cache = cacheOf(cluster.members[origin]);
+      for (const [write, expected] of [
+        [() => cache.set("a", 1), 1],
+        [() => cache.increment("a"), 2],
+        [() => cache.clear(), undefined],
+        [() => cache.getOrLoad("a", () => 3), 3],
+        [() => reader.client.cache("c").set("a", 4), 4],
+        [() => cache.getAndDelete("a"), undefined],
+      ] as const) {
+        assert.ok((await cluster.time(write())) < 2 * PROMPT_MS);
+        assert.equal(await cluster.wait(reader.get()), expected, "stale copy");
+        await reader.hold();
+      }
+    }
+  },
+
+  "a client that is cut off delays only writes to what it holds, and only once": async (seed) => {
+    for (const [position, origin] of PLACEMENTS) {
+      const [cluster, reader] = await open({ seed, nodes: 3 }, position);
+      const cache = cacheOf(cluster.members[origin]);
+      await reader.hold(() => reader.get("b"));
+      reader.reachOnly();
+      const write = cache.set("a", "new");
+      await cluster.scheduler.advance(5);
+      for (const member of cluster.nodes) assert.ok((await cluster.time(cacheOf(member).set("other", 1))) < PROMPT_MS);
+      assert.ok((await cluster.time(write)) < DELAYED_MS);
+      await reader.assertFresh();
+      assert.ok((await cluster.time(cache.set("b", 1))) < PROMPT_MS);
+    }
+  },
+
+  "a deletion that finds nothing waits for the client like the first": async (seed) => {
+    for (const repeat of [(cache: Cache) => cache.delete("a"), (cache: Cache) => cache.clear()]) {
+      const [cluster, reader] = await open({ seed, nodes: 3 }, 1);
+      reader.reachOnly();
+      await cluster.resultsWithin(10, [cacheOf(cluster.members[0]).delete("a")]);
+      await cluster.wait<unknown>(repeat(cacheOf(cluster.members[2])));
+      await reader.assertFresh();
+    }
+  },
+
+  "a member that lacks a write does not confirm it for its clients, or renew their leases": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 3 }, 2);
+    const [leader, , member] = cluster.members;
+    cluster.withholds = ({ to, kind }) => to === member && kind === "AppendEntries";
+    await cluster.wait(cacheOf(leader).set("a", "new"));
+    await reader.assertFresh();
+    await reader.assertFresh();
+  },
+
+  "a client's lease ends with that of its member": async (seed) => {
+    for (const renewalMs of [300, 350, 400]) {
+      const [cluster, reader] = await open({ seed, nodes: 3 }, 2);
+      cluster.isolate(cluster.members[2]);
+      const write = cacheOf(cluster.members[0]).set("a", "new");
+      await cluster.scheduler.advance(renewalMs);
+      await cluster.resultsWithin(5, [reader.get()]);
+      await cluster.wait(write);
+      await reader.assertFresh();
+    }
+  },
+
+  "a suspension ends a client's lease": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    reader.reachOnly();
+    reader.process.machine.suspend();
+    await cluster.wait(cacheOf(cluster.members[0]).set("a", "new"));
+    reader.process.machine.wake();
+    await reader.assertFresh();
+  },
+
+  "a write outlasts the leases that the former owner of a directory has granted": async (seed) => {
+    for (const nodes of [3, 1]) {
+      const [cluster, reader] = await open({ seed, nodes }, nodes - 1);
+      const member = cluster.members.at(-1)!;
+      reader.reachOnly();
+      cluster.kill(member);
+      cluster.start(member);
+      await cluster.until(() => member.engine?.state.kind === "ready");
+      await cluster.wait(cacheOf(member).set("a", "new"));
+      await reader.assertFresh();
+    }
+  },
+
+  "a lease from another member covers no earlier copy": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 3 }, 2);
+    const [leader, , member] = cluster.members;
+    cluster.kill(member);
+    await cluster.wait(cacheOf(leader).set("a", "new"));
+    reader.reachOnly(leader);
+    await reader.hold(() => reader.get("b"));
+    await reader.assertFresh();
+  },
+
+  "a snapshot invalidates all copies": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 3, segmentBytes: 8 << 10, node: { minSnapshotLogBytes: 4 << 10 } }, 2);
+    const [leader, , member] = cluster.members;
+    const { machine } = cluster.inspect(member)!;
+    member.process!.pause();
+    cluster.isolate(member);
+    await cluster.scheduler.advance(600);
+    reader.process.pause();
+    await cluster.wait(cacheOf(leader).set("a", "new"));
+    for (let round = 0; round < 60; round++) await cluster.resultsWithin(100, [leader.engine!.put("k", "x".repeat(4_000))]);
+    member.process!.resume();
+    await cluster.scheduler.advance(10);
+    cluster.withholds = () => false;
+    await cluster.until(() => cluster.inspect(member)!.machine !== machine);
+    reader.process.resume();
+    await reader.readOften(() => reader.get("b"));
+    await reader.assertFresh();
+  },
+
+  "a copy expires with its entry": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    await cluster.wait(cacheOf(cluster.members[0]).setTtl("a", 50));
+    await reader.hold();
+    reader.reachOnly();
+    await cluster.scheduler.advance(50);
+    await reader.assertFresh();
+  },
+
+  "a logout ends the copy of a session": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 3 }, 1);
+    const [store, copies] = [openSessions(cluster.members[2].engine!), openSessions(reader.client)];
+    for (const logOut of [() => store.destroy("s"), () => store.clear()]) {
+      await cluster.wait(saveSession(store, "s"));
+      await reader.hold(() => copies.get("s"));
+      await cluster.wait<unknown>(logOut());
+      assert.equal(await cluster.wait(copies.get("s")), undefined);
+    }
+  },
+
+  "a revoked permission ends all copies": async (seed) => {
+    for (const isCutOff of [true, false]) {
+      const cluster = await ScriptedCluster.open({ seed, nodes: 3 });
+      const [leader, member] = cluster.members;
+      const { auth } = leader.engine!;
+      await cluster.wait(cacheOf(leader).set("a", "old"));
+      await cluster.wait(
+        auth.addRole({ name: "app", permissions: [{ access: "read", target: { prefix: "__d-engine/caches/c/" } }] }),
+      );
+      const reader = await new Reader(cluster).connect(
+        member,
+        createCaller({ user: "ann", roles: ["app"], alwaysAuthorize: true }),
+      );
+      await reader.hold();
+      if (isCutOff) reader.reachOnly();
+      assert.ok((await cluster.time(auth.deleteRole("app"))) < DELAYED_MS);
+      await reader.assertFresh();
+      if (!isCutOff) await assert.rejects(cluster.wait(reader.get()), { code: "PERMISSION_DENIED" });
+    }
+  },
+
+  "a worker that computes for seconds at a time delays one write": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    let delayed = 0;
+    for (let job = 0; job < 40; job++) {
+      await reader.readOften();
+      reader.process.pause();
+      if ((await cluster.time(cacheOf(cluster.members[0]).set("a", job))) > PROMPT_MS) delayed++;
+      await cluster.scheduler.advance(2_000);
+      reader.process.resume();
+    }
+    assert.equal(delayed, 1);
+    await cluster.scheduler.advance(60_000);
+    await reader.hold();
+  },
+
+  "a client that keeps renewing, and acknowledges nothing, delays writes by one lease": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    const holder = { id: "x", epoch: 0, version: 0, wantsLease: true, released: [], rewritten: [] };
+    const query = { kind: "leased", table: "evictable", names: ["a"], holder } as const;
+    const renew = (): void => {
+      void scopeOf(reader.client).internalCalls.lookUpLeased(Buffer.from("__d-engine/caches/c/"), query, {
+        consistency: "lease",
+      });
+      cluster.scheduler.after(10, renew);
+    };
+    renew();
+    await cluster.scheduler.advance(20);
+    const write = (): Promise<number> => cluster.time(cacheOf(cluster.members[0]).set("a", 1));
+    const delaysMs = [await write(), await write(), await write()] as const;
+    assert.ok(delaysMs[0] > PROMPT_MS && Math.max(...delaysMs) < DELAYED_MS && delaysMs[2] < PROMPT_MS, delaysMs.join());
+  },
+
+  "a leader's reads do not wait for the disk of a follower that keeps writing": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 2 });
+    const [leader, follower] = cluster.members;
+    await cluster.wait(saveSession(openSessions(leader.engine!), "s"));
+    follower.disk.speed = { ...follower.disk.speed, syncMs: 300 };
+    for (let round = 0; round < 150; round++) {
+      void Promise.allSettled([follower.engine!.put("k", "v"), cacheOf(follower).set("other", round)]);
+      const reads = [cacheOf(leader).get("a"), openSessions(leader.engine!).get("s"), reader.get()];
+      const results = await cluster.resultsWithin(PROMPT_MS, reads);
+      // Only the first slow syncs can show that the follower is slow.
+      assert.ok(results.length === reads.length || round * PROMPT_MS < 700, `slow read in round ${round}`);
+    }
+  },
+};
