@@ -211,7 +211,8 @@ export class CopyHolder {
     const copy = this.#drop(name);
     if (copy === undefined) return;
     this.#released.set(name, copy.isUsed);
-    this.#all.releaseSoon(this);
+    // Without a lease, no write waits, so the release can join a later lookup.
+    if (this.#all.clock.now() < this.#pollsUntil || this.#released.size >= leased.LEASED_NAMES_MAX) this.#all.releaseSoon(this);
   }
 
   sendReleases(): void {

@@ -13,15 +13,16 @@ import type { RaftState } from "./state.ts";
 
 /**
  * Reads wait until an announced index is committed. So a follower that takes longer than this to acknowledge one gets no
- * announcements, until it has been faster for PROMPT_AGAIN_MS. That costs its writes a round trip (decision 223).
+ * announcements for a multiple of its delay. That costs its writes a round trip (decision 223).
  */
-const ACKNOWLEDGMENT_MS_MAX = 100;
-const PROMPT_AGAIN_MS = 60_000;
+const ACKNOWLEDGMENT_MS_MAX = 150;
+const SLOW_PERIOD = { factor: 20, maxMs: 60_000 };
 
 /** Times one durable index at a time, whether or not it is announced. Called before announcing, and after acknowledgments. */
 export function timeAcknowledgment(state: RaftState, progress: Progress): void {
   const { now, log } = state;
-  if (progress.timedIndex > 0 && now - progress.timedSince > ACKNOWLEDGMENT_MS_MAX) progress.slowUntil = now + PROMPT_AGAIN_MS;
+  const delayMs = progress.timedIndex === 0 ? 0 : now - progress.timedSince;
+  if (delayMs > ACKNOWLEDGMENT_MS_MAX) progress.slowUntil = now + Math.min(SLOW_PERIOD.maxMs, SLOW_PERIOD.factor * delayMs);
   if (progress.timedIndex > progress.matchIndex) return;
   const isTimed =
     log.persistedIndex > Math.max(state.commitIndex, progress.matchIndex) && progress.commitAwaited > state.commitIndex;
