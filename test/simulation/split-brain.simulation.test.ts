@@ -82,7 +82,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a replaced member watches its former runs",
     "a replica that has replaced",
     SPLIT_BRAIN,
-    ["discovery/running/replica.ts", "this.#agent?.watchRun(run);", ""],
+    ["discovery/running/replica.ts", "{ run, isReady: true }", "{ isReady: true }"],
   ],
   ["a leader ignores its rival", "of two leaders", SPLIT_BRAIN, [HEARTBEATS, "rival.count < RIVAL_HEARTBEATS_MAX", "true"]],
   [

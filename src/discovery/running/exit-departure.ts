@@ -5,7 +5,8 @@
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import type { Uploader } from "../../backup/upload/uploader.ts";
 import { Ledger } from "../ledger/ledger.ts";
-import { LedgerAgent, type LedgerAgentState } from "./ledger-agent.ts";
+import type { AgentSettings } from "./agent-messages.ts";
+import { LedgerAgent } from "./ledger-agent.ts";
 import { MemberDeparture } from "./member-departure.ts";
 import type { NodeAccess } from "./node-access.ts";
 import { describeUnsealedExit } from "./unsealed-exit.ts";
@@ -13,7 +14,7 @@ import { describeUnsealedExit } from "./unsealed-exit.ts";
 /** What the backup thread must know of the replica, as plain data. */
 export interface DeparturePlan {
   /** Undefined without a ledger. */
-  readonly agent: LedgerAgentState | undefined;
+  readonly agent: AgentSettings | undefined;
   readonly address: string;
   readonly electionTimeoutMs: number;
   readonly isStarted: boolean;
@@ -66,7 +67,7 @@ export class ExitDeparture {
 
   /** Whether the cluster has gone on without this member. */
   get #isObsolete(): boolean {
-    return this.#hasEnded || this.#agent?.hasLost === true;
+    return this.#hasEnded;
   }
 
   #connect(stores: ExitStores): Promise<void> {
@@ -84,9 +85,7 @@ export class ExitDeparture {
     if (clusterId !== state.generation.clusterId) throw new Error(`${ledger.url} lacks this cluster's claim`);
     if (this.#agent === undefined) {
       redirectUploads();
-      const onEnded = (): void => void (this.#hasEnded = true);
-      this.#agent = new LedgerAgent(this.#node, { ...state, ledger, run: Promise.resolve(state.run), onEnded });
-      if (this.#plan.isStarted) this.#agent.onOpen();
+      this.#agent = new LedgerAgent(this.#node, ledgerBucket, state, ({ kind }) => (this.#hasEnded ||= kind !== "moved"));
     }
     if (!this.#plan.isStarted) await this.#agent.checkWins();
   }

@@ -34,7 +34,7 @@ test("a heartbeat that starts as the engine closes leaves no unhandled rejection
     onLeasedElsewhere: () => {},
     onSecondLeader: () => {},
   });
-  await assert.rejects(recorder.poll() as Promise<void>, { code: "CLOSED" });
+  await assert.rejects(recorder.record(), { code: "CLOSED" });
   // The listing fails now. The test runner fails this test if nothing handles that.
   await scheduler.advance(1_000);
   await setImmediate();

@@ -112,34 +112,39 @@ export class HeartbeatRecorder {
     this.#synchronousUntil &&= { ...this.#synchronousUntil, at: this.#clock.now() + this.#options.synchronousForMs };
   }
 
-  /** Records a heartbeat, or returns the delay until one is due. Rejects as the ledger does. */
-  poll(): number | Promise<void> {
-    const { recoversAutomatically } = this.#options;
+  /** When the next heartbeat is due, which is never unless this member leads. */
+  get dueAt(): number {
     const { role, term, ledgerRequests } = this.#status;
     if (role !== "leader" || ledgerRequests === undefined) return Number.POSITIVE_INFINITY;
-    const { clusterLease, lacksClusterLease, configurationIndex } = ledgerRequests;
-    const isLeased = clusterLease === "unsettled" ? undefined : clusterLease === "needed" && recoversAutomatically;
+    const { lacksClusterLease, configurationIndex } = ledgerRequests;
     const last = this.#last;
     const isRecorded =
       last?.term === term &&
       !lacksClusterLease &&
-      (isLeased ?? last.isLeased) === last.isLeased &&
+      (this.#plan().isLeased ?? last.isLeased) === last.isLeased &&
       (configurationIndex ?? last.configurationIndex) === last.configurationIndex;
-    if (this.#rival?.ownTerm !== term) this.#rival = undefined;
-    const intervalMs = last?.synchronous && SYNCHRONOUS_INTERVAL_SHARE * last.synchronous.silenceMs;
-    const dueAt = isRecorded
-      ? last.startedAt + (intervalMs ?? HEARTBEAT_RECORD_INTERVAL_MS)
-      : (this.#rival?.polledAt ?? Number.NEGATIVE_INFINITY) + DISCOVERY_POLL_MS_MAX;
-    const delayMs = dueAt - this.#clock.now();
-    if (delayMs > 0) return delayMs;
-    return this.#record({ term, isLeased, renewsLease: clusterLease !== "unneeded" || recoversAutomatically });
+    if (!isRecorded)
+      return this.#rival?.ownTerm === term ? this.#rival.polledAt + DISCOVERY_POLL_MS_MAX : Number.NEGATIVE_INFINITY;
+    const intervalMs = last.synchronous && SYNCHRONOUS_INTERVAL_SHARE * last.synchronous.silenceMs;
+    return last.startedAt + (intervalMs ?? HEARTBEAT_RECORD_INTERVAL_MS);
+  }
+
+  #plan(): PlannedHeartbeat {
+    const { recoversAutomatically } = this.#options;
+    const { term, ledgerRequests } = this.#status;
+    const { clusterLease } = ledgerRequests!;
+    const isLeased = clusterLease === "unsettled" ? undefined : clusterLease === "needed" && recoversAutomatically;
+    return { term, isLeased, renewsLease: clusterLease !== "unneeded" || recoversAutomatically };
   }
 
   get #status(): NodeStatus {
     return this.#internals.status.node;
   }
 
-  async #record({ term, isLeased, renewsLease }: PlannedHeartbeat): Promise<void> {
+  /** Rejects as the ledger does. */
+  async record(): Promise<void> {
+    const { term, isLeased, renewsLease } = this.#plan();
+    if (this.#rival?.ownTerm !== term) this.#rival = undefined;
     assert(renewsLease || isLeased !== true, "a leader that promises the cluster lease renews it");
     const { generation, author, recoversAutomatically: wantsLease } = this.#options;
     const { clusterId } = generation;

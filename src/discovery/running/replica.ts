@@ -1,7 +1,7 @@
 /**
  * An engine that was opened through discovery. It keeps the ledger's addresses current, closes the engine if
  * the cluster goes on without it, and leaves or seals the cluster when the engine closes
- * (docs/decisions/091-seal-with-a-configuration-entry.md).
+ * (docs/decisions/091-seal-with-a-configuration-entry.md). replica-state.ts has its lifecycle.
  */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import type { FlushOptions } from "../../backup/upload/upload-term.ts";
@@ -14,7 +14,9 @@ import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../../engine/embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../../engine/engine-internals.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
-import { LedgerAgent, type LedgerAgentOptions } from "./ledger-agent.ts";
+import type { Agent, AgentEvent, AgentSettings } from "./agent-messages.ts";
+import { LedgerAgent } from "./ledger-agent.ts";
+import { INITIAL_REPLICA_STATE, stepReplica, type ReplicaAction, type ReplicaEvent } from "./replica-state.ts";
 import type { Generation, Ledger, MemberRun } from "../ledger/ledger.ts";
 import type { PlannedDeparture } from "../../engine/member-exit.ts";
 import type { DeparturePlan } from "./exit-departure.ts";
@@ -31,7 +33,8 @@ const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
 /** How long it then waits for the deletion of a failed start's timeline, which begins with the base. */
 const DISCOVERY_DELETE_WAIT_MS = 500;
 
-export interface ReplicaContext extends Pick<LedgerAgentOptions, "epoch" | "recoversAutomatically" | "run" | "author"> {
+export interface ReplicaContext extends Pick<AgentSettings, "epoch" | "recoversAutomatically" | "author"> {
+  readonly run: Promise<AgentSettings["run"]>;
   readonly node: NodeOptions;
   /** Undefined with DNS and no backup. */
   readonly ledger: Ledger | undefined;
@@ -52,13 +55,11 @@ export class Replica implements Departure {
   readonly #internals: EngineInternals;
   readonly #clock: Clock;
   readonly #wakeup: Wakeup;
-  readonly #agent: LedgerAgent | undefined;
+  readonly #agent: Agent | undefined;
   readonly #departure: MemberDeparture;
-  #isStarted = false;
-  #isStopped = false;
-  #isLeaving = false;
-  /** Whether the cluster has been fenced or has a successor. */
-  #hasEnded = false;
+  #state = INITIAL_REPLICA_STATE;
+  /** Undefined without a ledger. */
+  #agentSettings: AgentSettings | undefined;
   /** Identifies the configuration whose addresses this member has written, and the ledger that has them. */
   #published = "";
   #pruneAt = 0;
@@ -76,24 +77,44 @@ export class Replica implements Departure {
     const { settings } = this.#internals.context;
     this.#departure = new MemberDeparture(this.#internals, {
       ledger,
-      getGeneration: () => this.#agent!.generation,
+      getGeneration: () => this.#agentSettings!.generation,
       flush: backup && ((options) => EmbeddedEngine.flushBackup(engine, options)),
       address: node.peer!.advertise,
       electionTimeoutMs: node.electionTimeoutMs,
       callTimeoutMs: settings.timeoutMs,
-      isStarted: () => this.#isStarted,
+      isStarted: () => this.#state.wasReady,
       isStopped: () => this.#isStopped,
     });
     assert((ledger === undefined) === (generation === undefined), "a replica has a generation exactly if it has a ledger");
     if (ledger === undefined || generation === undefined) return;
-    this.#agent = new LedgerAgent(this.#internals, {
-      ...context,
-      ledger,
-      generation,
-      synchronousForMs: context.backup?.synchronousForMs ?? 0,
-      onEnded: (reason) => this.#onEnded(reason),
-    });
+    const { epoch, recoversAutomatically, author } = context;
+    const fixed = { recoversAutomatically, author, synchronousForMs: backup?.synchronousForMs ?? 0 };
+    this.#agentSettings = { ...fixed, generation, epoch, run: undefined, isReady: false, storeFlaw: undefined };
+    const onEvent = (event: AgentEvent): void => this.#onAgentEvent(event);
+    this.#agent = new LedgerAgent(this.#internals, ledger.bucket, this.#agentSettings, onEvent);
+    void context.run.then((run) => this.#updateAgent({ run }));
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => this.onClosing(), onClosed: () => this.#onClosed() });
+  }
+
+  #step(event: ReplicaEvent): ReplicaAction {
+    const [state, action] = stepReplica(this.#state, event);
+    this.#state = state;
+    return action;
+  }
+
+  get #isStopped(): boolean {
+    return this.#state.phase === "stopped";
+  }
+
+  #updateAgent(change: Partial<AgentSettings>): void {
+    this.#agentSettings &&= { ...this.#agentSettings, ...change };
+    this.#agent?.update(this.#agentSettings!);
+  }
+
+  #onAgentEvent(event: AgentEvent): void {
+    if (event.kind === "moved") this.#updateAgent({ generation: event.generation, epoch: event.epoch });
+    else if (event.kind === "lost") this.#step("lost");
+    else this.#close("ended", event.reason ?? "its cluster had no leader for too long, and is being replaced", this.onSucceeded);
   }
 
   get status(): NodeStatus {
@@ -125,12 +146,8 @@ export class Replica implements Departure {
 
   /** If the node has lost a tiebreak while it was down, resolves only once it has failed. Rejects as the ledger does. */
   async checkWins(): Promise<void> {
-    if (this.#agent === undefined) return;
-    // The status that lists its wins arrives no later than this response.
-    const { calls } = this.#internals.context;
-    await calls.inspect(DISCOVERY_CHECK_MS).reply;
-    await this.#agent.checkWins();
-    if (this.#agent.hasLost) for await (const { kind } of this.engine.watchState()) if (kind === "failed") return;
+    await this.#agent?.checkWins();
+    if (this.#state.standing === "lost") for await (const { kind } of this.engine.watchState()) if (kind === "failed") return;
   }
 
   /** Whether this member leads, and commits only what the backup has. */
@@ -159,41 +176,38 @@ export class Replica implements Departure {
 
   /** Starts the background work of a ready replica, whose run this is. */
   start(run: MemberRun): void {
-    assert(!this.#isStarted, "the background work of a replica starts once");
-    this.#isStarted = true;
-    this.#agent?.onOpen();
-    this.#agent?.watchRun(run);
-    this.#agent?.watchLeader();
-    this.#agent?.watchStore(this.#context.store!);
+    if (this.#step("ready") !== "start") return;
+    // A node whose files were damaged has joined as a new member, with another run.
+    this.#updateAgent({ run, isReady: true });
     void this.#run();
     void this.#closeOnRemoval();
   }
 
   onClosing(): void {
-    this.#agent?.onClosing();
+    if (this.#agent === undefined || this.#isStopped) return;
+    const { calls } = this.#internals.context;
+    calls.send({ kind: "ledgerReport", report: { kind: "closing" } });
   }
 
   stop(): void {
-    this.#isStopped = true;
+    const action = this.#step("stopped");
     this.#wakeup.notify();
     this.#agent?.stop();
-    // The offer of a copy still needs the buckets.
-    if (!this.#hasEnded) this.onStopped?.();
+    if (action === "release") this.onStopped?.();
   }
 
   planExit(): PlannedDeparture | undefined {
-    const agent = this.#agent?.exportState();
-    const mayBeCopy = this.#agent !== undefined && agent === undefined;
-    if (mayBeCopy || this.#departure.isComplete || this.#hasEnded || this.#agent?.hasLost === true) return undefined;
+    const agent = this.#agentSettings;
+    const mayBeCopy = agent !== undefined && agent.run === undefined;
+    if (mayBeCopy || this.#departure.isComplete || this.#state.standing !== "member") return undefined;
     this.onClosing();
     const { peer, electionTimeoutMs } = this.#context.node;
-    const plan: DeparturePlan = { agent, address: peer!.advertise, electionTimeoutMs, isStarted: this.#isStarted };
+    const plan: DeparturePlan = { agent, address: peer!.advertise, electionTimeoutMs, isStarted: this.#state.wasReady };
     return { plan, describeFailure: (reason) => describeUnsealedExit(this.status, reason, this.#context) };
   }
 
   async leave(timeoutMs: number): Promise<void> {
-    this.#isLeaving = true;
-    if (this.engine.clusterId === "" || this.#agent?.hasLost === true) return;
+    if (this.#step("leave") !== "leave" || this.engine.clusterId === "") return;
     if (await this.#departure.leave(timeoutMs)) return;
     const { settings } = this.#internals.context;
     const reason =
@@ -216,7 +230,8 @@ export class Replica implements Departure {
 
   /** A seal removes all learners, so a replica that is meant to stay one rejoins. */
   onRemoved(): void {
-    this.#close("this replica was removed from its cluster", this.#context.node.staysLearner ? this.onSucceeded : undefined);
+    const rejoin = this.#context.node.staysLearner ? this.onSucceeded : undefined;
+    this.#close("dismissed", "this replica was removed from its cluster", rejoin);
   }
 
   async #closeOnRemoval(): Promise<void> {
@@ -224,26 +239,19 @@ export class Replica implements Departure {
       if (kind === "removed") return this.onRemoved();
   }
 
-  #onEnded(reason = "its cluster had no leader for too long, and is being replaced"): void {
-    if (this.#hasEnded || this.#isStopped) return;
-    this.#hasEnded = true;
-    this.#close(reason, this.onSucceeded);
-  }
-
-  /** Offers the copy at once, because the disk may vanish with this process. Until the replica is ready, startup does that. */
+  /** Offers the copy at once, because the disk may vanish with this process. */
   async #onClosed(): Promise<void> {
-    if (!this.#hasEnded) return;
-    if (this.#isStarted) await this.#context.offerCopy();
-    this.onStopped?.();
+    const action = this.#step("closed");
+    if (action === "offerCopy") await this.#context.offerCopy();
+    if (action !== "none") this.onStopped?.();
   }
 
   /** Without `rejoin`, the application must see a failure that a restart fixes. */
-  #close(reason: string, rejoin: (() => void) | undefined): void {
-    if (this.#isLeaving || this.#isStopped) return;
-    this.#isLeaving = true;
+  #close(event: "ended" | "dismissed", reason: string, rejoin: (() => void) | undefined): void {
+    if (this.#step(event) !== "close") return;
     const message =
       rejoin === undefined ? `closing, because ${reason}; restart it to rejoin` : `this replica will rejoin, because ${reason}`;
-    this.#log(rejoin === undefined || this.#hasEnded ? "error" : "info", message, {});
+    this.#log(rejoin === undefined || event === "ended" ? "error" : "info", message, {});
     rejoin?.();
     const { signals } = this.#internals.scope;
     signals?.onFailed?.(reason);
@@ -253,16 +261,23 @@ export class Replica implements Departure {
   async #run(): Promise<void> {
     const { ledger, node } = this.#context;
     if (ledger === undefined) return;
+    this.#probeStoreIfDue();
     // The leader publishes this address later if that fails.
     await this.#warnOnFailure("publish this replica's address", ledger.addAddress(this.engine.clusterId, node.peer!.advertise));
     for (;;) {
       await this.#wakeup.wait(DISCOVERY_CHECK_MS);
-      if (this.#isStopped || this.#isLeaving || this.#agent!.hasLost) return;
-      const { number } = this.#agent!.generation;
+      if (this.#state.phase !== "running" || this.#state.standing !== "member") return;
+      this.#probeStoreIfDue();
+      const { number } = this.#agentSettings!.generation;
       await this.#warnOnFailure("check or update the discovery bucket", this.#checkSealAndPublish(ledger, number));
       // Deleting can take long, and must not delay the next check.
       void this.#warnOnFailure("delete the timelines of earlier clusters", this.#pruneIfDue(ledger, number));
     }
+  }
+
+  #probeStoreIfDue(): void {
+    const probing = this.#context.store!.poll();
+    if (typeof probing !== "number") probing.catch((error: unknown) => this.#updateAgent({ storeFlaw: messageOf(error) }));
   }
 
   async #warnOnFailure(action: string, request: Promise<void>): Promise<void> {
@@ -287,10 +302,10 @@ export class Replica implements Departure {
   /** A leaderless member closes if its cluster was sealed. The leader keeps the members' addresses in the ledger current. */
   async #checkSealAndPublish(ledger: Ledger, number: number): Promise<void> {
     if (this.status.leader === undefined && (await ledger.has(number, "seal")))
-      return this.#close("its cluster was sealed", this.onSucceeded);
+      return this.#close("dismissed", "its cluster was sealed", this.onSucceeded);
     const { clusterId, members } = this.status;
-    const agent = this.#agent!;
-    const version = `${agent.generation.nonce} ${agent.ledger.epoch} ${members.index}`;
+    const { generation, epoch } = this.#agentSettings!;
+    const version = `${generation.nonce} ${epoch} ${members.index}`;
     if (!this.engine.isLeader() || version === this.#published) return;
     const current = members.members.map(({ peerAddress }) => peerAddress).filter((address) => address !== "");
     const published = await ledger.readAddresses(clusterId);
