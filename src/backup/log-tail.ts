@@ -3,7 +3,7 @@
  * commits them. Unlike increments, these objects may have entries that a later leader has replaced.
  */
 
-/** A range of one leader's log. Its first one starts after that leader's commit index, and each continues the previous. */
+/** A range of one leader's log. The backup had all earlier entries of that log when the range was stored. */
 export interface TailSegment {
   readonly term: number;
   /** The index of the leader's first own entry. Its log up to there has every entry that was committed earlier (Raft 5.4). */
@@ -39,6 +39,14 @@ export function isTailName(name: string): boolean {
 }
 
 /**
+ * Returns whether a chain through `index` makes an object of the tail unnecessary. The segment with that very entry stays: it
+ * cuts off what deposed leaders have stored, and it exposes a chain that has lost its end.
+ */
+export function isSupersededTail(name: string, index: number): boolean {
+  return isTailName(name) && parseSegment(name).every(({ last }) => last < index);
+}
+
+/**
  * Returns the ranges that follow `afterIndex` in the most up-to-date log, in order. That log has every committed entry. Returns
  * undefined if objects are missing.
  */
@@ -48,8 +56,11 @@ export function planTail(names: readonly string[], afterIndex: number): readonly
   const completeTerms = new Set(segments.filter(({ termStartIndex, last }) => last >= termStartIndex).map(({ term }) => term));
   const log: TailRange[] = [];
   const ordered = segments.sort((a, b) => a.term - b.term || a.first - b.first || a.last - b.last);
+  let end = { term: 0, last: 0 };
   for (const { name, term, first, last } of ordered) {
-    if (!completeTerms.has(term)) continue;
+    // A leader that is left alone for a second time may store the same entries again, in a longer segment.
+    if (!completeTerms.has(term) || (term === end.term && last <= end.last)) continue;
+    end = { term, last };
     while ((log.at(-1)?.first ?? 0) >= first) log.pop();
     const previous = log.pop();
     if (previous !== undefined) log.push({ ...previous, last: Math.min(previous.last, first - 1) });

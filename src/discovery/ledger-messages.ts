@@ -19,7 +19,15 @@ export interface LedgerRequests {
   readonly lacksClusterLease: boolean;
   /** Whether this leader commits only what the backup has. */
   readonly isBackupSynchronous: boolean;
+  readonly promise: PromiseRequest;
 }
+
+/** What the leader's next heartbeat is to say about a synchronous backup (node/commit-rule.ts). */
+export type PromiseRequest = { readonly round: number } & (
+  | { readonly kind: "make"; readonly ledgerId: string }
+  /** "keep" repeats the promise of the newest heartbeat, and "release" does so only while the cluster is new. */
+  | { readonly kind: "keep" | "release" | "none" }
+);
 
 /** How a cluster replaced one that had vanished. Times are in milliseconds since the Unix epoch. */
 export interface Recovery {
@@ -42,6 +50,9 @@ export type LedgerReport =
       readonly kind: "state";
       readonly ledgerId: string;
       readonly problem: string | undefined;
+      /** Whether this replica's options ask for automatic recovery, and whether they allow a synchronous backup. */
+      readonly wantsLease: boolean;
+      readonly allowsSynchronous: boolean;
       readonly recovery: Recovery | undefined;
       /** As in DatabaseState. */
       readonly connectProblem?: string | undefined;
@@ -67,9 +78,12 @@ export type LedgerReport =
       /** The cluster lease lasts for `leaseMs` from this time on the monotonic clock. */
       readonly startedAt: number;
       readonly leaseMs: number;
-      /** Whether the record allows automatic recovery, and whether this replica's options do. */
+      /** That of the PromiseRequest. */
+      readonly round: number;
+      /** Whether the store is too slow to commit through. */
+      readonly isStoreSlow: boolean;
+      /** Whether the record allows automatic recovery. */
       readonly isLeased: boolean;
-      readonly wantsLease: boolean;
       /** Whether the record promises a synchronous backup, which needs the lease too. */
       readonly isSynchronous: boolean;
     };

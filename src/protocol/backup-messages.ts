@@ -17,6 +17,8 @@ export interface BackupPosition {
   readonly configurationIndex: number;
   /** The last index of the latest snapshot that this member has sent to a follower, or 0. */
   readonly snapshotIndex: number;
+  /** Whether the leader commits through the tail. */
+  readonly isSynchronous: boolean;
 }
 
 /** The next entries that a leader with a synchronous backup waits to commit (backup/log-tail.ts). */
@@ -31,11 +33,8 @@ export interface BackupTail {
   readonly bytes: Uint8Array;
 }
 
-/** The end of the last BackupTail that was stored. */
-export interface StoredTail {
-  readonly term: number;
-  readonly index: number;
-}
+/** The last BackupTail that was stored. */
+export type StoredTail = Pick<BackupTail, "term" | "first" | "last">;
 
 /** The entry after which the next increment starts. */
 export interface BackupCursor {
@@ -53,6 +52,8 @@ export interface BackupReport {
   readonly cursor: BackupCursor | undefined;
   /** The sequence that goes with the status's `restorableRevision`. */
   readonly restorableSequence: number | undefined;
+  /** The last entry of the newest chain. Unlike the cursor, it never skips a gap. */
+  readonly restorableIndex: number | undefined;
   readonly status: EncodedBackupStatus;
 }
 

@@ -30,7 +30,7 @@ export function collectWarnings(
 }
 
 export const NEEDS_DISCOVERY: string =
-  'this member cannot serve as the leader, because its cluster is new, or uses ifQuorumLost: "recover". ' +
+  'this member cannot serve as the leader, because its cluster is new, has one voter, or uses ifQuorumLost: "recover". ' +
   "Restart it with the cluster's `discovery` option";
 
 function* describeRedundancy(redundancy: Redundancy, members: MembersState["members"]): Iterable<string> {
@@ -38,7 +38,8 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
   const voters = members.filter(({ role }) => role === "voter");
   if (copies === 1 && (members.length > 1 || isDiscovered)) {
     const reason = voters.length === 1 ? `${voters[0]!.name} is the only voter` : "the other voter has lost the tiebreak";
-    yield `${WARNING_PHRASES.noRedundancy}: writes are on one disk only, because ${reason}`;
+    const places = redundancy.isBackupSynchronous === true ? "one disk and in the backup" : "one disk only";
+    yield `${WARNING_PHRASES.noRedundancy}: writes are on ${places}, because ${reason}`;
   } else if (voters.length === 2 && failuresTolerated === 0) {
     const remedy =
       ledgerProblem === undefined

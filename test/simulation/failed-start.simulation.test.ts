@@ -14,7 +14,7 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
     "a leader commits before the backup has the entries",
     "all replicas are killed",
     LOSES,
-    ["core/raft/commit.ts", "if (state.isBackupSynchronous === true)", "if (false)"],
+    ["core/raft/commit.ts", "if (state.lease.backedUpIndex !== undefined)", "if (false)"],
   ],
   [
     "a successor ignores the tail",
@@ -80,6 +80,6 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
     "a heartbeat that is not the newest lengthens the lease",
     "a delayed heartbeat",
     /two clusters/,
-    [RECORDER, "silenceMs > this.#confirmedSilenceMs ||", ""],
+    [RECORDER, "synchronous?.silenceMs === SYNCHRONOUS_SILENCE_MS_MIN", "synchronous !== undefined"],
   ],
 ]);

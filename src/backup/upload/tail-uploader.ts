@@ -10,17 +10,24 @@ import type { BackupTail, StoredTail } from "../../protocol/backup-messages.ts";
 import { VERSION } from "../../version.ts";
 import { hedge } from "../hedge.ts";
 import { BACKUP_HEDGE_MS, BACKUP_RETRY_MS_MIN } from "../limits.ts";
-import { isTailName, tailPrefix, tailSegmentName } from "../log-tail.ts";
+import { isSupersededTail, tailPrefix, tailSegmentName } from "../log-tail.ts";
 import type { UploadContext } from "./upload-term.ts";
+
+/** How often the segments that increments have superseded are deleted, for as long as there are any. */
+const TAIL_PRUNE_INTERVAL_MS = 5_000;
+const TAIL_PRUNE_RETRY_MS = 600_000;
+const TAIL_PRUNE_NAMES_MAX = 10_000;
 
 export class TailUploader {
   readonly #context: UploadContext;
   readonly #wakeup: Wakeup;
-  /** Set once this member has stored a segment. */
-  #clusterId: string | undefined;
+  /** The end of the chain at the last pruning, and the last entry that the tail may have. */
+  #prunedIndex = 0;
+  #storedIndex = -1;
+  #pruneAt: number | undefined;
   #isStopped = false;
 
-  /** Starts immediately, and runs until it is stopped or the backup is asynchronous for good. */
+  /** Starts immediately, and runs until it is stopped or turns out to have no ledger. */
   constructor(context: UploadContext) {
     this.#context = context;
     this.#wakeup = new Wakeup(context.clock);
@@ -39,13 +46,14 @@ export class TailUploader {
       let tail: BackupTail | "ended" | undefined;
       try {
         tail = await source.nextTail(stored);
-        if (tail === "ended") return await this.#deleteTail();
+        if (tail === "ended") return;
         if (tail !== undefined) stored = await this.#store(tail);
         delayMs = 0;
       } catch (error) {
         if (tail === undefined && EngineError.is(error) && !error.isRetryable) return;
         if (tail !== undefined && delayMs === 0 && !this.#isStopped) {
-          const message = "failed to back up the latest writes; in a new cluster, they wait until that succeeds";
+          const message =
+            "failed to back up the latest writes; in a new cluster and on the only voter, they wait until that succeeds";
           log({ level: "warn", message, fields: { reason: messageOf(error) } });
         }
         delayMs = nextBackoff(delayMs, BACKUP_RETRY_MS_MIN, BACKUP_HEDGE_MS);
@@ -60,20 +68,32 @@ export class TailUploader {
     const name = tailSegmentName(clusterId, segment);
     const object = codec.encode(name, { featureLevel, writtenBy: VERSION }, [bytes]);
     await hedge(clock, () => bucket.create(name, object), { bytes: object.byteLength });
-    this.#clusterId = clusterId;
-    return { term: segment.term, index: segment.last };
+    this.#storedIndex = Math.max(this.#storedIndex, segment.last);
+    return segment;
   }
 
-  /** Never rejects. What is left is deleted with the cluster's timeline. */
-  async #deleteTail(): Promise<void> {
-    const { bucket } = this.#context;
-    if (this.#clusterId === undefined) return;
+  /** Called periodically with the last entry of the newest chain. Never rejects. What is left goes with the timeline. */
+  async prune(clusterId: string, index: number): Promise<void> {
+    const { bucket, clock } = this.#context;
+    if (this.#storedIndex < this.#prunedIndex || index <= this.#prunedIndex) return;
+    this.#pruneAt ??= clock.now() + TAIL_PRUNE_INTERVAL_MS;
+    if (clock.now() < this.#pruneAt) return;
+    this.#pruneAt = Number.POSITIVE_INFINITY;
     const names: string[] = [];
+    const deleteAll = async (): Promise<void> => {
+      while (names.length > 0 && !this.#isStopped) await bucket.delete(names.pop()!);
+    };
     try {
-      await bucket.list(tailPrefix(this.#clusterId), ({ name }) => isTailName(name) && names.push(name));
-      for (const name of names) if (!this.#isStopped) await bucket.delete(name);
+      await bucket.list(tailPrefix(clusterId), ({ name }) => {
+        if (names.length < TAIL_PRUNE_NAMES_MAX && isSupersededTail(name, index)) names.push(name);
+      });
+      // Segments are stored one at a time, so deleting two at a time keeps up.
+      await Promise.all([deleteAll(), deleteAll()]);
+      this.#prunedIndex = index;
+      this.#pruneAt = undefined;
     } catch {
-      // The credentials may not allow deletions.
+      // The credentials may not allow deletions, and the listing then gets ever longer.
+      this.#pruneAt = clock.now() + TAIL_PRUNE_RETRY_MS;
     }
   }
 }

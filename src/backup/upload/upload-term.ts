@@ -46,6 +46,8 @@ const BACKUP_RETRY_MS_MAX = 10_000;
  * size. It is far below CHECKPOINT_LOG_BYTES_MAX, so that the log still has them.
  */
 const BACKUP_DEFERRED_BYTES_MAX = 4 << 20;
+/** In a synchronous backup, each of those entries may be an object of the tail, which a successor has to download. */
+const BACKUP_DEFERRED_TAIL_ENTRIES_MAX = 32;
 /**
  * A base is taken early once its increments exceed both this size and this multiple of its own, which limits the time to restore.
  */
@@ -104,6 +106,8 @@ export class UploadTerm {
   readonly term: number;
   /** Set if it has stopped because the timeline has another history too. Its successor must choose the timeline anew. */
   isForked = false;
+  /** As in BackupReport. */
+  restorableIndex: number | undefined;
   readonly #context: UploadContext;
   /** Hedges its requests during an urgent flush. */
   readonly #bucket: Bucket;
@@ -160,6 +164,7 @@ export class UploadTerm {
     const { restorableRevision, restorableAtMs, lastSuccessAtMs } = report?.status ?? {};
     this.#progress = { restorableRevision, restorableAtMs, lastSuccessAtMs };
     this.#restorableSequence = report?.restorableSequence;
+    this.restorableIndex = report?.restorableIndex;
     const createLoop = (): Loop => ({ wakeup: new Wakeup(context.clock), error: undefined });
     this.#increments = createLoop();
     this.#bases = createLoop();
@@ -284,6 +289,7 @@ export class UploadTerm {
    */
   async #canDefer(cursor: BackupCursor, position: BackupPosition): Promise<boolean> {
     if (!hasSameData(position, cursor) || this.#flushIndex > cursor.index) return false;
+    if (position.isSynchronous && position.index > cursor.index + BACKUP_DEFERRED_TAIL_ENTRIES_MAX) return false;
     let { bytes } = this.#deferred;
     for await (const records of this.#context.source.entries(
       Math.max(cursor.index, this.#deferred.through) + 1,
@@ -605,6 +611,7 @@ export class UploadTerm {
     const restorableAtMs = tip && Math.max(tip.timeMs, this.#isRestorable(tip) ? (this.#progress.restorableAtMs ?? 0) : 0);
     this.#progress = { restorableRevision: tip?.revision, restorableAtMs, lastSuccessAtMs };
     this.#restorableSequence = tip?.sequence;
+    this.restorableIndex = tip?.last;
     for (const wake of this.#flushWaiters.splice(0)) wake();
     this.#report();
   }
@@ -639,6 +646,7 @@ export class UploadTerm {
       branch,
       cursor: this.#cursor,
       restorableSequence: this.#restorableSequence,
+      restorableIndex: this.restorableIndex,
       status,
     });
   }

@@ -72,6 +72,8 @@ export class Uploader {
         this.#term = position && new UploadTerm(this.#context, position, isForked ? undefined : report);
       }
       if (position !== undefined) this.#term!.onPosition(position);
+      const index = this.#term?.restorableIndex;
+      if (index !== undefined) void this.#tail.prune(position!.clusterId, index);
       this.#standby.onReport(report, candidate);
       return true;
     } catch (error) {

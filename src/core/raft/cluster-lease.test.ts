@@ -28,21 +28,32 @@ test("a leader with a synchronous backup commits only what it has stored in its 
   const cluster = new TestCluster({ letters: "ABC" });
   const leader = cluster.elect("A");
   const { raft } = leader;
-  raft.extendClusterLease(leader.now, 60_000, true);
+  raft.extendClusterLease(leader.now, 60_000);
+  const next = (raft.backedUpIndex = raft.commitIndex) + 1;
   raft.proposeClusterLease(true);
   const [first, second] = [leader.propose("first")!, leader.propose("second")!];
   cluster.settle();
-  raft.onBackedUp(raft.term - 1, second.index);
+  raft.onBackedUp({ term: raft.term - 1, first: next, last: second.index });
+  raft.onBackedUp({ term: raft.term, first: next + 1, last: second.index });
   assert.ok(raft.commitIndex < first.index);
-  raft.onBackedUp(raft.term, first.index);
+  raft.onBackedUp({ term: raft.term, first: next, last: first.index });
   assert.equal(raft.commitIndex, first.index);
 
-  // A renewal that is reported late does not bring the promise back.
-  raft.extendClusterLease(leader.now, 60_000, false);
-  raft.extendClusterLease(leader.now, 60_000, true);
+  raft.backedUpIndex = undefined;
   const third = leader.propose("third")!;
   cluster.settle();
   assert.equal(raft.commitIndex, third.index);
+});
+
+test("a leader that is elected again needs a new cluster lease", () => {
+  const cluster = new TestCluster({ letters: "ABC" });
+  const { raft, now } = cluster.elect("A");
+  raft.extendClusterLease(now, 600_000);
+  raft.proposeClusterLease(true);
+  cluster.settle();
+  cluster.elect("B");
+  cluster.elect("A");
+  assert.deepEqual([raft.role, raft.lacksClusterLease], ["leader", true]);
 });
 
 test("a waiver of the cluster lease counts only in the term of its leader", () => {

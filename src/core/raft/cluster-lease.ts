@@ -6,15 +6,19 @@
  * has a committed configuration in its log, so from then on the whole cluster stops when the lease ends.
  *
  * A renewal may also promise that the backup is synchronous: the leader commits only entries that the backup has, so a successor
- * loses none (docs/decisions/180-back-up-a-young-cluster-synchronously.md). Every leader needs a renewal, and so learns of that.
+ * loses none (discovery/node/commit-rule.ts). Every leader needs a renewal in its own term, and so learns of that.
  */
 import { advanceCommit } from "./commit.ts";
 import type { RaftState } from "./state.ts";
 
+export interface BackedUpRange {
+  readonly term: number;
+  readonly first: number;
+  readonly last: number;
+}
+
 /** Extends the lease after a renewal that started at `startedAt`, on the monotonic clock. */
-export function extendClusterLease(state: RaftState, startedAt: number, durationMs: number, isSynchronous: boolean): void {
-  // The promise ends for good, but concurrent renewals may be reported out of order.
-  state.lease.isBackupSynchronous = isSynchronous && state.lease.isBackupSynchronous !== false;
+export function extendClusterLease(state: RaftState, startedAt: number, durationMs: number): void {
   // The clock may have stood still since then.
   if (startedAt <= state.lease.suspendedAt) return;
   if (state.now < state.lease.clusterLeaseUntil) state.lease.leaselessTerms = 0;
@@ -25,8 +29,8 @@ export function extendClusterLease(state: RaftState, startedAt: number, duration
 
 /**
  * Lets the leader of `term` serve without the lease, because the store promises it to no successor anymore. Dropping it from the
- * configuration takes a commit, which would never happen if each renewal took longer than the lease lasts. Only a later leader
- * can promise the lease again, so the waiver ends with the term.
+ * configuration takes a commit, which would never happen if each renewal took longer than the lease lasts. The waiver ends
+ * with the term, or with limitClusterLease().
  */
 export function waiveClusterLease(state: RaftState, term: number): void {
   if (term !== state.term) return;
@@ -35,10 +39,22 @@ export function waiveClusterLease(state: RaftState, term: number): void {
   advanceCommit(state);
 }
 
-/** Records that the backup has the log of this term's leader through `index`. */
-export function onBackedUp(state: RaftState, term: number, index: number): void {
-  if (term !== state.term || index <= state.backedUpIndex) return;
-  state.lease.backedUp = { term, index };
+/** Makes the leader need a renewal within `durationMs`, because the store is about to promise a successor a shorter wait. */
+export function limitClusterLease(state: RaftState, durationMs: number): void {
+  state.lease.clusterLeaseUntil = Math.min(state.servesUntil, state.now + durationMs);
+  state.lease.waivedTerm = undefined;
+}
+
+/** Makes the leader commit nothing beyond the backup, which has its log through `index`. Undefined ends that. */
+export function setBackedUpIndex(state: RaftState, index: number | undefined): void {
+  state.lease.backedUpIndex = index;
   state.flushNeeded = true;
   advanceCommit(state);
+}
+
+/** Records that the backup has a range of the log of the leader of `term`. */
+export function onBackedUp(state: RaftState, { term, first, last }: BackedUpRange): void {
+  const { backedUpIndex } = state.lease;
+  if (term !== state.term || backedUpIndex === undefined) return;
+  if (first <= backedUpIndex + 1 && last > backedUpIndex) setBackedUpIndex(state, last);
 }

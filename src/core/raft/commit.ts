@@ -27,7 +27,7 @@ export function advanceCommit(state: RaftState): void {
     let quorumIndex = quorumValue(state.voters, (id) =>
       id === state.id ? state.log.persistedIndex : (state.progress.get(id)?.matchIndex ?? 0),
     );
-    if (state.isBackupSynchronous === true) quorumIndex = Math.min(quorumIndex, state.backedUpIndex);
+    if (state.lease.backedUpIndex !== undefined) quorumIndex = Math.min(quorumIndex, state.lease.backedUpIndex);
     // Only entries from the leader's current term are committed by counting replicas. Earlier
     // entries are committed indirectly (Raft 5.4.2, figure 8).
     if (quorumIndex > state.commitIndex && state.log.termAt(quorumIndex) === state.term) state.commitTo(quorumIndex);

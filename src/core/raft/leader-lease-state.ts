@@ -37,8 +37,6 @@ export class LeaderLeaseState {
   waivedTerm: number | undefined;
   /** How often this member has stepped down for lack of it, since it last renewed it in time. */
   leaselessTerms = 0;
-  /** Whether its renewals promise a synchronous backup. Undefined before the first. */
-  isBackupSynchronous: boolean | undefined;
-  /** How much of its log that backup has, and the term in which this member was the leader then. */
-  backedUp: { readonly term: number; readonly index: number } = { term: 0, index: 0 };
+  /** Set while this leader commits only what the backup has, to the last index that it has. */
+  backedUpIndex: number | undefined;
 }

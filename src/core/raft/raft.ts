@@ -22,7 +22,8 @@ import {
   onRequestVoteReply,
   onTimeoutNow,
 } from "./election.ts";
-import { extendClusterLease, onBackedUp, waiveClusterLease } from "./cluster-lease.ts";
+import type { BackedUpRange } from "./cluster-lease.ts";
+import { extendClusterLease, limitClusterLease, onBackedUp, setBackedUpIndex, waiveClusterLease } from "./cluster-lease.ts";
 import { advanceCommit, appendConfiguration } from "./commit.ts";
 import type { Configuration, MemberId, Win } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
@@ -437,23 +438,26 @@ export class Raft {
   }
 
   /** Reports a renewal of the cluster lease that started at `startedAt`, on the monotonic clock. */
-  extendClusterLease(startedAt: number, durationMs: number, isSynchronous = false): void {
-    extendClusterLease(this.#state, startedAt, durationMs, isSynchronous);
+  extendClusterLease(startedAt: number, durationMs: number): void {
+    extendClusterLease(this.#state, startedAt, durationMs);
   }
 
-  /** Reports that the store no longer promises the cluster lease, and that the leader of `term` will not promise it again. */
+  /** Reports that the store no longer promises the cluster lease, so that the leader of `term` can do without it. */
   waiveClusterLease(term: number): void {
     waiveClusterLease(this.#state, term);
   }
 
-  /** Whether this member, as the leader, commits only what the backup has. Undefined until it has renewed the cluster lease. */
-  get isBackupSynchronous(): boolean | undefined {
-    return this.#state.isBackupSynchronous;
+  limitClusterLease(durationMs: number): void {
+    limitClusterLease(this.#state, durationMs);
   }
 
-  /** On a leader whose backup is synchronous, the last index that the backup has. */
-  get backedUpIndex(): number {
-    return this.#state.backedUpIndex;
+  /** On a leader that commits only what the backup has, the last index that it has. Otherwise undefined. */
+  get backedUpIndex(): number | undefined {
+    return this.role === "leader" ? this.#state.lease.backedUpIndex : undefined;
+  }
+
+  set backedUpIndex(index: number | undefined) {
+    setBackedUpIndex(this.#state, index);
   }
 
   /** On a leader, the index of its first own entry. */
@@ -461,9 +465,8 @@ export class Raft {
     return this.#state.termStartIndex;
   }
 
-  /** Reports that the backup has this member's log through `index`, as it was while it led in `term`. */
-  onBackedUp(term: number, index: number): void {
-    onBackedUp(this.#state, term, index);
+  onBackedUp(range: BackedUpRange): void {
+    onBackedUp(this.#state, range);
   }
 
   /** Whether the configuration needs the cluster lease, and this member does not have it. */

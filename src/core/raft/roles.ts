@@ -52,6 +52,9 @@ export function becomeLeader(state: RaftState): void {
   state.role = "leader";
   state.leader = state.id;
   dropLease(state);
+  // Another leader may have promised a shorter lease, or a synchronous backup, since this member last led.
+  state.lease.clusterLeaseUntil = Number.NEGATIVE_INFINITY;
+  state.lease.backedUpIndex = undefined;
   syncProgress(state);
   // A leader never commits entries from earlier terms by counting replicas (Raft 5.4.2, 8). It
   // appends an empty entry in its own term, and committing that commits the earlier ones.

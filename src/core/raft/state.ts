@@ -220,17 +220,6 @@ export class RaftState {
     return this.configurations.latest.needsClusterLease === true ? this.lease.clusterLeaseUntil : Number.POSITIVE_INFINITY;
   }
 
-  /** Undefined until the cluster lease has been renewed. Another leader may have dropped the lease since. */
-  get isBackupSynchronous(): boolean | undefined {
-    return this.lease.isBackupSynchronous && this.configurations.latest.needsClusterLease === true;
-  }
-
-  /** On a leader whose backup is synchronous, the last index that the backup has. It has every committed entry. */
-  get backedUpIndex(): number {
-    const { term, index } = this.lease.backedUp;
-    return Math.max(this.commitIndex, term === this.term ? index : 0);
-  }
-
   /**
    * Whether the leader may serve: it has committed an entry in its term, and thus knows the full
    * commit index (Raft 5.4.2, 8), and it does not lack the cluster lease.

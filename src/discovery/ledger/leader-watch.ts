@@ -154,7 +154,8 @@ export class LeaderWatch {
     const mayFence = isAbandoned === true || synchronous !== undefined || (recovers === true && isLeased && this.#isInEpoch);
     if (!mayFence) return "vanished";
     assert(newest?.term !== "fence", "a cluster is fenced once");
-    const fence = { number: number + 1, term: "fence", isLeased, synchronous, epoch: ledger.epoch } as const;
+    const durableIndexes = synchronous && newest?.durableIndexes;
+    const fence = { number: number + 1, term: "fence", isLeased, synchronous, durableIndexes, epoch: ledger.epoch } as const;
     const isCreated = await ledger.addHeartbeat(clusterId, fence);
     // The fence counts only if it is the newest record.
     await this.#readNewest(ledger);

@@ -41,7 +41,7 @@ export interface GenerationClaim {
 
 /** The promise that a cluster serves only under the cluster lease, and commits only what its backup has. */
 export interface SynchronousPeriod {
-  /** For how much longer, while it has a leader. */
+  /** For how much longer the cluster is new, while it has a leader. At 0, the promise lasts while the leader is alone. */
   readonly remainingMs: number;
   /** The silence after which the lease has ended. It never decreases, so it covers the leases of earlier heartbeats too. */
   readonly silenceMs: number;
@@ -54,7 +54,7 @@ export interface HeartbeatRecord {
   readonly term: number | "fence";
   /** Whether the cluster stops serving CLUSTER_LEASE_MS after its last heartbeat. */
   readonly isLeased: boolean;
-  /** Once a heartbeat lacks this, all later ones do. A fence has it if its successor loses nothing. */
+  /** A fence has this if its successor loses nothing. */
   readonly synchronous?: SynchronousPeriod | undefined;
   /** Random for each opening of a node. It distinguishes two leaders of one term. */
   readonly author?: string | undefined;

@@ -7,13 +7,26 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import type { LedgerReport, LedgerRequests } from "../ledger-messages.ts";
+import type { LedgerReport, LedgerRequests, PromiseRequest } from "../ledger-messages.ts";
+import { isSoleVoter } from "../../core/raft/quorum.ts";
+import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN } from "../limits.ts";
+import { afterHeartbeat, ELECTED, stepCommitRule, type CommitRule } from "./commit-rule.ts";
 import type { PolledComponent } from "../../node/context/node-component.ts";
 import type { NodeContext } from "../../node/context/node-context.ts";
 import { renewTiebreakerFrame } from "../../node/frames/member-frames.ts";
 import type { TiebreakDetector } from "./tiebreak-detector.ts";
 
 type Report<Kind extends LedgerReport["kind"]> = LedgerReport & { readonly kind: Kind };
+
+/** No promise lets a successor start within this time of being written. */
+const SHORTEST_LEASE_MS = CLUSTER_LEASE_SHARE * SYNCHRONOUS_SILENCE_MS_MIN;
+const CATCH_UP_FAILED = "failed to bring the backup up to date; until that succeeds or a peer joins, writes are on one disk";
+
+/** As in MembershipOptions. */
+interface BackupProgress {
+  getRestorableIndex(): number | undefined;
+  isBackupLagging(): boolean;
+}
 
 export class LedgerLink implements PolledComponent {
   /** Replaced with a new object on every change. Undefined without a ledger. */
@@ -23,13 +36,17 @@ export class LedgerLink implements PolledComponent {
   unsafeRegions: readonly string[] | undefined;
   readonly #context: NodeContext;
   readonly #detector: TiebreakDetector;
+  readonly #backup: BackupProgress;
+  /** The commit rule, and the term in which it applies. */
+  #commits = { term: 0, rule: ELECTED };
   #heartbeat: Report<"heartbeat"> | undefined;
   /** The configuration's tiebreakers that may have been claimed. */
   #possiblyClaimed: readonly string[] = [];
   /** The term, leader and configuration of the last check, and when the next is due at the latest. */
   #checked = { term: 0, leader: "", index: 0, dueAt: 0 };
 
-  constructor(context: NodeContext, detector: TiebreakDetector) {
+  constructor(context: NodeContext, detector: TiebreakDetector, backup: BackupProgress) {
+    this.#backup = backup;
     this.#context = context;
     this.#detector = detector;
   }
@@ -99,11 +116,78 @@ export class LedgerLink implements PolledComponent {
         raft?.onTiebreak(report, state.revision);
         break;
       case "heartbeat":
-        this.#heartbeat = report;
-        raft?.extendClusterLease(report.startedAt, report.leaseMs, report.isSynchronous);
-        if (withdrawsLease(report)) raft?.waiveClusterLease(report.term);
+        if (raft?.role === "leader" && raft.term === report.term) this.#onHeartbeat(raft, report);
     }
     this.recheck();
+  }
+
+  #onHeartbeat(raft: Raft, report: Report<"heartbeat">): void {
+    const rule = this.#ruleOf(raft);
+    if (report.round !== rule.round) return;
+    this.#heartbeat = report;
+    this.#setRule(raft, afterHeartbeat(rule, report));
+    // Another attempt of an offer's round may still promise a shorter silence than this one has.
+    const isOffer = rule.kind === "offered";
+    raft.extendClusterLease(report.startedAt, isOffer ? Math.min(report.leaseMs, SHORTEST_LEASE_MS) : report.leaseMs);
+    if (isOffer || this.state!.wantsLease) return;
+    if (withdrawsLease(report)) raft.waiveClusterLease(report.term);
+  }
+
+  #ruleOf({ role, term }: Raft): CommitRule {
+    return role === "leader" && term === this.#commits.term ? this.#commits.rule : ELECTED;
+  }
+
+  #stepRule(raft: Raft, now: number): void {
+    const { lastIndex, commitIndex, backedUpIndex } = raft;
+    const observed = { now, lastIndex, commitIndex, backedUpIndex, ledgerId: this.state!.ledgerId };
+    const [clusterLease, shouldCatchUp] = [describeLease(raft), this.#shouldCatchUp(raft)];
+    this.#setRule(raft, stepCommitRule(this.#ruleOf(raft), { ...observed, clusterLease, shouldCatchUp }));
+  }
+
+  #shouldCatchUp(raft: Raft): boolean {
+    const { allowsSynchronous, wantsLease, problem } = this.state!;
+    if (!allowsSynchronous || !isSoleVoter(raft.voters, raft.id) || !raft.ready) return false;
+    const { isSealed, needsClusterLease } = raft.configuration;
+    if (isSealed === true || (wantsLease && needsClusterLease !== true)) return false;
+    // Writes are not made to wait for a store that is known to fail.
+    if (problem !== undefined || this.#heartbeat?.isStoreSlow === true) return false;
+    return this.#tailStart(raft) >= raft.firstIndex;
+  }
+
+  /** The tail continues the chain, with at least one entry. That supersedes whatever an earlier leader has left there. */
+  #tailStart(raft: Raft): number {
+    return Math.min((this.#backup.getRestorableIndex() ?? Number.NEGATIVE_INFINITY) + 1, raft.lastIndex);
+  }
+
+  #setRule(raft: Raft, rule: CommitRule): void {
+    const previous = this.#ruleOf(raft);
+    if (rule === previous) return;
+    if (rule.kind === "catchingUp") {
+      if (raft.configuration.needsClusterLease !== true) {
+        if (raft.proposeClusterLease(true) !== undefined) return;
+        // Nothing is promised yet, so an outage of the store must not stop this leader.
+        raft.waiveClusterLease(raft.term);
+      }
+      raft.backedUpIndex = this.#tailStart(raft) - 1;
+    } else if (rule.kind === "offered") raft.limitClusterLease(SHORTEST_LEASE_MS);
+    // Under an inherited promise, the backup has every committed entry.
+    else if (rule.kind === "promised") raft.backedUpIndex ??= raft.commitIndex;
+    else if (raft.backedUpIndex !== undefined) raft.backedUpIndex = undefined;
+    if (previous.kind === "catchingUp" && rule.kind === "quorum") this.#context.log("warn", CATCH_UP_FAILED, {});
+    this.#commits = { term: raft.term, rule };
+    this.recheck();
+  }
+
+  #requestPromise(raft: Raft): PromiseRequest {
+    const rule = this.#ruleOf(raft);
+    const { kind, round } = rule;
+    if (kind === "offered") return { kind: "make", round, ledgerId: rule.ledgerId };
+    if (kind === "quorum" || kind === "catchingUp" || raft.role !== "leader") return { kind: "none", round };
+    // A new peer counts once it could go on alone, and bring the backup up to date from its own log.
+    const { incoming, outgoing } = raft.voters;
+    const lacksPeer = incoming.length === 1 || outgoing.length === 1 || raft.commitIndex < raft.configurationIndex;
+    const isNeeded = this.state!.allowsSynchronous && (lacksPeer || this.#backup.isBackupLagging());
+    return { kind: isNeeded ? "keep" : "release", round };
   }
 
   /** Makes this iteration check again. */
@@ -120,6 +204,7 @@ export class LedgerLink implements PolledComponent {
   }
 
   poll(raft: Raft, now: number): void {
+    if (raft.role === "leader") this.#stepRule(raft, now);
     const { term, leader = "", configurationIndex: index } = raft;
     const last = this.#checked;
     if (now < last.dueAt && term === last.term && leader === last.leader && index === last.index) return;
@@ -133,7 +218,8 @@ export class LedgerLink implements PolledComponent {
       configurationIndex: index <= raft.commitIndex ? index : undefined,
       clusterLease: describeLease(raft),
       lacksClusterLease: raft.role === "leader" && raft.lacksClusterLease,
-      isBackupSynchronous: raft.role === "leader" && raft.isBackupSynchronous === true,
+      isBackupSynchronous: this.#ruleOf(raft).kind === "promised",
+      promise: this.#requestPromise(raft),
     };
     if (JSON.stringify(requests) !== JSON.stringify(this.requests)) this.requests = requests;
     const { tiebreaker } = raft.configuration;
@@ -145,16 +231,16 @@ export class LedgerLink implements PolledComponent {
   /** The leader's option decides. The lease is dropped only after the bucket has stopped promising it to successors. */
   #reconcileLease(raft: Raft): void {
     if (this.#heartbeat?.term !== raft.term || !raft.ready) return;
-    const { wantsLease, isLeased } = this.#heartbeat;
-    if (raft.isBackupSynchronous === true) return;
+    const [{ wantsLease }, { isLeased }] = [this.state!, this.#heartbeat];
+    if (this.#ruleOf(raft).kind !== "quorum") return;
     if (wantsLease !== (raft.configuration.needsClusterLease === true) && (wantsLease || !isLeased))
       raft.proposeClusterLease(wantsLease);
   }
 }
 
 /** Such a record is reported with a lease only if it was confirmed as the newest. */
-function withdrawsLease({ leaseMs, wantsLease, isLeased, isSynchronous }: Report<"heartbeat">): boolean {
-  return leaseMs > 0 && !wantsLease && !isLeased && !isSynchronous;
+function withdrawsLease({ leaseMs, isLeased, isSynchronous }: Report<"heartbeat">): boolean {
+  return leaseMs > 0 && !isLeased && !isSynchronous;
 }
 
 /** Until this leader has committed an entry, another may yet be elected with a log that drops the lease. */

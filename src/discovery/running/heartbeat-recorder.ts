@@ -6,10 +6,16 @@ import { assert } from "../../core/assert.ts";
 import type { NodeAccess } from "./node-access.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
-import type { LedgerReport } from "../ledger-messages.ts";
+import type { LedgerReport, PromiseRequest } from "../ledger-messages.ts";
 import { isLeasedElsewhere } from "../ledger/leader-watch.ts";
 import type { Generation, HeartbeatRecord, Ledger, SynchronousPeriod } from "../ledger/ledger.ts";
-import { DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS, LEDGER_RETRY_MS, SYNCHRONOUS_SILENCE_MS_MIN } from "../limits.ts";
+import {
+  CLUSTER_LEASE_SHARE,
+  DISCOVERY_POLL_MS_MAX,
+  LEADER_SILENCE_MS,
+  LEDGER_RETRY_MS,
+  SYNCHRONOUS_SILENCE_MS_MIN,
+} from "../limits.ts";
 
 /** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
 const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
@@ -25,14 +31,13 @@ const SYNCHRONOUS_SILENCE_READS = 10;
  * and an application that writes as it starts would never outlive the period.
  */
 const SYNCHRONOUS_READ_MS_MAX = 1_500;
-/** The cluster lease ends before a successor can have seen the silence, even if their clocks' rates differ by a tenth. */
-const CLUSTER_LEASE_SHARE = 0.9;
 /** A leader gives way after this many heartbeats of a rival. They span more than a rival with a false claim takes to stop. */
 const RIVAL_HEARTBEATS_MAX = 4;
 
 export interface HeartbeatRecorderOptions {
   /** Returns the ledger, bound to this replica's epoch. */
   getLedger(): Ledger;
+  getLedgerId(ledger: Ledger): string;
   readonly generation: Pick<Generation, "clusterId" | "epoch">;
   /** As in HeartbeatRecord. */
   readonly author: string;
@@ -47,8 +52,8 @@ export interface HeartbeatRecorderOptions {
   onLeasedElsewhere(): void;
   /** Called if the synchronous period is to end early. */
   onTooSlow(): void;
-  /** Called when this leader has ended it. */
-  onAsynchronous(): void;
+  /** Called when this leader has made the promise of a synchronous backup, or has withdrawn it. */
+  onPromiseChanged(isSynchronous: boolean): void;
   /** Called if this leader has a quorum, but another one that outranks it keeps recording heartbeats. */
   onSecondLeader(): void;
 }
@@ -69,6 +74,7 @@ interface PlannedHeartbeat {
   /** Undefined repeats the value of the previous heartbeat. */
   readonly isLeased: boolean | undefined;
   readonly renewsLease: boolean;
+  readonly promise: PromiseRequest;
 }
 
 /** How long it took to read the newest heartbeat, and for how much of that this thread was only waiting. */
@@ -82,14 +88,12 @@ export class HeartbeatRecorder {
   readonly #options: HeartbeatRecorderOptions;
   readonly #clock: Clock;
   /** This replica's last heartbeat. */
-  #last: (HeartbeatRecord & { readonly startedAt: number }) | undefined;
+  #last: (HeartbeatRecord & { readonly startedAt: number; readonly round: number }) | undefined;
   #rival: Rival | undefined;
   /** When this leader ends the synchronous period. */
   #synchronousUntil: { readonly term: number; readonly at: number } | undefined;
   /** Whether the application has the engine. Until then the period does not run, because the release may yet fail to start. */
   #isOpen = false;
-  /** The longest silence that this leader has seen in the newest heartbeat. No later heartbeat has a shorter one. */
-  #confirmedSilenceMs = SYNCHRONOUS_SILENCE_MS_MIN;
   /** How long the last read of the newest heartbeat took, and how many in a row have been too slow. */
   #readMs = Number.POSITIVE_INFINITY;
   #slowReads = 0;
@@ -103,7 +107,6 @@ export class HeartbeatRecorder {
   /** Called after a failover of the bucket, which may have lost the last heartbeat. */
   forgetLast(): void {
     this.#last = undefined;
-    this.#confirmedSilenceMs = SYNCHRONOUS_SILENCE_MS_MIN;
   }
 
   /** Called when the application gets the engine. */
@@ -116,11 +119,13 @@ export class HeartbeatRecorder {
   get dueAt(): number {
     const { role, term, ledgerRequests } = this.#status;
     if (role !== "leader" || ledgerRequests === undefined) return Number.POSITIVE_INFINITY;
-    const { lacksClusterLease, configurationIndex } = ledgerRequests;
+    const { lacksClusterLease, configurationIndex, promise } = ledgerRequests;
     const last = this.#last;
     const isRecorded =
       last?.term === term &&
       !lacksClusterLease &&
+      // The node has changed its rule, or has ignored the last heartbeat.
+      last.round === promise.round &&
       (this.#plan().isLeased ?? last.isLeased) === last.isLeased &&
       (configurationIndex ?? last.configurationIndex) === last.configurationIndex;
     if (!isRecorded)
@@ -132,9 +137,9 @@ export class HeartbeatRecorder {
   #plan(): PlannedHeartbeat {
     const { recoversAutomatically } = this.#options;
     const { term, ledgerRequests } = this.#status;
-    const { clusterLease } = ledgerRequests!;
+    const { clusterLease, promise } = ledgerRequests!;
     const isLeased = clusterLease === "unsettled" ? undefined : clusterLease === "needed" && recoversAutomatically;
-    return { term, isLeased, renewsLease: clusterLease !== "unneeded" || recoversAutomatically };
+    return { term, isLeased, promise, renewsLease: clusterLease !== "unneeded" || recoversAutomatically };
   }
 
   get #status(): NodeStatus {
@@ -143,9 +148,8 @@ export class HeartbeatRecorder {
 
   /** Rejects as the ledger does. */
   async record(): Promise<void> {
-    const { term, isLeased, renewsLease } = this.#plan();
+    const { term } = this.#status;
     if (this.#rival?.ownTerm !== term) this.#rival = undefined;
-    assert(renewsLease || isLeased !== true, "a leader that promises the cluster lease renews it");
     const { generation, author, recoversAutomatically: wantsLease } = this.#options;
     const { clusterId } = generation;
     const ledger = this.#options.getLedger();
@@ -155,7 +159,7 @@ export class HeartbeatRecorder {
     const idleAtStart = this.#idleMs;
     const configurationIndex = this.#status.ledgerRequests?.configurationIndex;
     // Without a lease at stake, a leader saves the listing by continuing from its own last number.
-    const known = !renewsLease && this.#last?.term === term ? this.#last : undefined;
+    const known = !this.#plan().renewsLease && this.#last?.term === term ? this.#last : undefined;
     this.#last = undefined;
     const [stored, durableIndexes] = await Promise.all([
       known === undefined ? ledger.listHeartbeats(clusterId) : [known.number, known.number - 1],
@@ -166,11 +170,18 @@ export class HeartbeatRecorder {
     if (isLeasedElsewhere(newest, generation, { epoch, recoversAutomatically: wantsLease }))
       return this.#options.onLeasedElsewhere();
     const read = { totalMs: this.#clock.now() - startedAt, idleMs: this.#idleMs - idleAtStart };
-    const period = renewsLease && newest?.epoch === epoch ? newest?.synchronous : undefined;
-    const synchronous = period && this.#continuePeriod(period, term, read);
     const isOutranked = newest !== undefined && (newest.term === term ? (newest.author ?? "") > author : newest.term > term);
     if (isOutranked && !(await this.#hasOutlasted(newest, term))) return;
     this.#rival = undefined;
+    if (this.#status.role !== "leader" || this.#status.term !== term) return;
+    // The plan is made after the number is chosen. A heartbeat for an earlier round thus never follows one for a later round.
+    const { isLeased, renewsLease, promise } = this.#plan();
+    assert(renewsLease || isLeased !== true, "a leader that promises the cluster lease renews it");
+    const promised = promise.kind !== "none" && newest?.epoch === epoch ? newest?.synchronous : undefined;
+    const isOffered = promise.kind === "make" && promise.ledgerId === this.#options.getLedgerId(ledger);
+    const period = promised ?? (isOffered ? { remainingMs: 0, silenceMs: SYNCHRONOUS_SILENCE_MS_MIN } : undefined);
+    if (promised === undefined) this.#slowReads = 0;
+    const synchronous = period && this.#continuePeriod(period, { term, promise }, read);
     // A new leader does not know yet what is committed, nor how far the log of a member that is down reaches.
     const earlier = isOutranked ? undefined : newest;
     const heartbeat = {
@@ -185,32 +196,42 @@ export class HeartbeatRecorder {
       ),
       ...(epoch === undefined ? {} : { epoch, timeMs: Math.floor(this.#clock.wallNow()) }),
     };
+    const idleAtWrite = this.#idleMs;
     if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
-    // Such a record lets the node hold the lease for longer, commit without the backup, or drop the lease.
-    const silenceMs = synchronous?.silenceMs ?? Number.POSITIVE_INFINITY;
-    const isRelaxing = silenceMs > this.#confirmedSilenceMs || (synchronous === undefined && !heartbeat.isLeased);
-    if (renewsLease && !(await this.#confirm(ledger, heartbeat, { mustBeNewest: isRelaxing }))) return;
-    if (renewsLease && ledger === this.#options.getLedger())
-      this.#confirmedSilenceMs = Math.max(this.#confirmedSilenceMs, silenceMs);
-    if (period !== undefined && synchronous === undefined) this.#options.onAsynchronous();
-    this.#last = { ...heartbeat, startedAt };
+    // A write takes one request, and a read two.
+    const isStoreSlow = this.#slowReads >= 2 || 2 * (this.#idleMs - idleAtWrite) > SYNCHRONOUS_READ_MS_MAX;
+    // Any other record lets the node hold the lease for longer, commit without the backup, or drop the lease.
+    const isShortRenewal = known === undefined && synchronous?.silenceMs === SYNCHRONOUS_SILENCE_MS_MIN;
+    if (renewsLease && !(await this.#confirm(ledger, heartbeat, { mustBeNewest: !isShortRenewal }))) return;
+    if ((promised === undefined) !== (synchronous === undefined)) this.#options.onPromiseChanged(synchronous !== undefined);
+    const { round } = promise;
+    this.#last = { ...heartbeat, startedAt, round };
     const leaseMs = renewsLease ? CLUSTER_LEASE_SHARE * (synchronous?.silenceMs ?? LEADER_SILENCE_MS) : 0;
     const promises = { isLeased: heartbeat.isLeased, isSynchronous: synchronous !== undefined };
-    this.#options.onRecorded({ kind: "heartbeat", term, startedAt, leaseMs, wantsLease, ...promises });
+    this.#options.onRecorded({ kind: "heartbeat", term, startedAt, leaseMs, round, isStoreSlow, ...promises });
     // The previous one stays, so that a concurrent listing finds at least one. A leftover is harmless.
     for (const number of stored.slice(1, 4)) if (number > 0) ledger.removeHeartbeat(clusterId, number).catch(() => {});
   }
 
-  /** Returns the promise for the next heartbeat, given that of the newest. Only a leader's running time counts toward its end. */
-  #continuePeriod(period: SynchronousPeriod, term: number, read: ReadLatency): SynchronousPeriod | undefined {
-    if (this.#status.ledgerRequests?.clusterLease === "unneeded") return undefined;
+  /** Returns for how much longer the cluster is new. Only a leader's running time counts, and an old cluster stays old. */
+  #remainingMs(period: SynchronousPeriod, term: number): number {
+    if (period.remainingMs === 0) return 0;
     const now = this.#clock.now();
     const { synchronousForMs } = this.#options;
     if (!this.#isOpen) this.#synchronousUntil = { term, at: now + synchronousForMs };
     else if (this.#synchronousUntil?.term !== term)
       this.#synchronousUntil = { term, at: now + Math.min(period.remainingMs, synchronousForMs) };
-    const remainingMs = Math.ceil(this.#synchronousUntil.at - now);
-    if (remainingMs <= 0) return undefined;
+    return Math.max(0, Math.ceil(this.#synchronousUntil.at - now));
+  }
+
+  /** Returns the promise for the next heartbeat, given that of the newest. */
+  #continuePeriod(
+    period: SynchronousPeriod,
+    { term, promise }: Pick<PlannedHeartbeat, "term" | "promise">,
+    read: ReadLatency,
+  ): SynchronousPeriod | undefined {
+    const remainingMs = this.#remainingMs(period, term);
+    if (remainingMs === 0 && promise.kind === "release") return undefined;
     this.#slowReads = read.idleMs > SYNCHRONOUS_READ_MS_MAX ? this.#slowReads + 1 : 0;
     if (this.#slowReads === 2) this.#options.onTooSlow();
     if (this.#slowReads >= 2) return undefined;

@@ -28,7 +28,9 @@ import { assert } from "../../core/assert.ts";
 const CLAIM_RACE_MS_MAX = 600_000;
 const BUCKET_ADVICE = "Use a bucket that checks conditional writes across all regions, and never delete or restore its objects";
 const TOO_SLOW =
-  "the store is too slow for a synchronous backup; from now on, losing all replicas and their disks needs an operator";
+  "the store is too slow for a synchronous backup; while that lasts, losing all replicas and their disks needs an operator";
+const PROMISE_MADE = "this replica is the only voter; writes wait for the backup until it has a peer";
+const PROMISE_WITHDRAWN = "writes no longer wait for the backup";
 /** The activity under which #checkSharing() reports its problem. */
 const CONFIRM_SHARING = "confirm that the replicas share the discovery bucket";
 /** Each completes "failed to". */
@@ -82,7 +84,8 @@ export class LedgerAgent implements Agent {
       onLeasedElsewhere: () =>
         emit({ kind: "ended", reason: "its database has failed over, and the cluster lease is bound to the old primary" }),
       onTooSlow: () => this.#log("warn", TOO_SLOW, { url: this.ledger.url }),
-      onAsynchronous: () => this.#log("info", "the cluster has started up; writes no longer wait for the backup", {}),
+      onPromiseChanged: (isSynchronous) => this.#log("info", isSynchronous ? PROMISE_MADE : PROMISE_WITHDRAWN, {}),
+      getLedgerId: (ledger) => ledger.idOf(this.generation),
       onSecondLeader: () => this.#onLost("this cluster has a second leader, probably on a copy of a data directory"),
     });
     internals.status.onUpdate = () => {
@@ -320,7 +323,7 @@ export class LedgerAgent implements Agent {
   }
 
   #createLeaderWatch(): LeaderWatch {
-    const { recoversAutomatically } = this.#settings;
+    const { recoversAutomatically, synchronousForMs } = this.#settings;
     const isDialOnly = this.#status.peerAddress === "";
     return new LeaderWatch({
       getLedger: () => this.ledger,
@@ -328,7 +331,8 @@ export class LedgerAgent implements Agent {
       clock: this.#clock,
       getFencePolicy: () => {
         const recovers = recoversAutomatically && !isDialOnly && this.#status.leader === undefined && !this.#isStoreFlawed;
-        return { recovers };
+        // A fence that ignored a promise would turn a complete backup into a reported loss.
+        return { recovers, resumes: recovers && synchronousForMs > 0 ? "patiently" : undefined };
       },
       log: ({ level, message, fields }) => this.#log(level, message, fields),
     });
@@ -386,7 +390,9 @@ export class LedgerAgent implements Agent {
     const [problem] = this.#problems.values();
     const { connectProblem, tableAdvice } = this.#database;
     const ledgerId = this.ledger.idOf(generation);
-    this.#report({ kind: "state", ledgerId, problem, recovery: generation.recovery, connectProblem, tableAdvice });
+    const { recoversAutomatically: wantsLease, synchronousForMs } = this.#settings;
+    const policy = { wantsLease, allowsSynchronous: synchronousForMs > 0 };
+    this.#report({ kind: "state", ...policy, ledgerId, problem, recovery: generation.recovery, connectProblem, tableAdvice });
   }
 
   #report(report: LedgerReport): void {

@@ -2,7 +2,7 @@
 import { assert } from "../../core/assert.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import { isTailName, tailMarkerName } from "../../backup/log-tail.ts";
-import { isPartName } from "../../backup/timeline.ts";
+import { addObject, isComplete, isPartName, Timeline } from "../../backup/timeline.ts";
 import type { Ledger } from "../ledger/ledger.ts";
 
 /** Maximum number of object names held in memory while a timeline is deleted. */
@@ -31,21 +31,32 @@ export async function pruneSealedTimelines(
     } else if (isSealed) isSuperseded = (await ledger.readSeal(number)).timeMs <= horizonMs;
     else {
       // A cluster that vanished before it uploaded anything was recovered from its predecessor's timeline.
-      const { recovery } = await ledger.readClaim(number + 1);
-      isSuperseded = recovery !== undefined && recovery.revision > revision && recovery.recoveredAtMs <= horizonMs;
+      const { recovery, isResumed } = await ledger.readClaim(number + 1);
+      if (isResumed === true) isSuperseded = await hasBaseBy(bucket, clusterId, horizonMs);
+      else isSuperseded = recovery !== undefined && recovery.revision > revision && recovery.recoveredAtMs <= horizonMs;
     }
   }
   for (const clusterId of expired) await deleteTimeline(bucket, clusterId);
   return expired.length;
 }
 
+/** The ledger does not say when a resumed cluster ended, but with a base from before the horizon it needs no predecessor. */
+async function hasBaseBy(bucket: Bucket, clusterId: string, horizonMs: number): Promise<boolean> {
+  const timeline = new Timeline(clusterId, 1);
+  await bucket.list(timeline.prefix, (object) => addObject(object, () => timeline));
+  return timeline.uploads.some((upload) => upload.kind === "base" && isComplete(upload) && upload.timeMs <= horizonMs);
+}
+
 /**
- * Deletes the timelines of the fenced clusters that generation `current` has resumed, which must have a base of its own. That
+ * Deletes the timelines of the failed starts that generation `current` has resumed, which must have a base of its own. That
  * has their history, and a crash loop would otherwise store a copy of all data for each start. Rejects as the buckets do.
  */
 export async function deleteResumedTimelines(ledger: Ledger, bucket: Bucket, current: number): Promise<void> {
   for (let number = current - 1; number >= Math.max(1, current - DISCOVERY_RESUMED_MAX); number--) {
     const { clusterId, isResumed } = await ledger.readClaim(number);
+    // A cluster that was no longer new keeps its timeline for the retention period, so that its past can be restored.
+    const fence = await ledger.readNewestHeartbeat(clusterId);
+    if ((fence?.synchronous?.remainingMs ?? 0) === 0) return;
     if (!(await deleteTimeline(bucket, clusterId)) || isResumed !== true) return;
   }
 }

@@ -20,7 +20,7 @@ function describeStartOnEmptyDisk({ clusterId, ledgerRequests }: NodeStatus, { r
   // A follower knows only that its cluster needs the lease, for which there is no other reason.
   const needsLease = (ledgerRequests?.clusterLease ?? "unneeded") !== "unneeded";
   if (ledgerRequests?.isBackupSynchronous === true || (needsLease && !recoversAutomatically))
-    return "So does a start on an empty disk, after a few seconds, because this cluster is new";
+    return "So does a start on an empty disk, after a few seconds, because the backup has every write";
   const loss = "loses the writes that are not in a backup";
   if (recoversAutomatically) return `A start on an empty disk recovers by itself in about a minute, and ${loss}`;
   return `A start on an empty disk waits until you set D_ENGINE_ABANDON_CLUSTER=${clusterId}, which ${loss}`;

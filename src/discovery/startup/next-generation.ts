@@ -53,7 +53,7 @@ export class NextGeneration {
       assert(isSealed || this.#monitor.isResumable, "only a complete backup is succeeded without a record of the loss");
       const message = isSealed
         ? "continuing from the sealed backup"
-        : "continuing from the backup of a failed start, without loss";
+        : "continuing from the backup of a cluster that has vanished, without loss";
       host.log({ level: "info", message, fields });
     } else {
       const message = describeRecovery(state.recovery);

@@ -94,13 +94,19 @@ export class PredecessorReader {
     const { clusterId } = generation;
     const objects = (await this.#reader?.list(`${clusterId}/`)) ?? [];
     const names = objects.map(({ name }) => name);
-    // A listing is no snapshot. A successor deletes the marker first, so if it is still there, nothing else was deleted.
-    if (!(await this.#reader?.request((bucket) => bucket.has(tailMarkerName(clusterId))))) return undefined;
     const timeline = findLastWithBase(objects);
     try {
-      if (timeline === undefined) return await this.#readInitialState(generation);
+      if (timeline === undefined) {
+        // A listing is no snapshot. The marker is deleted before any base, so if it is still there, there never was one.
+        const isUnused = await this.#reader?.request((bucket) => bucket.has(tailMarkerName(clusterId)));
+        return isUnused === true ? await this.#readInitialState(generation) : undefined;
+      }
       const state = await replayPlan(this.#reader!, { timeline, chain: this.#findChain(timeline) }, {});
-      return await this.#continueFrom(await replayTail(this.#reader!, state, names), objects);
+      const resumed = await replayTail(this.#reader!, state, names);
+      // An outdated copy of the backup has no gap, but ends before what the last leader is known to have committed.
+      const { durableIndexes = {} } = (await this.#options.ledger.readNewestHeartbeat(clusterId)) ?? {};
+      if (Object.values(durableIndexes).some((index) => index > resumed.kv.appliedIndex)) return undefined;
+      return await this.#continueFrom(resumed, objects);
     } catch (error) {
       if (EngineError.is(error, "NOT_FOUND") || EngineError.is(error, "CORRUPT")) return undefined;
       throw error;

@@ -12,7 +12,7 @@ export function encodeBackupReport(report: BackupReport): readonly Uint8Array[] 
 
 /** Returns undefined for malformed input. */
 export function decodeBackupReport(frame: Uint8Array): BackupReport | undefined {
-  const { term, keyId, branch, cursor, restorableSequence, status } = (decodeJson(frame.subarray(1)) ??
+  const { term, keyId, branch, cursor, restorableSequence, restorableIndex, status } = (decodeJson(frame.subarray(1)) ??
     {}) as Partial<BackupReport>;
   const { url, isEncrypted, timeline, restorableRevision, restorableAtMs, lastSuccessAtMs, error } = status ?? {};
   if (!isCount(term) || typeof keyId !== "string" || !isCount(branch) || branch === 0) return undefined;
@@ -22,8 +22,16 @@ export function decodeBackupReport(frame: Uint8Array): BackupReport | undefined 
   )
     return undefined;
   if (typeof url !== "string" || typeof isEncrypted !== "boolean" || typeof timeline !== "string") return undefined;
-  const counts = [restorableRevision, restorableSequence, restorableAtMs, lastSuccessAtMs];
+  const counts = [restorableRevision, restorableSequence, restorableIndex, restorableAtMs, lastSuccessAtMs];
   if (!counts.every((count) => isCount(count ?? 0)) || typeof (error ?? "") !== "string") return undefined;
   const progress = { restorableRevision, restorableAtMs, lastSuccessAtMs };
-  return { term, keyId, branch, cursor, restorableSequence, status: { url, isEncrypted, timeline, ...progress, error } };
+  return {
+    term,
+    keyId,
+    branch,
+    cursor,
+    restorableSequence,
+    restorableIndex,
+    status: { url, isEncrypted, timeline, ...progress, error },
+  };
 }

@@ -72,6 +72,7 @@ export interface MembershipOptions {
   isBackupLagging(): boolean;
   /** As in BackupFeed. */
   awaitsBackupBase(): boolean;
+  getRestorableIndex(): number | undefined;
   hasFullDisk(peer: MemberId): boolean;
 }
 
@@ -133,7 +134,7 @@ export class Membership {
     });
     const oneWayProbe = new OneWayProbe(context, liveness);
     this.#detector = new TiebreakDetector(context, liveness);
-    const ledger = (this.ledger = new LedgerLink(context, this.#detector));
+    const ledger = (this.ledger = new LedgerLink(context, this.#detector, options));
     this.#probation = new Probation(context, liveness, ledger);
     const isBackupLagging = (): boolean => options.isBackupLagging();
     const isNew = options.identity.phase !== "active";

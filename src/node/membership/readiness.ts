@@ -35,7 +35,10 @@ export class Readiness {
   }
 
   /** Returns whether a write would take too long, because of a hung disk or a lag. Call this in every iteration. */
-  isStalled({ knownIndex }: Raft, isCurrent: boolean, now: number): boolean {
+  isStalled(raft: Raft, isCurrent: boolean, now: number): boolean {
+    // An idle leader has no entry that could show this.
+    if (isCurrent && raft.role === "leader" && raft.lacksClusterLease) return true;
+    const { knownIndex } = raft;
     const { state, options } = this.#context;
     const isPending = isCurrent && state.appliedIndex < knownIndex;
     const isSlow =

@@ -33,7 +33,7 @@ export function describeRedundancy(context: NodeContext, raft: Raft, { ledger, p
     unsafeRegions: ledger.unsafeRegions,
     unsafeSettings: options.unsafeSettings,
     needsClusterLease: needsClusterLease === true,
-    isBackupSynchronous: raft.role === "leader" && raft.isBackupSynchronous === true,
+    isBackupSynchronous: ledger.requests?.isBackupSynchronous === true,
     recovery: recovery && { ...recovery, ageMs: Math.max(0, Math.floor(clock.wallNow()) - recovery.recoveredAtMs) },
   };
 }

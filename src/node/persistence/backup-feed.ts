@@ -56,7 +56,12 @@ export class BackupFeed implements PolledComponent {
 
   /** Whether a successor could not replay the writes of a synchronous backup, because it has no base yet. */
   get awaitsBase(): boolean {
-    return this.#context.raft?.isBackupSynchronous === true && this.#report?.status.restorableRevision === undefined;
+    return this.#context.raft?.backedUpIndex !== undefined && this.#report?.status.restorableRevision === undefined;
+  }
+
+  /** As in the last BackupReport. */
+  get restorableIndex(): number | undefined {
+    return this.#report?.restorableIndex;
   }
 
   onSendingSnapshot(lastIncludedIndex: number): void {
@@ -124,7 +129,8 @@ export class BackupFeed implements PolledComponent {
     const { featureLevel } = raft.configurationAt(index);
     const { sequence } = kv.unversioned;
     const { term, configurationIndex } = raft;
-    const cluster = { clusterId: identity.clusterId, term, featureLevel, configurationIndex };
+    const isSynchronous = raft.backedUpIndex !== undefined;
+    const cluster = { clusterId: identity.clusterId, term, featureLevel, configurationIndex, isSynchronous };
     return { ...cluster, index, clockMs, revision, sequence, timeMs, snapshotIndex: this.#snapshotIndex };
   }
 

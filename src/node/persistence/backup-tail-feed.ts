@@ -26,26 +26,21 @@ export class BackupTailFeed implements PolledComponent, PendingCalls {
   /** Returns when the call expires. */
   onCall({ call, stored, waitMs }: Call<"backupTail">, now: number): number {
     const { raft, options } = this.#context;
-    if (stored !== undefined) raft?.onBackedUp(stored.term, stored.index);
+    if (stored !== undefined) raft?.onBackedUp(stored);
     if (options.discovered?.clusterId === undefined) this.#respond(call, "ended");
     else this.#waiting.set(call, { deadline: now + waitMs });
     return now + waitMs;
   }
 
-  isIdle(): boolean {
-    return this.#waiting.size === 0;
+  isIdle(raft: Raft): boolean {
+    return this.#waiting.size === 0 || raft.backedUpIndex === undefined;
   }
 
   poll(raft: Raft): void {
-    // A member that joins replays earlier configurations, but the first of them has the lease too.
-    const hasEnded = raft.configuration.needsClusterLease !== true || raft.isBackupSynchronous === false;
-    const first = raft.backedUpIndex + 1;
-    const hasEntries = raft.role === "leader" && raft.isBackupSynchronous === true && first <= raft.lastIndex;
-    if (!hasEnded && !hasEntries) return;
-    for (const call of this.#waiting.keys()) {
-      if (hasEnded) this.#respond(call, "ended");
-      else this.#sendEntries(call, raft, first);
-    }
+    const first = raft.backedUpIndex! + 1;
+    // A backup that is still catching up may be overtaken by a truncation of the log. That attempt then times out.
+    if (first > raft.lastIndex || first < raft.firstIndex) return;
+    for (const call of this.#waiting.keys()) this.#sendEntries(call, raft, first);
     this.#waiting.clear();
   }
 
