@@ -262,7 +262,7 @@ export default () => [
   ...Object.entries(ENTRY_POINTS.workers).map(([name, source]) => ({
     ...common,
     input: { [name]: compiled(source) },
-    // The backup thread loads the application's driver, if it can, when the process exits.
+    // The backup thread loads the application's driver, if it can.
     external: ["pg", "postgres"],
     output: { ...output, format: "esm", entryFileNames: "[name].mjs", codeSplitting: false, postFooter: licenses },
   })),

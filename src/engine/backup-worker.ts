@@ -1,25 +1,31 @@
 /**
- * Entry point of the backup thread, which compresses, encrypts and uploads. It has its own port to the node,
- * and needs the application's thread only for logging, new credentials and a forwarded bucket. When the process exits, it
- * does without those, and finishes the member's work (member-exit.ts).
+ * Entry point of the backup thread, which compresses, encrypts and uploads, and runs discovery's ledger agent. It has its own
+ * port to the node, and needs the application's thread only for logging, new credentials and a store that it cannot open itself.
+ * When the process exits, it finishes the member's work (member-exit.ts).
  */
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import type { Bucket } from "../backup/buckets/bucket.ts";
 import { openBucket } from "../backup/buckets/open-bucket.ts";
-import type { ThreadAddress } from "../backup/buckets/thread-address.ts";
+import { loadPg, type ThreadAddress } from "../backup/buckets/thread-address.ts";
 import type { S3Credentials } from "../backup/options.ts";
-import { describeUnflushedExit } from "../backup/upload/backup-thread-messages.ts";
+import {
+  CLOSE_ADVICE,
+  describeUnflushedExit,
+  type StoreRole,
+  type ThreadStore,
+} from "../backup/upload/backup-thread-messages.ts";
 import type { BackupWorkerStart, ExitNotice, FromBackupWorker, ToBackupWorker } from "../backup/upload/backup-thread-messages.ts";
 import { createUploader } from "../backup/upload/create-uploader.ts";
-import { forwardBucket, openForwardedBucket, type RedirectableBucket } from "../backup/upload/forwarded-bucket.ts";
+import { forwardBucket, openForwardedBucket } from "../backup/upload/forwarded-bucket.ts";
 import type { Uploader } from "../backup/upload/uploader.ts";
 import { Calls } from "../client/calls/calls.ts";
 import { PENDING_CALLS_DEFAULT } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { REQUEST_BYTES_MAX } from "../core/limits.ts";
-import { ExitDeparture, type DeparturePlan, type ExitStores } from "../discovery/running/exit-departure.ts";
+import { AgentHost } from "../discovery/running/agent-thread.ts";
+import { departAtExit, type DeparturePlan } from "../discovery/running/exit-departure.ts";
 import type { NodeAccess } from "../discovery/running/node-access.ts";
-import { EngineError, fromWire, messageOf } from "../errors.ts";
+import { EngineError, fromWire } from "../errors.ts";
 import { createBufferCollector } from "../host/memory/buffer-collector.ts";
 import { closeParentPort } from "../host/node-runtime.ts";
 import { raceTimer, type Clock } from "../host/time/clock.ts";
@@ -27,83 +33,134 @@ import { createNodeClock } from "../host/time/node-clock.ts";
 import { openAttachedPort } from "../node/threads/attached-port.ts";
 import type { NodeStatus } from "../protocol/messages.ts";
 import { checkThreadVersion } from "../thread-files.ts";
+import { watchBlockedLeader } from "./blocked-leader.ts";
 
-if (parentPort !== null) run(parentPort, workerData as BackupWorkerStart);
+/** If the application's thread takes longer than this to supply credentials, it may be blocked, and the last ones are used. */
+const CREDENTIALS_WAIT_MS = 250;
+const DRIVER_WARNING =
+  "the backup thread cannot load the PostgreSQL driver, so the store depends on the application's event loop; " +
+  "install the driver beside the bundle";
 
-function run(parent: MessagePort, { version, nodePort, target }: BackupWorkerStart): void {
-  checkThreadVersion(version);
-  const post = (message: FromBackupWorker): void => parent.postMessage(message, []);
-  const clock = createNodeClock();
-  // One response settles all requests, so a callback that never returns does not hold up later ones.
-  let credentials: Promise<S3Credentials> | undefined;
-  let pending: { resolve(value: S3Credentials): void; reject(error: EngineError): void } | undefined;
-  let lastCredentials: S3Credentials | undefined;
-  let isExiting = false;
-  const loadCredentials = (): Promise<S3Credentials> => {
-    if (isExiting && lastCredentials !== undefined) return Promise.resolve(lastCredentials);
-    post({ kind: "getCredentials" });
-    return (credentials ??= new Promise((resolve, reject) => (pending = { resolve, reject })));
-  };
+class BackupWorker {
+  readonly #parent: MessagePort;
+  readonly #clock = createNodeClock();
+  #uploader: Uploader | undefined;
+  #ledgerBucket: Bucket | undefined;
+  #agentHost: AgentHost | undefined;
+  /** Whether a store is usable only through the application's thread. */
+  #isForwarding = false;
+  #onPong: (() => void) | undefined;
+  /** One response settles all requests, so a callback that never returns does not hold up later ones. */
+  #credentials: Promise<S3Credentials> | undefined;
+  #pending: { resolve(value: S3Credentials): void; reject(error: EngineError): void } | undefined;
+  #lastCredentials: S3Credentials | undefined;
 
-  const address = target?.address;
-  const bucket: Bucket | RedirectableBucket | undefined =
-    address?.kind === "forwarded" ? openForwardedBucket(address) : address && openBucket(address, loadCredentials, clock);
-  let uploader: Uploader | undefined;
-  const opened = attachToNode(nodePort, clock, () => closeParentPort(parent)).then((node) => {
-    const log = (record: LogRecord): void => post({ kind: "log", record });
-    uploader = target && createUploader({ ...target, bucket: bucket! }, { ...node.context, log });
-    return node;
-  });
-
-  async function openDirectly(store: ThreadAddress): Promise<Bucket> {
-    if (store.kind !== "postgres") return openBucket(store, loadCredentials, clock);
-    // oxlint-disable-next-line node/no-process-env -- the drivers complete the URL from this thread's variables
-    Object.assign(process.env, store.variables);
-    const { preparePostgresBucket } = await import("../backup/buckets/postgres-bucket.ts");
-    return (await preparePostgresBucket(store.url, "backup.url"))();
+  constructor(parent: MessagePort) {
+    this.#parent = parent;
   }
 
-  async function openStores(stores: ExitNotice["stores"]): Promise<ExitStores | string> {
-    if (typeof stores === "string") return stores;
-    const forwarded = "redirect" in bucket! ? bucket : undefined;
-    const direct = forwarded === undefined ? bucket! : await openDirectly(stores.backup);
-    const ledgerBucket = stores.ledger === undefined ? direct : await openDirectly(stores.ledger);
-    return { ledgerBucket, uploader: uploader!, redirectUploads: () => forwarded?.redirect(forwardBucket(direct)) };
+  async start({ nodePort, target, ledger }: BackupWorkerStart): Promise<void> {
+    const bucket = target && (await this.#openStore("backup", target.store));
+    this.#ledgerBucket = ledger === undefined ? bucket : await this.#openStore("ledger", ledger);
+    const log = (record: LogRecord): void => this.#post({ kind: "log", record });
+    const node = await attachToNode(nodePort, this.#clock, log, () => closeParentPort(this.#parent));
+    this.#uploader = target && createUploader({ ...target, bucket: bucket! }, { ...node.context, log });
+    if (this.#isForwarding) void watchBlockedLeader(node, () => this.#ping());
+    this.#parent.on("message", (message: ToBackupWorker) => this.#onMessage(node, message));
   }
 
-  async function finishAtExit({ stores: addresses, plan, port }: ExitNotice): Promise<string | undefined> {
-    isExiting = true;
-    if (lastCredentials !== undefined) pending?.resolve(lastCredentials);
-    const started = new Promise<number>((resolve) => port.once("message", resolve));
-    const node = await opened;
-    const stores = await openStores(addresses).catch(messageOf);
-    const departure = plan === undefined ? undefined : new ExitDeparture(node, plan as DeparturePlan, stores);
-    if (departure === undefined && typeof stores !== "string") stores.redirectUploads();
-    const timeoutMs = Math.max(0, (await started) - clock.now());
-    if (departure !== undefined) return await departure.leave(timeoutMs);
+  #post(message: FromBackupWorker): void {
+    this.#parent.postMessage(message, message.kind === "lent" ? [message.bucket.port] : []);
+  }
+
+  #ping(): Promise<void> {
+    this.#post({ kind: "ping" });
+    return new Promise((resolve) => (this.#onPong = resolve));
+  }
+
+  async #openStore(role: StoreRole, { address, forwarded }: ThreadStore): Promise<Bucket> {
+    if (address !== undefined && address.kind !== "postgres")
+      return openBucket(address, () => this.#loadCredentials(), this.#clock);
+    const database = address && (await openDatabase(address, role === "backup" ? "backup.url" : "discovery"));
+    if (database !== undefined) {
+      this.#post({ kind: "lent", role, bucket: forwardBucket(database) });
+      return database;
+    }
+    if (address !== undefined) this.#post({ kind: "log", record: { level: "warn", message: DRIVER_WARNING, fields: {} } });
+    this.#isForwarding = true;
+    return openForwardedBucket(forwarded);
+  }
+
+  async #loadCredentials(): Promise<S3Credentials> {
+    const isOverdue = this.#credentials !== undefined;
+    this.#post({ kind: "getCredentials" });
+    const loading = (this.#credentials ??= new Promise((resolve, reject) => (this.#pending = { resolve, reject })));
+    if (this.#lastCredentials === undefined) return await loading;
+    return (await raceTimer(this.#clock, isOverdue ? 0 : CREDENTIALS_WAIT_MS, loading)) ?? this.#lastCredentials;
+  }
+
+  #onMessage(node: NodeAccess, message: ToBackupWorker): void {
+    switch (message.kind) {
+      case "agent":
+        this.#agentHost = new AgentHost(node, this.#ledgerBucket!, message.port);
+        return;
+      case "pong":
+        return this.#onPong?.();
+      case "flush":
+        return void this.#uploader!.flush(message.options).then((isComplete) => this.#post({ kind: "flushed", isComplete }));
+      case "exit":
+        return void this.#finishAtExit(node, message).then((warning) => message.port.postMessage(warning, []));
+      case "credentials":
+        this.#credentials = undefined;
+        this.#lastCredentials = message.credentials;
+        return this.#pending?.resolve(message.credentials);
+      case "noCredentials":
+        this.#credentials = undefined;
+        return this.#pending?.reject(fromWire(message.error));
+    }
+  }
+
+  async #finishAtExit(node: NodeAccess, { plan, port }: ExitNotice): Promise<string | undefined> {
+    const deadline = await new Promise<number>((resolve) => port.once("message", resolve));
+    const timeoutMs = Math.max(0, deadline - this.#clock.now());
+    const uploader = this.#isForwarding
+      ? `its store is usable only on the application's thread; pass a URL with an installed driver, or ${CLOSE_ADVICE}`
+      : (this.#uploader ?? "it has no backup");
+    if (plan !== undefined)
+      return await departAtExit(plan as DeparturePlan, { node, uploader, agentHost: this.#agentHost }, timeoutMs);
     const { role } = node.status.node;
-    if (typeof stores === "string") return role === "leader" ? describeUnflushedExit(stores) : undefined;
-    const isComplete = await raceTimer(clock, timeoutMs, stores.uploader.flush());
+    if (this.#uploader === undefined) return undefined;
+    if (typeof uploader === "string") return role === "leader" ? describeUnflushedExit(uploader) : undefined;
+    const isComplete = await raceTimer(this.#clock, timeoutMs, uploader.flush());
     return isComplete === undefined ? describeUnflushedExit("the upload did not finish in time") : undefined;
   }
-
-  parent.on("message", (message: ToBackupWorker) => {
-    if (message.kind === "exit") {
-      void finishAtExit(message).then((warning) => message.port.postMessage(warning, []));
-      return;
-    }
-    if (message.kind === "flush") {
-      void opened.then(() => uploader!.flush(message.options)).then((isComplete) => post({ kind: "flushed", isComplete }));
-      return;
-    }
-    if (message.kind === "credentials") lastCredentials = message.credentials;
-    if (message.kind === "credentials") pending?.resolve(message.credentials);
-    else pending?.reject(fromWire(message.error));
-    credentials = undefined;
-  });
 }
 
-function attachToNode(nodePort: MessagePort, clock: Clock, onClosed: () => void): Promise<NodeAccess> {
+if (parentPort !== null) {
+  const start = workerData as BackupWorkerStart;
+  checkThreadVersion(start.version);
+  void new BackupWorker(parentPort).start(start);
+}
+
+/** Returns undefined if this thread lacks the application's driver. The other driver would not verify the same things. */
+async function openDatabase(
+  address: ThreadAddress & { readonly kind: "postgres" },
+  argument: string,
+): Promise<Bucket | undefined> {
+  // oxlint-disable-next-line node/no-process-env -- the drivers complete the URL from this thread's variables
+  Object.assign(process.env, address.variables);
+  if (address.hasPg && loadPg() === undefined) return undefined;
+  const { preparePostgresBucket } = await import("../backup/buckets/postgres-bucket.ts");
+  const open = await preparePostgresBucket(address.url, argument).catch(() => undefined);
+  return open?.();
+}
+
+function attachToNode(
+  nodePort: MessagePort,
+  clock: Clock,
+  log: (record: LogRecord) => void,
+  onClosed: () => void,
+): Promise<NodeAccess> {
   const port = openAttachedPort(nodePort);
   const collectGarbage = createBufferCollector();
   let calls: Calls | undefined;
@@ -117,8 +174,11 @@ function attachToNode(nodePort: MessagePort, clock: Clock, onClosed: () => void)
         if (message.kind === "opened") {
           const limits = { maxPendingCalls: PENDING_CALLS_DEFAULT, maxRequestBytes: REQUEST_BYTES_MAX };
           calls = new Calls({ clock, ...limits, firstCall: message.firstCall! + 1, post: port.post });
-          // Only an exit uses the status, and the application's logger must not run then.
-          status = { node: message.status, onUpdate: undefined, log: () => {} };
+          status = {
+            node: message.status,
+            onUpdate: undefined,
+            log: (level, text, fields) => log({ level, message: text, fields }),
+          };
           resolve({ context: { calls, clock }, status });
         } else if (message.kind === "status") {
           status.node = message.status;

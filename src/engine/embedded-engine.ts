@@ -3,7 +3,7 @@
  * has: reads from shared memory, authorization, the audit log, certificates and metrics.
  */
 import { SharedTableReader } from "../core/kv/table/shared-reader.ts";
-import type { BackupHost, ExitWorker, RunningBackup } from "../backup/upload/start-backup.ts";
+import type { BackupHost, ExitWorker, RunningBackup, StoreThread } from "../backup/upload/start-backup.ts";
 import type { FlushOptions } from "../backup/upload/upload-term.ts";
 import { EngineError } from "../errors.ts";
 import { type Clock, raceTimer } from "../host/time/clock.ts";
@@ -110,6 +110,10 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   /** Hooks run in the order in which they were added. */
   static addCloseHooks(engine: EmbeddedEngine, hooks: CloseHooks): void {
     engine.#closeHooks.push(hooks);
+  }
+
+  static getStoreThread(engine: EmbeddedEngine): StoreThread | undefined {
+    return engine.#backup?.thread;
   }
 
   /** See Uploader.flush(). */
@@ -286,7 +290,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     const isRunning = !lifecycle.isClosing && this.state.kind !== "removed";
     const departure = isRunning && !this.#staysMember ? this.#departure?.planExit() : undefined;
     const needsFlush = isRunning && this.#backup !== undefined && status.node.isSealed !== true;
-    const worker = departure !== undefined || needsFlush ? (this.#backup?.exitWorker ?? spareWorker) : undefined;
+    const worker = departure !== undefined || needsFlush ? (this.#backup?.thread ?? spareWorker) : undefined;
     context.calls.flush();
     yield* exitMember(exit, { port, status: status.node, sharing: this.#sharing, departure, worker });
   }

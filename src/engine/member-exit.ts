@@ -2,7 +2,7 @@
  * Ends a member whose process exits before close() has (docs/decisions/198-leave-on-every-exit.md). The steps are those of
  * close(), but other threads take them, because this one can only wait.
  *
- *   1. The backup thread connects to the stores. In a new cluster, not even a lease is revoked without them.
+ *   1. The backup thread is notified, and the leases are revoked.
  *   2. If an attached process stays, the member is left to it.
  *   3. Otherwise the backup thread hands over the vote, seals, or just uploads the last writes.
  *   4. The node closes, for which a leader transfers the leadership.

@@ -53,7 +53,7 @@ export async function openResolvedEngine(resolved: ResolvedOptions): Promise<Emb
 async function loadAndOpenEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
   const embedded = await import("./embedded-engine.ts");
   const backups = (resolved.backup ?? resolved.discovery) && (await import("../backup/upload/start-backup.ts"));
-  const startBackup = resolved.backup && (await backups!.prepareBackup(resolved.backup, resolved));
+  const startBackup = await backups?.prepareBackup(resolved);
   const open = async (node: ResolvedOptions["node"], member?: MemberOpening): Promise<EmbeddedEngine> => {
     const port = await openNode({ ...resolved, node });
     const engine = await embedded.openEmbeddedEngine(

@@ -5,15 +5,25 @@ import { isPortableBucket } from "../options.ts";
 import { processVariables, resolveBucketAddress, type Variables } from "./bucket-environment.ts";
 import type { BucketAddress } from "./open-bucket.ts";
 
-export type ThreadAddress = BucketAddress | { readonly kind: "postgres"; readonly url: string; readonly variables: Variables };
+export type ThreadAddress =
+  | BucketAddress
+  | { readonly kind: "postgres"; readonly url: string; readonly variables: Variables; readonly hasPg: boolean };
+
+/** Returns this thread's copy of `pg`, if it can load one. */
+export function loadPg(): { readonly defaults?: Readonly<Record<string, unknown>> } | undefined {
+  return (loadPostgresDriver as (name: string) => ReturnType<typeof loadPg>)("pg");
+}
 
 /** Returns undefined if the store depends on the application's objects, such as a pool. */
 export function toThreadAddress(source: StoreSource): ThreadAddress | undefined {
   if (typeof source !== "string") return undefined;
   if (isPortableBucket(source)) return resolveBucketAddress(source);
-  // Another thread has its own copy of the driver, which would connect without the TLS that was set on this one.
-  const pg = (loadPostgresDriver as (name: string) => { readonly defaults?: { readonly ssl?: unknown } } | undefined)("pg");
-  if (pg?.defaults?.ssl) return undefined;
-  const variables = Object.entries(processVariables()).filter(([name]) => /^(?:PG|USER$|HOME$|NODE_TLS_)/.test(name));
-  return { kind: "postgres", url: source, variables: Object.fromEntries(variables) };
+  // Another thread has its own copy of the driver, which would connect without the defaults that were set on this one.
+  const pg = loadPg();
+  const { ssl, password, database, options, host = "localhost", port = 5432 } = pg?.defaults ?? {};
+  if (ssl || password || database || options || host !== "localhost" || port !== 5432) return undefined;
+  const variables = Object.entries(processVariables()).filter(([name]) =>
+    /^(?:PG|USER$|USERNAME$|APPDATA$|HOME$|NODE_TLS_)/.test(name),
+  );
+  return { kind: "postgres", url: source, variables: Object.fromEntries(variables), hasPg: pg !== undefined };
 }

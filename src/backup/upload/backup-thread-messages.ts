@@ -2,26 +2,33 @@
 import type { MessagePort } from "node:worker_threads";
 import type { LogRecord } from "../../client/settings.ts";
 import type { WireError } from "../../errors.ts";
-import type { BucketAddress } from "../buckets/open-bucket.ts";
 import type { ThreadAddress } from "../buckets/thread-address.ts";
 import type { S3Credentials } from "../options.ts";
 import type { UploadTarget } from "./create-uploader.ts";
 import type { ForwardedBucket } from "./forwarded-bucket.ts";
 import type { FlushOptions } from "./upload-term.ts";
 
+/** The thread opens the store itself if it can, and otherwise uses that of the application's thread. */
+export interface ThreadStore {
+  readonly address: ThreadAddress | undefined;
+  readonly forwarded: ForwardedBucket;
+}
+
+export type StoreRole = "backup" | "ledger";
+
 export interface BackupWorkerStart {
   readonly version: string;
   /** From NodePort.attach(). */
   readonly nodePort: MessagePort;
-  /** Undefined if the thread is started only for the exit of a replica that has no backup. */
-  readonly target: (Omit<UploadTarget, "bucket"> & { readonly address: BucketAddress | ForwardedBucket }) | undefined;
+  /** Absent without a backup. */
+  readonly target?: (Omit<UploadTarget, "bucket"> & { readonly store: ThreadStore }) | undefined;
+  /** Absent unless the ledger has another store than the backup. */
+  readonly ledger?: ThreadStore | undefined;
 }
 
 /** Sent from the exit listener, after which the application's thread responds to nothing. */
 export interface ExitNotice {
   readonly kind: "exit";
-  /** `ledger` is undefined if it is in the backup's store. A string says why this thread cannot reach the stores. */
-  readonly stores: { readonly backup: ThreadAddress; readonly ledger: ThreadAddress | undefined } | string;
   /** Discovery's DeparturePlan, or undefined if the member stays in its cluster. */
   readonly plan: unknown;
   /** Delivers a deadline on the monotonic clock once the thread may leave or flush. The response is a warning, or undefined. */
@@ -30,14 +37,21 @@ export interface ExitNotice {
 
 export type ToBackupWorker =
   | ExitNotice
+  /** As in StoreThread.connectAgent(). */
+  | { readonly kind: "agent"; readonly port: MessagePort }
+  | { readonly kind: "pong" }
   | { readonly kind: "flush"; readonly options: FlushOptions }
   | { readonly kind: "credentials"; readonly credentials: S3Credentials }
   | { readonly kind: "noCredentials"; readonly error: WireError };
 
 export type FromBackupWorker =
   | { readonly kind: "log"; readonly record: LogRecord }
-  | { readonly kind: "getCredentials" }
+  | { readonly kind: "getCredentials" | "ping" }
+  /** The thread has its own connections to a database. */
+  | { readonly kind: "lent"; readonly role: StoreRole; readonly bucket: ForwardedBucket }
   | { readonly kind: "flushed"; readonly isComplete: boolean };
+
+export const CLOSE_ADVICE = "await engine.close() before exiting";
 
 export function describeUnflushedExit(reason: string): string {
   return `exiting before the backup is known to have the latest writes (${reason}). The data directory has them`;

@@ -1,25 +1,26 @@
-/** Lets the backup thread use a bucket that exists only on the application's thread. */
+/** Lets one thread use a bucket that another has opened. */
 import { MessageChannel, type MessagePort } from "node:worker_threads";
 import type { ListedObject } from "../../client/backup-access.ts";
-import { asEngineError, fromWire, toWire, type WireError } from "../../errors.ts";
-import type { Bucket } from "../buckets/bucket.ts";
+import { asEngineError, EngineError, fromWire, toWire, type WireError } from "../../errors.ts";
+import type { Bucket, DatabaseState } from "../buckets/bucket.ts";
 
-/** Transfer the port to the backup thread. */
+/** Transfer the port to the other thread. */
 export interface ForwardedBucket {
-  readonly kind: "forwarded";
   readonly url: string;
   readonly hasEpoch: boolean;
+  readonly database: DatabaseState | undefined;
   readonly port: MessagePort;
 }
 
 type BucketMethod = "create" | "get" | "has" | "list" | "delete" | "readEpoch";
-type BucketRequest = readonly [id: number, method: BucketMethod, name: string, bytes: Uint8Array];
+type BucketRequest = readonly [id: number, method: BucketMethod, name: string, bytesOrEpoch: unknown];
 /** A listing sends its objects ahead of the result. */
 type BucketResponse = {
   readonly id: number;
   readonly objects?: readonly ListedObject[];
   readonly result?: unknown;
   readonly error?: WireError;
+  readonly database?: DatabaseState | undefined;
 };
 
 /** Objects per message of a listing. Copying them takes about a millisecond. */
@@ -28,9 +29,10 @@ const FORWARDED_OBJECTS_MAX = 1_000;
 /** Serves requests until the other thread ends. It does not keep the process alive. */
 export function forwardBucket(bucket: Bucket): ForwardedBucket {
   const { port1: local, port2: port } = new MessageChannel();
-  const post = (response: BucketResponse): void => local.postMessage(response, []);
-  const execute = async ([id, method, name, bytes]: BucketRequest): Promise<unknown> => {
-    if (method === "create") return bucket.create(name, bytes);
+  const post = (response: BucketResponse): void => local.postMessage({ ...response, database: bucket.inspectDatabase?.() }, []);
+  const execute = async ([id, method, name, bytesOrEpoch]: BucketRequest): Promise<unknown> => {
+    if (method === "create") return bucket.create(name, bytesOrEpoch as Uint8Array);
+    if (method === "get") return bucket.get(name, bytesOrEpoch as string | undefined);
     if (method !== "list") return bucket[method]!(name);
     const objects: ListedObject[] = [];
     await bucket.list(
@@ -45,43 +47,47 @@ export function forwardBucket(bucket: Bucket): ForwardedBucket {
       .catch((error: unknown) => post({ id: request[0], error: toWire(asEngineError(error)) }));
   });
   local.unref();
-  return { kind: "forwarded", url: bucket.url, hasEpoch: bucket.readEpoch !== undefined, port };
+  return { url: bucket.url, database: bucket.inspectDatabase?.(), hasEpoch: bucket.readEpoch !== undefined, port };
 }
 
-export interface RedirectableBucket extends Bucket {
-  /** Sends all requests to another copy of the bucket, also those in flight, which may therefore run twice. */
-  redirect(to: ForwardedBucket): void;
-}
-
-export function openForwardedBucket({ url, hasEpoch, port }: ForwardedBucket): RedirectableBucket {
-  const pending = new Map<number, { readonly request: unknown; onResponse(response: BucketResponse): void }>();
+/** Its requests reject with UNAVAILABLE once the other thread has ended. */
+export function openForwardedBucket({ url, hasEpoch, database, port }: ForwardedBucket): Bucket {
+  const pending = new Map<number, (response: BucketResponse) => void>();
   let nextId = 0;
-  const receive = (response: BucketResponse): void => pending.get(response.id)!.onResponse(response);
-  port.on("message", receive);
-  const call = <T>(method: BucketMethod, name?: string, bytes?: Uint8Array, visit?: (object: ListedObject) => void): Promise<T> =>
+  let closedError: WireError | undefined;
+  port.on("message", (response: BucketResponse) => {
+    ({ database } = response);
+    pending.get(response.id)!(response);
+  });
+  port.once("close", () => {
+    closedError = toWire(new EngineError("UNAVAILABLE", `the thread that reaches ${url} has ended`, { reason: "noEndpoint" }));
+    for (const [id, onResponse] of pending) onResponse({ id, error: closedError });
+  });
+  const call = <T>(method: BucketMethod, name?: string, detail?: unknown, visit?: (object: ListedObject) => void): Promise<T> =>
     new Promise((resolve, reject) => {
-      const request = [nextId, method, name, bytes];
+      if (closedError !== undefined) throw fromWire(closedError);
+      const request = [nextId, method, name, detail];
       const onResponse = ({ id, objects, result, error }: BucketResponse): void => {
-        if (objects !== undefined) return objects.forEach((object) => visit!(object));
+        try {
+          if (objects !== undefined) return objects.forEach((object) => visit!(object));
+        } catch (thrown) {
+          return reject(asEngineError(thrown));
+        }
         pending.delete(id);
         return error === undefined ? resolve(result as T) : reject(fromWire(error));
       };
-      pending.set(nextId++, { request, onResponse });
+      pending.set(nextId++, onResponse);
       port.postMessage(request, []);
     });
   return {
     url,
     create: (name, bytes) => call("create", name, bytes),
-    get: (name) => call("get", name),
+    get: (name, epoch) => call("get", name, epoch),
     has: (name) => call("has", name),
     list: (prefix, visit) => call("list", prefix, undefined, visit),
     delete: (name) => call("delete", name),
     readEpoch: hasEpoch ? () => call("readEpoch") : undefined,
     close: () => port.close(),
-    redirect: (to) => {
-      port.off("message", receive);
-      port = to.port.on("message", receive);
-      for (const { request } of pending.values()) port.postMessage(request, []);
-    },
+    inspectDatabase: database && (() => database!),
   };
 }

@@ -1,4 +1,4 @@
-/** Starts an engine's continuous backup: on its own thread, or on this one if the node runs inline. */
+/** Starts the thread that runs an engine's backup and its ledger agent. If the node runs inline, so does the backup. */
 import { MessageChannel, Worker, type MessagePort } from "node:worker_threads";
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import type { LogRecord } from "../../client/settings.ts";
@@ -9,16 +9,16 @@ import { unencryptedBackupWarning } from "../../protocol/backup-messages.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import { backupThreadFile, checkThreadFile, hasThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
-import { createCredentialsLoader, resolveBucketAddress } from "../buckets/bucket-environment.ts";
-import { isPortableBucket, type ResolvedBackup } from "../options.ts";
+import { createCredentialsLoader } from "../buckets/bucket-environment.ts";
+import type { ResolvedBackup } from "../options.ts";
 import type { BackupWorkerStart, ExitNotice, FromBackupWorker, ToBackupWorker } from "./backup-thread-messages.ts";
 import { threadHeapLimits } from "../../host/memory/node-memory.ts";
 import type { UploadTarget } from "./create-uploader.ts";
 import type { FlushOptions } from "./upload-term.ts";
 import { prepareBucket } from "../buckets/bucket-source.ts";
 import type { Bucket } from "../buckets/bucket.ts";
-import type { BucketAddress } from "../buckets/open-bucket.ts";
-import { forwardBucket } from "./forwarded-bucket.ts";
+import { CLOSE_ADVICE, type StoreRole, type ThreadStore } from "./backup-thread-messages.ts";
+import { forwardBucket, type ForwardedBucket } from "./forwarded-bucket.ts";
 import type { S3Credentials, StoreSource } from "../../client/backup-access.ts";
 import { toThreadAddress } from "../buckets/thread-address.ts";
 
@@ -26,14 +26,21 @@ import { toThreadAddress } from "../buckets/thread-address.ts";
 const BACKUP_THREAD_RESTART_MS = 5_000;
 /** The thread cannot ask for credentials during an exit, so it gets them this often. AWS renews them five minutes early. */
 const CREDENTIALS_PUSH_MS = 240_000;
-const CLOSE_ADVICE = "await engine.close() before exiting";
 
 export interface ExitWorker {
   /** Sends an ExitNotice, and returns the other end of its port, or the reason why no thread can do the work. */
   beginExit(plan: unknown): MessagePort | string;
 }
 
+export interface StoreThread extends ExitWorker {
+  /** Called when the thread has its own connections to a database, and with undefined just before it is stopped. */
+  onLent: ((role: StoreRole, bucket: ForwardedBucket | undefined) => void) | undefined;
+  /** Calls `onPort` with a channel to the thread's ledger agent, now and whenever the thread has been replaced. */
+  connectAgent(onPort: (port: MessagePort) => void): void;
+}
+
 interface ThreadOptions {
+  readonly backup?: ResolvedBackup | undefined;
   readonly thread: "worker" | "inline";
   /** That of the node's thread, if it was moved. */
   readonly workerUrl: URL | undefined;
@@ -42,7 +49,7 @@ interface ThreadOptions {
 
 export interface RunningBackup {
   /** Absent if the backup has no thread. */
-  readonly exitWorker?: ExitWorker;
+  readonly thread?: StoreThread;
   /** See Uploader.flush(). */
   flush(options?: FlushOptions): Promise<boolean>;
   stop(): void;
@@ -58,34 +65,39 @@ export interface BackupHost {
 
 /**
  * Does everything that can fail, so that it can run before the node opens, and returns the function that
- * starts the backup. Rejects with INVALID_ARGUMENT.
+ * starts the backup, or undefined if there is nothing to start. Rejects with INVALID_ARGUMENT.
  */
-export async function prepareBackup(
-  { location, policy }: ResolvedBackup,
-  { thread, workerUrl, discovery }: ThreadOptions,
-): Promise<(host: BackupHost) => RunningBackup> {
-  const { url, encryptionKey, credentials } = location;
-  // An engine that rejoins starts its backup again, so each start needs a bucket of its own.
-  const open = await prepareBucket(url, "backup.url", credentials);
-  let start: (bucket: Bucket, host: BackupHost) => RunningBackup;
-  if (thread === "worker") {
-    const file = locateThreadFile(workerUrl);
-    checkThreadFile(file);
-    const address = isPortableBucket(url) ? resolveBucketAddress(url) : undefined;
-    const loadCredentials = createCredentialsLoader(credentials);
-    const target = { source: url, ledgerSource: discovery?.storeSource ?? url, address, loadCredentials, encryptionKey, policy };
-    start = (bucket, host) => new BackupThread(file, { ...target, bucket }, host);
-  } else {
-    const { createUploader } = await import("./create-uploader.ts");
-    start = (bucket, host) => createUploader({ bucket, encryptionKey, policy }, host);
-  }
-  return (host) => {
-    const bucket = open(host.clock);
-    bucket.unref?.();
-    const warning = unencryptedBackupWarning({ url: bucket.url, isEncrypted: encryptionKey !== undefined });
-    if (warning !== undefined) host.log({ level: "warn", message: warning, fields: {} });
-    return start(bucket, host);
+export async function prepareBackup(options: ThreadOptions): Promise<((host: BackupHost) => RunningBackup) | undefined> {
+  const { backup, thread, workerUrl, discovery } = options;
+  const { url, encryptionKey, credentials } = backup?.location ?? {};
+  const ledgerSource = discovery?.storeSource === url ? undefined : discovery?.storeSource;
+  const file = thread === "worker" ? locateThreadFile(workerUrl) : undefined;
+  if (backup === undefined && (typeof ledgerSource !== "string" || file === undefined || !hasThreadFile(file))) return undefined;
+  // An engine that rejoins starts its backup again, so each start needs buckets of its own.
+  const prepare = async (source: StoreSource, argument: string): Promise<(host: BackupHost) => OpenStore> => {
+    const open = await prepareBucket(source, argument, credentials);
+    return ({ clock }) => {
+      const bucket = open(clock);
+      bucket.unref?.();
+      return { source, bucket };
+    };
   };
+  const openBackup = url === undefined ? undefined : await prepare(url, "backup.url");
+  const openTarget = (host: BackupHost): UploadTarget & OpenStore => {
+    const store = openBackup!(host);
+    const warning = unencryptedBackupWarning({ url: store.bucket.url, isEncrypted: encryptionKey !== undefined });
+    if (warning !== undefined) host.log({ level: "warn", message: warning, fields: {} });
+    return { ...store, encryptionKey, policy: backup!.policy };
+  };
+  if (file === undefined) {
+    const { createUploader } = await import("./create-uploader.ts");
+    return (host) => createUploader(openTarget(host), host);
+  }
+  checkThreadFile(file);
+  const openLedger = ledgerSource === undefined ? undefined : await prepare(ledgerSource, "discovery");
+  const loadCredentials = createCredentialsLoader(credentials);
+  return (host) =>
+    new BackupThread(file, { backup: backup && openTarget(host), ledger: openLedger?.(host), loadCredentials }, host);
 }
 
 /** For an engine without a backup thread. It starts one only at the exit, and only to hand over the vote. */
@@ -94,7 +106,7 @@ export function createExitWorker({ workerUrl }: ThreadOptions, { attach }: NodeP
     if (attach === undefined) return `it runs with thread: "inline"; ${CLOSE_ADVICE}`;
     const file = locateThreadFile(workerUrl);
     if (!hasThreadFile(file)) return `${file.href} is missing`;
-    return sendExitNotice(spawnBackupThread(file, attach(), undefined), plan, "it has no backup");
+    return sendExitNotice(spawnBackupThread(file, attach(), {}), plan);
   };
   return { beginExit };
 }
@@ -104,34 +116,43 @@ function locateThreadFile(workerUrl: URL | undefined): URL {
   return new URL(`backup-worker${/\.\w+$/.exec(workerUrl.pathname)?.[0] ?? ""}`, workerUrl);
 }
 
-function spawnBackupThread(file: URL, nodePort: MessagePort, target: BackupWorkerStart["target"]): Worker {
-  const transferList = target?.address.kind === "forwarded" ? [nodePort, target.address.port] : [nodePort];
-  const workerData: BackupWorkerStart = { version: VERSION, nodePort, target };
+function spawnBackupThread(file: URL, nodePort: MessagePort, stores: Pick<BackupWorkerStart, "target" | "ledger">): Worker {
+  const transferList = [nodePort, ...[stores.target?.store, stores.ledger].flatMap((store) => store?.forwarded.port ?? [])];
+  const workerData: BackupWorkerStart = { version: VERSION, nodePort, ...stores };
   const options = { workerData, transferList, execArgv: [], env: threadEnvironment(), name: "d-engine backup" };
   return new Worker(file, { ...options, resourceLimits: threadHeapLimits() });
 }
 
-function sendExitNotice(worker: Worker, plan: unknown, stores: ExitNotice["stores"]): MessagePort {
+function sendExitNotice(worker: Worker, plan: unknown): MessagePort {
   const { port1, port2: port } = new MessageChannel();
-  worker.postMessage({ kind: "exit", plan, stores, port } satisfies ExitNotice, [port]);
+  worker.postMessage({ kind: "exit", plan, port } satisfies ExitNotice, [port]);
   return port1;
 }
 
-interface ThreadTarget extends UploadTarget {
-  readonly ledgerSource: StoreSource;
+interface OpenStore {
   readonly source: StoreSource;
-  /** With an address, the thread opens the bucket itself. */
-  readonly address: BucketAddress | undefined;
+  readonly bucket: Bucket;
+}
+
+function toThreadStore({ source, bucket }: OpenStore): ThreadStore {
+  return { address: toThreadAddress(source), forwarded: forwardBucket(bucket) };
+}
+
+interface ThreadTarget {
+  readonly backup: (UploadTarget & OpenStore) | undefined;
+  readonly ledger: OpenStore | undefined;
   readonly loadCredentials: () => Promise<S3Credentials>;
 }
 
 /** Keeps a backup thread running until it is stopped. It does not keep the process alive. */
-class BackupThread implements RunningBackup, ExitWorker {
-  readonly exitWorker: ExitWorker = this;
+class BackupThread implements RunningBackup, StoreThread {
+  readonly thread: StoreThread = this;
+  onLent: StoreThread["onLent"];
   readonly #file: URL;
   readonly #target: ThreadTarget;
   readonly #host: BackupHost;
   #worker: Worker | undefined;
+  #onAgentPort: ((port: MessagePort) => void) | undefined;
   #restart: Timer | undefined;
   #credentialsPush: Timer | undefined;
   readonly #flushes: ((isComplete: boolean) => void)[] = [];
@@ -144,20 +165,22 @@ class BackupThread implements RunningBackup, ExitWorker {
   }
 
   flush(options: FlushOptions = {}): Promise<boolean> {
-    if (this.#worker === undefined) return Promise.resolve(false);
+    if (this.#worker === undefined || this.#target.backup === undefined) return Promise.resolve(false);
     this.#post({ kind: "flush", options });
     return new Promise((resolve) => this.#flushes.push(resolve));
   }
 
   beginExit(plan: unknown): MessagePort | string {
     if (this.#worker === undefined) return "its backup has stopped";
-    const { source, ledgerSource } = this.#target;
-    const [backup, ledger] = [toThreadAddress(source), toThreadAddress(ledgerSource)];
-    const stores =
-      backup === undefined || ledger === undefined
-        ? `its store is usable only on the application's thread; pass a URL, or ${CLOSE_ADVICE}`
-        : { backup, ledger: ledgerSource === source ? undefined : ledger };
-    return sendExitNotice(this.#worker, plan, stores);
+    return sendExitNotice(this.#worker, plan);
+  }
+
+  connectAgent(onPort: (port: MessagePort) => void): void {
+    this.#onAgentPort = onPort;
+    if (this.#worker === undefined) return;
+    const { port1, port2: port } = new MessageChannel();
+    this.#worker.postMessage({ kind: "agent", port } satisfies ToBackupWorker, [port]);
+    onPort(port1);
   }
 
   stop(): void {
@@ -165,14 +188,19 @@ class BackupThread implements RunningBackup, ExitWorker {
     this.#credentialsPush?.cancel();
     void this.#worker?.terminate();
     this.#worker = undefined;
-    this.#target.bucket.close();
+    for (const role of ["backup", "ledger"] as const) {
+      this.onLent?.(role, undefined);
+      this.#target[role]?.bucket.close();
+    }
+    this.onLent = undefined;
   }
 
   #spawn(): void {
     try {
       const nodePort = this.#host.attach!();
-      const { bucket, address = forwardBucket(bucket), encryptionKey, policy } = this.#target;
-      const worker = spawnBackupThread(this.#file, nodePort, { address, encryptionKey, policy });
+      const { backup, ledger } = this.#target;
+      const target = backup && { store: toThreadStore(backup), encryptionKey: backup.encryptionKey, policy: backup.policy };
+      const worker = spawnBackupThread(this.#file, nodePort, { target, ledger: ledger && toThreadStore(ledger) });
       this.#worker = worker;
       worker.on("message", (message: FromBackupWorker) => this.#onMessage(message));
       worker.on("error", (error) => this.#worker === worker && this.#onFailed(error));
@@ -181,9 +209,10 @@ class BackupThread implements RunningBackup, ExitWorker {
         for (const resolve of this.#flushes.splice(0)) resolve(false);
       });
       worker.unref();
+      if (this.#onAgentPort !== undefined) this.connectAgent(this.#onAgentPort);
       // The process may exit before the thread has asked for them.
-      const { source, ledgerSource } = this.#target;
-      if ([source, ledgerSource].some((url) => typeof url === "string" && url.startsWith("s3:"))) this.#sendCredentials();
+      if ([backup?.source, ledger?.source].some((url) => typeof url === "string" && url.startsWith("s3:")))
+        this.#sendCredentials();
     } catch (error) {
       this.#onFailed(error);
     }
@@ -197,6 +226,8 @@ class BackupThread implements RunningBackup, ExitWorker {
 
   #onMessage(message: FromBackupWorker): void {
     if (message.kind === "log") return this.#host.log(message.record);
+    if (message.kind === "ping") return this.#post({ kind: "pong" });
+    if (message.kind === "lent") return this.onLent?.(message.role, message.bucket);
     if (message.kind === "flushed") return this.#flushes.shift()?.(message.isComplete);
     this.#sendCredentials();
   }

@@ -68,6 +68,8 @@ const BACKUP_CHECK_INTERVAL_MS = 60_000;
 const BACKUP_FLUSH_LISTING_MS = 2_000;
 /** Minimum time between log messages about routine uploads, and about a persistent failure. */
 const BACKUP_LOG_INTERVAL_MS = 600_000;
+/** The documented bound on the lag is the interval plus this time for the upload. */
+const BACKUP_UPLOAD_MS_MAX = 3_000;
 /** Uploads that are compared with the log to detect another history. Each takes a read of one entry. */
 const BACKUP_FORK_CHECKS_MAX = 32;
 
@@ -147,6 +149,10 @@ export class UploadTerm {
   readonly #abandoned: Upload[] = [];
   #progress: Pick<BackupReport["status"], "restorableRevision" | "restorableAtMs" | "lastSuccessAtMs">;
   #restorableSequence: number | undefined;
+  /** Positions whose writes the backup lacks, oldest first, and when each was seen. */
+  #unsaved: readonly { readonly index: number; readonly seenAt: number }[] = [];
+  #lagError: string | undefined;
+  #lagLoggedAt = Number.NEGATIVE_INFINITY;
   #loggedAt = Number.NEGATIVE_INFINITY;
 
   /** `previous` is the last report of this member or an earlier leader. */
@@ -191,7 +197,24 @@ export class UploadTerm {
     this.#position = position;
     if (this.#isRestorable(position))
       this.#progress = { ...this.#progress, restorableAtMs: Math.floor(this.#context.clock.wallNow()) };
+    this.#checkLag();
     this.#report();
+  }
+
+  /** A store that is merely slow fails no request, so nothing else would report that the bound on the lag does not hold. */
+  #checkLag(): void {
+    const { clock, policy } = this.#context;
+    const now = clock.now();
+    const limitMs = policy.intervalMs + BACKUP_UPLOAD_MS_MAX;
+    const { restorableIndex = Number.POSITIVE_INFINITY } = this;
+    const seen = this.#isRestorable(this.#position) ? [] : [...this.#unsaved, { index: this.#position.index, seenAt: now }];
+    const unsaved = seen.filter(({ index }) => index > restorableIndex);
+    const lastOverdue = unsaved.findLastIndex(({ seenAt }) => now >= seenAt + limitMs);
+    this.#unsaved = unsaved.slice(Math.max(0, lastOverdue));
+    this.#lagError = lastOverdue < 0 ? undefined : `it lacks writes that are more than ${limitMs} ms old`;
+    if (this.#lagError === undefined || now < this.#lagLoggedAt + BACKUP_LOG_INTERVAL_MS) return;
+    this.#lagLoggedAt = now;
+    this.#log("error", "the backup is lagging; check the store and the connection to it", { reason: this.#lagError });
   }
 
   /** See Uploader.flush(). */
@@ -612,6 +635,7 @@ export class UploadTerm {
     this.#progress = { restorableRevision: tip?.revision, restorableAtMs, lastSuccessAtMs };
     this.#restorableSequence = tip?.sequence;
     this.restorableIndex = tip?.last;
+    if (this.#lagError !== undefined) this.#checkLag();
     for (const wake of this.#flushWaiters.splice(0)) wake();
     this.#report();
   }
@@ -639,7 +663,8 @@ export class UploadTerm {
     if (this.#isStopped) return;
     const { source, bucket, codec } = this.#context;
     const { id: timeline, branch } = this.#timeline;
-    const status = { url: bucket.url, isEncrypted: codec.keyId !== NO_KEY_ID, timeline, ...this.#progress, error: this.#error };
+    const error = this.#error ?? this.#lagError;
+    const status = { url: bucket.url, isEncrypted: codec.keyId !== NO_KEY_ID, timeline, ...this.#progress, error };
     source.report({
       term: this.term,
       keyId: codec.keyId,

@@ -317,8 +317,8 @@ export class LedgerAgent implements Agent {
   }
 
   #onLost(reason: string, { revision, needsOperator = false }: { revision?: number; needsOperator?: boolean } = {}): void {
-    this.#report({ kind: "lost", reason, revision, needsOperator });
     this.#emit({ kind: "lost" });
+    this.#report({ kind: "lost", reason, revision, needsOperator });
     this.stop();
   }
 

@@ -1,4 +1,4 @@
-/** What a replica needs of its node. An engine provides it, and so does the backup thread while the process exits. */
+/** What a replica needs of its node. An engine provides it, and so does the backup thread. */
 import type { CallSender } from "../../client/calls/call-sender.ts";
 import type { StatusTracker } from "../../client/cluster/status-tracker.ts";
 import type { Clock } from "../../host/time/clock.ts";

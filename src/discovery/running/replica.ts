@@ -15,6 +15,7 @@ import { EmbeddedEngine, type Departure } from "../../engine/embedded-engine.ts"
 import { internalsOf, type EngineInternals } from "../../engine/engine-internals.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
 import type { Agent, AgentEvent, AgentSettings } from "./agent-messages.ts";
+import { AgentProxy } from "./agent-thread.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
 import { INITIAL_REPLICA_STATE, stepReplica, type ReplicaAction, type ReplicaEvent } from "./replica-state.ts";
 import type { Generation, Ledger, MemberRun } from "../ledger/ledger.ts";
@@ -91,7 +92,11 @@ export class Replica implements Departure {
     const fixed = { recoversAutomatically, author, synchronousForMs: backup?.synchronousForMs ?? 0 };
     this.#agentSettings = { ...fixed, generation, epoch, run: undefined, isReady: false, storeFlaw: undefined };
     const onEvent = (event: AgentEvent): void => this.#onAgentEvent(event);
-    this.#agent = new LedgerAgent(this.#internals, ledger.bucket, this.#agentSettings, onEvent);
+    const thread = EmbeddedEngine.getStoreThread(engine);
+    this.#agent =
+      thread !== undefined
+        ? new AgentProxy(thread, this.#agentSettings, onEvent)
+        : new LedgerAgent(this.#internals, ledger.bucket, this.#agentSettings, onEvent);
     void context.run.then((run) => this.#updateAgent({ run }));
     EmbeddedEngine.addCloseHooks(engine, { onClosing: () => this.onClosing(), onClosed: () => this.#onClosed() });
   }

@@ -10,7 +10,9 @@ import type { Random } from "../../host/random.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
 import type { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../../engine/certificates/runtime-certificate.ts";
-import type { EmbeddedEngine } from "../../engine/embedded-engine.ts";
+import { BorrowingBucket } from "../../backup/upload/borrowing-bucket.ts";
+import { isPortableBucket } from "../../backup/options.ts";
+import { EmbeddedEngine } from "../../engine/embedded-engine.ts";
 import type { ResolvedOptions } from "../../engine/options/resolve-options.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { logOrWarn, warnOfErrors } from "../../engine/urgent-log.ts";
@@ -64,16 +66,19 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
   const location = options.backup?.location;
   const clock = createNodeClock();
   const random = createNodeRandom();
-  const connect = async (source: StoreSource, argument: string): Promise<Bucket> =>
-    (await prepareBucket(source, argument, location?.credentials))(clock);
+  const connect = async (source: StoreSource, argument: string): Promise<Bucket> => {
+    const openBucket = await prepareBucket(source, argument, location?.credentials);
+    const isDatabaseUrl = typeof source === "string" && !isPortableBucket(source);
+    return isDatabaseUrl ? new BorrowingBucket(() => openBucket(clock)) : openBucket(clock);
+  };
   const backup = location && {
     bucket: await connect(location.url, "backup.url"),
     encryptionKey: location.encryptionKey,
     retentionMs: options.backup!.policy.retentionMs,
     synchronousForMs: options.backup!.synchronousForMs,
   };
-  const bucket = discovery.storeSource === undefined ? backup?.bucket : await connect(discovery.storeSource, "discovery");
   const url = discovery.storeSource ?? location?.url;
+  const bucket = url === location?.url ? backup?.bucket : await connect(url!, "discovery");
   const regions = typeof url === "string" ? watchRegions({ bucket: bucket!, url, clock, log: settings.log }) : undefined;
   const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());
   const openStorage = async (): Promise<Storage> => {
@@ -96,7 +101,7 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
         lock: () => lockDataDirectory(directory, random, waitForDirMs),
         openStorage,
       },
-      open,
+      open: async (member) => borrowConnections(await open(member), { backup: backup?.bucket, ledger: bucket }),
       sendRequest: async (address, request) => (await (requester ??= openRequester(node, clock, random))).send(address, request),
       log: (record, warning) => logOrWarn(settings.log, record, warning),
     });
@@ -111,6 +116,18 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
   } finally {
     requester?.then((opened) => opened.close()).catch(() => {}); // Its requests have reported the error.
   }
+}
+
+function borrowConnections(engine: EmbeddedEngine, buckets: Record<"backup" | "ledger", Bucket | undefined>): EmbeddedEngine {
+  const thread = EmbeddedEngine.getStoreThread(engine);
+  if (thread === undefined) return engine;
+  thread.onLent = (role, lent) => {
+    const bucket = buckets[role];
+    if (!(bucket instanceof BorrowingBucket)) return;
+    if (lent === undefined) bucket.stopBorrowing();
+    else bucket.borrow(lent);
+  };
+  return engine;
 }
 
 async function openRequester(node: ResolvedOptions["node"], clock: Clock, random: Random): Promise<PeerRequester> {
