@@ -13,7 +13,7 @@ import type { ClientSettings } from "../client/settings.ts";
 import { logOrWarn } from "./urgent-log.ts";
 import { WARNING_PHRASES } from "../protocol/warning-kinds.ts";
 
-const STALLED = "stalled: writes have not been applied for several seconds; check the disks and the network";
+const STALLED = "stalled: writes have not been applied for several seconds; check the disks, the network and the store";
 
 /** See the Engine and RaftNode interfaces for method documentation. */
 export abstract class NodeClient {

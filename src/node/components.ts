@@ -120,7 +120,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     onIndexKnown: (call) => monitor.onReadIndex(call),
   });
   const readLeases = new ReadLeases(context, (call, at, serve) => calls.read(call, at, serve));
-  const output = new RaftOutput(context, { reads, snapshots, monitor, wake });
+  const output = new RaftOutput(context, { reads, probe: membership.leaderProbe, snapshots, monitor, wake });
   monitor.writingSince = () => output.writingSince;
   const transfers = new LeadershipTransfers(context, (call, timeoutMs, done) =>
     calls.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now(), done),

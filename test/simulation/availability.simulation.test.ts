@@ -34,7 +34,12 @@ testMutants("test/simulation/availability-scenarios.ts", [
     [AUTOPILOT, "Number.isFinite(replaceAfterMs) && this.#liveness.isDown(id)", "false"],
   ],
   ["a stale measurement counts", "a voter that returns", /demoted again/, [LIVENESS, " && !this.isActive(raft, peer)", ""]],
-  ["a slow disk votes again at once", "a replica whose disk stays slow", /writes stalled/, [LIVENESS, " || isBackingOff", ""]],
+  [
+    "a slow disk votes again at once",
+    "a replica whose disk stays slow",
+    /writes stalled/,
+    [LIVENESS, " || this.isOnTrial(id, now)", ""],
+  ],
   [
     "every loser of a tiebreak counts as a slow disk",
     "a replica that is cut off repeatedly",
@@ -120,7 +125,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a hung disk is not a lost peer",
     "a pair goes on without a replica whose disk hangs",
     /no progress/,
-    ["discovery/node/tiebreak-detector.ts", "this.#isStalled(raft, now);", "false;"],
+    ["discovery/node/tiebreak-detector.ts", "this.#liveness.isStalling(id);", "false;"],
   ],
   [
     "the cluster lease is not enforced",

@@ -15,6 +15,8 @@ export class SimBucket {
   maxLatencyMs = 20;
   /** Added to the latency of each response. */
   extraLatencyMs = 0;
+  /** Replaces that for some processes. */
+  readonly extraLatencyOf: Map<FaultyProcess, number> = new Map();
   /** The probability that a write fails, and takes effect within the range of `lateMs` afterward. */
   lateRate = 0;
   lateMs: readonly [number, number] = [0, 20_000];
@@ -112,14 +114,16 @@ export class SimBucket {
           const result = isApplied ? apply() : undefined;
           if (stall === "after") return;
           const isLost = !isApplied || this.#random.chance(this.failureRate);
-          scheduler.after(this.extraLatencyMs + this.#random.between(1, this.maxLatencyMs), () =>
-            process.deliver(
-              () =>
-                isLost
-                  ? reject(new EngineError("UNAVAILABLE", `${operation} failed`, { reason: "noEndpoint" }))
-                  : resolve(result as T),
-              "timer",
-            ),
+          scheduler.after(
+            (this.extraLatencyOf.get(process) ?? this.extraLatencyMs) + this.#random.between(1, this.maxLatencyMs),
+            () =>
+              process.deliver(
+                () =>
+                  isLost
+                    ? reject(new EngineError("UNAVAILABLE", `${operation} failed`, { reason: "noEndpoint" }))
+                    : resolve(result as T),
+                "timer",
+              ),
           );
         });
       });

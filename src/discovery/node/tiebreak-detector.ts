@@ -10,13 +10,11 @@ import type { NodeContext } from "../../node/context/node-context.ts";
 import { hasTiebreaker } from "../../node/membership/voters.ts";
 import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
 
-/** A pair's leader goes on alone after this many election timeouts in which its peer has persisted nothing. */
-const TIEBREAK_STALL_TIMEOUTS = 5;
 /** A voter that may itself be the unreachable one delays its claim by this many election timeouts. Its peer claims after one. */
 const TIEBREAK_YIELD_TIMEOUTS = 3;
 
 export class TiebreakDetector {
-  /** Whether the latest claim was against a peer that responded but persisted nothing, rather than a silent one. */
+  /** Whether the latest claim was against a peer that responded but acknowledged too slowly, rather than a silent one. */
   wasPeerStalled = false;
   /** Set once the replica has begun to close. */
   isClosing = false;
@@ -24,8 +22,6 @@ export class TiebreakDetector {
   twinUntil = 0;
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
-  /** The commit index at which this leader has been waiting for others, and since when. */
-  #stall: { readonly index: number; readonly since: number } | undefined;
   /** Since when this member has lacked a quorum that a claim would restore. */
   #neededSince: number | undefined;
 
@@ -59,21 +55,13 @@ export class TiebreakDetector {
   #findClaim(raft: Raft, now: number): Tiebreak | undefined {
     this.#liveness.watchPair(raft, now);
     if (!hasTiebreaker(raft)) return undefined;
-    const isStalled = this.#isStalled(raft, now);
-    const holdsUpCommits = (id: MemberId): boolean => isStalled && (raft.progressOf(id)?.matchIndex ?? 0) <= raft.commitIndex;
+    const holdsUpCommits = (id: MemberId): boolean => raft.role === "leader" && this.#liveness.isStalling(id);
     const isAlive = (id: MemberId): boolean => id === raft.id || (this.#liveness.isPartnerAlive(id, now) && !holdsUpCommits(id));
     // Followers do not hear from each other, so only the leader knows whether it has a quorum.
     if (raft.role !== "leader" && raft.leader !== undefined && isAlive(raft.leader)) return undefined;
     const claim = raft.neededTiebreak(isAlive);
-    if (claim !== undefined) this.wasPeerStalled = isStalled;
+    const isSlow = (id: MemberId): boolean => holdsUpCommits(id) && this.#liveness.isPartnerAlive(id, now);
+    if (claim !== undefined) this.wasPeerStalled = raft.configuration.incoming.some(isSlow);
     return claim;
-  }
-
-  /** A peer whose disk hangs still responds to heartbeats, but nothing commits. */
-  #isStalled(raft: Raft, now: number): boolean {
-    const isWaiting = raft.role === "leader" && raft.persistedIndex > raft.commitIndex && !raft.lacksClusterLease;
-    if (!isWaiting) this.#stall = undefined;
-    else if (this.#stall?.index !== raft.commitIndex) this.#stall = { index: raft.commitIndex, since: now };
-    return now >= (this.#stall?.since ?? now) + TIEBREAK_STALL_TIMEOUTS * this.#context.options.electionTimeoutMs;
   }
 }

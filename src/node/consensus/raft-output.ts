@@ -55,6 +55,7 @@ interface PendingWrite {
 }
 
 interface RaftOutputOptions {
+  readonly probe: Pick<Reads, "onReadState">;
   readonly reads: Reads;
   readonly snapshots: RaftSnapshots;
   readonly monitor: Monitor;
@@ -126,7 +127,10 @@ export class RaftOutput implements PolledComponent {
       // Waking the disk thread is slow, so flush the messages to peers first.
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
       if (!this.#persistInline(ready, raft, now)) this.#persist(ready, now);
-      for (const readState of ready.readStates) this.#options.reads.onReadState(readState, now);
+      for (const readState of ready.readStates) {
+        this.#options.reads.onReadState(readState, now);
+        this.#options.probe.onReadState(readState, now);
+      }
       for (const { to, from, through, maxBytes } of ready.logReads) {
         storage.read({ from, through, maxBytes }).then(
           (entries) => this.#context.defer(() => this.#context.raft?.onLogRead(to, from, entries)),

@@ -50,6 +50,8 @@ export const NOT_CAUGHT_UP =
   "This member has not caught up since it started. To read its local state anyway, set maxStalenessMs: Infinity";
 
 const STARTUP_REQUEST_ID = 1;
+/** For the requests of membership/liveness/leader-probe.ts. */
+export const PROBE_REQUEST_ID = 0;
 
 export class Reads implements PolledComponent, PendingCalls {
   readonly #options: ReadsOptions;

@@ -37,6 +37,8 @@ import { JoinRequests } from "./formation/join-requests.ts";
 import { LaggingLearners } from "./changes/lagging-learners.ts";
 import { PeerProblems } from "./peer-problems.ts";
 import { LedgerLink } from "../../discovery/node/ledger-link.ts";
+import { AckTimer } from "./liveness/ack-timer.ts";
+import { LeaderProbe } from "./liveness/leader-probe.ts";
 import { OneWayProbe } from "./liveness/one-way-probe.ts";
 import { announcePeerAddress } from "./changes/peer-address.ts";
 import { describeRedundancy } from "./redundancy.ts";
@@ -90,6 +92,7 @@ export class Membership {
   readonly ledger: LedgerLink;
   readonly readiness: Readiness;
   readonly pairReadiness: PairReadiness;
+  readonly leaderProbe: LeaderProbe;
   readonly relay: Relay;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
@@ -146,7 +149,8 @@ export class Membership {
       isJoining: options.identity.phase === "joining",
       isBackupLagging,
     }));
-    this.readiness = new Readiness(context, ledger, liveness);
+    this.leaderProbe = new LeaderProbe(context);
+    this.readiness = new Readiness(context, ledger, liveness, this.leaderProbe);
     this.pairReadiness = new PairReadiness(context, ledger, domains.releases, () => domains.isDeferringVote);
     this.#changes = new MemberChanges(context, {
       liveness,
@@ -175,6 +179,8 @@ export class Membership {
       this.formation,
       this.peerProblems,
       oneWayProbe,
+      this.leaderProbe,
+      new AckTimer(context, liveness),
       ledger,
       this.#probation,
       // A dead voter is replaced before any other change, which would count on its vote.

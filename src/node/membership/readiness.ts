@@ -5,6 +5,7 @@
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { LedgerLink } from "../../discovery/node/ledger-link.ts";
+import type { LeaderProbe } from "./liveness/leader-probe.ts";
 import type { PeerLiveness } from "./liveness/peer-liveness.ts";
 
 /** A member is not ready if an entry takes this many election timeouts to be applied. A call times out after five, by default. */
@@ -14,12 +15,14 @@ export class Readiness {
   readonly #context: NodeContext;
   readonly #ledger: LedgerLink;
   readonly #liveness: PeerLiveness;
+  readonly #probe: LeaderProbe;
   /** The entry that is being timed, since when, and whether the previous one took too long. */
   #timedIndex = 0;
   #timedSince = 0;
   #wasSlow = false;
 
-  constructor(context: NodeContext, ledger: LedgerLink, liveness: PeerLiveness) {
+  constructor(context: NodeContext, ledger: LedgerLink, liveness: PeerLiveness, probe: LeaderProbe) {
+    this.#probe = probe;
     this.#context = context;
     this.#ledger = ledger;
     this.#liveness = liveness;
@@ -38,6 +41,7 @@ export class Readiness {
   isStalled(raft: Raft, isCurrent: boolean, now: number): boolean {
     // An idle leader has no entry that could show this.
     if (isCurrent && raft.role === "leader" && raft.lacksClusterLease) return true;
+    if (isCurrent && raft.role !== "leader" && this.#probe.isFailing) return true;
     const { knownIndex } = raft;
     const { state, options } = this.#context;
     const isPending = isCurrent && state.appliedIndex < knownIndex;

@@ -33,6 +33,10 @@ export class PeerProxy {
     this.#update();
   }
 
+  delay(delayMs: number): void {
+    this.#condition = delayMs === 0 ? OPEN : { kind: "slow", delayMs };
+  }
+
   /** Spares the connections that are established. */
   holdNewConnections(isHeld: boolean): void {
     this.#holdsNewConnections = isHeld;

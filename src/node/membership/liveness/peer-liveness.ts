@@ -8,6 +8,7 @@
  *   frames and pongs       leader, pair    a connection that works in one direction only  isInboundBlocked, isOutboundBlocked
  *   Raft's messages        pair            silence, in any role                           isPartnerAlive
  *   Raft's progress        leader          silence for an election timeout, or longer     isActive, isReachable, unreachableMs
+ *   acknowledgments        leader          a slow disk or network                         isStalling, isOnTrial
  *   a new heartbeat round  leader          that a quorum is alive right now               confirmQuorum
  *
  * All times are on the node's monotonic clock.
@@ -19,6 +20,10 @@ import { nextBackoff } from "../../../host/time/backoff.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { hasCaughtUp, hasTiebreaker } from "../voters.ts";
 
+/** A peer stalls if an acknowledgment takes this many election timeouts. A tiebreak then ends before a call times out. */
+const STALL_TIMEOUTS = 2;
+/** It votes again once none has taken half as long, for this many. */
+const TRIAL_TIMEOUTS = 5;
 /** From its second stall on, a peer waits this long for its vote, and up to the maximum after further ones. */
 const STALLED_VOTER_BACKOFF_MS_MIN = 60_000;
 export const STALLED_VOTER_BACKOFF_MS_MAX = 240_000;
@@ -42,6 +47,12 @@ class PeerState {
   silentAt = 0;
   /** For how long this leader has had no response. Undefined if it was active at the last measurement. */
   unreachableMs: number | undefined;
+  /** Whether an acknowledgment is overdue. */
+  isStalling = false;
+  /** How many heartbeats in a row have taken an election timeout. One may just span an outage. */
+  slowRounds = 0;
+  /** After a stall, until when it must keep up. */
+  trialUntil = 0;
   /** When it last lost its vote for stalling commits, and how long it must wait for it. */
   stall: { readonly at: number; readonly backoffMs: number } | undefined;
 }
@@ -272,6 +283,34 @@ export class PeerLiveness {
 
   // Fitness to vote
 
+  /** Records for how long the leader has been waiting for one acknowledgment (ack-timer.ts), or 0. */
+  onAckPending(peer: MemberId, waitedMs: number, now: number): void {
+    const { electionTimeoutMs } = this.#context.options;
+    const stallMs = STALL_TIMEOUTS * electionTimeoutMs;
+    const state = this.#stateOf(peer);
+    state.isStalling = waitedMs >= stallMs;
+    if (waitedMs >= stallMs / 2 && now < state.trialUntil)
+      state.trialUntil = Math.max(state.trialUntil, now + TRIAL_TIMEOUTS * electionTimeoutMs);
+  }
+
+  /** Records how long the response to a heartbeat has taken. */
+  onRoundTrip(peer: MemberId, durationMs: number, now: number): void {
+    const { electionTimeoutMs } = this.#context.options;
+    const state = this.#stateOf(peer);
+    state.slowRounds = durationMs < electionTimeoutMs ? 0 : state.slowRounds + 1;
+    if (state.slowRounds > 1) state.trialUntil = Math.max(state.trialUntil, now + TRIAL_TIMEOUTS * electionTimeoutMs);
+  }
+
+  /** Returns whether the peer has been too slow to vote, and has yet to show that it keeps up. */
+  isOnTrial(peer: MemberId, now: number): boolean {
+    return now < (this.#peers.get(peer)?.trialUntil ?? 0);
+  }
+
+  isStalling(peer: MemberId): boolean {
+    const state = this.#peers.get(peer);
+    return state !== undefined && (state.isStalling || state.slowRounds > 1);
+  }
+
   /** Records that a peer responds, but has lost its vote because it persists too slowly. Each return would stall writes again. */
   onStalled(peer: MemberId, now: number): void {
     const state = this.#stateOf(peer);
@@ -279,13 +318,13 @@ export class PeerLiveness {
     const isRepeated = last !== undefined && now < last.at + 2 * STALLED_VOTER_BACKOFF_MS_MAX;
     const backoffMs = isRepeated ? nextBackoff(last.backoffMs, STALLED_VOTER_BACKOFF_MS_MIN, STALLED_VOTER_BACKOFF_MS_MAX, 4) : 0;
     state.stall = { at: now, backoffMs };
+    state.trialUntil = now + Math.max(backoffMs, TRIAL_TIMEOUTS * this.#context.options.electionTimeoutMs);
   }
 
   /** Returns whether a learner is fit for automatic promotion. */
   isPromotable(raft: Raft, id: MemberId, now: number): boolean {
-    const stall = this.#peers.get(id)?.stall;
-    const isBackingOff = stall !== undefined && now < stall.at + stall.backoffMs;
-    if (this.isDown(id) || this.hasFullDisk(id) || isBackingOff) return false;
+    if (this.isDown(id) || this.hasFullDisk(id) || this.isOnTrial(id, now)) return false;
+    if (this.#stateOf(id).slowRounds > 0) return false;
     // One that was demoted for a hung disk is only a few entries behind, but lacks the configuration that demoted it.
     return hasCaughtUp(raft, id) && raft.progressOf(id)!.matchIndex >= raft.configurationIndex;
   }

@@ -1,0 +1,45 @@
+/** The cases and the verdict of the sweep over slow parts, which runs in the simulator and with real processes. */
+import assert from "node:assert/strict";
+
+export const SLOW_PARTS = ["disk", "network", "event loop", "store"] as const;
+/** No call may fail after this long. */
+export const GRACE_MS = 10_000;
+/** An intermittent fault is on for this long, and then off for as long. */
+export const INTERMITTENT_MS = 4_000;
+
+export interface SlowCase {
+  readonly replicas: number;
+  readonly part: (typeof SLOW_PARTS)[number];
+  readonly role: "leader" | "follower";
+  readonly delayMs: number;
+  readonly pattern: "steady" | "intermittent";
+}
+
+export interface SlowOutcome {
+  /** The calls that failed on a replica that reported itself ready when they began and when they ended. */
+  readonly failures: string[];
+  /** The longest successful call on a replica without the fault. */
+  slowestMs: number;
+  /** The longest time in which no replica reported itself ready. */
+  unreadyMs: number;
+}
+
+export function listSlowCases(delays: readonly number[]): readonly SlowCase[] {
+  const cases: SlowCase[] = [];
+  for (const replicas of [2, 3])
+    for (const part of SLOW_PARTS)
+      for (const role of ["leader", "follower"] as const)
+        for (const pattern of ["steady", "intermittent"] as const)
+          cases.push(...delays.map((delayMs) => ({ replicas, part, role, pattern, delayMs })));
+  return cases;
+}
+
+export function describeSlowCase({ replicas, part, role, delayMs, pattern }: SlowCase): string {
+  return `${replicas} replicas, the ${role}'s ${part}, ${pattern}, ${delayMs} ms`;
+}
+
+export function assertServed({ failures, unreadyMs, slowestMs }: SlowOutcome): void {
+  assert.ok(failures.length === 0, `${failures.length} calls failed on a ready replica, such as ${failures[0]}`);
+  assert.ok(unreadyMs === 0, `no replica was ready for ${unreadyMs} ms`);
+  assert.ok(slowestMs > 0, "no call succeeded");
+}
