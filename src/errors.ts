@@ -67,7 +67,8 @@ export interface ErrorDetails {
   /** A value is not a counter, or does not match the schema of its collection. */
   INVALID_VALUE: { readonly key: string; readonly issues: readonly ValueIssue[] };
   /** An invariant was violated. The node has stopped but the process keeps running. Please report it. */
-  INTERNAL: { readonly invariant: string };
+  /** `entry` is the index of the log entry that could not be applied, if that is what failed. */
+  INTERNAL: { readonly invariant: string; readonly entry?: number };
 }
 
 /** One validation problem with a value, in the shape of a Standard Schema issue. */

@@ -79,6 +79,8 @@ export interface BackupTarget {
   readonly toRevision?: number | undefined;
   /** In milliseconds since the Unix epoch. */
   readonly toTimeMs?: number | undefined;
+  /** The first log entry that is not applied. */
+  readonly beforeEntry?: number | undefined;
   readonly timeline?: string | undefined;
 }
 

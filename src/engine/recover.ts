@@ -9,18 +9,19 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import { tallyVotes } from "../core/raft/quorum.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Identity } from "../node/context/node-context.ts";
 import { readSurvivingMember, type SurvivingMember } from "../node/disaster-recovery.ts";
+import { failedEntryOf } from "../node/consensus/failed-entry.ts";
 import { chooseRevisionBump } from "../node/membership/identity/start-revision.ts";
 import { replaceMember } from "../storage/member-replacement.ts";
 import { openStorage } from "../storage/thread/disk-client.ts";
 import { openInlineDisk } from "../storage/thread/disk-thread.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
-import { checkOptions, checkSignal } from "../client/validation.ts";
+import { checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
 import { resolveDirectory } from "./options/resolve-options.ts";
 import type { Revision } from "../client/kv.ts";
 import { readMemberIdentity } from "./member-identity.ts";
@@ -32,18 +33,20 @@ import { withDirectoryLock } from "./directory-lock.ts";
 /** Describes a survivor's state, to help an operator choose between survivors. */
 export interface RecoveryCandidate extends Pick<
   SurvivingMember,
-  "identity" | "configuration" | "last" | "stored" | "lastEntryAt" | "keys"
+  "identity" | "configuration" | "last" | "stored" | "lastEntryAt" | "keys" | "leftOut"
 > {
   readonly directory: string;
   readonly revision: Revision;
   /** Why another survivor is preferable, even one with a less up-to-date log. */
   readonly warning: string | undefined;
+  /** The error of an entry that cannot be applied. The candidate then describes the state before that entry. */
+  readonly failure?: string;
 }
 
 /** Called with the survivor before anything is written. Returning false or rejecting cancels the recovery. */
 type Confirm = (candidate: RecoveryCandidate) => Promise<boolean>;
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["from", "dataDir", "signal"]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["from", "dataDir", "beforeEntry", "signal"]);
 /** Staging directory for the new member, before it replaces the old one. */
 const STAGING_DIRECTORY = "recovered";
 
@@ -60,7 +63,8 @@ export async function recoverEngine(options: RecoverOptions): Promise<RecoverRes
 export async function recoverWithConfirmation(options: RecoverOptions, confirm: Confirm): Promise<RecoverResult | undefined> {
   if (typeof options !== "object" || options === null) throw invalidArgument("options", "must be an object with a from property");
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { signal } = options;
+  const { signal, beforeEntry } = options;
+  checkNumber(beforeEntry, "beforeEntry", { min: 1 });
   checkSignal(signal);
   throwIfCallAborted(signal);
   const from = resolveExistingDirectory(options.from);
@@ -71,7 +75,7 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
     const stagingDir = join(from, STAGING_DIRECTORY);
     const inPlace = dataDir === from;
     if (inPlace && isRecoveryInterrupted(from)) return resumeRecovery(from, signal);
-    const source = await readMemberState(from, signal);
+    const source = await readMemberState(from, signal, beforeEntry);
     if (!(await confirm(toRecoveryCandidate(from, source)))) return undefined;
     // It can only be left over from an interrupted recovery that changed nothing else.
     if (inPlace) rmSync(stagingDir, { recursive: true, force: true });
@@ -82,14 +86,23 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
     const revision = await createMemberDirectory(directory, { backup, name, bootstrap: undefined, bumpRevision, signal });
     const { clusterId } = readMemberIdentity(directory)!;
     const oldDataDir = inPlace ? installStagedMember(from) : from;
-    return { revision, keys: source.keys, clusterId, oldDataDir, ...(warnings.length === 0 ? {} : { warnings }) };
+    const { keys, leftOut } = source;
+    return { revision, keys, clusterId, oldDataDir, ...(leftOut && { leftOut }), ...(warnings.length === 0 ? {} : { warnings }) };
   });
 }
 
 /** Inspects a stopped member without changing its data. Rejects like recoverEngine(). */
 export async function inspectRecoveryCandidate(from: string | URL, signal?: AbortSignal): Promise<RecoveryCandidate> {
   const directory = resolveExistingDirectory(from);
-  return withDirectoryLock(directory, async () => toRecoveryCandidate(directory, await readMemberState(directory, signal)));
+  return withDirectoryLock(directory, async () => {
+    try {
+      return toRecoveryCandidate(directory, await readMemberState(directory, signal));
+    } catch (error) {
+      const entry = failedEntryOf(error);
+      if (entry === undefined) throw error;
+      return { ...toRecoveryCandidate(directory, await readMemberState(directory, signal, entry)), failure: messageOf(error) };
+    }
+  });
 }
 
 /** Returns whether the member in a directory was created by a recovery that completed. */
@@ -135,19 +148,23 @@ function resolveExistingDirectory(from: string | URL): string {
   return directory;
 }
 
-async function readMemberState(directory: string, signal: AbortSignal | undefined): Promise<SurvivingMember> {
+async function readMemberState(
+  directory: string,
+  signal: AbortSignal | undefined,
+  beforeEntry?: number,
+): Promise<SurvivingMember> {
   const storage = await openStorage({ port: await openInlineDisk({ directory, unsafeNoFsync: false, isLocked: true }) });
   try {
-    return await readSurvivingMember(storage, createNodeRandom(), () => yieldUnlessAborted(signal));
+    return await readSurvivingMember(storage, createNodeRandom(), () => yieldUnlessAborted(signal), { directory, beforeEntry });
   } finally {
     await storage.close();
   }
 }
 
 function toRecoveryCandidate(directory: string, source: SurvivingMember): RecoveryCandidate {
-  const { identity, configuration, last, stored, lastEntryAt, keys, kv } = source;
+  const { identity, configuration, last, stored, lastEntryAt, keys, leftOut, kv } = source;
   const warning = getRecoveryWarning(identity);
-  return { directory, identity, configuration, last, stored, lastEntryAt, keys, revision: kv.revision, warning };
+  return { directory, identity, configuration, last, stored, lastEntryAt, keys, leftOut, revision: kv.revision, warning };
 }
 
 function getRecoveryWarning({ isDiverged, removedFrom }: Identity): string | undefined {

@@ -1,7 +1,7 @@
 /** Implements Engine.restore for a continuous backup. The state is rebuilt and verified in memory before anything is written. */
 import { withBackupReader } from "../backup/read-backup.ts";
 import { planCheckedRestore } from "../backup/restore/later-writes.ts";
-import { replayPlan } from "../backup/restore/replay.ts";
+import { replayBefore, replayPlan } from "../backup/restore/replay.ts";
 import { claimRevision } from "../backup/restore/revision-claim.ts";
 import { checkFlag, checkNumber } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
@@ -18,19 +18,24 @@ import { checkRestore, createMemberDirectory } from "./restore.ts";
  * INVALID_ARGUMENT (a wrong key or an ambiguous timeline), UNAVAILABLE, UNAUTHENTICATED and PERMISSION_DENIED.
  */
 export async function restoreFromBucket(options: BucketRestoreOptions): Promise<BucketRestoreResult> {
-  const { from, toRevision, toTime, timeline, dryRun, onProgress, ...common } = options;
+  const { from, toRevision, toTime, beforeEntry, timeline, dryRun, onProgress, ...common } = options;
   const { name, bootstrap, directory, signal } = checkRestore(common as RestoreOptions);
   const margin = options.bumpRevision ?? RECOVERY_REVISION_BUMP;
   checkNumber(toRevision, "toRevision", { min: 1 });
+  checkNumber(beforeEntry, "beforeEntry", { min: 1 });
+  if (beforeEntry !== undefined && (toRevision ?? toTime) !== undefined)
+    throw invalidArgument("beforeEntry", "cannot be combined with toRevision or toTime");
   checkFlag(dryRun, "dryRun");
   if (toRevision !== undefined && toTime !== undefined) throw invalidArgument("toTime", "cannot be combined with toRevision");
   if (onProgress !== undefined && typeof onProgress !== "function") throw invalidArgument("onProgress", "must be a function");
   const toTimeMs = toTime === undefined ? undefined : parsePastTime(toTime, "toTime", createNodeClock().wallNow());
-  const target = { toRevision, toTimeMs, timeline };
+  const target = { toRevision, toTimeMs, beforeEntry, timeline };
   return await withBackupReader(from, { signal, onProgress }, async (reader) => {
     const objects = await reader.list();
     const plan = await planCheckedRestore(reader, objects, target);
-    const { kv, featureLevel } = await replayPlan(reader, plan, target);
+    const partial = beforeEntry === undefined ? undefined : await replayBefore(reader, plan, beforeEntry);
+    const { kv, featureLevel } = partial ?? (await replayPlan(reader, plan, target));
+    const leftOut = partial && { firstEntry: kv.appliedIndex + 1, lastEntry: partial.lastEntry };
     const digest = `${plan.timeline.id} ${kv.appliedIndex} ${kv.revision}`;
     const cluster = JSON.stringify([digest, Object.keys(bootstrap ?? { [name]: "" }).sort()]);
     const isDryRun = dryRun === true;
@@ -50,6 +55,6 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
       bytes: plan.chain.reduce((sum, { bytes }) => sum + bytes, 0),
     };
     if (!isDryRun) await createMemberDirectory(directory, { backup, name, bootstrap, bumpRevision, signal });
-    return { revision, keys: kv.table.keys, source };
+    return { revision, keys: kv.table.keys, source, ...(leftOut && { leftOut }) };
   });
 }

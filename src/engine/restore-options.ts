@@ -62,6 +62,8 @@ export interface BucketRestoreOptions extends Pick<RestoreOptions, "dataDir" | "
    * It must not be in the future.
    */
   readonly toTime?: Date | string | undefined;
+  /** Restores the state before this log entry, which an INTERNAL error has named, and leaves out all later ones. */
+  readonly beforeEntry?: number | undefined;
   /** The timeline to restore, if the bucket has several that could be meant. */
   readonly timeline?: string | undefined;
   /** Downloads and replays the backup, but writes nothing. */
@@ -83,6 +85,8 @@ export interface BucketRestoreResult extends Pick<RestoreResult, "revision" | "k
     readonly increments: number;
     readonly bytes: number;
   };
+  /** With `beforeEntry`, the log entries that were not restored. The old cluster may have had later ones too. */
+  readonly leftOut?: { readonly firstEntry: number; readonly lastEntry: number };
 }
 
 export interface RecoverOptions {
@@ -93,6 +97,8 @@ export interface RecoverOptions {
    * replaces the old one in `from`, and the old files are moved to a subdirectory.
    */
   readonly dataDir?: string | URL | undefined;
+  /** Recovers the state before this log entry, which an INTERNAL error has named, and leaves out all later ones. */
+  readonly beforeEntry?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -103,6 +109,8 @@ export interface RecoverResult {
   readonly clusterId: ClusterId;
   /** The directory containing the old member's files. */
   readonly oldDataDir: string;
+  /** With `beforeEntry`, the log entries that were not recovered, and the number of commands in them. */
+  readonly leftOut?: { readonly firstEntry: number; readonly lastEntry: number; readonly commands: number };
   /** Present if this machine's clock is behind the data, so that a second recovery could issue the same fencing tokens. */
   readonly warnings?: readonly string[];
 }

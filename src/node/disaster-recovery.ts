@@ -11,6 +11,7 @@ import { invalidArgument, incompatibleError } from "../errors.ts";
 import type { Random } from "../host/random.ts";
 import type { Storage } from "../storage/storage.ts";
 import { readCommands } from "./consensus/applier.ts";
+import { describeRecoverCommand, failedEntryError } from "./consensus/failed-entry.ts";
 import type { Identity } from "./context/node-context.ts";
 import { decodeIdentity } from "./membership/identity/identity.ts";
 import { lastConfiguration, readClockMark } from "./membership/identity/member-recovery.ts";
@@ -37,17 +38,27 @@ export interface SurvivingMember extends InitialState {
    */
   readonly lastEntryAt: number | undefined;
   readonly keys: number;
+  /** What `beforeEntry` has excluded. */
+  readonly leftOut: { readonly firstEntry: number; readonly lastEntry: number; readonly commands: number } | undefined;
+}
+
+export interface SurvivorOptions {
+  /** For the message of an entry that fails. */
+  readonly directory?: string;
+  /** The first entry that is not applied. */
+  readonly beforeEntry?: number | undefined;
 }
 
 /**
  * Rejects with INVALID_ARGUMENT if the directory holds no member that has taken part in a cluster,
  * and with CORRUPT or INCOMPATIBLE if its data is unreadable. `pause` yields to other work on this
- * thread, and aborts the read by rejecting.
+ * thread, and aborts the read by rejecting. An entry that cannot be applied causes INTERNAL.
  */
 export async function readSurvivingMember(
   storage: Storage,
   random: Random,
   pause: () => Promise<void>,
+  { directory = "DIRECTORY", beforeEntry }: SurvivorOptions = {},
 ): Promise<SurvivingMember> {
   const { identity: bytes, log } = storage.recovered;
   const identity = bytes === undefined ? undefined : decodeIdentity(bytes);
@@ -59,7 +70,14 @@ export async function readSurvivingMember(
   }
   const { kv } = await restoreMachine(storage, random, pause);
   const stored = { index: kv.appliedIndex, revision: kv.revision };
-  await applyAll(storage, kv, log.lastIndex, pause);
+  if (beforeEntry !== undefined && (beforeEntry <= stored.index || beforeEntry > log.lastIndex)) {
+    const range = `its stored state includes entry ${stored.index}, and its log ends at entry ${log.lastIndex}`;
+    throw invalidArgument(
+      "beforeEntry",
+      `this member cannot stop before entry ${beforeEntry}: ${range}; use another, or a backup`,
+    );
+  }
+  await applyAll(storage, kv, { through: beforeEntry === undefined ? log.lastIndex : beforeEntry - 1, directory }, pause);
   // A term's first entry records the wall-clock time, and the lease clock measures the time since.
   const mark = await readClockMark(storage, log);
   const { clusterId } = identity;
@@ -71,20 +89,40 @@ export async function readSurvivingMember(
     stored,
     lastEntryAt: mark && mark.wallNow + kv.clockMs - mark.clockMs,
     keys: kv.table.keys,
+    leftOut: beforeEntry === undefined ? undefined : await describeEntries(storage, beforeEntry, log.lastIndex),
     kv,
     lostCluster: clusterId,
     digest: `survivor ${clusterId}`,
-    description: { revision: kv.revision, index: log.lastIndex, clockMs: kv.clockMs, featureLevel: configuration.featureLevel },
+    description: { revision: kv.revision, index: kv.appliedIndex, clockMs: kv.clockMs, featureLevel: configuration.featureLevel },
   };
 }
 
-async function applyAll(storage: Storage, kv: KvMachine, through: number, pause: () => Promise<void>): Promise<void> {
+async function describeEntries(storage: Storage, firstEntry: number, lastEntry: number): Promise<SurvivingMember["leftOut"]> {
+  let commands = 0;
+  for (let from = firstEntry; from <= lastEntry;) {
+    const entries = await storage.read({ from, through: lastEntry, maxBytes: RECOVERY_READ_BYTES_MAX });
+    for (const entry of entries) commands += readCommands(entry).count;
+    from += entries.length;
+  }
+  return { firstEntry, lastEntry, commands };
+}
+
+async function applyAll(
+  storage: Storage,
+  kv: KvMachine,
+  { through, directory }: { readonly through: number; readonly directory: string },
+  pause: () => Promise<void>,
+): Promise<void> {
   while (kv.appliedIndex < through) {
     for (const entry of await storage.read({ from: kv.appliedIndex + 1, through, maxBytes: RECOVERY_READ_BYTES_MAX })) {
       const { index, term, clockMs } = entry;
       const { header: _, ...commands } = readCommands(entry);
-      kv.begin({ index, term, clockMs, ...commands }, false);
-      while (!kv.step(RECOVERY_SLICE_RECORDS)) await pause();
+      try {
+        kv.begin({ index, term, clockMs, ...commands }, false);
+        while (!kv.step(RECOVERY_SLICE_RECORDS)) await pause();
+      } catch (error) {
+        throw failedEntryError(index, error, describeRecoverCommand(directory));
+      }
     }
     while (!kv.maintain(RECOVERY_SLICE_RECORDS)) await pause();
     await pause();

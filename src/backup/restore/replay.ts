@@ -10,8 +10,9 @@ import { readBackupSnapshot } from "../../core/kv/snapshots/snapshot-serializer.
 import { decodeEntry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
+import { failedEntryError } from "../../node/consensus/failed-entry.ts";
 import { BACKUP_REPLAY_SLICE_BYTES, BACKUP_REPLAY_SLICE_RECORDS } from "../limits.ts";
-import { planTail } from "../log-tail.ts";
+import { planTail, tailPrefix } from "../log-tail.ts";
 import { corruptObjectError } from "../object-codec.ts";
 import { fingerprintOf, hasSameData, type Upload } from "../timeline.ts";
 import { backupNotFoundError, type BackupReader, type DownloadedPart } from "./backup-reader.ts";
@@ -19,6 +20,8 @@ import type { RestorePlan } from "./restore-plan.ts";
 import type { BackupTarget } from "../../client/backup-access.ts";
 import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { createSeededTable } from "../../core/kv/table/packed-table.ts";
+
+const RESTORE_COMMAND = "d-engine snapshot restore BACKUP_URL --data-dir NEW_DIRECTORY";
 
 export interface ReplayedState {
   readonly kv: KvMachine;
@@ -47,27 +50,53 @@ export async function replayPlan(
  * Continues a state with the tail of a cluster that will never commit again. `names` is a listing of its objects. Rejects like
  * replayPlan().
  */
-export async function replayTail(reader: BackupReader, state: ReplayedState, names: readonly string[]): Promise<ReplayedState> {
+export async function replayTail(
+  reader: BackupReader,
+  state: ReplayedState,
+  names: readonly string[],
+  beforeEntry: number = Number.POSITIVE_INFINITY,
+): Promise<ReplayedState> {
   const { kv } = state;
   const ranges = planTail(names, kv.appliedIndex);
   if (ranges === undefined) throw backupNotFoundError("tail", `the backup lacks entries after ${kv.appliedIndex}`);
   let { featureLevel } = state;
   for await (const { name, last, payload } of reader.downloadEach(ranges)) {
-    for (let offset = 0; kv.appliedIndex < last;) {
+    for (let offset = 0; kv.appliedIndex < Math.min(last, beforeEntry - 1);) {
       const entry = decodeEntry(payload, offset);
       if (entry === undefined || entry.index > kv.appliedIndex + 1 || !isSupportedLevel(entry.featureLevel))
         throw corruptObjectError(name, `entry ${kv.appliedIndex + 1}`, "other data");
       offset += entry.record.byteLength;
       const { index, term, clockMs } = entry;
       if (index <= kv.appliedIndex) continue;
-      kv.begin({ index, term, clockMs, ...readCommands(entry) }, false);
-      while (!kv.step(BACKUP_REPLAY_SLICE_RECORDS));
+      try {
+        kv.begin({ index, term, clockMs, ...readCommands(entry) }, false);
+        while (!kv.step(BACKUP_REPLAY_SLICE_RECORDS));
+      } catch (error) {
+        throw failedEntryError(index, error, RESTORE_COMMAND);
+      }
       featureLevel = Math.max(featureLevel, entry.featureLevel);
     }
     do await reader.pause();
     while (!kv.maintain(BACKUP_REPLAY_SLICE_RECORDS));
   }
   return { ...state, featureLevel };
+}
+
+/**
+ * Like replayPlan() with `beforeEntry`. An entry that no member could apply is in no increment, and neither are those just before
+ * it, so this continues with the tail if that has the entry. `lastEntry` is the last one that the backup knows of.
+ */
+export async function replayBefore(
+  reader: BackupReader,
+  plan: RestorePlan,
+  beforeEntry: number,
+): Promise<ReplayedState & { readonly lastEntry: number }> {
+  const { clusterId, uploads } = plan.timeline;
+  const state = await replayPlan(reader, plan, { beforeEntry });
+  const names = (await reader.list(tailPrefix(clusterId))).map(({ name }) => name);
+  const tailEnd = planTail(names, state.kv.appliedIndex)?.at(-1)?.last ?? 0;
+  const lastEntry = uploads.reduce((highest, { last }) => Math.max(highest, last), Math.max(tailEnd, beforeEntry));
+  return { ...(tailEnd < beforeEntry ? state : await replayTail(reader, state, names, beforeEntry)), lastEntry };
 }
 
 /** Returns the hash of a whole state, which is the same on every member that has applied the same entries. */
@@ -135,7 +164,7 @@ export class Replay {
   async #addEntries({ name, upload, metadata, payload }: DownloadedPart): Promise<void> {
     const { kv } = this;
     assert(kv !== undefined, "increments follow a complete base");
-    const { toRevision = Number.POSITIVE_INFINITY, toTimeMs } = this.#target;
+    const { toRevision = Number.POSITIVE_INFINITY, toTimeMs, beforeEntry } = this.#target;
     const checkLink = (index: number, fingerprint: string | undefined): void => {
       if (index === kv.appliedIndex && fingerprint !== fingerprintOf(kv.clockMs))
         throw corruptObjectError(name, `the history through entry ${index}`, "that of another copy of the cluster");
@@ -161,11 +190,15 @@ export class Replay {
       assert(index === kv.appliedIndex + 1, "a chain has no gaps");
       const machineEntry = { index, term, clockMs, ...readCommands(entry) };
       const timeMs = toTimeMs === undefined ? undefined : kv.timeOfEntry(machineEntry);
-      this.#isAtTarget = timeMs !== undefined && timeMs > toTimeMs!;
+      this.#isAtTarget = index === beforeEntry || (timeMs !== undefined && timeMs > toTimeMs!);
       if (this.#isAtTarget) break;
       const revisionBefore = kv.revision;
-      kv.begin(machineEntry, false);
-      while (!kv.step(records)) if (kv.revision === toRevision) kv.skipRestOfEntry();
+      try {
+        kv.begin(machineEntry, false);
+        while (!kv.step(records)) if (kv.revision === toRevision) kv.skipRestOfEntry();
+      } catch (error) {
+        throw failedEntryError(index, error, RESTORE_COMMAND);
+      }
       if (toTimeMs !== undefined && timeMs === undefined && kv.revision > revisionBefore) throw untimedError(kv.revision);
       this.#isAtTarget = kv.revision === toRevision;
       this.featureLevel = Math.max(this.featureLevel, entry.featureLevel);

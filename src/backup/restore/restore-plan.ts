@@ -29,7 +29,9 @@ export function planRestore(url: string, timelines: readonly Timeline[], keyId: 
     const problem = keyId === NO_KEY_ID ? "no key was given" : `wrong key with ID ${keyId}`;
     throw invalidArgument("encryptionKey", `${problem}: the backup is encrypted with the key with ID ${needed}`);
   }
-  const { toRevision, toTimeMs } = target;
+  const { toRevision, toTimeMs, beforeEntry } = target;
+  if (beforeEntry !== undefined)
+    throw backupNotFoundError(timeline.id, `timeline ${timeline.id} has no base from before entry ${beforeEntry}`);
   const goal =
     toTimeMs === undefined ? `revision ${toRevision ?? newestOf(timeline, "revision")}` : dateOf(toTimeMs).toISOString();
   // Jobs change without a new revision, so include the time if there are unversioned records.
@@ -68,8 +70,12 @@ function chooseTimeline(url: string, all: readonly Timeline[], { timeline: id, t
   throw invalidArgument("timeline", `${url} has several timelines that could be meant; choose one of ${choices.join(", ")}`);
 }
 
-function findChain(timeline: Timeline, keyId: string, { toRevision, toTimeMs }: BackupTarget): Chain | undefined {
+function findChain(timeline: Timeline, keyId: string, { toRevision, toTimeMs, beforeEntry }: BackupTarget): Chain | undefined {
   const bases = timeline.bases(keyId);
+  if (beforeEntry !== undefined) {
+    const earlier = bases.findLast(({ last }) => last < beforeEntry);
+    return earlier && (timeline.chainFrom(earlier).filter(({ first }) => first < beforeEntry) as Chain);
+  }
   if (toRevision !== undefined) return findChainToRevision(timeline, bases, toRevision);
   const base = bases.findLast(({ timeMs }) => timeMs <= (toTimeMs ?? timeMs));
   if (base === undefined) return undefined;

@@ -1,6 +1,6 @@
 /** `recover` starts a new cluster from one member's disk, for disaster recovery after quorum loss. */
 import type { RecoveryCandidate, RecoveryComparison } from "../../engine/recover.ts";
-import { OUTPUT_OPTION, defineCommand, type CliCommand } from "../command.ts";
+import { OUTPUT_OPTION, defineCommand, type CliCommand, parseInteger } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
 import { readReply } from "../input.ts";
@@ -27,6 +27,7 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
   )
   .requiredOption("--from-survivor <directory>", "Create the new cluster from this data directory, after confirmation")
   .option("--data-dir <directory>", "Data directory for the new member. Default: in place, with the old files kept in before-ID")
+  .option("--before-entry <index>", "Leave out this log entry, which an error has named, and all later ones", parseInteger)
   .option("-y, --yes", "Skip the confirmation prompt")
   .runs(async (line, io) => {
     const { compareRecoveryCandidates, recoverWithConfirmation } = await import("../../engine/recover.ts");
@@ -35,7 +36,8 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
     if (needsConfirmation && !io.isTerminal.stdin)
       throw usageError("cannot prompt for confirmation without a terminal: pass --yes if quorum is permanently lost");
     const dataDir = line.text("data-dir");
-    const recovered = await recoverWithConfirmation({ from, signal: io.signal, dataDir }, async (survivor) => {
+    const beforeEntry = line.number("before-entry");
+    const recovered = await recoverWithConfirmation({ from, signal: io.signal, dataDir, beforeEntry }, async (survivor) => {
       io.printStderr(formatReport([survivor], compareRecoveryCandidates([survivor])).trimEnd());
       if (!needsConfirmation) return true;
       io.printStderr("Create a new cluster from this data? Members of the old cluster can never rejoin it. Type yes to confirm:");
@@ -66,6 +68,11 @@ function formatReport(survivors: readonly RecoveryCandidate[], { best, missing, 
     warning === undefined ? [] : [`${directory} is not recommended: ${warning}.\n`],
   );
   const verdict = `${warnings.join("")}${survivors.length === 1 ? "" : `${best.directory} is the best to recover from.\n`}`;
+  if (best.leftOut !== undefined) {
+    const { firstEntry, lastEntry, commands } = best.leftOut;
+    const loss = `This state leaves out entries ${firstEntry} to ${lastEntry}, with ${commands} commands.\n`;
+    return `${tableText}${verdict}${loss}${best.failure === undefined ? "" : `${best.failure}\n`}`;
+  }
   const { superseded } = best.identity;
   if (superseded !== undefined)
     return `${tableText}${verdict}${best.directory} cannot start as its member again: ${superseded}.\n`;
@@ -80,9 +87,9 @@ function formatReport(survivors: readonly RecoveryCandidate[], { best, missing, 
 
 function reportToJson(survivors: readonly RecoveryCandidate[], { best, missing, hasQuorum }: RecoveryComparison): unknown {
   return {
-    survivors: survivors.map(({ directory, identity, last, stored, lastEntryAt, revision, keys, warning }) => {
+    survivors: survivors.map(({ directory, identity, last, stored, lastEntryAt, revision, keys, warning, leftOut, failure }) => {
       const { memberId, name, clusterId } = identity;
-      return { directory, memberId, name, clusterId, last, lastEntryAt, revision, keys, stored, warning };
+      return { directory, memberId, name, clusterId, last, lastEntryAt, revision, keys, stored, warning, leftOut, failure };
     }),
     best: best.directory,
     missing: missing.map(({ id, name }) => ({ id, name })),

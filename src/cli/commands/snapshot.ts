@@ -89,6 +89,7 @@ const status = defineCommand("snapshot status <file>", [SKIP_HASH_CHECK_OPTION, 
 const RESTORE_URL_OPTIONS: readonly Option[] = [
   new Option("--to-revision <revision>", "With a URL, the revision to restore. Default: the newest").argParser(parseInteger),
   new Option("--to-time <time>", 'With a URL, the time to restore: ISO 8601, or text such as "10 minutes ago"'),
+  new Option("--before-entry <index>", "With a URL, leave out this log entry and all later ones").argParser(parseInteger),
   new Option("--dry-run", "With a URL, replay the backup and print the plan, but write nothing"),
   ...BACKUP_LOCATION_OPTIONS,
 ];
@@ -151,18 +152,20 @@ async function restoreUrl(
 ): Promise<CommandResult> {
   const time = line.text("to-time");
   const toRevision = line.number("to-revision");
+  const beforeEntry = line.number("before-entry");
   const dryRun = line.flag("dry-run");
   if (time !== undefined && toRevision !== undefined) throw usageError("--to-time cannot be combined with --to-revision");
   const toTime = time === undefined ? undefined : new Date(parsePastTime(time, "--to-time", Date.now()));
   const from = readBackupLocation(url, line, io);
-  const options = { ...target, from, toRevision, toTime, timeline: line.text("timeline"), dryRun };
+  const options = { ...target, from, toRevision, toTime, beforeEntry, timeline: line.text("timeline"), dryRun };
   const { Engine } = await import("../../index.ts");
   const restored = await withProgressBar("restoring", io, (onProgress) => Engine.restore({ ...options, onProgress }));
-  const { source, keys, revision } = restored;
+  const { source, keys, revision, leftOut } = restored;
   const plan = formatTable([
     ["timeline", source.timeline],
     ["revision", `${source.revision}${source.writtenAt === undefined ? "" : `, written at ${source.writtenAt.toISOString()}`}`],
     ["objects", `the base at revision ${source.baseRevision} and ${source.increments} increments, ${formatSize(source.bytes)}`],
+    ...(leftOut === undefined ? [] : [["left out", `entries ${leftOut.firstEntry} to ${leftOut.lastEntry}`]]),
   ]);
   const outcome = `${dryRun ? "would restore" : "restored"} ${keys} keys at revision ${revision} to ${target.dataDir}\n`;
   const restoreTo = toTime?.toISOString() ?? "TIME";

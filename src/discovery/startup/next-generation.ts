@@ -7,12 +7,14 @@ import { assert } from "../../core/assert.ts";
 import { randomId } from "../../host/random.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { isDialOnly } from "../../node/context/node-options.ts";
+import { messageOf } from "../../errors.ts";
+import { failedEntryOf } from "../../node/consensus/failed-entry.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { describeRecovery } from "../../protocol/status-warnings.ts";
 import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
 import { SYNCHRONOUS_SILENCE_MS_MIN } from "../limits.ts";
 import type { ClusterMonitor } from "./cluster-monitor.ts";
-import { describeIncompleteBackup, describeIncompleteTail } from "./operator-advice.ts";
+import { describeFailedEntry, describeIncompleteBackup, describeIncompleteTail } from "./operator-advice.ts";
 import { isPrepared, preparedRevision, type StartingState } from "./replica-directory.ts";
 import type { StartupContext } from "./startup-context.ts";
 import { createLearnerWait, describeBootstrap } from "./wait-reporter.ts";
@@ -87,7 +89,12 @@ export class NextGeneration {
     const { clusterId, sealedIndex } = newest;
     const predecessor = await this.#context.loadPredecessorReader(this.#ledger, this.#monitor.epoch);
     if (sealedIndex === undefined && this.#monitor.isResumable && restoreToMs === undefined) {
-      const state = await waitOnFailure(predecessor.readResumed(newest));
+      const reading = predecessor.readResumed(newest).catch((error: unknown) => {
+        if (failedEntryOf(error) === undefined) throw error;
+        if (clusterId !== discovery.abandonCluster) throw new Wait(describeFailedEntry(clusterId, messageOf(error)));
+        return undefined;
+      });
+      const state = await waitOnFailure(reading);
       if (state !== undefined) return state;
       if (clusterId !== discovery.abandonCluster) throw new Wait(describeIncompleteTail(clusterId, backup?.bucket.url));
     } else if (sealedIndex === undefined) {

@@ -96,6 +96,10 @@ export function describeIncompleteBackup(clusterId: string, backupUrl: string | 
   );
 }
 
+export function describeFailedEntry(clusterId: string, failure: string): string {
+  return `${failure}. To continue from that state without a restore, set ${abandonOption(clusterId)}`;
+}
+
 export function describeIncompleteTail(clusterId: string, backupUrl: string | undefined): string {
   const problem =
     backupUrl === undefined

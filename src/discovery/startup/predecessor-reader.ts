@@ -4,7 +4,7 @@ import { tailMarkerName, tailPrefix } from "../../backup/log-tail.ts";
 import { ObjectCodec } from "../../backup/object-codec.ts";
 import { measureAge } from "../../backup/restore/backup-age.ts";
 import { BackupReader, type BackupReaderOptions } from "../../backup/restore/backup-reader.ts";
-import { replayPlan, replayTail, type ReplayedState } from "../../backup/restore/replay.ts";
+import { replayBefore, replayPlan, replayTail, type ReplayedState } from "../../backup/restore/replay.ts";
 import { finishedUploads, planRestore, type RestorePlan } from "../../backup/restore/restore-plan.ts";
 import { claimRevision } from "../../backup/restore/revision-claim.ts";
 import { highestBy, readTimelines, type Timeline } from "../../backup/timeline.ts";
@@ -12,6 +12,7 @@ import { FEATURE_LEVEL } from "../../core/feature-levels.ts";
 import { EngineError } from "../../errors.ts";
 import { dateOf } from "../../host/time/clock.ts";
 import { randomId } from "../../host/random.ts";
+import { failedEntryOf } from "../../node/consensus/failed-entry.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { revisionAtTime, START_REVISION_MIN } from "../../node/membership/identity/start-revision.ts";
 import { createMachine } from "../../node/persistence/node-machine.ts";
@@ -169,7 +170,10 @@ export class PredecessorReader {
     return await replayTail(reader, state, names).catch((error: unknown) => {
       // What cannot be replayed is a part of the reported loss.
       if (EngineError.is(error, "NOT_FOUND") || EngineError.is(error, "CORRUPT")) return state;
-      throw error;
+      // Only an operator abandons a cluster that has promised a complete backup.
+      const entry = failedEntryOf(error);
+      if (entry === undefined) throw error;
+      return replayBefore(reader, copy.plan, entry);
     });
   }
 

@@ -34,7 +34,7 @@ export async function uploadSurvivingCopy(options: SurvivingCopyOptions): Promis
   const reader = new BackupReader({ bucket: backup.bucket, codec, clock, random, signal: undefined });
   const storage = await disk.openStorage();
   try {
-    const member = await readSurvivingMember(storage, random, () => reader.pause());
+    const member = await readSurvivingMember(storage, random, () => reader.pause(), { directory: disk.path });
     const { clusterId, joinedIndex = 0, isDiverged } = member.identity;
     if (isDiverged === true || member.last.index < joinedIndex) return undefined;
     // A synchronous backup has every committed entry, and this log may be that of a deposed leader.

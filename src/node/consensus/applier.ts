@@ -14,6 +14,7 @@ import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
 import type { ReplicatedState } from "../context/replicated-state.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 import type { Proposals, PendingWrite } from "./proposals.ts";
+import { describeRecoverCommand, failedEntryError } from "./failed-entry.ts";
 import type { Reads } from "./reads.ts";
 import type { NodeContext } from "../context/node-context.ts";
 
@@ -158,7 +159,7 @@ export class Applier implements PolledComponent {
         if (remainingRecords <= 0) return true;
         const sliceRecords = Math.min(APPLY_SLICE_RECORDS, remainingRecords);
         remainingRecords -= sliceRecords;
-        if (!this.#state.step(sliceRecords)) {
+        if (!this.#step(this.#current.entry, sliceRecords)) {
           if (clock.now() >= deadline) return true;
           continue;
         }
@@ -182,6 +183,21 @@ export class Applier implements PolledComponent {
     }
   }
 
+  #step({ index }: Entry, records: number): boolean {
+    try {
+      return this.#state.step(records);
+    } catch (error) {
+      throw this.#blameEntry(index, error);
+    }
+  }
+
+  /** Only key-value data on a disk can be recovered. */
+  #blameEntry(index: number, error: unknown): unknown {
+    const { directory } = this.#context.options;
+    if (this.#state.kv === undefined || directory === undefined) return error;
+    return failedEntryError(index, error, describeRecoverCommand(directory));
+  }
+
   #begin(raft: Raft, entry: Entry): void {
     const { proposals } = this.#options;
     assert(this.#current === undefined, "the previous entry must be finished before the next begins");
@@ -198,7 +214,11 @@ export class Applier implements PolledComponent {
     const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
     this.#supersededBefore = this.#state.kv?.supersededBytes ?? 0;
     this.#recordWritesBefore = this.#recordWrites;
-    this.#state.begin(stateEntry, call, call === undefined ? undefined : proposals.getDelivery(header!));
+    try {
+      this.#state.begin(stateEntry, call, call === undefined ? undefined : proposals.getDelivery(header!));
+    } catch (error) {
+      throw this.#blameEntry(index, error);
+    }
     this.#current = { entry, awaitedBatch: call === undefined ? undefined : header };
   }
 
