@@ -1,6 +1,6 @@
 /**
  * Deploys the example repeatedly on one imitated platform, under load. Arguments: the platform, the count, a directory, and how
- * often a bad release crashes before its rollback.
+ * often a bad release crashes before its rollback. With "bugs" after those, a release then kills one replica after the other.
  */
 import assert from "node:assert/strict";
 import { fork } from "node:child_process";
@@ -11,6 +11,7 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { inspect } from "node:util";
+import { until } from "../../src/host/test/until.ts";
 import { S3_ENVIRONMENT } from "../support/memory-s3.ts";
 import { ROOT } from "../support/paths.ts";
 import { Container, startRouter } from "./hosts.ts";
@@ -44,8 +45,19 @@ await engine.put("migrations/" + earlier, "");
 writeSync(1, "earlier migrations: " + earlier + "\\n");
 process.kill(process.pid, "SIGKILL");
 `;
+/** The example with two bugs: a request that exhausts the heap, and a job that ends its process without any cleanup. */
+const BUGGY_RELEASE = `import { subscribe } from "node:diagnostics_channel";
+import { engine } from "./engine.js";
+import "./server.js";
+const imports = engine.queue("imports");
+imports.work(() => process.kill(process.pid, "SIGKILL"));
+subscribe("http.server.request.start", ({ request: { url } }) => {
+  if (url === "/import") void imports.add("poison");
+  for (const rows = []; url === "/export"; ) rows.push(new Array(1e6).fill(0));
+});
+`;
 
-const [name = "", count = "", directory = "", crashes = "0"] = process.argv.slice(2);
+const [name = "", count = "", directory = "", crashes = "0", bugs] = process.argv.slice(2);
 const platform = PLATFORMS[name]!;
 const app = path.join(directory, "app");
 const load = new Load();
@@ -60,6 +72,7 @@ const startedAt = performance.now();
 function install(): void {
   cpSync(path.join(ROOT, "examples/two-replicas"), app, { recursive: true });
   writeFileSync(path.join(app, "bad-release.js"), BAD_RELEASE);
+  writeFileSync(path.join(app, "buggy-release.js"), BUGGY_RELEASE);
   mkdirSync(path.join(app, "node_modules"));
   const { dependencies } = JSON.parse(readFileSync(path.join(app, "package.json"), "utf8")) as { dependencies: object };
   for (const each of Object.keys(dependencies))
@@ -82,6 +95,8 @@ const shared = {
   D_ENGINE_DISCOVERY: bucket,
   D_ENGINE_BACKUP_URL: bucket,
   D_ENGINE_BACKUP_ENCRYPTION_KEY: secret(),
+  // Those clusters must not be saved by their first minute.
+  ...(bugs === undefined ? {} : { D_ENGINE_BACKUP_SYNCHRONOUS_FOR: "1ms", NODE_OPTIONS: "--max-old-space-size=128" }),
 };
 
 async function launch(
@@ -105,7 +120,8 @@ async function launch(
 
 async function start(release: string, options: { number?: number; isWorker?: boolean } = {}): Promise<Container> {
   const { isWorker = false } = options;
-  const container = await launch(release, isWorker ? platform.worker! : "server.js", options);
+  const server = release === "buggy" ? "buggy-release.js" : "server.js";
+  const container = await launch(release, isWorker ? platform.worker! : server, options);
   const isReady = async (): Promise<boolean> =>
     isWorker
       ? container.lines.some((line) => line.includes("state ready"))
@@ -162,6 +178,21 @@ async function deploy(round: number): Promise<void> {
   }
 }
 
+/** The load balancer repeats the request on the next replica. The job gets there by itself, when its lease expires. */
+async function sufferBug(route: "/export" | "/import"): Promise<void> {
+  const victims = (load.targets = await startAll("buggy"));
+  load.start();
+  await until(() => victims.some(({ lines }) => lines.some((line) => line.includes("no longer wait for the backup"))));
+  for (const victim of route === "/export" ? victims : victims.slice(0, 1)) {
+    await sleep(2_000);
+    await send(victim, route).catch(() => {});
+    load.targets = victims.filter((other) => other !== victim);
+  }
+  await until(() => victims.every(({ isRunning }) => !isRunning), READY_MS_MAX);
+  await load.stop();
+  await stop(victims, { vanishes: true });
+}
+
 let worker: Container | undefined;
 
 async function deployWorker(round: number): Promise<void> {
@@ -184,6 +215,14 @@ try {
   if (platform.graceMs > 0) {
     await stop([...load.targets, ...(worker === undefined ? [] : [worker])]);
     load.targets = await startAllAfterCrashes(`r${count}`, Number(crashes));
+  }
+  if (bugs !== undefined) {
+    await stop(load.targets);
+    await sufferBug("/export");
+    await sufferBug("/import");
+    const diedAt = performance.now();
+    load.targets = await startAll("fixed");
+    assert.ok(performance.now() < diedAt + RESUME_MS_MAX, "the service has returned too late");
   }
   await load.checkBroadcast();
   await load.checkOrders();

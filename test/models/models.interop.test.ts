@@ -24,6 +24,7 @@ interface Configuration {
     | "pair.pml"
     | "heartbeat.pml"
     | "synchronous.pml"
+    | "lone.pml"
     | "failover.pml"
     | "runs.pml"
     | "regions.pml"
@@ -84,6 +85,22 @@ const CONFIGURATIONS: readonly Configuration[] = [
     name: "sealing by a pair's winner or by both voters",
     model: "pair.pml",
     flags: "MEMBERS=2 VOTERS=3 TERMS=3 ENTRIES=5 WRITES=1 CHANGES=2 SEALS PAIR_SEALS",
+  },
+  {
+    name: "the commit rule of a replica that is left alone",
+    model: "lone.pml",
+    flags: "ROUNDS=8 HEARTBEATS=4",
+    mutants: {
+      OFFER_BEFORE_CATCHING_UP: "a leader promises before the backup has its log",
+      OFFER_BEFORE_COMMITTING_LEASE: "a leader promises before its successors need the lease",
+      KEEP_LONG_LEASE: "a leader keeps the lease that it had before its promise",
+      OFFER_TIMES_OUT: "a leader gives up an offer without a response",
+      DECLINED_OFFER_ENDS: "one heartbeat without the promise ends an offer",
+      OFFER_IN_ANY_EPOCH: "an offer survives a failover of the store",
+      PLAN_BEFORE_READING: "a heartbeat is planned before its number is chosen",
+      ANY_ROUND_COUNTS: "a heartbeat counts in any round",
+    },
+    reachable: { REACH_SECOND_PROMISE: "a leader promises again after a withdrawal" },
   },
   {
     name: "late claims in a bucket that is emptied",
@@ -149,7 +166,7 @@ const CONFIGURATIONS: readonly Configuration[] = [
     mutants: {
       COMMIT_BEFORE_STORING: "a leader commits what the backup lacks",
       END_BEFORE_RECORDING: "a leader ends the period before it records that",
-      PROMISE_RETURNS: "a heartbeat repeats a promise that was withdrawn",
+      PROMISE_RETURNS: "a heartbeat repeats a promise that was withdrawn, without catching up",
       NO_WAIT: "the successor does not wait",
       READ_BEFORE_FENCE: "the successor reads the tail before its fence",
       EARLIEST_TERM_WINS: "an earlier leader's entries replace a later one's",

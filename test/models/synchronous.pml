@@ -2,8 +2,9 @@
  * The synchronous backup of a new cluster, and the successor that resumes it. models.interop.test.ts lists the configurations.
  *
  * A leader commits only under a lease, which a heartbeat grants. If that heartbeat promises a synchronous backup, it commits only
- * entries that it has stored in the tail, or that were committed before its term. A heartbeat may withdraw the promise, but never
- * makes it again. A successor that sees the promise waits out the leases, fences the cluster, and rebuilds a log from the tail.
+ * entries that it has stored in the tail, or that were committed before its term. A heartbeat may withdraw the promise, and
+ * lone.pml covers making it again.
+ * A successor that sees the promise waits out the leases, fences the cluster, and rebuilds a log from the tail.
  *
  * Property: that log has every entry that is ever committed.
  *

@@ -27,7 +27,7 @@ export class Deployment implements ReplicaContext {
   #isClosed = false;
 
   constructor(directory: string, bucket: RoundStore, age: RoundKind["age"]) {
-    this.synchronousForMs = age === "young" ? 600_000 : 0;
+    this.synchronousForMs = { young: 600_000, lone: 1, old: 0 }[age];
     this.bucket = bucket;
     this.directory = directory;
   }

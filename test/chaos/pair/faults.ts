@@ -12,6 +12,9 @@ import type { RegionalBucket } from "./regional-bucket.ts";
 
 type FaultOf<Kind extends FaultKind> = Fault & { readonly kind: Kind };
 
+/** The shortest time between two deaths that a pair survives without an operator. */
+const DEATHS_APART_MS = 2_000;
+
 /** The faults of one step. */
 export class FaultInjector {
   readonly #deployment: Deployment;
@@ -72,6 +75,8 @@ export class FaultInjector {
         return deployment.during(SETTLE_MS, () => this.#promotion(fault)).then(() => this.#expectNewTiebreaker());
       case "failedStart":
         return deployment.during(0, () => this.#failedStart(fault));
+      case "inTurn":
+        return deployment.during(0, () => this.#inTurn(fault));
       case "pauseAll":
         return deployment.during(0, () => this.#pauseAll());
     }
@@ -263,11 +268,52 @@ export class FaultInjector {
     }
   }
 
+  async #inTurn({ target, survivor: fate, promotion }: FaultOf<"inTurn">): Promise<void> {
+    const deployment = this.#deployment;
+    const [first, survivor] = [this.#roles[target], this.#otherThan(target)];
+    if (promotion === "never") await first.kill();
+    else await this.#promoteWhileAlone(first, survivor, promotion);
+    await sleep(DEATHS_APART_MS);
+    if (fate === "paused") return this.#pauseAll();
+    await this.#failedStart({ kind: "failedStart", crashes: 1, afterMs: 0 });
+    await deployment.expectService();
+  }
+
+  /** Kills `first`, and resolves once the survivor has made its promise on the new primary. */
+  async #promoteWhileAlone(first: Replica, survivor: Replica, moment: FaultOf<"inTurn">["promotion"]): Promise<void> {
+    const deployment = this.#deployment;
+    const store = deployment.bucket as PostgresStore;
+    const [deposed, promoted] = [store.primary, await store.startStaleStandby()];
+    await promoted.promote();
+    const { logLines } = survivor.boot!;
+    let seen = logLines.length;
+    const expectLog = async (pattern: RegExp): Promise<void> => {
+      const find = (): number => logLines.findIndex((line, at) => at >= seen && pattern.test(line));
+      await deployment.expect(`${survivor.name} logs ${String(pattern)}`, REJOIN_MS_MAX, () => find() >= 0);
+      seen = find() + 1;
+    };
+    await first.kill();
+    await expectLog(/has broken the tie/);
+    if (moment !== "making") await sleep(DEATHS_APART_MS);
+    if (moment === "withdrawing") {
+      first.start("emptyDisk");
+      await expectLog(/membership changed.*voter.*voter/);
+    }
+    deployment.log("the replicas now reach the promoted standby");
+    store.primary = promoted;
+    for (const { bucket } of deployment.replicas) store.route(bucket, promoted);
+    this.#promotedAt = performance.now();
+    await deposed.kill();
+    await expectLog(/database has failed over/);
+    if (moment === "withdrawing") await this.#expectNewTiebreaker().then(() => first.kill());
+    await expectLog(/is the only voter; writes wait/);
+  }
+
   async #pauseAll(): Promise<void> {
     const deployment = this.#deployment;
     const old = deployment.replicas;
-    const boots = old.map(({ boot }) => boot!);
-    deployment.log("both replicas are paused");
+    const boots = old.flatMap(({ boot }) => boot ?? []);
+    deployment.log("all replicas are paused");
     for (const boot of boots) boot.process.signal("SIGSTOP");
     const successors = [await deployment.add(0), await deployment.add(1)];
     for (const replica of successors) replica.start("newAddress");

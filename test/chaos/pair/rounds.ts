@@ -21,12 +21,14 @@ acknowledged writes, reads, fencing tokens, readiness and the return to service.
                 Requires scripts/install-peers.sh postgres
   --young       keep the cluster in its first minute, and end each round with the
                 loss of both replicas
+  --lone        end each round with the loss of one replica after the other
   --help        print this help
 
 Faults:
   ${FAULT_KINDS.join("\n  ")}
   promotion (only with --postgres, which lacks the regional faults)
   failedStart, pauseAll (only with --young)
+  inTurn (only with --lone)
 
 Exit status:
   0    all guarantees held
@@ -47,6 +49,7 @@ function parseArguments(
     options: {
       pair: { type: "boolean" },
       postgres: { type: "boolean", default: false },
+      lone: { type: "boolean", default: false },
       young: { type: "boolean", default: false },
       rounds: { type: "string", default: "8" },
       parallel: { type: "string", default: "4" },
@@ -61,7 +64,10 @@ function parseArguments(
     return Number(values[name]);
   }) as [number, number, number];
   const { fault } = values;
-  const kind = { store: values.postgres ? "postgres" : "s3", age: values.young ? "young" : "old" } as const;
+  const kind = {
+    store: values.postgres ? "postgres" : "s3",
+    age: values.young ? "young" : values.lone ? "lone" : "old",
+  } as const;
   if (values.postgres && WITHOUT_POSTGRES !== false) throw new RangeError(WITHOUT_POSTGRES);
   if (fault !== undefined && !faultKindsOf(kind).some((each) => each === fault))
     throw new RangeError(`there is no fault "${fault}" with these options`);
@@ -91,7 +97,7 @@ export function formatRound({
     const notes = exceptions.map((exception) => `; needed an operator: ${EXCEPTIONS[exception]}`);
     return `seed ${seed}: ${faults.join(", ")}: ${operations} operations in ${seconds(durationMs)}${notes.join("")}`;
   }
-  const flags = (store === "postgres" ? " --postgres" : "") + (age === "young" ? " --young" : "");
+  const flags = (store === "postgres" ? " --postgres" : "") + (age === "old" ? "" : ` --${age}`);
   return [
     `seed ${seed}: a guarantee was violated`,
     ...steps.map((step, i) => `  step ${i + 1}: ${describeStep(step)}`),

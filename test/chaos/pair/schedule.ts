@@ -58,14 +58,22 @@ export type Fault =
   /** Both replicas lose their disks, this many times in a row, each time `afterMs` after one of them has opened. */
   | { readonly kind: "failedStart"; readonly crashes: number; readonly afterMs: number }
   /** Both replicas are paused until two new ones serve. */
-  | { readonly kind: "pauseAll" };
+  | { readonly kind: "pauseAll" }
+  /** The target loses its disk. The other then does too, or is paused until two new replicas serve. */
+  | {
+      readonly kind: "inTurn";
+      readonly target: Target;
+      readonly survivor: "killed" | "paused";
+      /** When a stale standby is promoted: as the survivor catches up, once it has promised, or as it gets a peer again. */
+      readonly promotion: "never" | "making" | "made" | "withdrawing";
+    };
 
 export type StoreKind = "s3" | "postgres";
 
-/** A young cluster has a synchronous backup throughout its round, and an old one never, as if it had started long ago. */
+/** A young cluster has a synchronous backup throughout its round, a "lone" one while it has one voter, and an old one never. */
 export interface RoundKind {
   readonly store: StoreKind;
-  readonly age: "young" | "old";
+  readonly age: "young" | "lone" | "old";
 }
 
 export type FaultKind = Fault["kind"];
@@ -85,7 +93,7 @@ const drawDuration = (random: SimRandom): number =>
 const drawDelay = (random: SimRandom, maxMs: number): number => (random.chance(0.5) ? 0 : drawMs(random, 1, maxMs));
 
 const DRAW: {
-  readonly [Kind in Exclude<FaultKind, "promotion" | "failedStart" | "pauseAll">]: (
+  readonly [Kind in Exclude<FaultKind, "promotion" | "failedStart" | "pauseAll" | "inTurn">]: (
     random: SimRandom,
     target: Target,
   ) => Fault & { readonly kind: Kind };
@@ -166,6 +174,7 @@ export function faultsOf(steps: readonly Step[]): readonly Fault[] {
 
 export function faultKindsOf({ store, age }: RoundKind): readonly FaultKind[] {
   if (age === "young") return [...YOUNG_KINDS, "failedStart", "pauseAll"];
+  if (age === "lone") return [...YOUNG_KINDS, "inTurn"];
   return store === "s3" ? FAULT_KINDS : [...FAULT_KINDS.filter((kind) => !isRegional(kind)), "promotion"];
 }
 
@@ -174,6 +183,7 @@ export function faultKindsOf({ store, age }: RoundKind): readonly FaultKind[] {
  */
 export function drawSchedule(seed: number, { store, age }: RoundKind = { store: "s3", age: "old" }): readonly Step[] {
   if (age === "young") return drawYoungSteps(seed);
+  if (age === "lone") return drawLoneSteps(seed, store);
   if (store === "s3") return drawCommonSteps(seed);
   const random = new SimRandom(seed).split("promotion");
   const steps = drawCommonSteps(seed).filter(({ fault }) => !isRegional(fault.kind));
@@ -194,6 +204,14 @@ function drawYoungSteps(seed: number): readonly Step[] {
     seed % 3 === 0
       ? { kind: "pauseAll" }
       : { kind: "failedStart", crashes: 1 + random.below(3), afterMs: drawDelay(random, 1_000) };
+  return [{ fault: DRAW[random.pick(YOUNG_KINDS)](random, random.pick(TARGETS)) }, { fault: loss }];
+}
+
+/** Returns a fault that may leave a replica alone for a while, and then the loss of one after the other. */
+function drawLoneSteps(seed: number, store: StoreKind): readonly Step[] {
+  const random = new SimRandom(seed).split("lone");
+  const promotion = store === "s3" ? "never" : (["never", "making", "made", "withdrawing"] as const)[(seed >> 1) % 4]!;
+  const loss: Fault = { kind: "inTurn", target: random.pick(TARGETS), survivor: seed % 3 === 0 ? "paused" : "killed", promotion };
   return [{ fault: DRAW[random.pick(YOUNG_KINDS)](random, random.pick(TARGETS)) }, { fault: loss }];
 }
 

@@ -1,0 +1,21 @@
+/** A few rounds of `npm run chaos -- --pair --lone`. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { seeds } from "../../support/depth.ts";
+import { WITHOUT_POSTGRES } from "../../support/postgres.ts";
+import { runRound } from "./round.ts";
+import { formatRound } from "./rounds.ts";
+
+test(
+  "a pair whose replicas die in turn is continued without loss",
+  { concurrency: 2, skip: WITHOUT_POSTGRES },
+  async (context) => {
+    const check = (seed: number): Promise<void> =>
+      context.test(`seed ${seed}`, async () => {
+        const result = await runRound(seed, { store: seed % 2 === 0 ? "postgres" : "s3", age: "lone" });
+        assert.ok(result.violations.length === 0, formatRound(result));
+        assert.ok(result.operations > 0 && result.holds > 0);
+      });
+    await Promise.all(seeds([2, 3, 4, 6]).map(check));
+  },
+);
