@@ -103,6 +103,7 @@ const SECTIONS = [
       "errors",
       "compatibility",
       "platforms",
+      "slow-parts",
       "glossary",
       "changelog",
       "security",

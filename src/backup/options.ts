@@ -36,6 +36,8 @@ export interface BackupOptions extends BackupLocation {
    * With `discovery`, a new cluster acknowledges writes only once the backup has them, for this many milliseconds. If all of its
    * replicas die meanwhile, the next one continues by itself and loses nothing. In exchange, each write takes a request to the
    * store, and waits out its outages. Defaults to one minute; from 0 to ten minutes.
+   *
+   * After that time, the same applies whenever there is only one voter. With 0, no write ever waits for the backup.
    */
   readonly synchronousForMs?: number | undefined;
 }

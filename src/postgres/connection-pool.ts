@@ -1,5 +1,5 @@
 /**
- * The two connections that a process has to one database, which discovery, the backup and the outboxes share
+ * The two connections that a thread has to one database, which discovery, the backup and the outboxes share
  * (docs/decisions/173-share-two-connections.md). Statements wait in lanes, and each lane has one in flight. The backup and the
  * outboxes take turns on one connection, so that discovery waits for neither, as long as both connections work.
  */

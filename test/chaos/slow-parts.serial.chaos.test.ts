@@ -108,13 +108,13 @@ async function runSlowCase(
 
 describe("with one slow part, a ready replica fails no call", { skip: WITHOUT_POSTGRES, concurrency: 4 }, () => {
   const cases = listSlowCases([3_000, 30_000, 300, 1_000, 10]);
-  // The stride visits every case once, in an order that varies all dimensions from the start. Depth 40 covers them all.
+  // The stride visits every case once, in an order that varies all dimensions from the start. Depth 20 covers them all.
   for (let count = 0; count < Math.min(cases.length, scaled(8)); count++) {
     const slowCase = cases[(10 + 51 * count) % cases.length]!;
     test(describeSlowCase(slowCase), async (context) => {
       const outcome = await runSlowCase(context, slowCase);
       context.diagnostic(`slowest call: ${outcome.slowestMs} ms; none ready for ${outcome.unreadyMs} ms`);
-      assertServed(outcome);
+      assertServed(outcome, slowCase);
     });
   }
 });

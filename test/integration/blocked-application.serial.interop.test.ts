@@ -1,11 +1,15 @@
 /** Replicas whose application never returns to its event loop, with their store in PostgreSQL. */
 import assert from "node:assert/strict";
+import { cpSync } from "node:fs";
 import { createRequire } from "node:module";
+import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import pg from "pg";
 import { until } from "../../src/host/test/until.ts";
 import { WITHOUT_POSTGRES } from "../support/postgres.ts";
+import { repoPath } from "../support/paths.ts";
+import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { startPostgres, startReplica, type ExitingProcess } from "./exiting-process.ts";
 
 const OLD_CLUSTER = { D_ENGINE_BACKUP_SYNCHRONOUS_FOR: "1ms" };
@@ -57,3 +61,15 @@ test(
     assert.ok(await follower.run("engine.isLeader()"));
   },
 );
+
+test("so it does if the threads cannot load the driver, as beside a bundle", { skip: WITHOUT_POSTGRES }, async (context) => {
+  const [url, bundle] = [await startPostgres(context), temporaryDirectory()];
+  for (const name of ["worker.mjs", "disk-worker.mjs", "backup-worker.mjs"])
+    cpSync(repoPath(`dist/${name}`), path.join(bundle, name));
+  const start = (): Promise<ExitingProcess> =>
+    startReplica(context, url, OLD_CLUSTER, `workerUrl: new URL("${pathToFileURL(bundle).href}/worker.mjs")`);
+  const [leader, follower] = [await start(), await start()];
+  assert.match(leader.program.stdout, /cannot load the PostgreSQL driver/);
+  await blockForGood(leader);
+  await expectBackedUp(follower);
+});

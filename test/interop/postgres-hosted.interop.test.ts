@@ -74,18 +74,19 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
       setDelay(0);
     });
 
-  test("a replica with an outbox has two connections, and neither a locked outbox nor the application delays a tiebreak", async (context) => {
+  test("a replica with an outbox has three connections with a URL and two with a pool, and neither a locked outbox nor the application delays a tiebreak", async (context) => {
     const { replicas, server } = await openHostedDatabase(context);
     const routes = [await startRoute(context, server), await startRoute(context, server)];
-    const pair = [await replicas.open(routes[0]!.appUrl), await replicas.open(routes[1]!.appUrl)] as const;
     const pools = [new pg.Pool({ connectionString: routes[0]!.appUrl }), postgres(routes[1]!.appUrl)] as const;
+    const pair = [await replicas.open(routes[0]!.appUrl), await replicas.open(pools[1])] as const;
     for (const [at, engine] of pair.entries())
       for (const name of ["one", "two"]) await openOutbox(engine, { database: pools[at]!, name, onError: () => {} });
     await untilRedundant(...pair);
     // The long form covers the replacement of the connections.
     for (const end = performance.now() + (IS_SHORT ? 3_000 : 70_000); performance.now() < end; await sleep(100))
       await pair[0].put("k", "0");
-    assert.deepEqual([routes[0]!.peakConnections, routes[1]!.peakConnections], [2, 2]);
+    // An outbox that has a pool to itself opens its next connection before it closes the last.
+    assert.deepEqual([routes[0]!.peakConnections, routes[1]!.peakConnections], [IS_SHORT ? 3 : 4, 2]);
 
     const migration = new pg.Client(server.url);
     await migration.connect();
@@ -99,7 +100,7 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
   test("a locked outbox delays neither the backup nor the seal, even on one connection", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
     await server.query("ALTER ROLE app CONNECTION LIMIT 1");
-    const engine = await replicas.open(url);
+    const engine = await replicas.open(new pg.Pool({ connectionString: url }));
     const outbox = await openOutbox(engine, { database: url });
     const migration = new pg.Client(server.url).on("error", () => {});
     await migration.connect();

@@ -50,14 +50,14 @@ end:
   :: d_step { rule == catchingUp -> needsLease = true }
   :: d_step { rule == catchingUp -> become(quorum) }
   :: d_step {
-      rule == catchingUp
+      (rule == catchingUp
 #ifndef OFFER_BEFORE_CATCHING_UP
       && !isBehind
 #endif
 #ifndef OFFER_BEFORE_COMMITTING_LEASE
       && needsLease
 #endif
-      -> become(offered);
+      ) -> become(offered);
 #ifndef KEEP_LONG_LEASE
       lease = short_
 #endif

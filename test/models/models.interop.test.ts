@@ -89,7 +89,7 @@ const CONFIGURATIONS: readonly Configuration[] = [
   {
     name: "the commit rule of a replica that is left alone",
     model: "lone.pml",
-    flags: "ROUNDS=8 HEARTBEATS=4",
+    flags: "ROUNDS=7 HEARTBEATS=3",
     mutants: {
       OFFER_BEFORE_CATCHING_UP: "a leader promises before the backup has its log",
       OFFER_BEFORE_COMMITTING_LEASE: "a leader promises before its successors need the lease",

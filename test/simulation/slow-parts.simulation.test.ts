@@ -12,7 +12,7 @@ for (const slowCase of unlessShort(listSlowCases([10, 300, 1_000, 3_000, 30_000]
     for (const seed of seeds(1)) {
       const outcome = await runSlowCase(slowCase, seed);
       context.diagnostic(`slowest call: ${outcome.slowestMs} ms`);
-      assertServed(outcome);
+      assertServed(outcome, slowCase);
     }
   });
 

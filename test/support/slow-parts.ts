@@ -6,6 +6,7 @@ export const SLOW_PARTS = ["disk", "network", "event loop", "store"] as const;
 export const GRACE_MS = 10_000;
 /** An intermittent fault is on for this long, and then off for as long. */
 export const INTERMITTENT_MS = 4_000;
+const FAILOVER_MS_MAX = 3_000;
 
 export interface SlowCase {
   readonly replicas: number;
@@ -38,8 +39,10 @@ export function describeSlowCase({ replicas, part, role, delayMs, pattern }: Slo
   return `${replicas} replicas, the ${role}'s ${part}, ${pattern}, ${delayMs} ms`;
 }
 
-export function assertServed({ failures, unreadyMs, slowestMs }: SlowOutcome): void {
+export function assertServed({ failures, unreadyMs, slowestMs }: SlowOutcome, slowCase?: SlowCase): void {
+  // To a pair, each return of such a delay is a new partition, and neither replica is ready during the failover.
+  const isFlapping = slowCase?.replicas === 2 && slowCase.part === "network" && slowCase.pattern === "intermittent";
   assert.ok(failures.length === 0, `${failures.length} calls failed on a ready replica, such as ${failures[0]}`);
-  assert.ok(unreadyMs === 0, `no replica was ready for ${unreadyMs} ms`);
+  assert.ok(unreadyMs <= (isFlapping ? FAILOVER_MS_MAX : 0), `no replica was ready for ${unreadyMs} ms`);
   assert.ok(slowestMs > 0, "no call succeeded");
 }

@@ -47,9 +47,11 @@ test("a leader with a synchronous backup commits only what it has stored in its 
 
 test("a leader that is elected again needs a new cluster lease", () => {
   const cluster = new TestCluster({ letters: "ABC" });
-  const { raft, now } = cluster.elect("A");
+  const leader = cluster.elect("A");
+  const { raft, now } = leader;
   raft.extendClusterLease(now, 600_000);
   raft.proposeClusterLease(true);
+  leader.propose("first");
   cluster.settle();
   cluster.elect("B");
   cluster.elect("A");

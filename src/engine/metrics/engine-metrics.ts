@@ -73,7 +73,7 @@ function redundancyMetrics(redundancy: Redundancy | undefined): string[] {
     gauge("d_engine_learners_on_probation", "The number of learners that may not enlarge the quorum yet.", probation?.length),
     gauge(
       "d_engine_backup_synchronous",
-      "1 on the leader of a new cluster, while it acknowledges only writes that the backup has.",
+      "1 on a lone leader or that of a new cluster, while it acknowledges only writes that the backup has.",
       redundancy && Number(redundancy.isBackupSynchronous === true),
     ),
     gauge(

@@ -180,7 +180,8 @@ export interface EngineOptions {
    * new cluster from the most recent copy on a replica or in the backup, and loses later writes. Survivors rejoin it, and
    * lose their leases. With this setting, the cluster stops serving when it cannot reach the bucket for 17 to 27 seconds.
    * The leader's setting applies. With PostgreSQL, it also stops when a standby is promoted, until an operator confirms that
-   * the old primary is gone. A new cluster recovers without this option, and without loss: see `backup.synchronousForMs`.
+   * the old primary is gone. A new cluster or a lone replica recovers without this option, and without loss:
+   * see `backup.synchronousForMs`.
    */
   readonly ifQuorumLost?: "wait" | "recover" | undefined;
   /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */
