@@ -2,6 +2,11 @@
 import type { Win } from "../core/raft/configuration.ts";
 import type { Tiebreak } from "../core/raft/tiebreak.ts";
 
+/** A cluster with a synchronous backup is fenced after this much silence. A slow store makes it longer. */
+export const SYNCHRONOUS_SILENCE_MS_MIN = 5_000;
+/** The cluster lease ends before a successor can have seen the silence, even if their clocks' rates differ by a tenth. */
+export const CLUSTER_LEASE_SHARE = 0.9;
+
 export const OWN_PREFIX_ADVICE = "give this deployment keys of its own, and add prefix=NAME to its discovery and backup URLs";
 export const POSSIBLE_COPY_ADVICE: string = `If it is a copy or branch of another deployment's database, ${OWN_PREFIX_ADVICE}`;
 

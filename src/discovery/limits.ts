@@ -7,10 +7,6 @@ export const DISCOVERY_POLL_MS_MIN = 250;
 export const DISCOVERY_POLL_MS_MAX = 2_000;
 /** A cluster has vanished once a replica has seen no evidence of a leader for this long. It spans two missed heartbeats. */
 export const LEADER_SILENCE_MS = 30_000;
-/** The same for a cluster with a synchronous backup, whose successor loses nothing. A slow store makes it longer. */
-export const SYNCHRONOUS_SILENCE_MS_MIN = 5_000;
-/** The cluster lease ends before a successor can have seen the silence, even if their clocks' rates differ by a tenth. */
-export const CLUSTER_LEASE_SHARE = 0.9;
 /** A waiting replica repeats an unchanged reason this often. */
 export const DISCOVERY_LOG_INTERVAL_MS = 60_000;
 /** How often a running replica reads the claims that it relies on, in 2 to 7 requests. A loser must stop within 15 seconds. */

@@ -10,8 +10,8 @@ import { scaled } from "../support/depth.ts";
 import { compiledUrl } from "../support/paths.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
-import { assertServed, describeSlowCase, GRACE_MS, INTERMITTENT_MS, listSlowCases } from "../support/slow-parts.ts";
-import type { SlowCase, SlowOutcome } from "../support/slow-parts.ts";
+import { assertServed, describeSlowCase, GRACE_MS, INTERMITTENT_MS, listSlowCases } from "../simulation/slow-cases.ts";
+import type { SlowCase, SlowOutcome } from "../simulation/slow-cases.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { PeerProxy } from "./pair/peer-proxy.ts";
 

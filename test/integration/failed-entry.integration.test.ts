@@ -66,7 +66,7 @@ test("the error names the entry and a command, which recovers the state before i
 
 test("a backup with such an entry is restored up to it, and a successor skips it only for an operator", async (context) => {
   const url = pathToFileURL(temporaryDirectory()).href;
-  const openReplica = async (options: Library.EngineOptions = {}): Promise<Library.Engine> => {
+  const openReplica = async (options: Partial<Library.EngineOptions> = {}): Promise<Library.Engine> => {
     const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
     return await open(context, { dataDir: temporaryDirectory(), discovery: url, backup: { url }, peer, ...options });
   };

@@ -222,7 +222,7 @@ test("an engine and its calls ignore undefined options", async () => {
   await Engine.restore({ ...restore, dataDir: path.join(directory, "restored"), from: first.maintenance.snapshot(call) });
   await first.close();
 
-  const recover: Undefined<RecoverOptions> = { dataDir: undefined, signal: undefined };
+  const recover: Undefined<RecoverOptions> = { beforeEntry: undefined, dataDir: undefined, signal: undefined };
   await Engine.recover({ ...recover, from: dataDir });
 
   const rule: Undefined<AuditRule> = { users: undefined, operations: undefined, prefixes: undefined, outcomes: undefined };
@@ -618,6 +618,7 @@ test("continuous backup and its restore ignore undefined options", async () => {
   await engine.put("a", "1");
   await engine.close();
   const options: Undefined<BucketRestoreOptions> = {
+    beforeEntry: undefined,
     bootstrap: undefined,
     name: undefined,
     bumpRevision: undefined,

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "../../src/testing/simulated/sim-network.ts";
-import { assertServed, GRACE_MS, INTERMITTENT_MS, type SlowCase, type SlowOutcome } from "../support/slow-parts.ts";
+import { assertServed, GRACE_MS, INTERMITTENT_MS, type SlowCase, type SlowOutcome } from "./slow-cases.ts";
 import { call, deployVoters, followerOf } from "./availability-scenarios.ts";
 import type { SimDeployment, SimReplica } from "./discovery-deployment.ts";
 import { withBucket } from "./discovery-scenarios.ts";

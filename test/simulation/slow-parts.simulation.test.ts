@@ -1,7 +1,7 @@
 /** The sweep over slow parts, and the mutants that it must detect. The short form has only the scenarios. */
 import { test } from "node:test";
 import { seeds, unlessShort } from "../support/depth.ts";
-import { assertServed, describeSlowCase, listSlowCases } from "../support/slow-parts.ts";
+import { assertServed, describeSlowCase, listSlowCases } from "./slow-cases.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { runSlowCase, SCENARIOS } from "./slow-part-scenarios.ts";
 

@@ -6,16 +6,10 @@ import { assert } from "../../core/assert.ts";
 import type { NodeAccess } from "./node-access.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
-import type { LedgerReport, PromiseRequest } from "../ledger-messages.ts";
+import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN, type LedgerReport, type PromiseRequest } from "../ledger-messages.ts";
 import { isLeasedElsewhere } from "../ledger/leader-watch.ts";
 import type { Generation, HeartbeatRecord, Ledger, SynchronousPeriod } from "../ledger/ledger.ts";
-import {
-  CLUSTER_LEASE_SHARE,
-  DISCOVERY_POLL_MS_MAX,
-  LEADER_SILENCE_MS,
-  LEDGER_RETRY_MS,
-  SYNCHRONOUS_SILENCE_MS_MIN,
-} from "../limits.ts";
+import { DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS, LEDGER_RETRY_MS } from "../limits.ts";
 
 /** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
 const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
