@@ -197,7 +197,9 @@ export class HeartbeatRecorder {
     // Any other record lets the node hold the lease for longer, commit without the backup, or drop the lease.
     const isShortRenewal = known === undefined && synchronous?.silenceMs === SYNCHRONOUS_SILENCE_MS_MIN;
     if (renewsLease && !(await this.#confirm(ledger, heartbeat, { mustBeNewest: !isShortRenewal }))) return;
-    if ((promised === undefined) !== (synchronous === undefined)) this.#options.onPromiseChanged(synchronous !== undefined);
+    // A failover of the store ends a promise too.
+    const wasPromised = promised !== undefined || this.#status.ledgerRequests?.isBackupSynchronous === true;
+    if (wasPromised !== (synchronous !== undefined)) this.#options.onPromiseChanged(synchronous !== undefined);
     const { round } = promise;
     this.#last = { ...heartbeat, startedAt, round };
     const leaseMs = renewsLease ? CLUSTER_LEASE_SHARE * (synchronous?.silenceMs ?? LEADER_SILENCE_MS) : 0;

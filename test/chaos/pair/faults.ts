@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { until } from "../../../src/host/test/until.ts";
 import { CheckFailure } from "../../simulation/checkers/history.ts";
 import type { Deployment } from "./deployment.ts";
 import { LONG_FAULT_MS, REJOIN_MS_MAX, RESUME_MS_MAX, SERVICE_MS_MAX, SETTLE_MS, STAND_DOWN_MS_MAX } from "./limits.ts";
@@ -305,7 +306,12 @@ export class FaultInjector {
     this.#promotedAt = performance.now();
     await deposed.kill();
     await expectLog(/database has failed over/);
-    if (moment === "withdrawing") await this.#expectNewTiebreaker().then(() => first.kill());
+    if (moment === "withdrawing") {
+      await sleep(DEATHS_APART_MS);
+      await until(async () => (await survivor.boot!.attempt({ kind: "canFailOver" })) === true, REJOIN_MS_MAX);
+      seen = logLines.length;
+      await first.kill();
+    }
     await expectLog(/is the only voter; writes wait/);
   }
 
