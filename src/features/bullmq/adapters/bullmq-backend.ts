@@ -340,10 +340,11 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   /** It follows the job's unawaited calls, which would be rejected once finishing has removed the job. */
-  async #end(jobId: string, token: string | undefined, ending: Ending, wantsNext: boolean): ReturnType<JobPuller["end"]> {
-    const puller = this.#isStarted ? this.#opened!.puller : await this.#puller();
+  #end(jobId: string, token: string | undefined, ending: Ending, wantsNext: boolean): ReturnType<JobPuller["end"]> {
+    const puller = this.#puller();
+    if (!(puller instanceof JobPuller)) return puller.then(() => this.#end(jobId, token, ending, wantsNext));
     const end = (): ReturnType<JobPuller["end"]> => puller.end(jobId, token, ending, wantsNext);
-    return await this.#order.run("write", jobId, weightOf(ending.value?.length ?? 0), end);
+    return this.#order.run("write", jobId, weightOf(ending.value?.length ?? 0), end);
   }
 
   async moveToDelayed(...[jobId, , delay, token, options]: Args<"moveToDelayed">): Promise<NextJob> {

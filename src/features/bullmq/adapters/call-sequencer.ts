@@ -38,6 +38,8 @@ interface OrderedCall {
   readonly weight: number;
   readonly start: (onSent: () => void) => Promise<unknown>;
   result: Promise<unknown> | undefined;
+  /** Its position among the running calls of its kind. */
+  slot: number;
 }
 
 interface WaitingCall {
@@ -55,12 +57,8 @@ function overlaps({ subject }: OrderedCall, other: OrderedCall): boolean {
 }
 
 export class CallSequencer {
-  readonly #running: Readonly<Record<AccessKind, Set<OrderedCall>>> = {
-    read: new Set(),
-    write: new Set(),
-    readThenWrite: new Set(),
-    exclusive: new Set(),
-  };
+  /** In no order. Every add passes through here, and sets would cost it several times as much. */
+  readonly #running: Readonly<Record<AccessKind, OrderedCall[]>> = { read: [], write: [], readThenWrite: [], exclusive: [] };
   /** The running calls that are still reading what they must write. */
   readonly #unsent = new Set<OrderedCall>();
   readonly #outlastsOutages: boolean;
@@ -75,7 +73,7 @@ export class CallSequencer {
 
   /** `start` must not wait for another call of this object. */
   run<T>(kind: AccessKind, subject: Subject, weight: number, start: (onSent: () => void) => Promise<T>): Promise<T> {
-    const call = { kind, subject, weight: Math.min(weight, WINDOW_WEIGHT), start, result: undefined };
+    const call = { kind, subject, weight: Math.min(weight, WINDOW_WEIGHT), start, result: undefined, slot: 0 };
     if (this.#first === undefined && this.#mayStart(call)) return this.#start(call) as Promise<T>;
     if (this.#waitingCount === WAITING_CALLS_MAX) {
       const message = `${WAITING_CALLS_MAX} calls already wait for this queue: await some before making more`;
@@ -93,21 +91,20 @@ export class CallSequencer {
   #mayStart(call: OrderedCall): boolean {
     const { kind, weight } = call;
     if (kind === "exclusive") return this.#weight === 0;
-    if (this.#running.exclusive.size > 0 || this.#weight + weight > WINDOW_WEIGHT) return false;
+    if (this.#running.exclusive.length > 0 || this.#weight + weight > WINDOW_WEIGHT) return false;
     if ((kind !== "readThenWrite" && this.#unsent.size > 0) || this.#conflicts(call, "readThenWrite")) return false;
     if (kind === "readThenWrite" && this.#conflicts(call, "write")) return false;
     return this.#waitingCount > STRICT_BACKLOG_MAX || !this.#conflicts(call, kind === "read" ? "write" : "read");
   }
 
   #conflicts(call: OrderedCall, kind: AccessKind): boolean {
-    const running = this.#running[kind];
-    if (running.size === 0) return false;
-    for (const other of running) if (overlaps(call, other)) return true;
+    for (const other of this.#running[kind]) if (overlaps(call, other)) return true;
     return false;
   }
 
   #start(call: OrderedCall): Promise<unknown> {
-    this.#running[call.kind].add(call);
+    const running = this.#running[call.kind];
+    call.slot = running.push(call) - 1;
     this.#weight += call.weight;
     if (call.kind === "readThenWrite") this.#unsent.add(call);
     const onSent = (): void => {
@@ -115,7 +112,9 @@ export class CallSequencer {
       this.#startWaiting();
     };
     const onEnded = (): void => {
-      this.#running[call.kind].delete(call);
+      const last = running.pop()!;
+      last.slot = call.slot;
+      if (last !== call) running[call.slot] = last;
       this.#weight -= call.weight;
       onSent();
     };
@@ -130,7 +129,7 @@ export class CallSequencer {
   /** A read sees all earlier writes, even if it has let later ones pass. */
   #invoke(call: OrderedCall, onSent: () => void): Promise<unknown> {
     if (call.kind === "read" && this.#conflicts(call, "write")) {
-      const earlier = [...this.#running.write].filter((write) => overlaps(call, write));
+      const earlier = this.#running.write.filter((write) => overlaps(call, write));
       return Promise.allSettled(earlier.map(({ result }) => result!)).then(() => call.start(onSent));
     }
     try {
