@@ -38,18 +38,18 @@ const connection = { host: "127.0.0.1", port: redisPort };
 
 /** Each side loads only its own store, because memory is measured too. */
 async function openStore(): Promise<object> {
-  if (engine === undefined)
-    return new (load("@keyv/redis") as { default: new (options: object) => object }).default({ socket: connection });
+  if (engine === undefined) {
+    const { default: RedisStore } = load("@keyv/redis") as { default: new (options: object) => object };
+    return new RedisStore({ socket: connection });
+  }
   const opened = await (await import("d-engine")).Engine.open(engine);
   await opened.waitReady({ timeoutMs: 60_000 });
   setDefaultBackendFactory((await import("d-engine/bullmq")).createBackendFactory(opened));
   return (await import("d-engine/keyv")).createKeyvStore(opened);
 }
 
-const cache = new (load("keyv") as { Keyv: new (options: object) => Keyv }).Keyv({
-  store: await openStore(),
-  throwOnErrors: true,
-});
+const library = load("keyv") as { Keyv: new (options: object) => Keyv };
+const cache = new library.Keyv({ store: await openStore(), throwOnErrors: true });
 const queues =
   role === "web"
     ? CONCURRENCIES.map((_, at) => new Queue(`q${at}`, { connection, defaultJobOptions: { removeOnComplete: 1_000 } }))
