@@ -189,7 +189,11 @@ for (const [role, openEngine] of Object.entries(ROLES))
     const compare = async (version: number, store: KeyvStore, run: (comparison: Comparison) => Promise<void>): Promise<void> => {
       const comparison = new Comparison(version, store, server.port);
       await comparison.theirs.has("connected");
-      await run(comparison).finally(() => comparison.theirs.disconnect());
+      try {
+        await run(comparison);
+      } finally {
+        await comparison.theirs.disconnect();
+      }
     };
     for (const version of [5, 6])
       await compare(version, createKeyvStore(opening), async (comparison) => {

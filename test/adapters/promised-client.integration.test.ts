@@ -22,14 +22,18 @@ function callAdapters(opening: Promise<Engine>): Promise<unknown>[] {
   const sessions = [createExpressSessionStore(opening), createFastifySessionStore(opening, { name: "fastify" })];
   const fastifyLimit = new (createFastifyStore(opening))({});
   // These have the same description, and different promises of one engine. They must not share a counter.
-  const limiters = [opening, opening.then()].map(
+  const limiters = [opening, opening.then((engine) => engine)].map(
     (storeClient) => new RateLimiterDEngine({ storeClient, points: 5, duration: 600 }),
   );
   return [
     Promise.all([keyv.set("a", 0), keyv.set("a", 1), keyv.get("a")]).then((results) => results[2]),
     ...sessions.map(async (store) => {
-      const saved = promisify((done: (error: unknown) => void) => void store.set("a", { count: 1 } as never, done))();
-      const loaded = promisify((done: (error: unknown, session?: unknown) => void) => void store.get("a", done))();
+      const saved = promisify((done: (error: unknown) => void) => {
+        store.set("a", { count: 1 } as never, done);
+      })();
+      const loaded = promisify((done: (error: unknown, session?: unknown) => void) => {
+        store.get("a", done);
+      })();
       return ((await Promise.all([saved, loaded]))[1] as { count: number }).count;
     }),
     ...limiters.map(async (limiter) => (await limiter.consume("a")).consumedPoints),

@@ -83,11 +83,11 @@ class BackendStore extends expressSession.Store {
     stream.cork();
     const release = (): void => {
       if (this.#pendingSaves.get(session) === released) this.#pendingSaves.set(session, undefined);
-      // By then, the last byte has joined the rest.
-      process.nextTick(() => stream.uncork());
     };
     const released = save.then(release, release);
     this.#pendingSaves.set(session, released);
+    // This follows the save's callback, so the last byte has joined the rest.
+    void released.then(() => stream.uncork());
     return save;
   }
 
