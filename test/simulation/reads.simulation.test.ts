@@ -71,6 +71,7 @@ testMutants("test/simulation/read-scenarios.ts", [
     "a leader that lacks",
     /stale session/,
     [LEASES, "if (target > this.#lease.index) this.#setLease({ ...this.#lease, index: target });", ""],
+    ["node/data/client-leases.ts", "Math.max(appliedIndex, this.lease.index)", "Infinity"],
   ],
   [
     "the leader gives up on a holder before its lease ends",

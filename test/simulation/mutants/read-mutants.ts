@@ -10,6 +10,12 @@ import type { SimulatorMutant } from "./mutants.ts";
 const readIndex = (find: string, replace: string): Edit => ({ file: "core/raft/read-index.ts", find, replace });
 const commit = (find: string, replace: string): Edit => ({ file: "core/raft/follower-commit.ts", find, replace });
 const leases = (find: string, replace: string): Edit => ({ file: "node/consensus/read-leases.ts", find, replace });
+/** Otherwise a member confirms only what the index of its lease covers. */
+const CONFIRMS_ANY_INDEX: Edit = {
+  file: "node/data/client-leases.ts",
+  find: "Math.max(appliedIndex, this.lease.index)",
+  replace: "Infinity",
+};
 
 const FIVE_VOTERS: SwarmProfile = { ...FOLLOWER_COMMITS, nodes: 5 };
 /** New leaders take long to sync their first entries. */
@@ -96,7 +102,7 @@ const MUTANTS: readonly (readonly [name: string, profile: SwarmProfile, edits: r
   [
     "a holder acknowledges an invalidation but ignores it",
     WEB_SESSIONS,
-    [leases("this.#setLease({ ...this.#lease, index: Math.max(this.#lease.index, index) });", "")],
+    [leases("this.#setLease({ ...this.#lease, index: Math.max(this.#lease.index, index) });", ""), CONFIRMS_ANY_INDEX],
   ],
   ["a new leader confirms session writes at once", WEB_SESSIONS, [leases("raft.electedAt + READ_LEASE_MS", "raft.electedAt")]],
   [
@@ -107,7 +113,7 @@ const MUTANTS: readonly (readonly [name: string, profile: SwarmProfile, edits: r
   [
     "a leader keeps using its own read lease",
     WEB_SESSION_PAIRS,
-    [leases("if (target > this.#lease.index) this.#setLease({ ...this.#lease, index: target });", "")],
+    [leases("if (target > this.#lease.index) this.#setLease({ ...this.#lease, index: target });", ""), CONFIRMS_ANY_INDEX],
     2,
   ],
 ];
