@@ -91,10 +91,11 @@ async function runSlowCase(
   }
   const to = Date.now();
   const recordings = await Promise.all(replicas.map(({ process }) => process.run<Recording>("({ samples, calls })")));
-  const outcome: SlowOutcome = { failures: [], slowestMs: 0, unreadyMs: 0 };
+  const outcome: SlowOutcome = { failures: [], successes: 0, slowestMs: 0, unreadyMs: 0 };
   for (const [index, { calls }] of recordings.entries()) {
     const isHealthy = replicas[index] !== slow || (count === 2 && part === "network");
     for (const { ms = 0, error } of calls.filter(({ at }) => at >= from)) {
+      if (error === undefined) outcome.successes++;
       if (error !== undefined) outcome.failures.push(`on the ${isHealthy ? "healthy" : "slow"} one: ${error}`);
       else if (isHealthy) outcome.slowestMs = Math.max(outcome.slowestMs, ms);
     }

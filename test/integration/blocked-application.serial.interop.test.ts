@@ -41,7 +41,8 @@ test(
     const newest = "SELECT body FROM d_engine.d_engine_objects WHERE name LIKE '%/heartbeats/%' ORDER BY name DESC LIMIT 1";
     const isPromised = async (): Promise<boolean> =>
       (await database.query<{ body: Buffer }>(newest)).rows[0]!.body.includes("synchronous");
-    await until(isPromised).finally(() => database.end());
+    await until(isPromised);
+    await database.end();
     leader.program.child.kill("SIGKILL");
     assert.equal(await (await startReplica(context, url)).count(), count + 1);
   },

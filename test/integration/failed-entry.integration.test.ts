@@ -50,10 +50,10 @@ test("the error names the entry and a command, which recovers the state before i
   const { entry, message, token } = await breakEngine(await open(context, { dataDir }));
   const advice = new RegExp(`log entry ${entry} .* d-engine recover --from-survivor .* --before-entry ${entry}`);
   assert.match(message, advice);
-  await assert.rejects(
-    open(context, { dataDir }).then((engine) => engine.get("before").finally(() => engine.close())),
-    advice,
-  );
+  await assert.rejects(async () => {
+    await using reopened = await open(context, { dataDir });
+    await reopened.get("before");
+  }, advice);
   const command = ["recover", "--from-survivor", dataDir, "--yes"];
   assert.match(await runCli(context, command, { fails: true }), advice);
   await assert.rejects(Engine.recover({ from: dataDir, beforeEntry: 1e9 }), { code: "INVALID_ARGUMENT" });

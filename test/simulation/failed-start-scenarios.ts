@@ -160,11 +160,13 @@ export const SCENARIOS: Scenarios = {
     holdHeartbeats(deployment, /"silenceMs":(?!5000\b)/);
     while (bucket.held.length === 0) await scheduler.advance(10);
     bucket.extraLatencyMs = 0;
-    await scheduler.advance(6_000);
+    const listNumbers = (): readonly number[] => namesOf(deployment, /heartbeats/).map((name) => Number(name.slice(-12)));
+    const heldNumber = Math.max(...listNumbers()) + 1;
+    await deployment.until("its number is free again", () => Math.min(...listNumbers()) > heldNumber);
     bucket.release();
     await scheduler.advance(200);
     isolate(deployment, [replica]);
-    await scheduler.advance(5_000);
+    await scheduler.advance(4_600);
     assert.ok(!replica.raft()!.ready, "two clusters may serve: the lease outlasts the newest heartbeat's silence");
   },
 

@@ -19,6 +19,7 @@ export interface SlowCase {
 export interface SlowOutcome {
   /** The calls that failed on a replica that reported itself ready when they began and when they ended. */
   readonly failures: string[];
+  successes: number;
   /** The longest successful call on a replica without the fault. */
   slowestMs: number;
   /** The longest time in which no replica reported itself ready. */
@@ -39,10 +40,10 @@ export function describeSlowCase({ replicas, part, role, delayMs, pattern }: Slo
   return `${replicas} replicas, the ${role}'s ${part}, ${pattern}, ${delayMs} ms`;
 }
 
-export function assertServed({ failures, unreadyMs, slowestMs }: SlowOutcome, slowCase?: SlowCase): void {
+export function assertServed({ failures, unreadyMs, successes }: SlowOutcome, slowCase?: SlowCase): void {
   // To a pair, each return of such a delay is a new partition, and neither replica is ready during the failover.
   const isFlapping = slowCase?.replicas === 2 && slowCase.part === "network" && slowCase.pattern === "intermittent";
   assert.ok(failures.length === 0, `${failures.length} calls failed on a ready replica, such as ${failures[0]}`);
   assert.ok(unreadyMs <= (isFlapping ? FAILOVER_MS_MAX : 0), `no replica was ready for ${unreadyMs} ms`);
-  assert.ok(slowestMs > 0, "no call succeeded");
+  assert.ok(successes > 0, "no call succeeded");
 }

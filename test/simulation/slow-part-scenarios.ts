@@ -39,12 +39,13 @@ export async function runSlowCase({ replicas, part, role, delayMs, pattern }: Sl
   const deployment = await deployIdle(replicas, seed);
   const { scheduler } = deployment;
   const slow = role === "leader" ? deployment.leader : followerOf(deployment);
-  const outcome: SlowOutcome = { failures: [], slowestMs: 0, unreadyMs: 0 };
+  const outcome: SlowOutcome = { failures: [], successes: 0, slowestMs: 0, unreadyMs: 0 };
   const isReady = ({ engine, process }: SimReplica): boolean => !process.isPaused && engine!.health().ready;
   const probe = async (replica: SimReplica, atMs: number): Promise<void> => {
     const [startedAt, engine, counts] = [scheduler.now, replica.engine!, atMs >= GRACE_MS && isReady(replica)];
     try {
       await (atMs % (2 * TICK_MS) === 0 ? engine.put("probe", "") : engine.get("probe"));
+      if (counts) outcome.successes++;
       // A slow network between two replicas belongs to both, and either may win the tiebreak.
       const isHealthy = replica !== slow || (replicas === 2 && part === "network");
       if (counts && isHealthy) outcome.slowestMs = Math.max(outcome.slowestMs, Math.ceil(scheduler.now - startedAt));

@@ -26,7 +26,7 @@ const CASES: readonly (readonly [string, LedgerTask, TaskState, Partial<TaskObse
   ["a stopped agent writes nothing", "tiebreak", IDLE, { phase: "stopped" }, "unneeded"],
   ["a flawed store breaks no tie", "tiebreak", IDLE, { trustsStore: false }, "unneeded"],
   ["a hung attempt is repeated", "tiebreak", PENDING, {}, 1_350],
-  ["a slow store gets more time", "heartbeat", { ...PENDING, durationMs: 3_000 }, {}, 6_350],
+  ["a slow store gets more time", "heartbeat", beginAttempt({ ...IDLE, durationMs: 3_000 }, 100), {}, 6_350],
   ["a database gets one attempt at a time", "tiebreak", PENDING, { isDatabase: true }, Infinity],
   ["hung attempts are limited", "tiebreak", { ...PENDING, unfinished: 30 }, { now: 2_000 }, "unresponsive"],
   ["a late failure does not end a later attempt", "tiebreak", endAttempt(PENDING, "failed", 50, 150), {}, 1_350],

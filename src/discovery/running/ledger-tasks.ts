@@ -27,8 +27,9 @@ export type AgentPhase = "unclaimed" | "starting" | "running" | "stopped";
 export interface TaskState {
   /** What has become of the latest attempt. */
   readonly kind: "idle" | "pending" | "succeeded" | "failed";
-  /** When that attempt started, and when it ended. */
+  /** When that attempt started, when it counts as hung, and when it ended. */
   readonly startedAt: number;
+  readonly hungAt: number;
   readonly endedAt: number;
   /** When the latest successful attempt started, and how long it took. */
   readonly succeededAt: number;
@@ -53,7 +54,7 @@ export interface TaskObservations {
 export type TaskStep = { readonly kind: "run" | "unneeded" | "unresponsive" } | { readonly kind: "wait"; readonly until: number };
 
 export function createTaskState(now: number): TaskState {
-  return { kind: "idle", startedAt: -NEVER, endedAt: -NEVER, succeededAt: now, durationMs: 0, unfinished: 0 };
+  return { kind: "idle", startedAt: -NEVER, hungAt: NEVER, endedAt: -NEVER, succeededAt: now, durationMs: 0, unfinished: 0 };
 }
 
 export function nextTaskStep(task: LedgerTask, state: TaskState, observed: TaskObservations): TaskStep {
@@ -67,7 +68,8 @@ export function nextTaskStep(task: LedgerTask, state: TaskState, observed: TaskO
 }
 
 export function beginAttempt(state: TaskState, now: number): TaskState {
-  return { ...state, kind: "pending", startedAt: now, unfinished: state.unfinished + 1 };
+  const patienceMs = Math.min(LEDGER_PATIENCE_MS_MAX, Math.max(LEDGER_RETRY_MS, 2 * state.durationMs));
+  return { ...state, kind: "pending", startedAt: now, hungAt: now + patienceMs, unfinished: state.unfinished + 1 };
 }
 
 export function endAttempt(state: TaskState, kind: "succeeded" | "failed", startedAt: number, now: number): TaskState {
@@ -76,14 +78,13 @@ export function endAttempt(state: TaskState, kind: "succeeded" | "failed", start
   return { ...state, ...latest, ...(kind === "succeeded" ? success : {}), unfinished: state.unfinished - 1 };
 }
 
-function nextAttemptAt({ kind, startedAt, endedAt, durationMs }: TaskState, observed: TaskObservations): number {
+function nextAttemptAt({ kind, startedAt, hungAt, endedAt }: TaskState, observed: TaskObservations): number {
   switch (kind) {
     case "idle":
       return -NEVER;
     case "pending":
       // If it hangs, another starts beside it. Too early, each heartbeat would keep the previous from being confirmed.
-      if (observed.isDatabase) return NEVER;
-      return startedAt + Math.min(LEDGER_PATIENCE_MS_MAX, Math.max(LEDGER_RETRY_MS, 2 * durationMs)) + DISCOVERY_POLL_MS_MIN;
+      return observed.isDatabase ? NEVER : hungAt + DISCOVERY_POLL_MS_MIN;
     case "succeeded":
       // The node needs a moment to react, and its next status says whether there is more to do.
       return observed.changedAt > startedAt ? endedAt : endedAt + DISCOVERY_POLL_MS_MIN;
