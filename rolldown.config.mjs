@@ -124,6 +124,8 @@ const CHUNKS = {
   // A bucket needs the proxy, which would otherwise bring the whole server with it.
   engine: ["engine/embedded-engine", "host/network/node-proxy"],
   "data-directory": ["engine/directory-lock", "engine/member-identity"],
+  // Small modules that a starting replica shares with the backup.
+  "backup-base": ["backup/log-tail", "backup/upload/forwarded-bucket", "node/consensus/failed-entry"],
   "server-core": ["server/serve"],
   "cli-core": [
     "cli/process-io",
