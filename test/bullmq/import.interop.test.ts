@@ -1,6 +1,7 @@
 /** Imports what BullMQ 5 and 6 have written to a real Redis, and compares what BullMQ then sees on both sides. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { once } from "node:events";
 import { createRequire } from "node:module";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
@@ -210,6 +211,8 @@ const OBSTACLES: Readonly<Record<string, (setting: Setting) => Promise<unknown>>
     await waitUntil("all have failed", async () => (await queue.getFailedCount()) === 76);
     await worker.close();
   },
+  "BullMQ 6 cannot continue": ({ oldQueue }) =>
+    oldQueue("q", loadBullmq5()).add("digest", {}, { repeat: { every: HOUR_MS, key: "user:42:digest" } } as bullmq6.JobsOptions),
   "cannot be stored": ({ oldQueue }) => addMany(oldQueue("q"), 1, 20 << 20),
   "another job has that ID": ({ newQueue }) => newQueue("q").add("early", {}, { timestamp: 1 }),
   "flow continues in bull:other": ({ own, options }) =>
@@ -231,6 +234,28 @@ for (const [problem, cause] of Object.entries(OBSTACLES)) {
     assert.equal((await setting.engine.queue("first").counts()).waiting, 0);
   });
 }
+
+test(
+  "a parent that has failed is not released by a child that runs while the import is interrupted",
+  { skip },
+  async (context) => {
+    const { own, options, oldQueue, newQueue, newWorker, run } = await setUp(context);
+    const children = [0, 1].map(() => ({ name: "child", queueName: "a", opts: { failParentOnFailure: true } }));
+    const { job } = await own(new bullmq6.FlowProducer(options)).add({ name: "parent", queueName: "b", children });
+    for (const name of ["a", "b"]) {
+      const [worker, queue] = [new bullmq6.Worker(name, null, options), oldQueue(name)];
+      await (await worker.getNextJob("token")).moveToFailed(new Error("no"), "token");
+      await worker.close();
+      await waitUntil("the worker has left", async () => (await queue.getWorkersCount()) === 0);
+    }
+    await assert.rejects(run({ onProgress: ({ phase, doneJobs }) => assert.ok(phase === "checking" || doneJobs < 3) }));
+    await once(
+      newWorker("a", async () => {}),
+      "completed",
+    );
+    assert.equal(await newQueue("b").getJobState(job.id!), "failed");
+  },
+);
 
 test("the largest backlog that the check admits does fit", { skip }, async (context) => {
   const { oldQueue, newQueue, run } = await setUp(context, { limits: { maxDataBytes: 2 << 20 } });

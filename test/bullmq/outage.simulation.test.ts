@@ -254,3 +254,32 @@ for (const [state, outage] of Object.entries({ "frozen disks": freezeDisks, "iso
     assert.deepEqual(await addThrough(20_000), [false, true, true]);
     assert.deepEqual(await addThrough(45_000), [false, false, true]);
   });
+
+test("a worker with a standing claim closes during an outage", async () => {
+  const cluster = await startCluster(1, 3);
+  using _ = useVirtualTime(cluster.scheduler);
+  const { worker } = await startBusyWorker(cluster);
+  isolateMembers(cluster);
+  let isClosed = false;
+  void worker.close().then(() => (isClosed = true));
+  await cluster.scheduler.advance(3_000);
+  assert.ok(isClosed);
+});
+
+test("our own worker takes over a job whose lock has outlasted the last worker of BullMQ", async () => {
+  const cluster = await startCluster(1, 3);
+  const { scheduler, nodes } = cluster;
+  using _ = useVirtualTime(scheduler);
+  const options = { ...OPTIONS, lockDuration: 60_000 };
+  new Worker("q", () => new Promise(() => {}), options, createBackendFactory(nodes[0]!.engine!)).on("error", () => {});
+  const queue = nodes[1]!.engine!.queue("q");
+  void queue.add("job");
+  await scheduler.advance(1_000);
+  cluster.crash(nodes[0]!);
+  let runs = 0;
+  queue.work({ onError: () => {} }, () => runs++);
+  await scheduler.advance(55_000);
+  assert.equal(runs, 0);
+  await scheduler.advance(30_000);
+  assert.equal(runs, 1);
+});

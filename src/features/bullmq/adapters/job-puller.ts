@@ -199,7 +199,7 @@ export class JobPuller {
   /** Returns the lock of the claim that should stand after this run, if the next job is likely to follow at once. */
   #standingLockAfter(lock: string): string | undefined {
     const { limiter, maxStalledCount = 1 } = this.#options;
-    const isOnlyRun = this.#owner.concurrency === 1 && this.#runs.size === 1 && this.#pullsInFlight === 0;
+    const isOnlyRun = this.#owner.concurrency === 1 && this.#countRuns(2) === 1 && this.#pullsInFlight === 0;
     if (this.#lastIdleMs >= STANDING_CLAIM_MS || !isOnlyRun || this.#standingClaim !== undefined) return undefined;
     const isSafe = limiter === undefined && maxStalledCount >= 1 && this.#lockMs >= STANDING_LOCK_MS_MIN;
     return isSafe && !this.#isManual(lock) ? tokenAfter(lock) : undefined;
@@ -482,9 +482,15 @@ export class JobPuller {
   }
 
   #hasRuns(): boolean {
+    return this.#countRuns(1) > 0;
+  }
+
+  /** Counts up to `max` of the worker's own runs whose locks hold. */
+  #countRuns(max: number): number {
     const now = processClock.now();
-    for (const { expiresAt, isManual } of this.#runs.values()) if (expiresAt > now && !isManual) return true;
-    return false;
+    let count = 0;
+    for (const { expiresAt, isManual } of this.#runs.values()) if (expiresAt > now && !isManual && ++count === max) break;
+    return count;
   }
 
   #forgetExpiredRuns(): void {

@@ -4,12 +4,15 @@ import { STANDING_CLAIM_MS } from "../../queues/limits.ts";
 import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
 import { processClock } from "./queue-client.ts";
 
+/** How long a pause or a close waits for a withdrawal. It outlasts a commit, but not an outage. */
+const WITHDRAWAL_WAIT_MS = 1_000;
+
 export class StandingClaim {
   /** The token with which BullMQ is expected to ask for its next job. */
   readonly lock: string;
   /** Set by the wait that has seen it. */
   job: FoundJob | undefined;
-  /** Whether the cluster may still hold a job for it. */
+  /** Whether a closing worker should still wait for it. */
   isPending = true;
   readonly #sendWithdrawal: () => Promise<unknown>;
   readonly #timer: Timer;
@@ -29,10 +32,17 @@ export class StandingClaim {
     return this.job;
   }
 
-  /** Never rejects: a job that cannot be returned moves once its lock has expired. */
+  /** Never rejects, and may resolve before the withdrawal has committed. A job that is never returned moves with its lock. */
   withdraw(): Promise<void> {
-    const onEnded = (): void => void (this.isPending = false);
     this.#timer.cancel();
-    return (this.#withdrawal ??= this.#sendWithdrawal().then(onEnded, onEnded));
+    return (this.#withdrawal ??= new Promise((resolve) => {
+      const end = (): void => {
+        timeout.cancel();
+        this.isPending = false;
+        resolve();
+      };
+      const timeout = processClock.setTimer(WITHDRAWAL_WAIT_MS, end);
+      this.#sendWithdrawal().then(end, end);
+    }));
   }
 }

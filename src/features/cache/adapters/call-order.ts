@@ -4,7 +4,7 @@
  * A cache keeps its client's writes in order, and makes a read wait for earlier writes. But a read that has to wait can see a
  * later write, as in `Promise.all([get(key), delete(key)])`. So the reads and the writes of each key take turns here.
  */
-import { overLimitError } from "../../../errors.ts";
+import { EngineError, overLimitError } from "../../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 
 /** The total weight of the calls in flight. So many small writes share a few syncs, and finish well within their timeout. */
@@ -33,7 +33,9 @@ interface Turn {
 
 interface WaitingCall {
   readonly weight: number;
+  readonly serial: number;
   readonly admit: () => void;
+  readonly reject: (error: unknown) => void;
   next: WaitingCall | undefined;
 }
 
@@ -44,6 +46,7 @@ export class CallOrder {
   #first: WaitingCall | undefined;
   #last: WaitingCall | undefined;
   #waitingCount = 0;
+  #lastSerial = 0;
 
   /** Throws OVERLOADED. */
   checkCapacity(): void {
@@ -56,8 +59,9 @@ export class CallOrder {
     const weight =
       call.key === undefined ? WINDOW_WEIGHT : Math.min(WINDOW_WEIGHT, 1 + Math.floor(call.bytes / BYTES_PER_WEIGHT));
     if (this.#first === undefined && this.#weight + weight <= WINDOW_WEIGHT) return this.#admit(call, weight);
-    return new Promise((resolve) => {
-      const waiting = { weight, admit: () => resolve(this.#admit(call, weight)), next: undefined };
+    return new Promise((resolve, reject) => {
+      const admit = (): void => resolve(this.#admit(call, weight));
+      const waiting = { weight, serial: ++this.#lastSerial, admit, reject, next: undefined };
       if (this.#last === undefined) this.#first = waiting;
       else this.#last.next = waiting;
       this.#last = waiting;
@@ -77,7 +81,13 @@ export class CallOrder {
     else turns.at(-1)!.unfinished++;
     this.#weight += weight;
     const finish = (): void => this.#finish(key, weight);
-    result.then(finish, finish);
+    const lastSerial = this.#lastSerial;
+    result.then(finish, (error: unknown) => {
+      // The calls that were waiting when this one started have waited as long. An outage would otherwise pile their values up.
+      const isOutage = EngineError.is(error, "TIMEOUT") || EngineError.is(error, "UNAVAILABLE");
+      if (isOutage) while (this.#first !== undefined && this.#first.serial <= lastSerial) this.#takeFirst().reject(error);
+      finish();
+    });
     return result;
   }
 
@@ -89,13 +99,15 @@ export class CallOrder {
       if (turns.length === 0) this.#turns.delete(key);
       else for (const resume of turns[0]!.deferred.splice(0)) resume();
     }
-    while (this.#first !== undefined && this.#weight + this.#first.weight <= WINDOW_WEIGHT) {
-      const { admit, next } = this.#first;
-      this.#first = next;
-      if (next === undefined) this.#last = undefined;
-      this.#waitingCount--;
-      admit();
-    }
+    while (this.#first !== undefined && this.#weight + this.#first.weight <= WINDOW_WEIGHT) this.#takeFirst().admit();
+  }
+
+  #takeFirst(): WaitingCall {
+    const first = this.#first!;
+    this.#first = first.next;
+    if (first.next === undefined) this.#last = undefined;
+    this.#waitingCount--;
+    return first;
   }
 }
 

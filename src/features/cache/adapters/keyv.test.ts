@@ -50,3 +50,26 @@ test("a failed read emits one error, and a failed bulk call rejects", async (con
   await Promise.all(calls.map((call) => assert.rejects(call, { code: /TIMEOUT|UNAVAILABLE/ })));
   assert.equal(errors, 4);
 });
+
+test("during an outage, the calls that wait their turn fail within a few timeouts", async (context) => {
+  const cluster = await openCluster(context, { nodes: 2 });
+  const store = createKeyvStore(cluster.engine("n1"), { timeoutMs: 1_000 });
+  await cluster.crash("n2");
+  const [page, startedAt] = ["x".repeat(1 << 20), cluster.clock.now()];
+  await Promise.all(Array.from({ length: 30 }, (_, at) => assert.rejects(store.set(String(at), page))));
+  assert.ok(cluster.clock.now() - startedAt < 3_000);
+});
+
+test("of many entries that are read together, the later ones are not evicted before the earlier", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 4 << 20 } } });
+  const store = createKeyvStore(cluster.engine("n1"));
+  const [pages = [], tags = []] = ["page", "tags"].map((kind) => Array.from({ length: 300 }, (_, at) => `${kind}${at}`));
+  await store.setMany([...pages, ...tags].map((key) => ({ key, value: "x".repeat(700) })));
+  await cluster.clock.advance(100);
+  await store.getMany([...pages, ...tags]);
+  await cluster.clock.advance(3_000);
+  for (let at = 0; at < 20; at++) await store.set(`filler${at}`, "x".repeat(20_000));
+  const [hasPage, hasTags] = [await store.hasMany(pages), await store.hasMany(tags)];
+  assert.ok(hasPage.includes(false) && hasPage.includes(true));
+  assert.ok(!hasTags.includes(false));
+});

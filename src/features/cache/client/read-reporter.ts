@@ -1,6 +1,7 @@
 /**
  * Reports a client's reads of one cache to the cluster, which decides by them what to evict, and counts its hit rate. A report
- * is only a hint: it has a sample of the keys, and is not repeated if it fails.
+ * is only a hint: it has the most recent keys, and is not repeated if it fails. With the first keys instead, it could protect a
+ * page but not what a library reads next to validate that page, such as its tags.
  */
 import type { SenderContext } from "../../../client/calls/client-context.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
@@ -12,7 +13,7 @@ import type { CacheCalls } from "./cache-calls.ts";
 export const REPORT_INTERVAL_MS = 2_000;
 /** A write takes a report along once that has this many keys, so that reports keep pace with evictions. */
 const EARLY_REPORT_KEYS = 32;
-/** A report takes no further key beyond this size. */
+/** A report drops its older keys at about this size. */
 const REPORT_BYTES_MAX = 16 << 10;
 /** How long a client that may not write sends no report, each of which the audit log would record. */
 const DENIED_PAUSE_MS = 600_000;
@@ -21,9 +22,11 @@ interface Reads {
   hits: number;
   misses: number;
   bytes: number;
-  /** When the first of `names` was read. */
+  /** When the first key was read. */
   sinceMs: number;
-  readonly names: Set<string>;
+  /** The two halves of the report. `bytes` is the size of the newer one. */
+  olderNames: readonly string[];
+  names: Set<string>;
   isPaused: boolean;
   /** False if the last write has found eviction to be far off. */
   isUrgent: boolean;
@@ -51,16 +54,20 @@ export class ReadReporter {
     const reads = this.#all.get(this.#prefix) ?? this.#begin(REPORT_INTERVAL_MS);
     if (foundAtMs === undefined) return void reads.misses++;
     reads.hits++;
-    const { names } = reads;
-    if (names.size === CACHE_REPORT_KEYS_MAX || reads.bytes >= REPORT_BYTES_MAX || names.has(name)) return;
-    reads.sinceMs = names.size === 0 ? foundAtMs : Math.min(reads.sinceMs, foundAtMs);
-    names.add(name);
+    if (reads.names.has(name)) return;
+    reads.sinceMs = reads.names.size === 0 ? foundAtMs : Math.min(reads.sinceMs, foundAtMs);
+    if (reads.names.size === CACHE_REPORT_KEYS_MAX / 2 || reads.bytes >= REPORT_BYTES_MAX / 2) {
+      reads.olderNames = [...reads.names];
+      reads.names = new Set();
+      reads.bytes = 0;
+    }
+    reads.names.add(name);
     reads.bytes += name.length;
   }
 
   onWrite(): void {
     const reads = this.#all.get(this.#prefix);
-    if (reads?.isUrgent === true && reads.names.size >= EARLY_REPORT_KEYS) void this.#send(reads);
+    if (reads?.isUrgent === true && reads.olderNames.length + reads.names.size >= EARLY_REPORT_KEYS) void this.#send(reads);
   }
 
   onWritten(isCrowded: boolean): void {
@@ -69,7 +76,16 @@ export class ReadReporter {
   }
 
   #begin(delayMs: number): Reads {
-    const reads = { hits: 0, misses: 0, bytes: 0, sinceMs: 0, names: new Set<string>(), isPaused: false, isUrgent: true };
+    const reads = {
+      hits: 0,
+      misses: 0,
+      bytes: 0,
+      sinceMs: 0,
+      olderNames: [],
+      names: new Set<string>(),
+      isPaused: false,
+      isUrgent: true,
+    };
     this.#all.set(this.#prefix, reads);
     const timer = this.#context.clock.setTimer(delayMs, () => {
       if (this.#all.get(this.#prefix) === reads) this.#all.delete(this.#prefix);
@@ -82,10 +98,10 @@ export class ReadReporter {
   async #send(reads: Reads): Promise<void> {
     const { hits, misses, names } = reads;
     if (reads.isPaused || hits + misses === 0) return;
-    const keys = Array.from(names, (name) => ({ key: mapKeyToBytes(name) }));
+    const keys = Array.from(new Set([...reads.olderNames, ...names]), (name) => ({ key: mapKeyToBytes(name) }));
     const sinceMs = Math.max(0, Math.floor(reads.sinceMs));
     names.clear();
-    Object.assign(reads, { hits: 0, misses: 0, bytes: 0 });
+    Object.assign(reads, { hits: 0, misses: 0, bytes: 0, olderNames: [] });
     try {
       await this.#calls.run({ kind: "report", hits, misses, sinceMs, keys }, undefined, () => {});
     } catch (error) {

@@ -82,7 +82,8 @@ function read(context: LookupContext, waits: QueueWaits, { key, waitMs }: Call<"
       if (queue === undefined) return encodeJson([false]);
       const run = waits.findStandingRun(queue, query);
       if (run !== 0) return encodeJson([true, null, mapKey(encodeFoundJob(store.nameOf(queue, run), store.job(run)))]);
-      const isJobDue = query.dueAt === undefined && waits.untilDueMs(queue) <= 0;
+      const abandoned = queues.maintenance.stalledJobs.findAbandoned(queue, store.data.windowMsAt(context.clockMs()));
+      const isJobDue = query.dueAt === undefined && (abandoned !== 0 || waits.untilDueMs(queue) <= 0);
       return encodeJson([
         isJobDue || lists.some((list) => queues.claims.countClaimable(queue, list) > 0),
         waits.firstDueAt(queue),

@@ -285,3 +285,10 @@ test("stored records that would later take each other's position are rejected or
   queue.machine = restoreEdited(queue.machine, copyNumber([ready, TIEBREAK], [delayed, ORDER]))!;
   assert.equal(queue.claim(9, 10).length, 2);
 });
+
+test("an add counts toward the limits if an import of its transaction may free its ID", () => {
+  const queue = new TestQueue({ maxBacklog: 1 });
+  queue.run([add("job", { nowMs: 1 })]);
+  const failure = { kind: "importJob", id: mapKeyToBytes("job"), addedAt: 1, state: "failed", at: 0 } as const;
+  assert.deepEqual([queue.txn(add("job")), queue.txn(failure, add("job"))], ["applied", "maxBacklog"]);
+});

@@ -159,6 +159,7 @@ export class QueueMachine implements FeatureMachine<QueueCommand>, TxnMachine<Qu
         return isAdded;
       }
       case "ackAndClaim":
+        if (command.maxJobs > 0 && command.lockMs === undefined) this.maintenance.stalledJobs.stallAbandoned(queue);
         this.#workers.ackAndClaim(queue, command, this.#result);
         return true;
       case "report":

@@ -62,6 +62,7 @@ export class QueueComparison {
     const queue = queues.store.findQueue(mapKeyToBytes(this.#prefix));
     assert.deepEqual(queue?.settings ?? DEFAULT_SETTINGS, model.settings);
     assert.equal(countJobs(queues.store, queue).workers, model.workers.size);
+    assert.ok(queue?.standingClaim === undefined || model.standingClaim !== undefined, "a claim stands only until it has ended");
     this.#compareJobs(machine, pageJobs);
     this.#compareKeys(machine);
     this.#compareSchedules(machine);

@@ -280,6 +280,7 @@ export class QueueModel {
         return true;
       }
       case "ackAndClaim":
+        this.#stallAbandoned(command);
         if (
           command.acks.some(({ outcome, delayMs, placement }) => outcome === "retry" && delayMs === 0 && placement !== "delayed")
         )
@@ -317,6 +318,13 @@ export class QueueModel {
     job.attemptsStarted--;
     this.#interrupt(job);
     return true;
+  }
+
+  #stallAbandoned({ maxJobs, lockMs }: AckAndClaim): void {
+    const job = this.list("active").find(({ lease }) => lease === "");
+    if (maxJobs === 0 || lockMs !== undefined || job === undefined || this.isHeld(job)) return;
+    this.#stall(job, "");
+    this.groups.update();
   }
 
   #stall(job: ModelJob, cause: string): void {

@@ -67,7 +67,10 @@ export class QueueImport implements ImportTarget {
   async list(): Promise<void> {
     const { source } = this.#context;
     for (const scheduler of await source.listSchedulers(this.origin)) {
-      if (scheduler.fields["name"] !== undefined) this.#schedulers.set(jobIdOf(scheduler.id, scheduler.next), scheduler);
+      // BullMQ 5 names the jobs of such a key by a checksum, from which version 6 cannot find their scheduler.
+      const isLegacy = scheduler.fields["ic"] === undefined && scheduler.id.split(":").length > 2;
+      if (scheduler.fields["name"] !== undefined && !isLegacy)
+        this.#schedulers.set(jobIdOf(scheduler.id, scheduler.next), scheduler);
       else
         this.#report(
           `has the repeatable job ${scheduler.id} in a format that BullMQ 6 cannot continue: remove it with ` +
@@ -112,6 +115,8 @@ export class QueueImport implements ImportTarget {
     for await (const page of this.#read(this.jobs.filter(({ id }) => this.#parents.has(id)))) {
       const children = await this.#context.source.readChildren(this.origin, page);
       yield* (await Promise.all(page.map((job, at) => this.#toItems(job, children[at]!)))).flat();
+      // These must be in their states before a child can release them. The others wait for their turn in the order.
+      yield* page.filter(({ state }) => state === "failed" || state === "delayed").flatMap((job) => this.#toMove(job));
     }
   }
 

@@ -103,7 +103,8 @@ export class QueueAdmission {
   /** Like check(), for the next operation of a transaction, whose other writes must not be applied unless its ack is. */
   checkInTxn(prefix: Uint8Array, command: QueueCommand): CommandRejection | undefined {
     this.#txnCost ??= new TxnCost(this.#store, this.#jobs);
-    this.#txnRemovesJobs ||= command.kind === "remove" || (command.kind === "add" && (command.keyRules ?? 0) !== 0);
+    this.#txnRemovesJobs ||=
+      command.kind === "remove" || command.kind === "importJob" || (command.kind === "add" && (command.keyRules ?? 0) !== 0);
     return this.#checkOperation(prefix, command) ?? this.#txnCost.charge(prefix, command);
   }
 

@@ -72,6 +72,8 @@ export class TxnCost {
   #costOfImport(prefix: Uint8Array, command: ImportCommand): number {
     const rows = command.kind === "importJob" ? (command.history?.log.length ?? 0) : 0;
     this.#name(prefix, records.TAG_JOB, command.id);
+    // A job that has failed long ago yields its ID.
+    this.#mayRemove = true;
     return OPERATION_BYTES_MAX + 2 * rows * recordBytes(prefix.length, ROW_FIXED_BYTES);
   }
 

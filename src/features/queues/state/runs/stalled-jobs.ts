@@ -80,6 +80,19 @@ export class StalledJobs {
     return true;
   }
 
+  /** Returns the oldest run without a worker if its lock has expired, or 0. */
+  findAbandoned(queue: StoredQueue, windowMs: number): RecordRef {
+    const store = this.#store;
+    const ref = store.records.seek(queue.id + records.ACTIVE);
+    return ref !== 0 && store.records.header(ref).rank === 0 && !records.isOwned(store.job(ref), windowMs) ? ref : 0;
+  }
+
+  /** Precedes a claim without a lock. Such workers do not check for expired locks, and may be the only ones that are left. */
+  stallAbandoned(queue: StoredQueue): void {
+    const ref = this.findAbandoned(queue, this.#store.windowMs);
+    if (ref !== 0) this.#requeueStalled(queue, ref, this.#store.job(ref), EMPTY_BYTES);
+  }
+
   #requeueJobsOf(workerRef: RecordRef): void {
     const store = this.#store;
     const worker = store.worker(workerRef);

@@ -43,7 +43,7 @@ export class StandingClaims {
     store.saveQueue(queue);
   }
 
-  /** Returns the job that a standing claim has started, or 0. Its worker claims no other in the meantime. */
+  /** Returns the job that a standing claim has started, or 0. Once its worker has claimed another, only its lock ends it. */
   findRun(queue: StoredQueue, { lease, lock }: StandingClaimId): RecordRef {
     const store = this.#store;
     const worker = store.findLiveWorker(queue.prefix, lease);
@@ -88,7 +88,9 @@ export class StandingClaims {
     const nowMs = Math.min(Math.max(changedAt, placedAt), placedAt + STANDING_CLAIM_MS);
     // A delayed job that is due may have to run first, and promoting takes more than constant time.
     const isJobDue = store.records.firstRank(queue.id + records.DELAYED) <= nowMs;
-    if (worker?.isClosing === false && store.windowMs < expiresAt && !isJobDue) {
+    // A claim that is withdrawn would have counted toward a rate limit.
+    const isLimited = queue.settings.rateMax !== Number.POSITIVE_INFINITY;
+    if (worker?.isClosing === false && store.windowMs < expiresAt && !isJobDue && !isLimited) {
       const activity = { started: 0, waitedMs: 0, completed: 0, failed: 0 };
       const command = { ...ONE_JOB, lock, lockMs, workerName: workerName.length > 0 ? workerName : undefined };
       this.#result.length = 0;
