@@ -1,4 +1,5 @@
 /** Unawaited calls, and calls beside running workers. Each returns only what does not depend on timing. */
+import { once } from "node:events";
 import { DelayedError, type Queue } from "bullmq";
 import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { seeds } from "../support/depth.ts";
@@ -46,6 +47,24 @@ function unawaited(calls: typeof WRITES, length: number): Scenario {
 export const CONCURRENT_SCENARIOS: Readonly<Record<string, Scenario>> = {
   "unawaited writes": unawaited(WRITES, 40),
   "unawaited reads and writes": unawaited([...WRITES, ...READS, ...READS], 16),
+  "the removals of a parent and then of its child": async (app) => {
+    const children = [{ name: "child", queueName: app.name, opts: { jobId: "child", delay: HOUR_MS } }];
+    await app.flows().add({ name: "parent", queueName: app.name, opts: { jobId: "parent" }, children });
+    let runs = 0;
+    const worker = app.worker(async () => runs++);
+    await once(worker, "drained");
+    await Promise.all([app.queue.remove("parent"), app.queue.remove("child", { removeChildren: false })]);
+    await worker.close();
+    return runs;
+  },
+  "a clean that competes with a worker": async (app) => {
+    await app.addMany(1_500);
+    await once(
+      app.worker(async () => {}),
+      "completed",
+    );
+    return (await app.queue.clean(-HOUR_MS, 200, "wait")).length;
+  },
   "a bulk add, then a drain and an add, and then a close": async (app) => {
     void app.addMany(2_500);
     // On Redis, a bulk add takes a few microtasks more to reach the connection.

@@ -206,10 +206,12 @@ const OBSTACLES: Readonly<Record<string, (setting: Setting) => Promise<unknown>>
   "queue q needs": ({ oldQueue }) => addMany(oldQueue("q"), 50, 100_000),
   "failed jobs need": async ({ oldQueue, options }) => {
     const queue = oldQueue("q");
-    await addMany(queue, 75, 100_000);
+    await addMany(queue, 42, 100_000);
     const worker = new bullmq6.Worker("q", () => Promise.reject(new Error("no")), options);
-    await waitUntil("all have failed", async () => (await queue.getFailedCount()) === 76);
+    await waitUntil("all have failed", async () => (await queue.getFailedCount()) === 43);
     await worker.close();
+    // Each kind would fit by itself.
+    await addMany(queue, 25, 100_000);
   },
   "BullMQ 6 cannot continue": ({ oldQueue }) =>
     oldQueue("q", loadBullmq5()).add("digest", {}, { repeat: { every: HOUR_MS, key: "user:42:digest" } } as bullmq6.JobsOptions),

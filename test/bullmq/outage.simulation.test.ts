@@ -243,6 +243,8 @@ for (const [state, outage] of Object.entries({ "frozen disks": freezeDisks, "iso
       await scheduler.advance(1_000);
       const endOutage = outage(cluster);
       await scheduler.advance(8_000);
+      // A read that times out must not take the adds with it.
+      for (const queue of queues) queue.getMetrics("failed").catch(() => {});
       // The second add waits behind the drain.
       const calls = queues.map((queue) => Promise.any([queue.add("job", {}), queue.drain(), queue.add("job", {})]));
       const results = Promise.allSettled(calls);
@@ -255,13 +257,15 @@ for (const [state, outage] of Object.entries({ "frozen disks": freezeDisks, "iso
     assert.deepEqual(await addThrough(45_000), [false, false, true]);
   });
 
-test("a worker with a standing claim closes during an outage", async () => {
+test("a worker with a standing claim, and a new queue, close during an outage", async () => {
   const cluster = await startCluster(1, 3);
   using _ = useVirtualTime(cluster.scheduler);
   const { worker } = await startBusyWorker(cluster);
   isolateMembers(cluster);
   let isClosed = false;
-  void worker.close().then(() => (isClosed = true));
+  const queue = new Queue("q", OPTIONS, createBackendFactory(cluster.nodes[0]!.engine!));
+  await cluster.scheduler.advance(1);
+  void Promise.all([worker.close(), queue.close()]).then(() => (isClosed = true));
   await cluster.scheduler.advance(3_000);
   assert.ok(isClosed);
 });
@@ -282,4 +286,21 @@ test("our own worker takes over a job whose lock has outlasted the last worker o
   assert.equal(runs, 0);
   await scheduler.advance(30_000);
   assert.equal(runs, 1);
+});
+
+test("a job keeps its lock while its end waits behind unawaited calls", async () => {
+  const { scheduler, nodes } = await startCluster(1, 1);
+  using _ = useVirtualTime(scheduler);
+  nodes[0]!.disk.speed = { ...HEALTHY_DISK, syncMs: 100 };
+  const factory = createBackendFactory(nodes[0]!.engine!);
+  const processor = async (job: Job): Promise<void> => {
+    for (let row = 0; row < 10_000; row++) void job.log("row");
+  };
+  const outcomes: unknown[] = [];
+  new Worker("q", processor, { ...OPTIONS, lockDuration: 2_000 }, factory)
+    .on("completed", ({ name }) => outcomes.push(name))
+    .on("error", (error) => outcomes.push(error));
+  void new Queue("q", OPTIONS, factory).add("job", {}, { keepLogs: 1 });
+  await scheduler.advance(20_000);
+  assert.deepEqual(outcomes, ["job"]);
 });

@@ -7,6 +7,7 @@ import { describeValue } from "../../../client/validation.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { invalidArgument } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
+import { raceTimer } from "../../../host/time/clock.ts";
 import { randomUuid } from "../../../host/node-builtins.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { workerOwner } from "../../queues/client/dispatcher.ts";
@@ -48,6 +49,8 @@ type Result<Name extends keyof IQueueBackend> = ReturnType<Method<Name>>;
 const WORKER_CALLS = { timeoutMs: Number.POSITIVE_INFINITY };
 /** A client's writes are applied in turn, so only a few hundred log rows may be ahead of its other queues and its locks. */
 const LOG_ROW_WEIGHT = 8;
+/** How long close() waits for calls that it need not finish. */
+const CLOSE_WAIT_MS = 1_000;
 
 /** The object of BullMQ's that uses the backend. It is empty if a wrapper of the factory has not passed `this` on. */
 export type BackendOwner = Partial<JobCanceler & JobListeners>;
@@ -72,6 +75,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   /** Canceled while BullMQ wants no call to block. */
   #interrupted = new Cancellation();
   #hasCalls = false;
+  #hasOnlyMetadata = false;
   #isRetentionChecked = false;
   #ready: Promise<void> | undefined;
   #isStarted = false;
@@ -95,6 +99,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   #call<T>(kind: AccessKind, subject: Subject, call: Call<T>, weight = 1): Promise<T> {
     if (!this.#hasCalls) this.#order.run("exclusive", ALL_JOBS, 1, () => Promise.allSettled([this.#queue()])).catch(() => {});
     this.#hasCalls = true;
+    this.#hasOnlyMetadata = false;
     return this.#order.run(kind, subject, weight, (onSent) => {
       const queue = this.#queue();
       return queue instanceof QueueClient ? call(queue, onSent) : queue.then((opened) => call(opened, onSent));
@@ -167,17 +172,21 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     }
   }
 
-  close(): Promise<void> {
+  close(isForced = false): Promise<void> {
     this.#closed.cancel(() => closedError("queue"));
     this.#shared.listeners.delete(this);
-    return (this.closing ??= this.#finishCalls());
+    return (this.closing ??= this.#finishCalls(isForced));
   }
 
   /** A worker's calls wait out any outage, so it only sends them. */
-  async #finishCalls(): Promise<void> {
+  async #finishCalls(isForced: boolean): Promise<void> {
     await this.#opened?.puller.close();
     if (this.#shared.client === undefined) return;
-    await this.#order.run(this.#worker === undefined ? "exclusive" : "write", NO_JOB, 0, async () => {}).catch(() => {});
+    const finished = this.#order
+      .run(this.#worker === undefined ? "exclusive" : "write", NO_JOB, 0, async () => {})
+      .catch(() => {});
+    // Nothing of value is lost if an outage holds up the metadata that a Queue's constructor writes.
+    await (isForced || this.#hasOnlyMetadata ? raceTimer(processClock, CLOSE_WAIT_MS, finished) : finished);
   }
 
   /** There is no connection to drop. */
@@ -343,8 +352,17 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   #end(jobId: string, token: string | undefined, ending: Ending, wantsNext: boolean): ReturnType<JobPuller["end"]> {
     const puller = this.#puller();
     if (!(puller instanceof JobPuller)) return puller.then(() => this.#end(jobId, token, ending, wantsNext));
-    const end = (): ReturnType<JobPuller["end"]> => puller.end(jobId, token, ending, wantsNext);
-    return this.#order.run("write", jobId, weightOf(ending.value?.length ?? 0), end);
+    let isStarted = false;
+    let stopRenewing: (() => void) | undefined;
+    const ended = this.#order.run("write", jobId, weightOf(ending.value?.length ?? 0), () => {
+      isStarted = true;
+      stopRenewing?.();
+      return puller.end(jobId, token, ending, wantsNext);
+    });
+    if (isStarted) return ended;
+    // BullMQ has stopped renewing the lock, and the calls of other jobs can take longer than that lasts.
+    stopRenewing = puller.keepLocked(jobId, token);
+    return ended.finally(stopRenewing);
   }
 
   async moveToDelayed(...[jobId, , delay, token, options]: Args<"moveToDelayed">): Promise<NextJob> {
@@ -675,7 +693,10 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   setQueueMeta(values: Readonly<Record<string, string | number | undefined>>): Promise<number> {
-    return this.#runAlone((queue) => changeMetadata(queue, values));
+    const isFirstCall = !this.#hasCalls;
+    const changed = this.#runAlone((queue) => changeMetadata(queue, values));
+    this.#hasOnlyMetadata = isFirstCall && "version" in values;
+    return changed;
   }
 
   removeQueueMetaFields(fields: string[]): Promise<number> {

@@ -93,6 +93,8 @@ export class CallSequencer {
     if (kind === "exclusive") return this.#weight === 0;
     if (this.#running.exclusive.length > 0 || this.#weight + weight > WINDOW_WEIGHT) return false;
     if ((kind !== "readThenWrite" && this.#unsent.size > 0) || this.#conflicts(call, "readThenWrite")) return false;
+    // Removing one job can change what is read of its relatives.
+    if (kind === "read" && this.#running.readThenWrite.length > 0) return false;
     if (kind === "readThenWrite" && this.#conflicts(call, "write")) return false;
     return this.#waitingCount > STRICT_BACKLOG_MAX || !this.#conflicts(call, kind === "read" ? "write" : "read");
   }

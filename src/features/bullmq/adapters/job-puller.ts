@@ -277,6 +277,20 @@ export class JobPuller {
     return isExtended;
   }
 
+  /** Renews the lock of one of this worker's runs until the returned function is called. */
+  keepLocked(jobId: string, lock: string | undefined): () => void {
+    const intervalMs = Math.max(1, this.#lockMs / 4);
+    const renew = (): void => {
+      const run = this.#runs.get(jobId);
+      if (run === undefined || run.lock !== lock) return;
+      // The end of the run reports a lost lock.
+      if (run.expiresAt < processClock.now() + this.#lockMs) this.extendLock(jobId, lock, this.#lockMs, "worker").catch(() => {});
+      timer = processClock.setTimer(intervalMs, renew);
+    };
+    let timer = processClock.setTimer(intervalMs, renew);
+    return () => timer.cancel();
+  }
+
   /** Requeues the jobs whose locks have expired. Those of a process that has ended have already moved. */
   async requeueStalled(): Promise<string[]> {
     const queue = this.#queue;

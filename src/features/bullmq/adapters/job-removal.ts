@@ -17,6 +17,7 @@ import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
 import type { JobChange } from "../../queues/commands/job-commands.ts";
 
 const ALL_LISTS = 0xffff_ffff;
+const CLEAN_ROUNDS_MAX = 10;
 
 interface Descendant {
   readonly queue: QueueClient;
@@ -64,10 +65,30 @@ async function isIn({ queue, id }: Descendant, ...states: readonly string[]): Pr
   return found !== undefined && states.includes(stateOf(found.record));
 }
 
+/** By queue object: resolves once all removals so far have been sent. */
+const removalsSent = new WeakMap<QueueClient, Promise<void>>();
+
 /** Resolves with false if the job or one of the children to be removed is active. */
 export async function removeJob(queue: QueueClient, id: string, removesChildren: boolean, onSent: () => void): Promise<boolean> {
-  if (await isCurrentIteration(queue, id)) throw bullmqError("scheduled", { command: "removeJob", jobId: id });
-  const descendants = removesChildren ? await listDescendants({ queue, id }, CHILD_STATES) : [];
+  const earlier = removalsSent.get(queue);
+  let release!: () => void;
+  const sent = new Promise<void>((resolve) => (release = resolve));
+  removalsSent.set(
+    queue,
+    sent.then(onSent).then(() => earlier),
+  );
+  try {
+    if (await isCurrentIteration(queue, id)) throw bullmqError("scheduled", { command: "removeJob", jobId: id });
+    const descendants = removesChildren ? await listDescendants({ queue, id }, CHILD_STATES) : [];
+    // Removals read concurrently, but a child's must not overtake its parent's, which it would release.
+    await earlier;
+    return await removeTree({ queue, id }, descendants, release);
+  } finally {
+    release();
+  }
+}
+
+async function removeTree({ queue, id }: Descendant, descendants: readonly Descendant[], onSent: () => void): Promise<boolean> {
   // Parents go first, so that removing their children cannot start them.
   if (descendants.length > 0 && descendants.length < Math.min(TXN_OPS_MAX, queue.context.scope.host.maxTxnOps))
     return await removeAtomically(queue, [{ queue, id }, ...descendants]);
@@ -95,20 +116,35 @@ export async function removeUnprocessedChildren(queue: QueueClient, id: string):
   await changeEach(descendants, (job) => discard(job, ALL_LISTS & ~toListMask("completed", "failed")));
 }
 
-async function cleanJobs(queue: QueueClient, state: string, listed: readonly ListedJob[], enteredBy: number): Promise<string[]> {
+/** `missed` counts the jobs that have moved since they were listed. */
+async function cleanJobs(
+  queue: QueueClient,
+  state: string,
+  listed: readonly ListedJob[],
+  enteredBy: number,
+): Promise<{ ids: string[]; missed: number }> {
   // As from Redis's lists, the newest go first. That decides the order of the parents that this releases.
   const ids = (isRedisList(state) ? listed.toReversed() : listed).map(({ id }) => id);
   const isFinished = state === "completed" || state === "failed";
   const removable = isFinished ? ids : await changeEach(ids, async (id) => !(await isCurrentIteration(queue, id)));
   const removal = { ...CLEANING, lists: toListMask(state), enteredBy };
-  return await changeEach(removable, async (id) => (await queue.change({ ...removal, id: toIdBytes(id) })) === "done");
+  const removed = await changeEach(removable, async (id) => (await queue.change({ ...removal, id: toIdBytes(id) })) === "done");
+  return { ids: removed, missed: removable.length - removed.length };
 }
 
 /** Considers the first `limit` jobs of the state, or all if that is 0, and removes those that are not newer than `timestamp`. */
 export async function clean(queue: QueueClient, state: string, timestamp: number, limit: number): Promise<string[]> {
   const { jobs, enteredBy } = await listOldest(queue, state, limit);
-  const old = jobs.filter(({ time, isLocked }) => time! <= timestamp && !isLocked);
-  const ids = await cleanJobs(queue, state, old, enteredBy);
+  const isOld = ({ time, isLocked }: ListedJob): boolean => time! <= timestamp && !isLocked;
+  const old = jobs.filter(isOld);
+  let { ids, missed } = await cleanJobs(queue, state, old, enteredBy);
+  // BullMQ takes a short result for the last. So others replace the jobs that have moved, from the end that is least in use.
+  for (let round = 0; old.length === limit && missed > 0 && round < CLEAN_ROUNDS_MAX; round++) {
+    const others = (await listOldest(queue, state, limit)).jobs.filter(isOld).slice(-missed);
+    const more = await cleanJobs(queue, state, others, enteredBy);
+    ids = ids.concat(more.ids);
+    ({ missed } = more);
+  }
   await queue.publish({ event: "cleaned", count: ids.length });
   return ids;
 }

@@ -56,7 +56,11 @@ export async function changeMetadata(
     queue.warn(`keeps only ${QUEUE_EVENTS_MAX} events, although its streams.events.maxLen is higher`);
   if (Object.keys(settings).length > 0) await queue.send({ kind: "configure", ...BULLMQ_OPENING, settings });
   if (Object.keys(fields).length > 0)
-    await queue.client.update(`${queue.keys}meta`, (kv) => JSON.stringify({ ...(kv?.json() as Fields), ...fields }));
+    await queue.client.update(
+      `${queue.keys}meta`,
+      (kv) => JSON.stringify({ ...(kv?.json() as Fields), ...fields }),
+      queue.options,
+    );
   return changed.filter(([field, value]) => value === undefined || before[field] === undefined).length;
 }
 
@@ -105,7 +109,7 @@ export async function readMetrics(
   end: number,
 ): Promise<[string[], string[], number]> {
   const key = `${queue.keys}metrics/${type}`;
-  const [count, kv] = await queue.client.getMany([`${key}/count`, key]);
+  const [count, kv] = await queue.client.getMany([`${key}/count`, key], queue.options);
   const { prevTS, prevCount, data } = (kv?.json() ?? { prevTS: 0, prevCount: 0, data: [] }) as MetricsHistory;
   return [[count?.text() ?? "0", String(prevTS), String(prevCount)], sliceOf(data, start, end).map(String), data.length];
 }

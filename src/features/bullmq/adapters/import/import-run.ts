@@ -1,4 +1,5 @@
 /** One attempt to import a set of queues: it checks all of them, and then stores their items in batches. */
+import { BORROWED_POOL_SHARE } from "../../../../core/kv/unversioned/space-budget.ts";
 import { EngineError } from "../../../../errors.ts";
 import type { DetailLookupResults } from "../../../queues/state/reads/detail-lookups.ts";
 import type { QueueClient } from "../queue-client.ts";
@@ -145,7 +146,7 @@ function* checkSpace(demands: readonly Demand[], ledgerBytes: number): Generator
     if (unfinishedBytes > Math.max(0, maxBytes))
       yield `queue ${name} needs ${describeShortage(unfinishedBytes, maxBytes)}: let the old workers run some jobs, ${advice}`;
   }
-  const maxBytes = (demands[0]?.spareFailedBytes ?? 0) - otherBytes / 4;
+  const maxBytes = (demands[0]?.spareFailedBytes ?? 0) - otherBytes * BORROWED_POOL_SHARE;
   if (failedBytes > Math.max(0, maxBytes))
     yield `the failed jobs need ${describeShortage(failedBytes, maxBytes)}: remove some with clean() on Redis, ${advice}`;
 }
