@@ -21,7 +21,7 @@ import { createPostgresStore, runDrizzleTransaction, type Outbox, type PostgresC
 import { objectStoreSuite } from "d-engine/testing";
 import { test } from "node:test";
 import { setDefaultBackendFactory } from "bullmq";
-import { createBackendFactory } from "d-engine/bullmq";
+import { createBackendFactory, importFromRedis } from "d-engine/bullmq";
 import { createExpressStore } from "d-engine/express-rate-limit";
 import { dEnginePlugin } from "d-engine/fastify";
 import { createFastifyStore } from "d-engine/fastify-rate-limit";

@@ -124,8 +124,14 @@ export class SpaceBudget {
     const poolBytes = Math.max(0, this.headroomBytes - this.#unusedMinimums() + this.#borrowedBytes());
     let bytes = poolBytes * BORROWED_POOL_SHARE;
     if (kind.isEvictedLast) return this.share(kind.minShare) + Math.floor(bytes);
-    for (const other of this.kinds) if (other.isEvictedLast) bytes -= this.#borrowedBy(other);
-    return this.share(kind.minShare) + Math.floor(Math.max(0, Math.min(bytes / 2, poolBytes * EVICTABLE_POOL_SHARE)));
+    let rivalBytes = 0;
+    for (const other of this.kinds) {
+      if (other.isEvictedLast) bytes -= this.#borrowedBy(other);
+      else if (other.isEvictable && other !== kind) rivalBytes += this.#borrowedBy(other);
+    }
+    // Each of the two is entitled to half, and may use what the other does not.
+    bytes -= Math.min(rivalBytes, bytes / 2);
+    return this.share(kind.minShare) + Math.floor(Math.max(0, Math.min(bytes, poolBytes * EVICTABLE_POOL_SHARE)));
   }
 
   /** Returns how much a kind can grow without any eviction. It can be negative. */

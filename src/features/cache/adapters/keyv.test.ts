@@ -57,7 +57,7 @@ test("during an outage, the calls that wait their turn fail within a few timeout
   await cluster.crash("n2");
   const [page, startedAt] = ["x".repeat(1 << 20), cluster.clock.now()];
   await Promise.all(Array.from({ length: 30 }, (_, at) => assert.rejects(store.set(String(at), page))));
-  assert.ok(cluster.clock.now() - startedAt < 3_000);
+  assert.ok(cluster.clock.now().getTime() - startedAt.getTime() < 3_000);
 });
 
 test("of many entries that are read together, the later ones are not evicted before the earlier", async (context) => {
