@@ -1,6 +1,6 @@
 # Three standalone servers on one machine. Their client ports are published on 127.0.0.1 only.
 #
-#   echo "D_ENGINE_JOIN_KEY=$(openssl rand -hex 32)" > deploy/.env
+#   echo "D_ENGINE_PEER_JOIN_KEY=$(openssl rand -hex 32)" > deploy/.env
 #   docker compose --file deploy/compose.yaml up --build --wait
 name: d-engine
 
@@ -18,9 +18,9 @@ x-member: &member
     start_period: 1m
 
 x-environment: &environment
-  D_ENGINE_LISTEN_PEER_URLS: https://0.0.0.0:2380
-  D_ENGINE_INITIAL_CLUSTER: n1=https://n1:2380,n2=https://n2:2380,n3=https://n3:2380
-  D_ENGINE_JOIN_KEY: ${D_ENGINE_JOIN_KEY:?generate one with openssl rand -hex 32}
+  D_ENGINE_PEER_LISTEN: https://0.0.0.0:2380
+  D_ENGINE_BOOTSTRAP: n1=https://n1:2380,n2=https://n2:2380,n3=https://n3:2380
+  D_ENGINE_PEER_JOIN_KEY: ${D_ENGINE_PEER_JOIN_KEY:?generate one with openssl rand -hex 32}
   # The client port has no TLS. Only this machine and the containers on this network can reach it.
   D_ENGINE_INSECURE: "true"
 
@@ -30,7 +30,7 @@ services:
     environment:
       <<: *environment
       D_ENGINE_NAME: n1
-      D_ENGINE_INITIAL_ADVERTISE_PEER_URLS: https://n1:2380
+      D_ENGINE_PEER_ADVERTISE: https://n1:2380
       D_ENGINE_ADVERTISE_CLIENT_URLS: http://n1:2379
     ports: ["127.0.0.1:2379:2379"]
     volumes: ["n1:/data"]
@@ -39,7 +39,7 @@ services:
     environment:
       <<: *environment
       D_ENGINE_NAME: n2
-      D_ENGINE_INITIAL_ADVERTISE_PEER_URLS: https://n2:2380
+      D_ENGINE_PEER_ADVERTISE: https://n2:2380
       D_ENGINE_ADVERTISE_CLIENT_URLS: http://n2:2379
     ports: ["127.0.0.1:22379:2379"]
     volumes: ["n2:/data"]
@@ -48,7 +48,7 @@ services:
     environment:
       <<: *environment
       D_ENGINE_NAME: n3
-      D_ENGINE_INITIAL_ADVERTISE_PEER_URLS: https://n3:2380
+      D_ENGINE_PEER_ADVERTISE: https://n3:2380
       D_ENGINE_ADVERTISE_CLIENT_URLS: http://n3:2379
     ports: ["127.0.0.1:32379:2379"]
     volumes: ["n3:/data"]

@@ -158,7 +158,7 @@ export function asEngineError(error: unknown): EngineError {
 /** Creates the error for a write that was rejected, without effect, for lack of space. */
 export function noSpaceError(resource: "quota" | "disk" | "keys", used: number, max: number): EngineError<"NO_SPACE"> {
   const unit = resource === "keys" ? "keys" : "bytes of data and history";
-  const option = resource === "keys" ? "limits.maxKeys" : "limits.maxDataBytes or --quota-backend-bytes";
+  const option = resource === "keys" ? "limits.maxKeys" : "limits.maxDataBytes (D_ENGINE_LIMITS_MAX_DATA_BYTES)";
   const message =
     resource === "disk"
       ? `disk full on this node or on too many members (data files use ${used} bytes)`

@@ -71,14 +71,14 @@ spec:
             - name: D_ENGINE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: D_ENGINE_DATA_DIR, value: /data/member }
-            - { name: D_ENGINE_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380" }
+            - { name: D_ENGINE_PEER_LISTEN, value: "https://0.0.0.0:2380" }
             - { name: D_ENGINE_DISCOVERY, value: "s3://my-bucket/app" }
             - { name: D_ENGINE_BACKUP_URL, value: "s3://my-bucket/app" }
             # "recover" also survives the loss of all replicas at once, but may lose the last writes.
             - { name: D_ENGINE_IF_QUORUM_LOST, value: wait }
             # A little less than terminationGracePeriodSeconds, which a pod cannot read.
             - { name: D_ENGINE_CLOSE_TIMEOUT, value: 58s }
-            - { name: D_ENGINE_JOIN_KEY_FILE, value: /secrets/join-key }
+            - { name: D_ENGINE_PEER_JOIN_KEY_FILE, value: /secrets/join-key }
           envFrom:
             - secretRef: { name: app-bucket }
           ports:

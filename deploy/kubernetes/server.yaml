@@ -73,18 +73,18 @@ spec:
             - { name: D_ENGINE_DATA_DIR, value: /data/member }
             - { name: D_ENGINE_LISTEN_CLIENT_URLS, value: "https://0.0.0.0:2379" }
             - { name: D_ENGINE_ADVERTISE_CLIENT_URLS, value: "https://$(D_ENGINE_NAME).d-engine:2379" }
-            - { name: D_ENGINE_LISTEN_PEER_URLS, value: "https://0.0.0.0:2380" }
-            - { name: D_ENGINE_INITIAL_ADVERTISE_PEER_URLS, value: "https://$(D_ENGINE_NAME).d-engine:2380" }
-            - name: D_ENGINE_INITIAL_CLUSTER
+            - { name: D_ENGINE_PEER_LISTEN, value: "https://0.0.0.0:2380" }
+            - { name: D_ENGINE_PEER_ADVERTISE, value: "https://$(D_ENGINE_NAME).d-engine:2380" }
+            - name: D_ENGINE_BOOTSTRAP
               value: d-engine-0=https://d-engine-0.d-engine:2380,d-engine-1=https://d-engine-1.d-engine:2380,d-engine-2=https://d-engine-2.d-engine:2380
             - { name: D_ENGINE_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381" }
             - { name: D_ENGINE_CERT_FILE, value: /certs/cert.pem }
             - { name: D_ENGINE_KEY_FILE, value: /certs/key.pem }
             - { name: D_ENGINE_TRUSTED_CA_FILE, value: /certs/ca.pem }
-            - { name: D_ENGINE_PEER_CERT_FILE, value: /certs/cert.pem }
-            - { name: D_ENGINE_PEER_KEY_FILE, value: /certs/key.pem }
-            - { name: D_ENGINE_PEER_TRUSTED_CA_FILE, value: /certs/ca.pem }
-            - { name: D_ENGINE_PEER_CERT_ALLOWED_CN, value: d-engine }
+            - { name: D_ENGINE_PEER_TLS_CERT_FILE, value: /certs/cert.pem }
+            - { name: D_ENGINE_PEER_TLS_KEY_FILE, value: /certs/key.pem }
+            - { name: D_ENGINE_PEER_TLS_CA_FILE, value: /certs/ca.pem }
+            - { name: D_ENGINE_PEER_TLS_CERT_NAMES, value: d-engine }
           ports:
             - { name: clients, containerPort: 2379 }
             - { name: members, containerPort: 2380 }

@@ -92,7 +92,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota."
-          description: "Find large prefixes with `d-engine tree` and delete keys, or raise --quota-backend-bytes on every member."
+          description: "Find large prefixes with `d-engine tree` and delete keys, or raise --limits-max-data-bytes on every member."
 
       - alert: DEngineAlarm
         expr: etcd_debugging_server_alarms{job=~".*d-engine.*"} == 1

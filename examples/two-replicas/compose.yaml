@@ -1,4 +1,4 @@
-# Put SESSION_SECRET and D_ENGINE_JOIN_KEY in .env, run `docker compose up --build --wait`, and open http://localhost:8080.
+# Put SESSION_SECRET and D_ENGINE_PEER_JOIN_KEY in .env, run `docker compose up --build --wait`, and open http://localhost:8080.
 # Both replicas are on one machine, so a volume serves as their bucket.
 services:
   app:
@@ -8,7 +8,7 @@ services:
     stop_grace_period: 30s
     environment:
       SESSION_SECRET: ${SESSION_SECRET:?generate one with openssl rand -hex 32}
-      D_ENGINE_JOIN_KEY: ${D_ENGINE_JOIN_KEY:?generate one with openssl rand -hex 32}
+      D_ENGINE_PEER_JOIN_KEY: ${D_ENGINE_PEER_JOIN_KEY:?generate one with openssl rand -hex 32}
       D_ENGINE_DISCOVERY: file:///bucket
       D_ENGINE_BACKUP_URL: file:///bucket
       D_ENGINE_CLOSE_TIMEOUT: 28s

@@ -11,7 +11,7 @@ services:
     maxShutdownDelaySeconds: 30
     envVars:
       - { key: SESSION_SECRET, generateValue: true }
-      - { key: D_ENGINE_JOIN_KEY, generateValue: true }
+      - { key: D_ENGINE_PEER_JOIN_KEY, generateValue: true }
       - { key: D_ENGINE_DISCOVERY, sync: false }
       - { key: D_ENGINE_BACKUP_URL, sync: false }
       - { key: D_ENGINE_BACKUP_ENCRYPTION_KEY, sync: false }
@@ -23,5 +23,5 @@ services:
     plan: starter
     dockerCommand: node jobs.js
     envVars:
-      - { key: D_ENGINE_JOIN_KEY, fromService: { type: web, name: two-replicas, envVarKey: D_ENGINE_JOIN_KEY } }
+      - { key: D_ENGINE_PEER_JOIN_KEY, fromService: { type: web, name: two-replicas, envVarKey: D_ENGINE_PEER_JOIN_KEY } }
       - { key: D_ENGINE_DISCOVERY, fromService: { type: web, name: two-replicas, envVarKey: D_ENGINE_DISCOVERY } }

@@ -25,7 +25,7 @@ import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 type Case = readonly [mistake: string, advice: RegExp, ...remedies: string[]];
 
 /** Matches the names of API options, which a CLI user cannot act on. */
-const OPTION_NAME = /\b(peer|tls|auth|limits)\.[a-z]|\bbootstrap\b|\b[a-z]+[A-Z][a-z]+\b|: true\b/;
+const OPTION_NAME = /\b(peer|tls|auth|limits)\.[a-z]|`bootstrap`|\b[a-z]+[A-Z][a-z]+\b|: true\b/;
 
 /** A remedy may have several commands, separated by ";". */
 async function followAdvice(cases: readonly Case[], execute: (line: string) => Promise<CliResult>): Promise<void> {
@@ -54,9 +54,9 @@ test("the advice about settings leads to a valid configuration", async () => {
   mkdirSync(`${directory}/etcd/member/wal`, { recursive: true });
   const [cert, key, ca] = ["cert-file @/n1/cert.pem", "key-file @/n1/key.pem", "trusted-ca-file @/n1/ca.pem"];
   const https = "--listen-client-urls https://127.0.0.1:2379";
-  const [tls, peerTls] = [`${https} --${cert} --${key}`, `--peer-${cert} --peer-${key} --peer-${ca}`];
-  const [peer, securePeer] = ["--listen-peer-urls http://127.0.0.1:2380", "--listen-peer-urls https://127.0.0.1:2380"];
-  const list = "--initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
+  const [tls, peerTls] = [`${https} --${cert} --${key}`, `--peer-tls-${cert} --peer-tls-${key} --peer-tls-ca-file @/n1/ca.pem`];
+  const [peer, securePeer] = ["--peer-listen http://127.0.0.1:2380", "--peer-listen https://127.0.0.1:2380"];
+  const list = "--bootstrap n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
   const oidc = "--oidc-issuer http://keycloak:8080 --oidc-audience a";
   await followAdvice(
     [
@@ -71,49 +71,54 @@ test("the advice about settings leads to a valid configuration", async () => {
       [`${tls} --client-cert-auth`, /requires trusted-ca-file/, `+--${ca}`],
       [`${tls} --client-cert-user dns`, /requires trusted-ca-file/, `+--${ca}`],
       [`--${cert} --${key}`, /listen-client-urls has no https URL/, tls],
-      [securePeer, /requires peer-cert-file, peer-key-file and peer-trusted-ca-file/, `+${peerTls}`],
+      [securePeer, /requires peer-tls-cert-file, peer-tls-key-file and peer-tls-ca-file/, `+${peerTls}`],
       [`${securePeer},http://127.0.0.1:2381 ${peerTls}`, /cannot mix https/, `${securePeer},https://127.0.0.1:2381 ${peerTls}`],
       [
-        `${peer} --peer-cert-allowed-cn n1`,
-        /requires peer-cert-file and https/,
-        `${securePeer} ${peerTls} --peer-cert-allowed-cn n1`,
+        `${peer} --peer-tls-cert-names n1`,
+        /requires peer-tls-cert-file and https/,
+        `${securePeer} ${peerTls} --peer-tls-cert-names n1`,
       ],
       [
-        `${securePeer} --peer-auto-tls --peer-${ca}`,
-        /remove peer-trusted-ca-file, or set peer-cert-file and peer-key-file/,
+        `${securePeer} --peer-auto-tls --peer-tls-ca-file @/n1/ca.pem`,
+        /remove peer-tls-ca-file, or set peer-tls-cert-file and peer-tls-key-file/,
         `${securePeer} --peer-auto-tls`,
-        `+--peer-${cert} --peer-${key}`,
+        `+--peer-tls-${cert} --peer-tls-${key}`,
       ],
       [`${securePeer} --peer-auto-tls`, /d-engine cert create/, `${securePeer} ${peerTls}`],
       [
-        `${tls} --${ca} ${securePeer} ${peerTls} --peer-client-${cert} --peer-client-${key}`,
-        /Set peer-cert-allowed-cn/,
-        "+--peer-cert-allowed-cn n1",
-      ],
-      [`${securePeer} ${peerTls} --join-key-file @/join.key`, /mutually exclusive/, `${securePeer} --join-key-file @/join.key`],
-      [
-        "--listen-peer-urls http://0.0.0.0:2380 --join 10.0.0.2:2380",
-        /initial-advertise-peer-urls: peers cannot connect to a wildcard/,
-        "+--initial-advertise-peer-urls http://10.0.0.1:2380",
+        `${tls} --${ca} ${securePeer} ${peerTls} --peer-tls-client-${cert} --peer-tls-client-${key}`,
+        /Set peer-tls-cert-names/,
+        "+--peer-tls-cert-names n1",
       ],
       [
-        `--name n1 ${list} --listen-peer-urls http://10.0.0.9:2380`,
-        /listen on that address, or set initial-advertise-peer-urls=http:..10.0.0.1:2380/,
-        "+--initial-advertise-peer-urls=http://10.0.0.1:2380",
-        `--name n1 ${list} --listen-peer-urls http://10.0.0.1:2380`,
+        `${securePeer} ${peerTls} --peer-join-key-file @/join.key`,
+        /mutually exclusive/,
+        `${securePeer} --peer-join-key-file @/join.key`,
       ],
       [
-        `--name n1 ${list} ${peer} --initial-advertise-peer-urls http://10.0.0.9:2380`,
-        /does not match .* which initial-cluster lists .* make them the same/,
-        `--name n1 ${list} ${peer} --initial-advertise-peer-urls http://10.0.0.1:2380`,
+        "--peer-listen http://0.0.0.0:2380 --join 10.0.0.2:2380",
+        /peer-advertise: peers cannot connect to a wildcard/,
+        "+--peer-advertise http://10.0.0.1:2380",
       ],
-      [`--name n1 ${list}`, /listen-peer-urls is required/, "+--listen-peer-urls http://10.0.0.1:2380"],
-      [`${list} --listen-peer-urls http://10.0.0.1:2380`, /does not include this member/, "+--name n1"],
-      ["--join 10.0.0.2:2380", /listen-peer-urls/, `+${peer}`],
-      [`${peer} --initial-cluster-state existing`, /neither join nor initial-cluster/, "+--join 10.0.0.2:2380"],
+      [
+        `--name n1 ${list} --peer-listen http://10.0.0.9:2380`,
+        /listen on that address, or set peer-advertise=10.0.0.1:2380/,
+        "+--peer-advertise=10.0.0.1:2380",
+        `--name n1 ${list} --peer-listen http://10.0.0.1:2380`,
+      ],
+      [
+        `--name n1 ${list} ${peer} --peer-advertise http://10.0.0.9:2380`,
+        /does not match .* which bootstrap lists .* make them the same/,
+        `--name n1 ${list} ${peer} --peer-advertise http://10.0.0.1:2380`,
+      ],
+      [`--name n1 ${list}`, /peer-listen is required/, "+--peer-listen http://10.0.0.1:2380"],
+      [`${list} --peer-listen http://10.0.0.1:2380`, /does not include this member/, "+--name n1"],
+      ["--join 10.0.0.2:2380", /peer-listen/, `+${peer}`],
+      [`${peer} --initial-cluster-state existing`, /neither join nor bootstrap/, "+--join 10.0.0.2:2380"],
       ["--data-dir @/etcd", /use a separate data directory/, "--data-dir @/own"],
-      ["--heartbeat-interval 1000", /election-timeout: .* three times heartbeat-interval/, "+--election-timeout 3000"],
-      ["--audit-omit user=a", /require audit-log/, "+--audit-log stdout"],
+      ["--heartbeat 1000", /election-timeout: .* three times heartbeat/, "+--election-timeout 3000"],
+      ["--heartbeat-interval 1000", /three times heartbeat-interval/, "+--heartbeat 100"],
+      ["--audit-omit user=a", /require audit-to/, "+--audit-to stdout"],
       [
         "--auth-token jwt,sign-method=ES256",
         /priv-key or pub-key is required/,

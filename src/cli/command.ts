@@ -241,7 +241,7 @@ export class CliCommand<Action = never> extends Command {
   }
 
   #selected(): CliCommand {
-    const child = this.commands.find((each) => each.name() === this.args[0]);
+    const child = this.commands.find((each) => [each.name(), ...each.aliases()].includes(this.args[0]!));
     return child instanceof CliCommand ? child.#selected() : this;
   }
 }

@@ -98,7 +98,7 @@ async function checkOutbox(url: string, { isRequired }: { readonly isRequired: b
 function rejectPort(cause: unknown): never {
   const message = messageOf(cause);
   const advice = message.includes("EADDRINUSE") ? "if a replica runs here, set another port in" : "check";
-  throw new Error(`${message}; ${advice} D_ENGINE_LISTEN_PEER_URLS`);
+  throw new Error(`${message}; ${advice} D_ENGINE_PEER_LISTEN`);
 }
 
 /** Continues until `signal` aborts, because the others may still have to reach this check. */

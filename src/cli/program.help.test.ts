@@ -56,6 +56,9 @@ function section(command: CliCommand): string {
 
 const commands = leafCommands(program);
 
+const commandAliases = (): string[] =>
+  commands.flatMap((command) => command.aliases().map((alias) => `\`${alias}\` for \`${command.path}\``));
+
 function page(): string {
   return `# The \`d-engine\` CLI
 
@@ -68,6 +71,9 @@ data is \`{"base64": "..."}\`.
 
 **Pages.** A listing that accepts \`--cursor\` prints up to \`--limit\` entries. If there are more, it prints the next cursor to standard error, and as
 \`cursor\` in JSON.
+
+**Verbs.** \`get\` shows one item, and \`list\` many. \`delete\` deletes an item, \`clear\` all items, and \`destroy\` a whole queue. \`remove\` takes
+something out of a queue, a distribution or the cluster. These names of etcdctl also work: ${commandAliases().join(", ")}.
 
 **Input.** Keys on the command line are UTF-8. Values read from standard input may contain arbitrary bytes. \`get --raw\` writes them unmodified.
 
@@ -114,6 +120,14 @@ ${rejectedRows()}`;
 
 test("docs/cli.md matches the CLI help", () => assertGolden("docs/cli.md", page()));
 
+test("etcdctl's names select our commands, and no command has a synonym of our verbs", () => {
+  const lines = ["del a", "lease timetolive 1", "user passwd ann", "compaction 5"];
+  const paths = lines.map((line) => program.parseLine(line.split(" ")).command.path);
+  assert.deepEqual(paths, ["delete", "lease get", "user change-password", "compact"]);
+  assert.equal(commandAliases().length, lines.length);
+  for (const command of commands) assert.doesNotMatch(command.name(), /^(?:del|rm|drop|purge|flush|ls|keys|show|info)\b/);
+});
+
 test("no help line is too long, and every command has a description", () => {
   for (const command of commands) {
     assert.match(command.description(), /^.+\.(?:\n|$)/, command.path);
@@ -148,7 +162,6 @@ test("a missing or unknown command prints nothing to stdout, and the error sugge
     [["put", "a", "-b"], /put arguments that start with - after --/],
     [["put", "a", "b", "-w", "json"], /unknown option '-w'; use --output instead/],
     [["--endpoints", "a:1", "version"], /unknown option '--endpoints'/],
-    [["compaction", "5"], /unknown command 'compaction'.*; use compact instead/],
     [["get"], /missing argument KEY; use --all to match every key/],
   ] as const) {
     const { code, stdout, stderr } = await run(args);

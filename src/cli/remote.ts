@@ -5,7 +5,7 @@
  *   that connect() lacks. Against etcd, it has no status or hash, and cannot add or update members.
  * - `snapshot save`: connect() cannot save etcd's data, and does not report the size for the progress bar.
  * - `compact`, `lease grant`, `lease revoke`: it has no --physical, rejects a TTL that etcd raises, and returns no revision.
- * - `user add`, `user passwd`, `auth enable`: the server must apply its own bcrypt-cost, and its check against a lockout.
+ * - `user add`, `user change-password`, `auth enable`: the server applies its own bcrypt-cost, and its check against a lockout.
  * - `user get`, `role get`, `lease list`: its calls for these require the root role, whereas etcd's do not.
  * - `auth status`: it numbers auth revisions differently.
  * - `txn`, `upgrade finish`: it words the rejections of an invalid transaction, and of an upgrade of etcd, differently.

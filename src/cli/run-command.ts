@@ -13,12 +13,10 @@ import { EXIT, toExitError, type ExitCode, usageError } from "./exit.ts";
 import { maskPostgresPasswords } from "../postgres/connection.ts";
 
 /** The verbs of read-only commands, for which a lost response cannot hide an applied change. */
-const READ_ONLY_VERB =
-  /^(?:compare|doctor|export|get|hashkv|health|history|list.*|save|search|status|timetolive|top|tree|watch)$/;
+const READ_ONLY_VERB = /^(?:compare|doctor|export|get|hashkv|health|history|list.*|save|search|status|top|tree|watch)$/;
 
 /** Advice for what etcdctl has under a different name, or what is unnecessary here. */
 const ETCDCTL_HINTS: readonly (readonly [RegExp, string])[] = [
-  [/^unknown command 'compaction'/, "use compact instead"],
   [/^unknown command 'defrag'/, "space freed by compaction is reclaimed automatically"],
   [/^unknown command 'alarm'/, "alarms are shown by status, and clear automatically once their cause is resolved"],
   [/^unknown option '(?:-w|--write-out)\b/, "use --output instead"],

@@ -14,11 +14,11 @@ import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 test("errors name CLI settings instead of engine options", () => {
   assert.equal(
     translateOptionNames("a `bootstrap` list cannot change its membership"),
-    "a initial-cluster cannot change its membership",
+    "a bootstrap list cannot change its membership",
   );
   assert.equal(
     translateOptionNames("electionTimeoutMs: at least three times heartbeatMs"),
-    "election-timeout: at least three times heartbeat-interval",
+    "election-timeout: at least three times heartbeat",
   );
 });
 
@@ -69,7 +69,7 @@ test("etcd's duration flags accept every Go duration that is not negative, and a
   const durations = SETTINGS.filter(({ kind }) => kind === "duration" || kind === "milliseconds");
   const names = [...durations.flatMap(({ name, aliases = [] }) => [name, ...aliases]), "auto-compaction-retention"];
   assert.ok(names.includes("warning-unary-request-duration"));
-  const base = ["config", "check", "--data-dir", temporaryDirectory(), "--listen-peer-urls", "http://127.0.0.1:2380"];
+  const base = ["config", "check", "--data-dir", temporaryDirectory(), "--peer-listen", "http://127.0.0.1:2380"];
   for (const name of names) {
     const isEtcdDuration = ETCD_FLAGS.some((flag) => flag.name === name && flag.kind === "duration");
     const backup = name.startsWith("backup-") ? ["--backup-url", "s3://bucket/prefix"] : [];

@@ -1,39 +1,21 @@
 /** Translates engine errors for the operator of `serve`, replacing API option names with setting names. */
+import { MEMBER_SETTINGS } from "../engine/settings/member-settings.ts";
+import { settingName } from "../engine/settings/setting.ts";
 import { EngineError } from "../errors.ts";
 import { EXIT, ExitError, toExitError } from "./exit.ts";
 
+/** An option of Engine.open, unless its name is also an ordinary word. */
+const MEMBER_OPTION = /\b(?:(?:peer|limits|history|backup|audit)(?:\.[a-zA-Z]+)+|[a-z]+(?:[A-Z][a-z]+)+)\b/g;
+
+/** What settingName() does not cover: options with their values, and those of serve(), whose settings have etcd's names. */
 const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[] = [
-  [/`bootstrap`( list\b)?/g, "initial-cluster"],
-  [/^bootstrap(?=:)/g, "initial-cluster"],
-  [/`(join|discovery|name)`/g, "$1"],
-  [/\babandonCluster: "(\w+)"/g, "--abandon-cluster=$1"],
-  [/\babandonCluster\b/g, "abandon-cluster"],
-  [/\brestoreTo\b/g, "restore-to"],
-  [/\bifQuorumLost\b/g, "if-quorum-lost"],
-  [/\bpeer\.zone\b/g, "zone"],
-  [/`peer`|\bpeer\.listen\b|^peer(?=:)/g, "listen-peer-urls"],
-  [/\bpeer\.advertise: "([^"]*)"/g, "initial-advertise-peer-urls=http://$1"],
-  [/\bpeer\.advertise\b/g, "initial-advertise-peer-urls"],
-  [/\bpeer\.joinKey\b/g, "join-key-file"],
-  [/\baudit\.to\b/g, "audit-log"],
-  [/\baudit\.omit\b/g, "audit-omit"],
-  [/\bbackup\.url\b/g, "backup-url"],
-  [/\bbackup\.encryptionKey\b/g, "backup-encryption-key-file"],
-  [/\bbackup\.intervalMs\b/g, "backup-interval, in milliseconds"],
-  [/\bbackup\.baseIntervalMs\b/g, "backup-base-interval, in milliseconds"],
-  [/\bbackup\.synchronousForMs\b/g, "backup-synchronous-for, in milliseconds"],
-  [/\bpeer\.(replace|remove)AfterMs\b/g, "$1-after, in milliseconds"],
-  [/\bdataDir\b/g, "data-dir"],
-  [/ifWiped: "replace"/g, "--if-wiped=replace"],
-  [/\bifWiped\b/g, "if-wiped"],
-  [/\bheartbeatMs\b/g, "heartbeat-interval"],
-  [/\belectionTimeoutMs\b/g, "election-timeout"],
-  [/\bpeer\.tls\.client\.(cert|key)\b/g, "peer-client-$1-file"],
-  [/\bpeer\.tls\.(?:client\.)?ca\b/g, "peer-trusted-ca-file"],
-  [/\bpeer\.tls\.(cert|key|crl)\b/g, "peer-$1-file"],
-  [/\bpeer\.tls\.certUris\b/g, "peer-cert-allowed-uri"],
+  [/`(bootstrap|join|discovery|name)`/g, "$1"],
+  [/\babandon-cluster: "(\w+)"/g, "--abandon-cluster=$1"],
+  [/`peer`|^peer(?=:)/g, "peer-listen"],
+  [/\bpeer-advertise: "([^"]*)"/g, "peer-advertise=$1"],
+  [/if-wiped: "replace"/g, "--if-wiped=replace"],
+  [/\bpeer\.tls\.client\.ca\b/g, "peer-tls-ca-file"],
   [/\btls\.certUris\b/g, "client-cert-allowed-uri"],
-  [/\bbootstrapToken\b/g, "initial-cluster-token"],
   [/\bauth\.signedTokens\.algorithm\b/g, "sign-method of auth-token"],
   [/\bauth\.signedTokens\.privateKey\b/g, "priv-key of auth-token"],
   [/\bauth\.signedTokens\.publicKey\b/g, "pub-key of auth-token"],
@@ -52,7 +34,14 @@ const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[]
 
 /** Replaces option names in `text` with the corresponding setting names. */
 export function translateOptionNames(text: string): string {
-  return OPTION_TO_SETTING.reduce((result, [option, setting]) => result.replace(option, setting), text);
+  const translated = text.replaceAll(MEMBER_OPTION, (option) => {
+    const names = [settingName(option), `${settingName(option)}-file`];
+    const setting = MEMBER_SETTINGS.find(({ name, isSecret }) => names.includes(name) && isSecret !== true);
+    if (setting === undefined) return option;
+    // The range that follows has no unit.
+    return setting.kind === "duration" && text.startsWith(`${option}:`) ? `${setting.name}, in milliseconds` : setting.name;
+  });
+  return OPTION_TO_SETTING.reduce((result, [option, setting]) => result.replace(option, setting), translated);
 }
 
 /**

@@ -211,7 +211,7 @@ function* checkQuota({ alarms, dataBytes, maxDataBytes, reservedBytes = 0, keys,
   const state = isKeys || reservedBytes === 0 ? "used" : "used or reserved";
   const quota = isKeys ? `${maxKeys} keys` : `${maxDataBytes} bytes`;
   const usage = `${Math.floor(100 * fraction)}% of the quota of ${quota} is ${state}`;
-  const option = isKeys ? "limits.maxKeys" : "--quota-backend-bytes (limits.maxDataBytes)";
+  const option = isKeys ? "limits.maxKeys" : "limits.maxDataBytes (D_ENGINE_LIMITS_MAX_DATA_BYTES)";
   yield {
     check: "quota",
     severity: severityOf(isFull),

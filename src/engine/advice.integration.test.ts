@@ -40,7 +40,7 @@ test("the advice of Engine.open() about its options leads to an open engine", as
     followAdvice(open, ...args);
   await check(
     { peer: wildcard },
-    /requires tls, a joinKey \(D_ENGINE_JOIN_KEY\), or insecure: true/,
+    /requires tls, a joinKey \(D_ENGINE_PEER_JOIN_KEY\), or insecure: true/,
     ...[{ tls: MEMBER_TLS }, { joinKey: JOIN_KEY }, { insecure: true } as const].map((extra) => ({
       peer: { ...wildcard, ...extra },
     })),

@@ -203,10 +203,10 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
 
   test("has its table tested by check deployment, which requires it only where it is used or named", async (context) => {
     const { database, directUrl, pool } = await setUp(context);
-    const D_ENGINE_LISTEN_PEER_URLS = `http://127.0.0.1:${(await freePorts(1))[0]}`;
+    const D_ENGINE_PEER_LISTEN = `http://127.0.0.1:${(await freePorts(1))[0]}`;
     const check = async (store: string, ...flags: string[]): Promise<string> => {
       const { stdout, stderr } = await run(["check", "deployment", ...flags], {
-        environment: { D_ENGINE_DISCOVERY: store, D_ENGINE_LISTEN_PEER_URLS },
+        environment: { D_ENGINE_DISCOVERY: store, D_ENGINE_PEER_LISTEN },
       });
       return stderr === "" ? stdout : `failed: ${stderr}`;
     };
@@ -229,9 +229,9 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   test("is not required by check deployment of a role that may not create its table", async (context) => {
     const { database, directUrl, pool, outbox } = await setUp(context);
     await outbox.close();
-    const D_ENGINE_LISTEN_PEER_URLS = `http://127.0.0.1:${(await freePorts(1))[0]}`;
+    const D_ENGINE_PEER_LISTEN = `http://127.0.0.1:${(await freePorts(1))[0]}`;
     const check = (url: string): ReturnType<typeof run> =>
-      run(["check", "deployment"], { environment: { D_ENGINE_DISCOVERY: url, D_ENGINE_LISTEN_PEER_URLS } });
+      run(["check", "deployment"], { environment: { D_ENGINE_DISCOVERY: url, D_ENGINE_PEER_LISTEN } });
     await check(directUrl);
     await pool.query(`DROP TABLE ${TABLE}; CREATE ROLE storing LOGIN PASSWORD '${POSTGRES_PASSWORD}';
       GRANT USAGE ON SCHEMA d_engine TO storing; GRANT ALL ON ALL TABLES IN SCHEMA d_engine TO storing`);

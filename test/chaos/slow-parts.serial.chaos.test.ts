@@ -59,7 +59,7 @@ async function deploy(context: TestContext, count: number): Promise<readonly Slo
     const process = await startReplica(context, store.url, {
       NODE_OPTIONS: `--import=${String(compiledUrl("test/support/faulty/preload.ts"))}?setup=${setup}`,
       D_ENGINE_DATA_DIR: dataDir,
-      D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${port}`,
+      D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${port}`,
       D_ENGINE_BACKUP_SYNCHRONOUS_FOR: "1ms",
     });
     const setDelay: SlowReplica["setDelay"] = (part, delayMs) => {

@@ -17,7 +17,7 @@ const CHECK = ["check", "deployment"];
 
 async function variablesOf(url: string): Promise<Record<string, string>> {
   const [port] = await freePorts(1);
-  return { D_ENGINE_DISCOVERY: url, D_ENGINE_BACKUP_URL: url, D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${port}` };
+  return { D_ENGINE_DISCOVERY: url, D_ENGINE_BACKUP_URL: url, D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${port}` };
 }
 
 const listObjects = (directory: string): readonly string[] =>
@@ -57,14 +57,14 @@ test("check deployment reports missing settings, a port in use, and an address t
   await once(occupant, "listening");
   for (const [variables, code, message] of [
     [{ D_ENGINE_DISCOVERY: "" }, EXIT.usage, /D_ENGINE_DISCOVERY: must be the URL/],
-    [{ D_ENGINE_LISTEN_PEER_URLS: "" }, EXIT.usage, /D_ENGINE_JOIN_KEY/],
-    [{ D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${port}` }, EXIT.rejected, /EADDRINUSE.*set another port/],
+    [{ D_ENGINE_PEER_LISTEN: "" }, EXIT.usage, /D_ENGINE_PEER_JOIN_KEY/],
+    [{ D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${port}` }, EXIT.rejected, /EADDRINUSE.*set another port/],
     [
-      { D_ENGINE_LISTEN_PEER_URLS: `https://192.0.2.77:${port}`, D_ENGINE_JOIN_KEY: "k".repeat(32) },
+      { D_ENGINE_PEER_LISTEN: `https://192.0.2.77:${port}`, D_ENGINE_PEER_JOIN_KEY: "k".repeat(32) },
       EXIT.rejected,
-      /; check D_ENGINE_LISTEN_PEER_URLS/,
+      /; check D_ENGINE_PEER_LISTEN/,
     ],
-    [{ D_ENGINE_INITIAL_ADVERTISE_PEER_URLS: `http://127.0.0.1:${port}` }, EXIT.rejected, /does not lead to/],
+    [{ D_ENGINE_PEER_ADVERTISE: `http://127.0.0.1:${port}` }, EXIT.rejected, /does not lead to/],
   ] as const) {
     const result = await run(CHECK, { environment: { ...environment, ...variables } });
     assert.match(result.stderr, message);

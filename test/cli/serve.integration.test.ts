@@ -163,7 +163,7 @@ test("a port conflict is detected before the cluster is bootstrapped", { timeout
   const cases: readonly (readonly [setting: string, args: readonly string[]])[] = [
     ["listen-client-urls", ["--listen-client-urls", `http://${address}`]],
     ["listen-metrics-urls", ["--listen-client-urls", "http://127.0.0.1:0", "--listen-metrics-urls", `http://${address}`]],
-    ["listen-peer-urls", ["--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `http://${address}`]],
+    ["peer-listen", ["--listen-client-urls", "http://127.0.0.1:0", "--peer-listen", `http://${address}`]],
   ];
   for (const [setting, args] of cases) {
     const data = path.join(directory, setting);
@@ -277,7 +277,7 @@ test(
       path.join(directory, "fourth"),
     ]);
     assert.equal(joined, EXIT.rejected);
-    assert.match(joinError, /neither join nor initial-cluster lists another member to join/);
+    assert.match(joinError, /neither join nor bootstrap lists another member to join/);
   },
 );
 

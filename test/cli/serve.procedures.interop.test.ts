@@ -86,7 +86,7 @@ void test(
 void test("members whose certificates have only a SPIFFE ID form a cluster", OPTIONS, async (context) => {
   const { startAll, running, run, certificate } = await createCluster(context);
   const files = certificate({ hosts: [], uris: ["spiffe://example.org/store/n"] });
-  await startAll([...files, "--peer-cert-allowed-uri", "spiffe://example.org/store/*"], "https");
+  await startAll([...files, "--peer-tls-cert-uris", "spiffe://example.org/store/*"], "https");
   await run(0, "put", "k", "v");
   assert.doesNotMatch(running[0]!.stderr, /is not valid for host/);
 });
@@ -104,7 +104,7 @@ void test(
       const member = start(i, ["--initial-cluster-token", "new"]);
       if (i < 2)
         await Promise.all([
-          member.waitForOutput(/uses a different initial-cluster-token/),
+          member.waitForOutput(/uses a different bootstrap-token/),
           member.waitForOutput(/a majority is not enough/),
         ]);
     }

@@ -54,7 +54,7 @@ test("the demo fills every screen, and each is accessible", { skip }, async (con
 });
 
 test("a new server prints the URL, and its empty screens say what to do", { skip }, async (context) => {
-  const { program } = await startServer(context, ["--log-format", "text", "--slow-request-threshold", "1m"]);
+  const { program } = await startServer(context, ["--log-format", "text", "--slow-request", "1m"]);
   const dashboard = await DashboardPage.open(context, (await program.waitForOutput(/dashboard: (\S+)/))[1]!);
   const { page } = dashboard;
   await dashboard.sees("1 of 1 member up");

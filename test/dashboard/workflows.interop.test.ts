@@ -23,7 +23,7 @@ async function openServer(context: TestContext): Promise<readonly [DashboardPage
 
 test("the page follows a failover, and reconnects to a member that restarts", { skip }, async (context) => {
   const backup = `file://${temporaryDirectory()}`;
-  const flags = (): string[] => ["--slow-request-threshold", "100ms", "--peer-auto-tls", "--backup-url", backup];
+  const flags = (): string[] => ["--slow-request", "100ms", "--peer-auto-tls", "--backup-url", backup];
   const servers = await Servers.start(context, "ours", 3, { flags, tls: "members" });
   const probe = await DashboardPage.open(context, `http://${servers.addresses[0]}/`);
   const leaderRow = /^n\dleader/;

@@ -5,7 +5,8 @@ import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
 import { MEMBER_SETTINGS } from "../../src/engine/settings/member-settings.ts";
-import { variableName } from "../../src/engine/settings/setting.ts";
+import { OPTION_NAMES } from "../../src/engine/options/resolve-options.ts";
+import { settingName, variableName } from "../../src/engine/settings/setting.ts";
 import { DOCUMENTS, USER_PAGES, extractBlocks } from "./documents.ts";
 import { ROOT, readText } from "../support/paths.ts";
 
@@ -82,9 +83,17 @@ test("every setup and check comment is next to a block, and so runs", () => {
 });
 
 test("docs/configuration.md lists exactly the variables that Engine.open reads", () => {
-  const cells = readText("docs/configuration.md").match(/(?<=^\|.*\|).+\|$/gm)!;
-  const listed = cells.slice(1).flatMap((cell) => cell.match(/(?<=`)[A-Z_]+/g) ?? []);
-  assert.deepEqual(new Set(listed), new Set(MEMBER_SETTINGS.map(({ name }) => variableName(name, ""))));
+  const page = readText("docs/configuration.md");
+  const listed = page.match(/^\|.*/gm)!.flatMap((row) => row.match(/D_ENGINE_\w+/g) ?? []);
+  assert.deepEqual(new Set(listed), new Set(MEMBER_SETTINGS.map(({ name }) => variableName(name))));
+  for (const option of OPTION_NAMES) {
+    const hasVariable = listed.some((variable) => `${variable}_`.startsWith(`${variableName(settingName(option))}_`));
+    assert.equal(
+      page.split("## Options without a variable")[1]!.split("\n## ")[0]!.includes(`\`${option}\``),
+      !hasVariable,
+      option,
+    );
+  }
 });
 
 test("docs/errors.md has exactly one heading per error code", () => {

@@ -66,7 +66,7 @@ export async function startOnEmptyDisk(
     PORT: String(port),
     D_ENGINE_DISCOVERY: url,
     D_ENGINE_BACKUP_URL: url,
-    D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${peerPort}`,
+    D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${peerPort}`,
     D_ENGINE_CLOSE_TIMEOUT: "60s",
     ...variables,
   };

@@ -15,9 +15,9 @@ test("with PostgreSQL and no bucket", { skip: WITHOUT_POSTGRES, timeout: 300_000
   context.after(() => database.close());
 
   await context.test("check deployment passes the database, and rejects a wrong password without showing it", async () => {
-    const D_ENGINE_LISTEN_PEER_URLS = `http://127.0.0.1:${(await freePorts(1))[0]}`;
+    const D_ENGINE_PEER_LISTEN = `http://127.0.0.1:${(await freePorts(1))[0]}`;
     const check = (url: string): ReturnType<typeof run> =>
-      run(["check", "deployment"], { environment: { D_ENGINE_DISCOVERY: url, D_ENGINE_LISTEN_PEER_URLS } });
+      run(["check", "deployment"], { environment: { D_ENGINE_DISCOVERY: url, D_ENGINE_PEER_LISTEN } });
     const passed = await check(database.url);
     assert.match(passed.stdout, /^ok: postgres:.* are atomic\nok: listening/, passed.stderr);
     assert.deepEqual(await database.query("SELECT name FROM d_engine.d_engine_objects WHERE prefix <> '*'"), []);
@@ -37,7 +37,7 @@ test("with PostgreSQL and no bucket", { skip: WITHOUT_POSTGRES, timeout: 300_000
     cpSync(repoPath("examples/two-replicas"), cwd, { recursive: true });
     const start = async (D_ENGINE_DATA_DIR: string): Promise<string> => {
       const [port, peerPort] = await freePorts(2);
-      const local = { D_ENGINE_DATA_DIR, D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${peerPort}`, PORT: String(port) };
+      const local = { D_ENGINE_DATA_DIR, D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${peerPort}`, PORT: String(port) };
       const environment = { DATABASE_URL: database.url, ...local };
       await new CliProcess(inner, ["server.js"], { command: [process.execPath], cwd, environment }).waitForOutput(
         /listening on port/,

@@ -91,7 +91,7 @@ const shared = {
   PATH: process.env["PATH"]!,
   NODE_ENV: "production",
   SESSION_SECRET: secret(),
-  D_ENGINE_JOIN_KEY: secret(),
+  D_ENGINE_PEER_JOIN_KEY: secret(),
   D_ENGINE_DISCOVERY: bucket,
   D_ENGINE_BACKUP_URL: bucket,
   D_ENGINE_BACKUP_ENCRYPTION_KEY: secret(),

@@ -291,7 +291,7 @@ test("serve waits for the command that its log spells out, and leaves when it is
           `--listen-peer-urls=http://127.0.0.1:${ports[slot]}`,
           "--listen-client-urls=http://127.0.0.1:0",
         ],
-        { environment: { D_ENGINE_DISCOVERY: `dns:localhost:${ports[0]}`, D_ENGINE_JOIN_KEY_FILE: keyFile } },
+        { environment: { D_ENGINE_DISCOVERY: `dns:localhost:${ports[0]}`, D_ENGINE_PEER_JOIN_KEY_FILE: keyFile } },
       ),
   ) as [CliProcess, CliProcess, CliProcess];
   await third.waitForOutput(/exactly one replica/);

@@ -115,7 +115,7 @@ export async function replicaVariables(url: string, overrides: Variables = {}): 
     D_ENGINE_DISCOVERY: url,
     D_ENGINE_BACKUP_URL: url,
     D_ENGINE_DATA_DIR: temporaryDirectory(),
-    D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${(await freePorts(1))[0]}`,
+    D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${(await freePorts(1))[0]}`,
     ...overrides,
   };
 }

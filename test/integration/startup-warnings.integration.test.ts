@@ -58,10 +58,7 @@ test("an engine warns if it seems to be a replica, but is a cluster of its own",
     return warnings.splice(0).join("\n");
   };
   assert.match(await warningsOf({ discovery: undefined, peer: { listen } }), /of its own.*peer options.*Set `discovery`/);
-  assert.match(
-    await warningsOf({ env: { D_ENGINE_DISCOVERY: "", D_ENGINE_LISTEN_PEER_URLS: `http://${listen}` } }),
-    /of its own/,
-  );
+  assert.match(await warningsOf({ env: { D_ENGINE_DISCOVERY: "", D_ENGINE_PEER_LISTEN: `http://${listen}` } }), /of its own/);
   const dataDir = temporaryDirectory();
   const advice = isOnVolume(dataDir) ? /^$/ : /runs on Fly\.io.*stop it, move .* to a volume/;
   assert.match(await warningsOf({ dataDir, env: { FLY_MACHINE_ID: "1" } }), advice);

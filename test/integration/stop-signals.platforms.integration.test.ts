@@ -27,7 +27,7 @@ async function createDeployment(context: TestContext) {
     const member = {
       D_ENGINE_DISCOVERY: s3.url,
       D_ENGINE_BACKUP_URL: s3.url,
-      D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${port}`,
+      D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${port}`,
     };
     return startApplication(context, cwd, { environment: { ...S3_ENVIRONMENT, FLY_MACHINE_ID: "1", ...member, ...variables } });
   };
@@ -76,7 +76,7 @@ test("two busy replicas that are stopped together seal in time", OPTIONS, async 
 test("busy processes that share a directory seal in time, also with engines that lack the option", OPTIONS, async (context) => {
   const { startReady, isSealed } = await createDeployment(context);
   const cwd = writeApplication(`${OPEN} await Engine.open(); await runEndlessJob(engine);`);
-  const same = { D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${(await freePorts(1))[0]}` };
+  const same = { D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${(await freePorts(1))[0]}` };
   const processes = [await startReady(cwd, same), await startReady(cwd, same)];
   const statuses = await Promise.all(processes.map((each) => stop(each)));
   assert.deepEqual([statuses, isSealed()], [[0, 0], true], processes.map(({ stderr }) => stderr).join(""));
@@ -91,7 +91,7 @@ test("a replica whose processes are signaled together hands over its vote withou
     writeApplication(`${OPEN} process.stdin.on("data", () => engine.increment("n").then(console.log));`),
   );
   const peer = `http://127.0.0.1:${(await freePorts(1))[0]}`;
-  const same = { D_ENGINE_NAME: "b", D_ENGINE_LISTEN_PEER_URLS: peer, D_ENGINE_CLOSE_TIMEOUT: "60s" };
+  const same = { D_ENGINE_NAME: "b", D_ENGINE_PEER_LISTEN: peer, D_ENGINE_CLOSE_TIMEOUT: "60s" };
   const processes = [await startReady(cwd, same), await startReady(cwd, { ...same, BUSY_MS: "1500" })];
   for (const { child } of processes) child.kill("SIGTERM");
   assert.deepEqual(await Promise.all(processes.map(({ exited }) => exited)), [0, 0]);
@@ -104,7 +104,7 @@ test("a replica whose processes are signaled together hands over its vote withou
 test("a process that is left to seal, but cannot take over the node in time, exits with status 1", OPTIONS, async (context) => {
   const { s3, startReady } = await createDeployment(context);
   const cwd = writeApplication(OPEN);
-  const same = { D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${(await freePorts(1))[0]}` };
+  const same = { D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${(await freePorts(1))[0]}` };
   const [owner, attached] = [await startReady(cwd, same), await startReady(cwd, same)];
   s3.fault = "slow";
   assert.deepEqual([await stop(owner), await stop(attached)], [0, 1]);

@@ -320,7 +320,7 @@ test(
   { ...asImageUser, skip: asImageUser.skip || (DOCKER_COMPOSE === undefined && "Compose is not installed") },
   async (context) => {
     const args = ["--file", repoPath("deploy/compose.yaml"), "config", "--format", "json"];
-    const config = execFileSync(DOCKER_COMPOSE!, args, { env: { D_ENGINE_JOIN_KEY: JOIN_KEY }, encoding: "utf8" });
+    const config = execFileSync(DOCKER_COMPOSE!, args, { env: { D_ENGINE_PEER_JOIN_KEY: JOIN_KEY }, encoding: "utf8" });
     const { services } = JSON.parse(config) as { readonly services: Readonly<Record<string, ComposeService>> };
     const [first, ...others] = Object.values(services);
     assert.equal(path.join(first!.build.context, first!.build.dockerfile), repoPath("deploy/Dockerfile"));

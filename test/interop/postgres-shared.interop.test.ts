@@ -33,9 +33,9 @@ async function checkDeployment(url: string, key: string, backupUrl = url): Promi
   const environment = {
     D_ENGINE_DISCOVERY: url,
     D_ENGINE_BACKUP_URL: backupUrl,
-    D_ENGINE_JOIN_KEY: key,
+    D_ENGINE_PEER_JOIN_KEY: key,
     D_ENGINE_BACKUP_ENCRYPTION_KEY: key,
-    D_ENGINE_LISTEN_PEER_URLS: `http://127.0.0.1:${port}`,
+    D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${port}`,
   };
   const { code, stderr } = await runCli(["check", "deployment"], { environment });
   assert.equal(code === 0, stderr === "", stderr);

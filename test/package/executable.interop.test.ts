@@ -154,7 +154,7 @@ test("it serves on several threads, with the dashboard, WebSockets, signed token
   ])
     await cli(line);
   await cli("get a", { status: EXIT.rejected });
-  await cli("user passwd root --new-user-password second --user root:secret");
+  await cli("user change-password root --new-user-password second --user root:secret");
   await cli(`auth recover --data-dir ${file("threads")} --new-user-password third`);
   await cli("auth disable --user root:third");
   await stop(server);
@@ -182,15 +182,15 @@ test("the commands for keys, leases and features work", OPTIONS, async (t) => {
   await candidate.waitForOutput(/me/);
   await stop(candidate);
   for (const line of [
-    ...["watch a --rev 1 --count 1", "history a", "revert --prefix a --to 1 --yes", "put b 1", "tree", "search b", "del b"],
-    ...["lease grant 600 --id 7", "lease timetolive 7", "lease list", "lease keep-alive 7 --once", "lease revoke 7"],
+    ...["watch a --rev 1 --count 1", "history a", "revert --prefix a --to 1 --yes", "put b 1", "tree", "search b", "delete b"],
+    ...["lease grant 600 --id 7", "lease get 7", "lease list", "lease keep-alive 7 --once", "lease revoke 7"],
     ...["status", "doctor", "event list", "completion bash", "check perf --seconds 1 --clients 1"],
     ...["lock-holder list", `lock-holder release held --fencing-token ${lock.token}`],
     ...["semaphore list", `semaphore release slots --fencing-token ${permit.token}`],
     ...["schedule list", ...["run", "list-runs", "pause", "resume"].map((verb) => `schedule ${verb} nightly`)],
     ...["distribution add shards s1", "distribution list", "distribution get shards", "distribution remove shards s1"],
     ...["rate-limit list", "rate-limit top api", "rate-limit get api ann", "rate-limit reset api ann"],
-    ...["cache list", "cache keys pages", "cache get pages home", "cache del pages home", "cache clear pages"],
+    ...["cache list", "cache list-keys pages", "cache get pages home", "cache delete pages home", "cache clear pages"],
     ...["session-store list", "session-store clear web", "compact 2"],
     ...[
       "queue add mail {} --id one --delay 1h --group g",
@@ -208,7 +208,7 @@ test("the commands for keys, leases and features work", OPTIONS, async (t) => {
   const worker = start(t, `queue work mail -- ${executable} put worked 1`, variables);
   await cli("watch worked --rev 2 --count 1");
   await stop(worker);
-  await cli("queue delete mail");
+  await cli("queue destroy mail");
   await cli("slow-request list --until 2000-01-01T00:00:00Z", { status: EXIT.negative });
 });
 
@@ -254,8 +254,8 @@ test(
 /** Two replicas find each other, and a restore of their backup has their write. */
 async function discoverAndRestore(t: TestContext, name: string, url: string, variables: Variables = {}): Promise<void> {
   const replicas = [];
-  const environment = { ...variables, D_ENGINE_JOIN_KEY: "k".repeat(32) };
-  const settings = { D_ENGINE_DISCOVERY: url, D_ENGINE_BACKUP_URL: url, D_ENGINE_LISTEN_PEER_URLS: (await peerUrls(1))[0]! };
+  const environment = { ...variables, D_ENGINE_PEER_JOIN_KEY: "k".repeat(32) };
+  const settings = { D_ENGINE_DISCOVERY: url, D_ENGINE_BACKUP_URL: url, D_ENGINE_PEER_LISTEN: (await peerUrls(1))[0]! };
   assert.match(await createCli(t, { ...environment, ...settings })("check deployment"), /^ok: .* are atomic$/m);
   for (const [n, peerUrl] of (await peerUrls(2)).entries()) {
     const flags = `--listen-peer-urls ${peerUrl} --discovery ${url} --backup-url ${url} --leave-on-stop`;
@@ -290,7 +290,7 @@ test("discovery and backups work in PostgreSQL", { ...OPTIONS, skip: WITHOUT_POS
 test("a replica with DNS discovery waits for bootstrap", OPTIONS, async (t) => {
   const [url] = await peerUrls(1);
   const flags = `--listen-peer-urls ${url} --discovery dns:localhost`;
-  const { server, ready, cli } = await serve(t, "dns", flags, { D_ENGINE_JOIN_KEY: "k".repeat(32) });
+  const { server, ready, cli } = await serve(t, "dns", flags, { D_ENGINE_PEER_JOIN_KEY: "k".repeat(32) });
   await server.waitForOutput(/bootstrap/);
   await cli(`bootstrap --data-dir ${file("dns")}`);
   await ready();

@@ -138,7 +138,7 @@ test("no secret reaches the log, the audit log or an error, and monitoring names
   const [metricsPort, peerPort] = await freePorts(2);
   const { program, address } = await startServer(context, [
     ...[
-      "--audit-log",
+      "--audit-to",
       "stdout",
       "--log-level",
       "debug",
@@ -219,7 +219,7 @@ for (const fault of ["a full disk", "a pipe that nobody reads", "a closed pipe"]
     async (context) => {
       const to = fault === "a full disk" ? "/dev/full" : "stdout";
       const { program, address } = await startServer(context, [
-        "--audit-log",
+        "--audit-to",
         to,
         "--audit-max-buffer-bytes",
         "65536",

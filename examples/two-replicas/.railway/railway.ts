@@ -4,7 +4,7 @@ import { defineRailway, preserve, project, service } from "railway/iac";
 // Set both URLs to ${{Postgres.DATABASE_URL}}. With a bucket instead, add AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 const SECRETS = [
   "SESSION_SECRET",
-  "D_ENGINE_JOIN_KEY",
+  "D_ENGINE_PEER_JOIN_KEY",
   "D_ENGINE_DISCOVERY",
   "D_ENGINE_BACKUP_URL",
   "D_ENGINE_BACKUP_ENCRYPTION_KEY",

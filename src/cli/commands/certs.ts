@@ -116,7 +116,7 @@ function parseCertificateRequest(text: string): CertificateSubject {
   return { name, kind: "server", hosts: [...new Set([...hosts, ...LOCAL_HOSTS])] };
 }
 
-/** Extracts the host from a host name, an address, or a URL as in initial-cluster. */
+/** Extracts the host from a host name, an address, or a URL as in bootstrap. */
 function parseHost(text: string): string {
   const address = text.replace(/^https?:\/\//, "");
   const host = (parseAddress(address) ?? parseAddress(`${address}:0`) ?? parseAddress(`[${address}]:0`))?.host;

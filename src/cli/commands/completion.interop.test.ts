@@ -35,8 +35,8 @@ test("bash completes commands, subcommands and options", { skip: skipWithoutShel
     completions(source, [""]).toSorted(),
     [...new Set(leafCommands(program).map(({ path }) => path.split(" ")[0]))].toSorted(),
   );
-  assert.deepEqual(completions(source, ["lease", "t"]), ["timetolive"]);
-  assert.deepEqual(completions(source, ["lease", "timetolive", "--k"]), ["--key", "--keys"]);
+  assert.deepEqual(completions(source, ["lease", "r"]), ["revoke"]);
+  assert.deepEqual(completions(source, ["lease", "get", "--k"]), ["--key", "--keys"]);
   assert.deepEqual(completions(source, ["put", "--le"]), ["--lease"]);
   assert.deepEqual(completions(source, ["get", "a", "--pre"]), ["--prefix"]);
   assert.deepEqual(completions(source, ["serve", "--snapshot"]), [], "an ignored setting is not offered");

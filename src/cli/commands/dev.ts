@@ -190,7 +190,7 @@ async function runLine(
   }
   if (first === "help")
     return io.print(`${promptCommands.map((command) => `${command.path}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
-  if (!promptCommands.some((command) => command.path.split(" ")[0] === first))
+  if (!promptCommands.some((command) => [command.path.split(" ")[0], ...command.aliases()].includes(first)))
     throw usageError(`unknown command ${JSON.stringify(first)}; type help for a list`);
   const endpoints = nodes.filter(({ running }) => running !== undefined).map(({ client }) => client);
   await runProgram(words, {

@@ -1,4 +1,4 @@
-/** `put`, `get` and `del` write, read and delete keys, and `compact` discards their history. */
+/** `put`, `get` and `delete` write, read and delete keys, and `compact` discards their history. */
 import { formatBytes, formatPair, jsonKeyValue } from "../output.ts";
 import { withClient } from "../client.ts";
 import { parseInteger, choiceOption, isJson, type CommandLine, type ProcessIo, type CliCommand } from "../command.ts";
@@ -121,7 +121,8 @@ async function printKeys(kvs: Iterable<ReadKey> | AsyncIterable<ReadKey>, line: 
   return code;
 }
 
-const del = serverCommand("del [key] [end]")
+const del = serverCommand("delete [key] [end]")
+  .alias("del")
   .description("Delete keys and print the number deleted. Exits with status 1 if no key matched.")
   .addOptions(RANGE_OPTIONS)
   .option("--prev-kv", "Print the deleted key-value pairs")
@@ -141,6 +142,7 @@ const del = serverCommand("del [key] [end]")
 export const kvCommands: readonly CliCommand[] = [put, get, del];
 
 export const compact: CliCommand = remoteCommand("compact <revision>")
+  .alias("compaction")
   .description("Discard the history before REVISION.")
   .option("--physical", "Wait until the space has been reclaimed")
   .runs(async (remote, line) => {

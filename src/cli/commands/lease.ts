@@ -37,7 +37,8 @@ export const leaseCommands: readonly CliCommand[] = [
       return { json: { revision: header?.revision }, text: `revision ${header?.revision}\n` };
     }),
 
-  serverCommand("lease timetolive <id>")
+  serverCommand("lease get <id>")
+    .alias("timetolive")
     .description("Show the remaining TTL of a lease. Exits with status 1 if the lease does not exist.")
     .option("--keys", "Also list the keys attached to the lease")
     .runs(async (line, io) => {

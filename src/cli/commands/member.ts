@@ -141,7 +141,7 @@ export const memberCommands: readonly CliCommand[] = [
   memberCommand("member add <url>")
     .description("Add a member to the cluster. URL is its peer URL.")
     .notes(
-      "Then start it: d-engine serve --listen-peer-urls URL --join URL-OF-ANOTHER. " +
+      "Then start it: d-engine serve --peer-listen URL --join URL-OF-ANOTHER. " +
         "The first node to join from URL becomes the member.",
     )
     .option("--learner", "Add the member as a non-voting learner")

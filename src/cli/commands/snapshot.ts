@@ -100,7 +100,7 @@ const IGNORED_ETCDUTL_FLAGS = [
   "--timeout <time>", // The file is not locked.
   "-w, --write-out <format>", // Replaced by --output.
   "--mark-compacted", // Implied by --bump-revision.
-  "--initial-advertise-peer-urls <urls>", // Implied by --initial-cluster.
+  "--initial-advertise-peer-urls <urls>", // Implied by --bootstrap.
   "--initial-cluster-token <token>", // Every cluster gets a random ID at bootstrap.
 ];
 
@@ -109,13 +109,13 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
   .notes(
     "FILE is a backup of d-engine or a snapshot of etcd 3.4 to 3.7. All flags of etcdutl snapshot restore are accepted.",
     "FILE can also be the URL of a continuous backup. The new cluster then starts above every revision in the bucket.",
-    "To restore a cluster, restore the same file on every member with the same --initial-cluster, " +
-      "then start all members with it.",
+    "To restore a cluster, restore the same file on every member with the same --bootstrap, " + "then start all members with it.",
     "All leases restart with their full TTL. --bump-revision 0 preserves the history, but fencing tokens may then repeat.",
   )
   .requiredOption("--data-dir <directory>", "Data directory to create. Must be empty or not exist")
   .option("--name <name>", "Name of this member. Default: default")
-  .option("--initial-cluster <name=url,...>", "All members of the new cluster, including this one. Default: this member only")
+  .addOption(new Option("--initial-cluster <name=url,...>", "etcdutl's name for --bootstrap").hideHelp())
+  .option("--bootstrap <name=url,...>", "All members of the new cluster, including this one. Default: this member only")
   .option(
     "--bump-revision <count>",
     "Increase the revision by this amount and discard the history. " +
@@ -128,7 +128,7 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
     const file = line.positional("file");
     const dataDir = line.text("data-dir")!;
     const name = line.text("name") ?? "default";
-    const bootstrap = parseBootstrapMembers(line.text("initial-cluster"), name);
+    const bootstrap = parseBootstrapMembers(line.text("bootstrap") ?? line.text("initial-cluster"), name);
     const target = { dataDir, name, bootstrap, bumpRevision: line.number("bump-revision"), signal: io.signal };
     if (isBackupUrl(file)) return restoreUrl(file, target, line, io);
     const ignored = RESTORE_URL_OPTIONS.find((option) => (option.required ? line.has(option.name()) : line.flag(option.name())));

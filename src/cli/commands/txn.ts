@@ -20,7 +20,7 @@ export const txn: CliCommand = remoteCommand("txn")
     "  put a 2                double quotes allow spaces, \\n, \\t, and byte escapes such as \\xff",
     "  put a '{\"b\": 1}'       text in single quotes is taken literally",
     "  get a                  also get a b, for the range from a (inclusive) to b (exclusive), and get --prefix a",
-    "  del a",
+    "  delete a               or del a, as in etcdctl",
   )
   .runs(async (remote, _line, io) => {
     const text = decodeText(await readStdin(io));
@@ -77,8 +77,8 @@ function parseCompare(text: string): MessageInit<"etcdserverpb.Compare"> {
 function parseOperation(line: string): MessageInit<"etcdserverpb.RequestOp"> {
   const [first, ...args] = tokenize(line);
   const verb = first === undefined ? "" : (decodeText(first.bytes) ?? "");
-  if (verb !== "put" && verb !== "get" && verb !== "del")
-    throw usageError(`unknown operation ${JSON.stringify(verb)}; expected put, get or del`);
+  if (!["put", "get", "delete", "del"].includes(verb))
+    throw usageError(`unknown operation ${JSON.stringify(verb)}; expected put, get or delete`);
   const options = args.filter(({ bytes, isQuoted }) => !isQuoted && decodeText(bytes)?.startsWith("--") === true);
   const unknown = options.map(({ bytes }) => decodeText(bytes) ?? "").find((option) => option !== "--prefix" || verb === "put");
   if (unknown !== undefined) throw usageError(`unknown option ${unknown} for ${verb}; quote it to use it as an argument`);

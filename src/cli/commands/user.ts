@@ -86,7 +86,8 @@ export const userCommands: readonly CliCommand[] = [
       return { json: users, text: joinLines(users) };
     }),
 
-  remoteCommand("user passwd <name>")
+  remoteCommand("user change-password <name>")
+    .alias("passwd")
     .description("Change a user's password. The user's tokens are invalidated.")
     .notes(...PASSWORD_NOTES)
     .addOptions(PASSWORD_OPTIONS)

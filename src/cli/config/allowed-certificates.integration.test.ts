@@ -129,14 +129,14 @@ test("peers reject a member with a revoked certificate until it is removed from 
         ...[
           "--log-format",
           "text",
-          "--peer-trusted-ca-file",
+          "--peer-tls-ca-file",
           issuer.ca,
-          "--peer-cert-file",
+          "--peer-tls-cert-file",
           files.cert,
-          "--peer-key-file",
+          "--peer-tls-key-file",
           files.key,
         ],
-        ...["--peer-cert-allowed-cn", names.join(","), "--peer-crl-file", crl],
+        ...["--peer-tls-cert-names", names.join(","), "--peer-tls-crl-file", crl],
       ];
     },
   });

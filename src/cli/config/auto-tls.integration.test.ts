@@ -49,14 +49,14 @@ test(
 );
 
 test("a setting combined with auto-tls either takes effect or is rejected", async () => {
-  const urls = ["--listen-client-urls", "https://127.0.0.1:0", "--listen-peer-urls", "https://127.0.0.1:2380"];
+  const urls = ["--listen-client-urls", "https://127.0.0.1:0", "--peer-listen", "https://127.0.0.1:2380"];
   const check = (...args: readonly string[]): ReturnType<typeof run> =>
     run(["config", "check", "--data-dir", "memory:", ...urls, ...args]);
   const both = await check("--auto-tls", "--peer-auto-tls", "--self-signed-cert-validity", "3");
   assert.equal(both.code, EXIT.ok, both.stderr);
-  const withCa = await check("--auto-tls", "--peer-auto-tls", "--peer-trusted-ca-file", "ca.pem");
+  const withCa = await check("--auto-tls", "--peer-auto-tls", "--peer-tls-ca-file", "ca.pem");
   assert.equal(withCa.code, EXIT.usage);
-  assert.match(withCa.stderr, /remove peer-trusted-ca-file/);
+  assert.match(withCa.stderr, /remove peer-tls-ca-file/);
   const missing = await check("--auto-tls");
-  assert.match(missing.stderr, /requires peer-cert-file, peer-key-file and peer-trusted-ca-file/);
+  assert.match(missing.stderr, /requires peer-tls-cert-file, peer-tls-key-file and peer-tls-ca-file/);
 });

@@ -39,7 +39,7 @@ test("three members bootstrap from a domain name alone, and a member restarts wi
         "--log-format",
         "text",
       ],
-      ...["--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `http://127.0.0.1:${port}`],
+      ...["--listen-client-urls", "http://127.0.0.1:0", "--peer-listen", `http://127.0.0.1:${port}`],
     );
   const READY = /ready to serve client requests/;
   const members = ports.map(start);
@@ -60,18 +60,18 @@ test("members are named after their hosts, and errors identify missing DNS recor
     "_etcd-server-ssl._tcp.example.com": [["infra0.example.com", 2380]],
   });
   const check = async (...args: readonly string[]): Promise<readonly [unknown, string]> => {
-    const listen = ["--listen-peer-urls", "http://127.0.0.1:2380", "--insecure"];
+    const listen = ["--peer-listen", "http://127.0.0.1:2380", "--peer-insecure"];
     const program = run("config", "check", "--discovery-srv", "example.com", ...listen, ...args);
     return [await program.exited, program.stderr];
   };
-  const advertiseFlags = ["--initial-advertise-peer-urls", "http://infra0.example.com:2380"];
+  const advertiseFlags = ["--peer-advertise", "http://infra0.example.com:2380"];
   const [code, stderr] = await check("--name", "first", ...advertiseFlags);
   assert.equal(code, EXIT.ok, stderr);
   assert.match(stderr, /discovered 2 members in \S+: http:\/\/infra0\.example\.com:2380, http:\/\/infra1\.example\.com:2380/);
   assert.match(stderr, /using member name infra0 from DNS instead of the configured name first/);
   for (const [args, expected, message] of [
     [
-      ["--initial-advertise-peer-urls", "http://infra7.example.com:2380"],
+      ["--peer-advertise", "http://infra7.example.com:2380"],
       EXIT.usage,
       /this member is not listed in \S+: none of http:\/\/infra0/,
     ],
@@ -80,11 +80,7 @@ test("members are named after their hosts, and errors identify missing DNS recor
       EXIT.unavailable,
       /failed to resolve SRV records of _etcd-server\._tcp\.example\.org: ENOTFOUND/,
     ],
-    [
-      [...advertiseFlags, "--initial-cluster", "a=http://a:1"],
-      EXIT.usage,
-      /initial-cluster and discovery-srv are mutually exclusive/,
-    ],
+    [[...advertiseFlags, "--bootstrap", "a=http://a:1"], EXIT.usage, /bootstrap and discovery-srv are mutually exclusive/],
   ] as const) {
     const [exitCode, errorText] = await check(...args);
     assert.deepEqual([exitCode, message.test(errorText)], [expected, true], errorText);

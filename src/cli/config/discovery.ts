@@ -1,6 +1,6 @@
 /**
  * DNS discovery of a new cluster's members, as in etcd. `discovery-srv` is the domain whose SRV
- * records list them, and the result takes the place of `initial-cluster`.
+ * records list them, and the result takes the place of `bootstrap`.
  *
  * All members must arrive at the same list, so each member's name is derived from its DNS host
  * name, regardless of its configured name.
@@ -8,7 +8,7 @@
 import { lookup, resolveSrv } from "node:dns/promises";
 import { parseAddress, type Address } from "../../host/network/address.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { parseListenUrl } from "../../engine/settings/listen-urls.ts";
+import { readPeerUrls } from "../../engine/settings/peer-settings.ts";
 import type { Config, Notice } from "../../engine/settings/setting.ts";
 import { SettingsReader } from "../../engine/settings/settings-reader.ts";
 import { withSettings, DEFAULT_SOURCE, type NoticedConfig } from "./load-config.ts";
@@ -24,13 +24,12 @@ export async function discoverMembers(config: Config, existing: ReturnType<typeo
   const settings = new SettingsReader(config);
   const domain = settings.text("discovery-srv");
   if (domain === undefined) return { config, notices: [] };
-  if (settings.text("initial-cluster") !== undefined)
-    throw usageError("initial-cluster and discovery-srv are mutually exclusive");
-  const scheme = settings.list("listen-peer-urls")?.some((url) => url.startsWith("https")) === true ? "https" : "http";
+  if (settings.text("bootstrap") !== undefined) throw usageError("bootstrap and discovery-srv are mutually exclusive");
+  const scheme = readPeerUrls(settings, "peer-listen").some((url) => url.scheme === "https") ? "https" : "http";
   if (existing !== undefined && existing.phase !== "bootstrapping") {
     const { name, bootstrap } = existing;
     const address = bootstrap?.[name];
-    const advertised = address === undefined ? {} : { "initial-advertise-peer-urls": [`${scheme}://${address}`] };
+    const advertised = address === undefined ? {} : { "peer-advertise": [`${scheme}://${address}`] };
     return { config: withSettings(config, "discovery-srv", { name, ...advertised }), notices: [] };
   }
   const suffix = settings.text("discovery-srv-name");
@@ -40,7 +39,7 @@ export async function discoverMembers(config: Config, existing: ReturnType<typeo
   const urls = targets.map(({ host, port }) => `${scheme}://${host}:${port}`);
   const selfIndex = await findSelfIndex(settings, targets);
   if (selfIndex === undefined) {
-    const reason = `none of ${urls.join(", ")} matches initial-advertise-peer-urls`;
+    const reason = `none of ${urls.join(", ")} matches peer-advertise`;
     throw usageError(`discovery-srv: this member is not listed in ${record}: ${reason}`);
   }
   const name = names[selfIndex]!;
@@ -55,8 +54,8 @@ export async function discoverMembers(config: Config, existing: ReturnType<typeo
   return {
     config: withSettings(config, "discovery-srv", {
       name,
-      "initial-cluster": urls.map((url, i) => `${names[i]}=${url}`).join(","),
-      "initial-advertise-peer-urls": [urls[selfIndex]!],
+      bootstrap: urls.map((url, i) => `${names[i]}=${url}`).join(","),
+      "peer-advertise": [urls[selfIndex]!],
     }),
     notices,
   };
@@ -95,8 +94,8 @@ function deriveMemberNames(targets: readonly Address[]): readonly string[] {
  * address.
  */
 async function findSelfIndex(settings: SettingsReader, targets: readonly Address[]): Promise<number | undefined> {
-  const setting = settings.list("initial-advertise-peer-urls")?.length ? "initial-advertise-peer-urls" : "listen-peer-urls";
-  const ownAddresses = (settings.list(setting) ?? []).flatMap((url) => parseAddress(parseListenUrl(url, setting).address) ?? []);
+  const setting = settings.list("peer-advertise")?.length ? "peer-advertise" : "peer-listen";
+  const ownAddresses = readPeerUrls(settings, setting).flatMap((url) => parseAddress(url.address) ?? []);
   const indexByName = targets.findIndex(({ host, port }) =>
     ownAddresses.some((address) => address.host === host && address.port === port),
   );

@@ -125,22 +125,22 @@ export function parsePeerOptions(
   settings: SettingsReader,
   members: MemberAddressList | undefined,
 ): { readonly peer: PeerOptions | undefined; readonly selfSignedCertificate: SelfSignedCertificateRequest | undefined } {
-  if ((settings.list("listen-peer-urls") ?? []).length === 0) return { peer: undefined, selfSignedCertificate: undefined };
+  if ((settings.list("peer-listen") ?? []).length === 0) return { peer: undefined, selfSignedCertificate: undefined };
   const { peer, listenUrls, advertisedUrls, isSecure, isTlsOptional } = parsePeerSettings(settings, members);
-  const isSelfSigned = (isSecure || isTlsOptional) && needsSelfSigned(settings, "peer-auto-tls", "peer-cert-file");
+  const isSelfSigned = (isSecure || isTlsOptional) && needsSelfSigned(settings, "peer-auto-tls", "peer-tls-cert-file");
   if (isSecure && peer.tls === undefined && !isSelfSigned && peer.joinKey === undefined)
-    throw usageError("https in listen-peer-urls requires peer-cert-file, peer-key-file and peer-trusted-ca-file");
-  if (isSelfSigned && settings.text("peer-trusted-ca-file") !== undefined)
+    throw usageError("https in peer-listen requires peer-tls-cert-file, peer-tls-key-file and peer-tls-ca-file");
+  if (isSelfSigned && settings.text("peer-tls-ca-file") !== undefined)
     throw usageError(
       "peer-auto-tls generates a self-signed certificate, which no CA can verify: " +
-        "remove peer-trusted-ca-file, or set peer-cert-file and peer-key-file",
+        "remove peer-tls-ca-file, or set peer-tls-cert-file and peer-tls-key-file",
     );
-  if (isSelfSigned && isSecure && !settings.flag("insecure"))
+  if (isSelfSigned && isSecure && !settings.flag("peer-insecure"))
     settings.warn(
       "peer-auto-tls encrypts peer connections but does not authenticate peers: any machine that can reach " +
-        "listen-peer-urls can overwrite all data. Use `d-engine cert create` to issue certificates for mutual TLS",
+        "peer-listen can overwrite all data. Use `d-engine cert create` to issue certificates for mutual TLS",
     );
-  if (peer.joinKey === undefined) warnIfExposed(settings, "listen-peer-urls", listenUrls);
+  if (peer.joinKey === undefined) warnIfExposed(settings, "peer-listen", listenUrls);
   const migrating = isTlsOptional ? { optional: true } : {};
   return {
     peer: {

@@ -60,7 +60,7 @@ test("precedence increases from default to file, ETCD_ variables, D_ENGINE_ vari
   const { config } = load([...fileArgs, "--client-cert-auth=false"], { ETCD_DATA_DIR: "" });
   assert.equal(config.get("client-cert-auth")?.value, false, "a flag set to false also takes precedence");
   assert.equal(config.get("data-dir")?.value, "from-file", "an empty variable has no effect");
-  assert.equal(config.get("max-txn-ops")?.value, 200);
+  assert.equal(config.get("limits-max-txn-ops")?.value, 200);
   assert.equal(load([], { ETCD_CONFIG_FILE: yaml }).config.get("name")?.value, "from-file");
 });
 
@@ -196,7 +196,7 @@ tls-min-version: 'TLS1.2'
 tls-max-version: 'TLS1.3'
 `;
 
-/** The defaults of replace-after, remove-after and priority. */
+/** The defaults of peer-replace-after, peer-remove-after and priority. */
 const PEER_DEFAULTS = { replaceAfterMs: 600_000, removeAfterMs: 86_400_000, priority: 0 };
 
 test("a server starts with etcd's sample configuration file", () => {
@@ -288,26 +288,26 @@ const EFFECTS: Readonly<
     ["http://127.0.0.1:2379", "http://127.0.0.1:3"],
   ],
   "advertise-client-urls": [["--advertise-client-urls", "http://a:1"], ({ serve: { advertise } }) => advertise, ["http://a:1"]],
-  "listen-peer-urls": [["--listen-peer-urls", "http://127.0.0.1:2"], ({ engine }) => engine.peer?.listen, "127.0.0.1:2"],
-  "initial-advertise-peer-urls": [
-    ["--listen-peer-urls", "http://127.0.0.1:2", "--initial-advertise-peer-urls", "http://a:3"],
+  "peer-listen": [["--peer-listen", "http://127.0.0.1:2"], ({ engine }) => engine.peer?.listen, "127.0.0.1:2"],
+  "peer-advertise": [
+    ["--peer-listen", "http://127.0.0.1:2", "--peer-advertise", "http://a:3"],
     ({ engine }) => engine.peer?.advertise,
     "a:3",
   ],
-  "initial-cluster": [
-    ["--name", "n1", "--listen-peer-urls", "http://127.0.0.1:2", "--initial-cluster", "n1=http://127.0.0.1:2,n2=http://b:2"],
+  bootstrap: [
+    ["--name", "n1", "--peer-listen", "http://127.0.0.1:2", "--bootstrap", "n1=http://127.0.0.1:2,n2=http://b:2"],
     ({ engine }) => engine.bootstrap,
     { n1: "127.0.0.1:2", n2: "b:2" },
   ],
-  "initial-cluster-token": [["--initial-cluster-token", "t"], ({ engine }) => engine.bootstrapToken, "t"],
+  "bootstrap-token": [["--bootstrap-token", "t"], ({ engine }) => engine.bootstrapToken, "t"],
   "initial-cluster-state": [["--initial-cluster-state", "existing"], ({ isExistingCluster }) => isExistingCluster, true],
   join: [
-    ["--name", "n1", "--listen-peer-urls", "http://127.0.0.1:2", "--join", "http://a:3,http://b:4"],
+    ["--name", "n1", "--peer-listen", "http://127.0.0.1:2", "--join", "http://a:3,http://b:4"],
     ({ engine }) => engine.join,
     ["a:3", "b:4"],
   ],
   discovery: [
-    ["--discovery", "dns:app", "--join-key-file", writeConfigFile("key", "k".repeat(32))],
+    ["--discovery", "dns:app", "--peer-join-key-file", writeConfigFile("key", "k".repeat(32))],
     ({ engine: { discovery, name, peer }, leavesOnStop }) => [
       discovery,
       name ?? "",
@@ -320,40 +320,55 @@ const EFFECTS: Readonly<
   "if-quorum-lost": [["--if-quorum-lost", "recover"], ({ engine }) => engine.ifQuorumLost, "recover"],
   "abandon-cluster": [["--abandon-cluster", "0123456789abcdef"], ({ engine }) => engine.abandonCluster, "0123456789abcdef"],
   "restore-to": [["--restore-to", "2026-03-01T14:02:00Z"], ({ engine }) => engine.restoreTo, "2026-03-01T14:02:00Z"],
-  zone: [["--listen-peer-urls", "http://127.0.0.1:2", "--zone", "a"], ({ engine }) => engine.peer?.zone, "a"],
-  learner: [["--learner"], ({ engine }) => engine.role, "learner"],
+  "peer-zone": [["--peer-listen", "http://127.0.0.1:2", "--peer-zone", "a"], ({ engine }) => engine.peer?.zone, "a"],
+  "peer-insecure": [["--peer-insecure", "--peer-listen", "10.0.0.1:2"], ({ notices }) => notices, []],
+  "limits-max-keys": [["--limits-max-keys", "5"], ({ engine }) => engine.limits?.maxKeys, 5],
+  "limits-max-pending-calls": [["--limits-max-pending-calls", "5"], ({ engine }) => engine.limits?.maxPendingCalls, 5],
+  "history-max-age": [["--history-max-age", "5s"], ({ engine }) => engine.history, { maxAgeMs: 5_000 }],
+  "history-min-revisions": [
+    ["--history-min-revisions", "5"],
+    ({ engine }) => engine.history,
+    { maxAgeMs: 3_600_000, minRevisions: 5 },
+  ],
+  "history-max-revisions": [
+    ["--history-max-revisions", "5"],
+    ({ engine }) => engine.history,
+    { maxAgeMs: 3_600_000, maxRevisions: 5 },
+  ],
+  "history-max-bytes": [["--history-max-bytes", "5"], ({ engine }) => engine.history, { maxAgeMs: 3_600_000, maxBytes: 5 }],
+  role: [["--role", "learner"], ({ engine }) => engine.role, "learner"],
   "if-wiped": [["--if-wiped", "replace"], ({ engine }) => engine.ifWiped, "replace"],
-  "replace-after": [
-    ["--listen-peer-urls", "http://127.0.0.1:2", "--replace-after", "5m"],
+  "peer-replace-after": [
+    ["--peer-listen", "http://127.0.0.1:2", "--peer-replace-after", "5m"],
     ({ engine }) => engine.peer?.replaceAfterMs,
     300_000,
   ],
-  "remove-after": [
-    ["--listen-peer-urls", "http://127.0.0.1:2", "--remove-after", "0s"],
+  "peer-remove-after": [
+    ["--peer-listen", "http://127.0.0.1:2", "--peer-remove-after", "0s"],
     ({ engine }) => engine.peer?.removeAfterMs,
     Number.POSITIVE_INFINITY,
   ],
-  "slow-request-threshold": [["--slow-request-threshold", "2s"], ({ engine }) => engine.slowRequestMs, 2_000],
+  "slow-request": [["--slow-request", "2s"], ({ engine }) => engine.slowRequestMs, 2_000],
   "finish-upgrade-after": [["--finish-upgrade-after", "1h"], ({ engine }) => engine.finishUpgradeAfterMs, 3_600_000],
-  priority: [["--listen-peer-urls", "http://127.0.0.1:2", "--priority", "7"], ({ engine }) => engine.peer?.priority, 7],
+  "peer-priority": [["--peer-listen", "http://127.0.0.1:2", "--peer-priority", "7"], ({ engine }) => engine.peer?.priority, 7],
   "close-timeout": [["--close-timeout", "58s"], ({ engine }) => engine.closeTimeoutMs, 58_000],
   "leave-on-stop": [["--leave-on-stop"], ({ leavesOnStop }) => leavesOnStop, true],
   "force-new-cluster": [["--force-new-cluster"], ({ forcesNewCluster }) => forcesNewCluster, true],
-  "heartbeat-interval": [["--heartbeat-interval", "50"], ({ engine }) => engine.heartbeatMs, 50],
+  heartbeat: [["--heartbeat", "50"], ({ engine }) => engine.heartbeatMs, 50],
   "election-timeout": [["--election-timeout", "2s"], ({ engine }) => engine.electionTimeoutMs, 2_000],
-  "quota-backend-bytes": [["--quota-backend-bytes", "5000000"], ({ engine }) => engine.limits?.maxDataBytes, 5_000_000],
+  "limits-max-data-bytes": [["--limits-max-data-bytes", "5000000"], ({ engine }) => engine.limits?.maxDataBytes, 5_000_000],
   "max-concurrent-streams": [
     ["--max-concurrent-streams", "77"],
     ({ serve: { maxConcurrentStreams } }) => maxConcurrentStreams,
     77,
   ],
-  "max-request-bytes": [
-    ["--max-request-bytes", "3000000"],
+  "limits-max-request-bytes": [
+    ["--limits-max-request-bytes", "3000000"],
     ({ engine, serve: { maxRequestBytes } }) => [engine.limits?.maxRequestBytes, maxRequestBytes],
     [3_000_000, 3_524_288],
   ],
-  "max-watches": [["--max-watches", "50000"], ({ engine }) => engine.limits?.maxWatches, 50_000],
-  "max-txn-ops": [["--max-txn-ops", "7"], ({ engine }) => engine.limits?.maxTxnOps, 7],
+  "limits-max-watches": [["--limits-max-watches", "50000"], ({ engine }) => engine.limits?.maxWatches, 50_000],
+  "limits-max-txn-ops": [["--limits-max-txn-ops", "7"], ({ engine }) => engine.limits?.maxTxnOps, 7],
   "auto-compaction-mode": [
     ["--auto-compaction-mode", "revision", "--auto-compaction-retention", "500"],
     ({ engine }) => engine.history,
@@ -402,9 +417,9 @@ const EFFECTS: Readonly<
     ({ engine }) => engine.backup?.synchronousForMs,
     300_000,
   ],
-  "audit-log": [["--audit-log", "stdout"], ({ engine }) => engine.audit?.to, "stdout"],
+  "audit-to": [["--audit-to", "stdout"], ({ engine }) => engine.audit?.to, "stdout"],
   "audit-omit": [
-    ["--audit-log", "stdout", "--audit-omit", "user=a+b&user=c&prefix=/d%2C,outcome=ok&operation=Put"],
+    ["--audit-to", "stdout", "--audit-omit", "user=a+b&user=c&prefix=/d%2C,outcome=ok&operation=Put"],
     ({ engine }) => engine.audit?.omit,
     [
       { users: ["a+b", "c"], prefixes: ["/d,"] },
@@ -412,12 +427,12 @@ const EFFECTS: Readonly<
     ],
   ],
   "audit-max-buffer-bytes": [
-    ["--audit-log", "a", "--audit-max-buffer-bytes", "70000"],
+    ["--audit-to", "a", "--audit-max-buffer-bytes", "70000"],
     ({ engine }) => engine.audit?.maxBufferBytes,
     70_000,
   ],
   "audit-max-rejections-per-second": [
-    ["--audit-log", "a", "--audit-max-rejections-per-second", "5"],
+    ["--audit-to", "a", "--audit-max-rejections-per-second", "5"],
     ({ engine }) => engine.audit?.maxRejectionsPerSecond,
     5,
   ],
@@ -462,7 +477,7 @@ const EFFECTS: Readonly<
       [
         [
           ...["--auto-tls", "--peer-auto-tls", "--self-signed-cert-validity", "2"],
-          ...["--listen-client-urls", "https://10.0.0.1:1", "--listen-peer-urls", "https://10.0.0.1:2"],
+          ...["--listen-client-urls", "https://10.0.0.1:1", "--peer-listen", "https://10.0.0.1:2"],
         ],
         ({ selfSignedCertificates }: NodeConfig) => selfSignedCertificates,
         ["client", "peer"].map((use) => ({ use, hosts: ["10.0.0.1"], validityMs: 2 * 365 * 86_400_000 })),
@@ -521,60 +536,60 @@ const EFFECTS: Readonly<
     ({ serve: { tls } }) => tls?.certUris,
     ["spiffe://a/b", "spiffe://c/*"],
   ],
-  "peer-cert-allowed-uri": [
+  "peer-tls-cert-uris": [
     [
-      "--listen-peer-urls",
+      "--peer-listen",
       "https://a:2",
-      "--peer-cert-file",
+      "--peer-tls-cert-file",
       "c",
-      "--peer-key-file",
+      "--peer-tls-key-file",
       "k",
-      "--peer-cert-allowed-uri",
+      "--peer-tls-cert-uris",
       "spiffe://a/b",
     ],
     ({ engine }) => engine.peer?.tls?.certUris,
     ["spiffe://a/b"],
   ],
-  "peer-cert-allowed-hostname": [
+  "peer-tls-cert-hosts": [
     [
-      ...["--listen-peer-urls", "https://10.0.0.1:2", "--peer-cert-file", "c", "--peer-key-file", "k"],
-      ...["--peer-cert-allowed-hostname", "a,b"],
+      ...["--peer-listen", "https://10.0.0.1:2", "--peer-tls-cert-file", "c", "--peer-tls-key-file", "k"],
+      ...["--peer-tls-cert-hosts", "a,b"],
     ],
     ({ engine }) => engine.peer?.tls?.certHosts,
     ["a", "b"],
   ],
-  "join-key-file": [
-    ["--listen-peer-urls", "https://10.0.0.1:2", "--join-key-file", writeConfigFile("key", "first\r\n\nsecond\n")],
+  "peer-join-key-file": [
+    ["--peer-listen", "https://10.0.0.1:2", "--peer-join-key-file", writeConfigFile("key", "first\r\n\nsecond\n")],
     ({ engine }) => engine.peer?.joinKey,
     ["first", "second"],
   ],
   "wait-for-dir": [["--wait-for-dir", "5s"], ({ engine: { waitForDirMs } }) => waitForDirMs, 5_000],
   ...Object.fromEntries(
     [
-      ...["peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-cert-allowed-cn", "peer-crl-file"],
-      ...["peer-client-cert-file", "peer-client-key-file"],
+      ...["peer-tls-cert-file", "peer-tls-key-file", "peer-tls-ca-file", "peer-tls-cert-names", "peer-tls-crl-file"],
+      ...["peer-tls-client-cert-file", "peer-tls-client-key-file"],
     ].map((name) => [
       name,
       [
         [
           ...[
-            "--listen-peer-urls",
+            "--peer-listen",
             "https://10.0.0.1:2",
-            "--peer-cert-file",
+            "--peer-tls-cert-file",
             "c",
-            "--peer-key-file",
+            "--peer-tls-key-file",
             "k",
-            "--peer-trusted-ca-file",
+            "--peer-tls-ca-file",
             "t",
           ],
           ...[
-            "--peer-cert-allowed-cn",
+            "--peer-tls-cert-names",
             "a,b",
-            "--peer-crl-file",
+            "--peer-tls-crl-file",
             "r",
-            "--peer-client-cert-file",
+            "--peer-tls-client-cert-file",
             "cc",
-            "--peer-client-key-file",
+            "--peer-tls-client-key-file",
             "ck",
           ],
         ],
@@ -696,6 +711,8 @@ test("all defaults match etcd's, apart from the listed exceptions", () => {
 test("contradictory settings are rejected", () => {
   assertRejected(["--listen-client-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 requires cert-file and key-file/);
   assertRejected(["--listen-metrics-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 requires cert-file and key-file/);
+  assertRejected(["--auto-compaction-retention=0", "--history-max-bytes=5"], /retains all history/);
+  assertRejected(["--config-file", writeConfigFile("yml", "heartbeat: 50\nheartbeat-interval: 60\n")], /keep only one/);
   assertRejected(["--cert-file", "c"], /cert-file requires key-file/);
   assertRejected(["--client-cert-auth"], /requires trusted-ca-file/);
   assertRejected(["--client-cert-auth", "--trusted-ca-file", "t"], /requires an https URL in listen-client-urls/);
@@ -705,34 +722,31 @@ test("contradictory settings are rejected", () => {
     /client-crl-file requires an https URL in listen-client-urls/,
   );
   assertRejected(
-    ["--peer-cert-allowed-cn", "a", "--listen-peer-urls", "http://a:1"],
-    /peer-cert-allowed-cn requires peer-cert-file and https in listen-peer-urls/,
+    ["--peer-tls-cert-names", "a", "--peer-listen", "http://a:1"],
+    /peer-tls-cert-names requires peer-tls-cert-file and https in peer-listen/,
   );
   assertRejected(
-    ["--peer-crl-file", "r", "--listen-peer-urls", "https://a:1", "--peer-auto-tls"],
-    /peer-crl-file requires peer-cert-file and https/,
+    ["--peer-tls-crl-file", "r", "--peer-listen", "https://a:1", "--peer-auto-tls"],
+    /peer-tls-crl-file requires peer-tls-cert-file and https/,
   );
   assertRejected(
-    ["--peer-cert-allowed-cn", "a", "--peer-cert-allowed-hostname", "b", "--listen-peer-urls", "https://a:1"],
+    ["--peer-tls-cert-names", "a", "--peer-tls-cert-hosts", "b", "--peer-listen", "https://a:1"],
     /are mutually exclusive/,
   );
-  assertRejected(["--listen-peer-urls", "https://a:1", "--peer-client-cert-file", "c"], /requires peer-client-key-file/);
+  assertRejected(["--peer-listen", "https://a:1", "--peer-tls-client-cert-file", "c"], /requires peer-tls-client-key-file/);
   assertRejected(
-    ["--listen-peer-urls", "https://a:1", "--peer-auto-tls", "--peer-client-cert-file", "c", "--peer-client-key-file", "k"],
-    /peer-client-cert-file requires peer-cert-file/,
+    ["--peer-listen", "https://a:1", "--peer-auto-tls", "--peer-tls-client-cert-file", "c", "--peer-tls-client-key-file", "k"],
+    /peer-tls-client-cert-file requires peer-tls-cert-file/,
   );
   assertRejected(["--listen-client-urls", "127.0.0.1:1"], /invalid URL .*; expected a form such as/);
   assertRejected(["--listen-client-urls", "http://127.0.0.1"], /must have a host and a port/);
   assertRejected(["--listen-client-urls", "http://127.0.0.1:1/path"], /and no path/);
   assertRejected(["--listen-client-urls", ","], /at least one URL is required/);
-  assertRejected(
-    ["--listen-peer-urls", "https://127.0.0.1:2"],
-    /requires peer-cert-file, peer-key-file and peer-trusted-ca-file/,
-  );
-  assertRejected(["--listen-peer-urls", "http://127.0.0.1:2,https://127.0.0.1:3"], /cannot mix https with other schemes/);
-  assertRejected(["--initial-cluster", "n1=http://a:1,n2=http://b:1", "--name", "n1"], /listen-peer-urls is required/);
-  assertRejected(["--initial-cluster", "n1=http://a:1", "--name", "n2"], /does not include this member, n2/);
-  assertRejected(["--initial-cluster", "n1"], /expected NAME=URL/);
+  assertRejected(["--peer-listen", "https://127.0.0.1:2"], /requires peer-tls-cert-file, peer-tls-key-file and peer-tls-ca-file/);
+  assertRejected(["--peer-listen", "http://127.0.0.1:2,https://127.0.0.1:3"], /cannot mix https with other schemes/);
+  assertRejected(["--bootstrap", "n1=http://a:1,n2=http://b:1", "--name", "n1"], /peer-listen is required/);
+  assertRejected(["--bootstrap", "n1=http://a:1", "--name", "n2"], /does not include this member, n2/);
+  assertRejected(["--bootstrap", "n1"], /expected NAME=URL/);
   assertRejected(["--auto-compaction-retention", "soon"], /must be a duration/);
   assertRejected(["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1h"], /must be a number of revisions/);
   assertRejected(["--initial-cluster-state", "old"], /must be one of new, existing/);
@@ -750,15 +764,15 @@ const remarksOf = (...args: readonly string[]): string =>
 
 test("limits above the supported maximum are clamped with a warning", () => {
   for (const [name, requested, used] of [
-    ["quota-backend-bytes", "8589934592", "4294967296"],
-    ["max-txn-ops", "100000", "10000"],
-    ["max-request-bytes", "52428800", "16777216"],
+    ["limits-max-data-bytes", "8589934592", "4294967296"],
+    ["limits-max-txn-ops", "100000", "10000"],
+    ["limits-max-request-bytes", "52428800", "16777216"],
     ["max-concurrent-streams", "4294967295", "1000000"],
     ["server-threads", "64", "32"],
   ] as const)
     assert.equal(remarksOf(`--${name}`, requested), `warn ${name} ${requested} exceeds the maximum; using ${used}`);
   assert.equal(
-    node(["--quota-backend-bytes", "-1"]).engine.limits?.maxDataBytes,
+    node(["--limits-max-data-bytes", "-1"]).engine.limits?.maxDataBytes,
     4 * 2 ** 30,
     "a negative number means the largest quota",
   );
@@ -769,10 +783,7 @@ test("a remotely reachable listener without TLS is served with a warning", () =>
     remarksOf("--listen-client-urls", "http://0.0.0.0:1,http://127.0.0.1:2"),
     /^warn listen-client-urls exposes http:\/\/0.0.0.0:1 without TLS: any/,
   );
-  assert.match(
-    remarksOf("--listen-peer-urls", "http://10.0.0.1:2"),
-    /^warn listen-peer-urls exposes http:\/\/10.0.0.1:2 without TLS/,
-  );
+  assert.match(remarksOf("--peer-listen", "http://10.0.0.1:2"), /^warn peer-listen exposes http:\/\/10.0.0.1:2 without TLS/);
   assert.equal(remarksOf("--listen-client-urls", "http://localhost:1,unix:///run/d"), "");
 });
 
@@ -781,29 +792,29 @@ test("an unused certificate causes a warning", () => {
     remarksOf("--cert-file", "c", "--key-file", "k"),
     /^warn cert-file is ignored because listen-client-urls has no https URL$/,
   );
-  const peer = ["--listen-peer-urls", "http://127.0.0.1:2", "--peer-cert-file", "c", "--peer-key-file", "k"];
-  assert.match(remarksOf(...peer), /^warn peer-cert-file is not enforced yet/);
+  const peer = ["--peer-listen", "http://127.0.0.1:2", "--peer-tls-cert-file", "c", "--peer-tls-key-file", "k"];
+  assert.match(remarksOf(...peer), /^warn peer-tls-cert-file is not enforced yet/);
 });
 
 test("dialing peers with client certificates causes a warning if clients share the same CA", () => {
   const peerFlags = [
-    "--peer-cert-file",
+    "--peer-tls-cert-file",
     "c",
-    "--peer-key-file",
+    "--peer-tls-key-file",
     "k",
-    "--peer-client-cert-file",
+    "--peer-tls-client-cert-file",
     "cc",
-    "--peer-client-key-file",
+    "--peer-tls-client-key-file",
     "ck",
   ];
-  const args = ["--listen-peer-urls", "https://a:1", ...peerFlags, "--peer-trusted-ca-file", "members.pem", "--trusted-ca-file"];
+  const args = ["--peer-listen", "https://a:1", ...peerFlags, "--peer-tls-ca-file", "members.pem", "--trusted-ca-file"];
   const clients = ["--cert-file", "c", "--key-file", "k", "--listen-client-urls", "https://a:2"];
   assert.match(
     remarksOf(...args, "members.pem", ...clients),
-    /^warn with peer-client-cert-file, any client certificate from this CA is accepted as a peer/,
+    /^warn with peer-tls-client-cert-file, any client certificate from this CA is accepted as a peer/,
   );
   assert.equal(remarksOf(...args, "clients.pem", ...clients), "");
-  assert.equal(remarksOf(...args, "members.pem", ...clients, "--peer-cert-allowed-cn", "n1"), "");
+  assert.equal(remarksOf(...args, "members.pem", ...clients, "--peer-tls-cert-names", "n1"), "");
 });
 
 test("a server can listen on both http and https", () => {
@@ -843,7 +854,7 @@ test("config print emits a configuration file that reproduces the settings", asy
     "--name",
     "a: b",
     "--insecure",
-    "--heartbeat-interval",
+    "--heartbeat",
     "200ms",
     "--listen-metrics-urls",
     "http://127.0.0.1:1,http://127.0.0.1:2",
@@ -873,12 +884,8 @@ test("config check prints ok or the error", async () => {
   );
 });
 
-test("with --if-wiped replace, an existing member can ask the peers in --initial-cluster for a replacement", () => {
-  const args = [
-    "--name=a",
-    "--listen-peer-urls=http://127.0.0.1:1",
-    "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2",
-  ];
+test("with --if-wiped replace, an existing member can ask the peers in --bootstrap for a replacement", () => {
+  const args = ["--name=a", "--peer-listen=http://127.0.0.1:1", "--bootstrap=a=http://127.0.0.1:1,b=http://127.0.0.1:2"];
   assert.equal(buildNodeConfig(load(args).config, true).engine.join, undefined);
   assert.deepEqual(buildNodeConfig(load([...args, "--if-wiped=replace"]).config, true).engine.join, ["127.0.0.1:2"]);
 });

@@ -11,7 +11,9 @@ import {
   isServiceLink,
   matchesBuiltInBehavior,
   parseSettingValue,
+  spellingsOf,
   toWholeMs,
+  variableName,
   type Config,
   type ConfigEntry,
   type Notice,
@@ -55,10 +57,10 @@ export interface NoticedConfig {
  */
 export function loadConfig(line: CommandLine, environment: ProcessIo["environment"]): NoticedConfig {
   const config = new Map<string, ConfigEntry>();
-  const set = (setting: Setting, text: string, origin: string, source = origin): void =>
-    void config.set(setting.name, { value: parseSettingValue(setting, text, origin), source });
-  for (const setting of SETTINGS)
-    if (setting.defaultValue !== undefined) set(setting, String(setting.defaultValue), setting.name, DEFAULT_SOURCE);
+  for (const setting of SETTINGS) {
+    const { name, defaultValue } = setting;
+    if (defaultValue !== undefined) set(config, name, parseSettingValue(setting, String(defaultValue), name), DEFAULT_SOURCE);
+  }
   const file = line.text("config-file") ?? environment["D_ENGINE_CONFIG_FILE"] ?? environment["ETCD_CONFIG_FILE"];
   if (file !== undefined) readConfigFile(file, config);
   const notices = [...unknownVariables(environment)];
@@ -69,7 +71,8 @@ export function loadConfig(line: CommandLine, environment: ProcessIo["environmen
         const text = name.startsWith(prefix) ? environment[name] : undefined;
         if (text === undefined || text === "") continue;
         try {
-          set(setting, text, name);
+          const spelling = spellingsOf(setting).find((each) => variableName(each, prefix) === name)!;
+          set(config, spelling, parseSettingValue(setting, text, name), name);
         } catch (error) {
           if (!(error instanceof SettingError && isObsoleteVariable(name))) throw error;
           notices.push({ level: "warn", text: `${error.message}; the variable is ignored, as in etcd 3.7` });
@@ -78,16 +81,26 @@ export function loadConfig(line: CommandLine, environment: ProcessIo["environmen
     }
   }
   for (const setting of SETTINGS) {
-    for (const name of [setting.name, ...(setting.aliases ?? [])]) {
+    for (const name of spellingsOf(setting)) {
       if (!line.has(name)) continue;
       const text = setting.kind === "flag" ? String(line.flag(name)) : (line.text(name) ?? "");
-      if (text !== "") set(setting, text, `--${name}`, "flag");
+      if (text !== "") set(config, name, parseSettingValue(setting, text, `--${name}`), "flag");
     }
   }
   if (!config.has("data-dir"))
     config.set("data-dir", { value: defaultDataDir(String(config.get("name")?.value)), source: DEFAULT_SOURCE });
   if (config.has("discovery")) applyDiscoveryDefaults(config);
   return { config, notices: [...notices, ...ignoredSettingNotices(config)] };
+}
+
+function set(config: Map<string, ConfigEntry>, spelling: string, value: SettingValue, source: string): void {
+  const { name } = findSetting(spelling)!;
+  config.set(name, spelling === name ? { value, source } : { value, source, alias: spelling });
+}
+
+/** Rewrites a message about the settings, outside quoted values and paths, with the names of etcd that the operator has used. */
+export function withGivenNames(text: string, config: Config): string {
+  return text.replaceAll(/"[^"]*"|[\w/\\-]+/g, (word) => config.get(word)?.alias ?? word);
 }
 
 /** Returns a copy in which these settings have the given source. */
@@ -101,13 +114,15 @@ function applyDiscoveryDefaults(config: Map<string, ConfigEntry>): void {
     throw usageError(
       "discovery: an HTTP URL is not supported: d-engine does not use a discovery service. Use s3://BUCKET/PREFIX or dns:NAME",
     );
-  for (const name of ["name", "if-wiped", "replace-after", "remove-after"])
+  for (const name of ["name", "if-wiped", "peer-replace-after", "peer-remove-after"])
     if (config.get(name)?.source === DEFAULT_SOURCE) config.delete(name);
   if (!config.has("leave-on-stop")) config.set("leave-on-stop", { value: true, source: DEFAULT_SOURCE });
-  if (config.has("listen-peer-urls")) return;
-  if (!["join-key", "join-key-file", "peer-cert-file"].some((name) => config.has(name)))
-    throw usageError("discovery requires join-key-file or peer-cert-file, because the peer port is open to other machines");
-  config.set("listen-peer-urls", { value: [`https://0.0.0.0:${DISCOVERY_PEER_PORT}`], source: DEFAULT_SOURCE });
+  if (config.has("peer-listen")) return;
+  if (!["peer-join-key", "peer-join-key-file", "peer-tls-cert-file"].some((name) => config.has(name)))
+    throw usageError(
+      "discovery requires peer-join-key-file or peer-tls-cert-file, because the peer port is open to other machines",
+    );
+  config.set("peer-listen", { value: [`https://0.0.0.0:${DISCOVERY_PEER_PORT}`], source: DEFAULT_SOURCE });
 }
 
 /**
@@ -158,13 +173,15 @@ function readConfigFile(file: string, config: Map<string, ConfigEntry>): void {
   if (parsed === null || parsed === undefined) return;
   if (typeof parsed !== "object" || Array.isArray(parsed))
     throw usageError(`${file}: expected a mapping of settings, as in "name: value"`);
-  const names = SETTINGS.map(({ name }) => name);
+  const names = SETTINGS.flatMap(spellingsOf);
   for (const [name, value] of flattenSections(parsed as Record<string, unknown>)) {
     const setting = findSetting(name);
     if (setting === undefined) throw usageError(`${file}: unknown setting ${name}${didYouMean(closestMatch(name, names))}`);
     // etcd's sample configuration has settings without a value, such as "discovery:".
     if (value === null || value === "") continue;
-    config.set(setting.name, { value: parseFileValue(setting, value, `${file}: ${name}`), source: path.basename(file) });
+    if (name !== setting.name && Object.hasOwn(parsed, setting.name))
+      throw usageError(`${file}: ${name} is etcd's name for ${setting.name}; keep only one of them`);
+    set(config, name, parseFileValue(setting, value, `${file}: ${name}`), path.basename(file));
   }
 }
 

@@ -19,7 +19,7 @@ import { parseAuthOptions } from "./auth-config.ts";
 import { parseClientListeners, parsePeerOptions } from "./listener-config.ts";
 import type { LogRecord } from "../../client/settings.ts";
 
-/** Allowed message overhead on top of max-request-bytes, the same as in etcd. */
+/** Allowed message overhead on top of limits-max-request-bytes, the same as in etcd. */
 const GRPC_OVERHEAD_BYTES = 524_288;
 
 export interface NodeConfig {
@@ -41,7 +41,7 @@ export interface NodeConfig {
    * been done.
    */
   readonly forcesNewCluster: boolean;
-  /** The members listed in initial-cluster. */
+  /** The members listed in bootstrap. */
   readonly members: MemberAddressList | undefined;
   /** Certificates that have yet to be generated. */
   readonly selfSignedCertificates: readonly SelfSignedCertificateRequest[];
@@ -50,13 +50,13 @@ export interface NodeConfig {
 
 /**
  * Throws SettingError or ExitError (usage) if settings conflict. `isBootstrapped` means that the data directory already
- * belongs to a member, in which case initial-cluster is ignored, as in etcd.
+ * belongs to a member, in which case bootstrap is ignored, as in etcd.
  */
 export function buildNodeConfig(config: Config, isBootstrapped = false): NodeConfig {
   const settings = new SettingsReader(config);
   const name = settings.text("name") ?? "";
   const isExistingCluster = settings.text("initial-cluster-state") === "existing";
-  const initialCluster = settings.text("initial-cluster");
+  const initialCluster = settings.text("bootstrap");
   // `etcdctl member add` also lists unstarted members, which have no name yet.
   const list =
     isBootstrapped || isExistingCluster ? initialCluster?.replace(/(^|,)\s*=[^,]*/g, "").replace(/^,/, "") : initialCluster;
@@ -70,7 +70,7 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
       ? undefined
       : parseJoinAddresses(settings, (isBootstrapped ? replacesIfWiped : isExistingCluster) ? members : undefined, name);
   if (!isBootstrapped && peer === undefined && members !== undefined && Object.keys(members).length > 1)
-    throw usageError("listen-peer-urls is required when initial-cluster lists other members");
+    throw usageError("peer-listen is required when bootstrap lists other members");
   const member = parseMemberOptions(settings);
   const { serve, metrics, selfSignedCertificate: clientSelfSigned } = parseClientListeners(settings);
   return {

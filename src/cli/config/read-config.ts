@@ -9,14 +9,14 @@ import { existsSync, lstatSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { readMemberIdentity, hasJoined, isRemoved } from "../../engine/member-identity.ts";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
-import type { Config, Notice } from "../../engine/settings/setting.ts";
+import { SettingError, type Config, type Notice } from "../../engine/settings/setting.ts";
 import { resolveServeOptions } from "../../server/serve-options.ts";
 import { SELF_SIGNED_DIRECTORY } from "../certificates/self-signed-certificate.ts";
 import type { CommandLine, ProcessIo } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { toStartupError } from "../start-error.ts";
 import { discoverMembers } from "./discovery.ts";
-import { DEFAULT_SOURCE, loadConfig, withSettings, type NoticedConfig } from "./load-config.ts";
+import { DEFAULT_SOURCE, loadConfig, withGivenNames, withSettings, type NoticedConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
 import type { MemberAddressList } from "../../engine/settings/peer-settings.ts";
 import { GITIGNORE_FILE } from "../../engine/gitignore.ts";
@@ -33,6 +33,17 @@ interface ValidatedConfig extends NoticedConfig {
  */
 export async function readConfig(line: CommandLine, { environment }: ProcessIo, isServing: boolean): Promise<ValidatedConfig> {
   const loaded = withEtcdDefaultDir(loadConfig(line, environment));
+  try {
+    const validated = await validateConfig(loaded, isServing);
+    const notices = validated.notices.map(({ level, text }) => ({ level, text: withGivenNames(text, loaded.config) }));
+    return { ...validated, notices: [...loaded.notices, ...notices] };
+  } catch (error) {
+    if (error instanceof ExitError || error instanceof SettingError) error.message = withGivenNames(error.message, loaded.config);
+    throw error;
+  }
+}
+
+async function validateConfig(loaded: NoticedConfig, isServing: boolean): Promise<ValidatedConfig> {
   const dataDir = String(loaded.config.get("data-dir")?.value);
   const existing = readMemberIdentity(dataDir);
   const importsEtcd = dataDir !== "memory:" && isEtcdDataDir(dataDir);
@@ -50,7 +61,7 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
     throw new ExitError(
       EXIT.rejected,
       "initial-cluster-state is existing, " +
-        `but ${directory} is empty and neither join nor initial-cluster lists another member to join`,
+        `but ${directory} is empty and neither join nor bootstrap lists another member to join`,
     );
   const settings = await withOwnCertificates(requested, isServing);
   try {
@@ -60,7 +71,7 @@ export async function readConfig(line: CommandLine, { environment }: ProcessIo, 
     throw toStartupError(error);
   }
   const mismatch = !hasCluster || hasJoined(existing) ? [] : checkInitialCluster(existing.bootstrap, settings);
-  return { config, settings, importsEtcd, notices: [...loaded.notices, ...discovered.notices, ...settings.notices, ...mismatch] };
+  return { config, settings, importsEtcd, notices: [...discovered.notices, ...settings.notices, ...mismatch] };
 }
 
 /**
@@ -102,11 +113,11 @@ async function withRestoredMembers(config: Config, dataDir: string): Promise<Con
         "then `d-engine snapshot restore snapshot.db --data-dir NEW_DIRECTORY`, and start with --data-dir NEW_DIRECTORY",
     );
   const restored = new Map(config);
-  for (const setting of ["initial-cluster", "initial-cluster-state", "join", "discovery-srv"]) restored.delete(setting);
+  for (const setting of ["bootstrap", "initial-cluster-state", "join", "discovery-srv"]) restored.delete(setting);
   if (members.length === 1) return restored;
   const { name } = members.find(({ isSelf }) => isSelf)!;
   const value = members.flatMap((member) => member.peerUrls.map((url) => `${member.name}=${url}`)).join(",");
-  const result = withStoredName(restored.set("initial-cluster", { value, source: "data-dir" }), name);
+  const result = withStoredName(restored.set("bootstrap", { value, source: "data-dir" }), name);
   if (result.get("name")?.value !== name)
     throw new ExitError(EXIT.rejected, `${dataDir} was restored for member ${name}: start with --name ${name}`);
   return result;
@@ -130,7 +141,7 @@ function isEtcdDataDir(directory: string): boolean {
   return !has("identity") && (has("member", "wal") || has("member", "snap"));
 }
 
-/** Warns if initial-cluster differs from the list that this member was bootstrapped with. As in etcd, the stored list wins. */
+/** Warns if bootstrap differs from the list that this member was bootstrapped with. As in etcd, the stored list wins. */
 function checkInitialCluster(stored: MemberAddressList | undefined, { engine, members }: NodeConfig): readonly Notice[] {
   if (members === undefined) return [];
   const storedMembers = stored ?? { [engine.name ?? ""]: "" };
@@ -142,7 +153,7 @@ function checkInitialCluster(stored: MemberAddressList | undefined, { engine, me
   if (isSame) return [];
   const bootstrappedWith = stored === undefined ? "this member alone" : formatMembers(stored);
   const text =
-    `initial-cluster ${formatMembers(members)} is ignored: ` +
+    `bootstrap ${formatMembers(members)} is ignored: ` +
     `it applies only to new data directories, and this member was bootstrapped with ${bootstrappedWith}`;
   return [{ level: "warn", text }];
 }

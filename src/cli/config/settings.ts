@@ -9,7 +9,13 @@
  * operator would be relying on behavior that this server lacks.
  */
 import { MEMBER_SETTINGS } from "../../engine/settings/member-settings.ts";
-import { variableName, SETTING_CONSTRUCTORS, type Setting, type SettingKind } from "../../engine/settings/setting.ts";
+import {
+  spellingsOf,
+  variableName,
+  SETTING_CONSTRUCTORS,
+  type Setting,
+  type SettingKind,
+} from "../../engine/settings/setting.ts";
 import { CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
 
 const { text, list, number, flag, file, duration, choice } = SETTING_CONSTRUCTORS;
@@ -23,7 +29,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
   ),
   list("listen-client-http-urls", "URLS", "Additional URLs to listen on for client traffic"),
   list("advertise-client-urls", "URLS", "URLs to advertise to clients. Default: the client listen URLs"),
-  text("discovery-srv", "DOMAIN", "Domain whose DNS SRV records list the members, as in etcd. Replaces initial-cluster"),
+  text("discovery-srv", "DOMAIN", "Domain whose DNS SRV records list the members, as in etcd. Replaces bootstrap"),
   text(
     "discovery-srv-name",
     "SUFFIX",
@@ -34,6 +40,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
     "force-new-cluster",
     "Create a single-member cluster from this member's data, once, to recover from permanent quorum loss",
   ),
+  flag("insecure", "Suppress the warning about client listeners without TLS that are reachable from other machines"),
   file("cert-file", "TLS certificate presented to clients"),
   file("key-file", "Private key for cert-file"),
   file("trusted-ca-file", "Require client certificates signed by this CA"),
@@ -84,7 +91,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
   choice("tls-max-version", ["TLS1.2", "TLS1.3"], "Maximum TLS version for clients", "TLS1.3"),
   flag(
     "peer-auto-tls",
-    "Generate a self-signed certificate if peer-cert-file is not set. Peer traffic is encrypted, but anyone can connect",
+    "Generate a self-signed certificate if peer-tls-cert-file is not set. Peer traffic is encrypted, but anyone can connect",
   ),
   number(
     "self-signed-cert-validity",
@@ -246,7 +253,7 @@ const IGNORED: readonly Setting[] = [
     ),
   ),
   ...ignored(
-    "the slow-request log covers whole requests, including apply; set slow-request-threshold",
+    "the slow-request log covers whole requests, including apply; set slow-request",
     "text",
     withExperimental("warning-apply-duration"),
   ),
@@ -340,11 +347,11 @@ const ETCD_NAMES: ReadonlySet<string> = new Set(
 );
 
 /** Returns a setting's environment variables, such as D_ENGINE_DATA_DIR and ETCD_DATA_DIR. */
-export const environmentNames = ({ name, aliases = [], ignoredReason }: Setting): readonly string[] =>
-  [name, ...aliases].flatMap((alias) =>
-    ignoredReason !== undefined || ETCD_NAMES.has(alias)
-      ? [variableName(alias), variableName(alias, "ETCD_")]
-      : [variableName(alias)],
+export const environmentNames = (setting: Setting): readonly string[] =>
+  spellingsOf(setting).flatMap((name) =>
+    setting.ignoredReason !== undefined || ETCD_NAMES.has(name)
+      ? [variableName(name), variableName(name, "ETCD_")]
+      : [variableName(name)],
   );
 
 /** Returns whether etcd 3.7 no longer reads this variable, so that a working deployment may set it to anything. */

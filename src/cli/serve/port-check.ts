@@ -27,7 +27,7 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
   const listeners = {
     "listen-client-urls": typeof serve.listen === "object" ? serve.listen : [],
     "listen-metrics-urls": metrics,
-    "listen-peer-urls": engine.peer?.listen ? engine.peer.listen.split(",") : [],
+    "peer-listen": engine.peer?.listen ? engine.peer.listen.split(",") : [],
   };
   const claimed = new Map<string, readonly [setting: string, endpoint: ListenAddress]>();
   for (const [setting, texts] of Object.entries(listeners)) {

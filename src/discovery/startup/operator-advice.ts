@@ -139,7 +139,7 @@ export function otherDeploymentError(error: EngineError, ledgerUrl: string, { ha
       `and its cluster has another ${key}. If so, ${OWN_PREFIX_ADVICE}`
     : `the cluster in ${ledgerUrl} has another ${key}. If that is another deployment's, because the database is shared, ` +
       `or is a copy or branch of its database, ${OWN_PREFIX_ADVICE}`;
-  const variable = error.code === "UNAUTHENTICATED" ? "D_ENGINE_JOIN_KEY" : "D_ENGINE_BACKUP_ENCRYPTION_KEY";
+  const variable = error.code === "UNAUTHENTICATED" ? "D_ENGINE_PEER_JOIN_KEY" : "D_ENGINE_BACKUP_ENCRYPTION_KEY";
   const reason = `${message}. Otherwise, correct ${variable}`;
   // The CLI words an invalid argument anew, from its reason.
   const details = EngineError.is(error, "INVALID_ARGUMENT") ? { ...error.details, reason } : error.details;

@@ -27,7 +27,7 @@ const DISCOVERY_CAUSE_MS_MIN = 1_500;
 const DISCOVERY_DIAGNOSIS_INTERVAL_MS = 250;
 /** Maximum number of causes that it remembers, so as not to repeat them. */
 const DISCOVERY_CAUSES_MAX = 32;
-const MISSING_KEY_ADVICE = "This replica has no join key; if the others have one, set it (peer.joinKey, D_ENGINE_JOIN_KEY)";
+const MISSING_KEY_ADVICE = "This replica has no join key; if the others have one, set it (peer.joinKey, D_ENGINE_PEER_JOIN_KEY)";
 /** An empty replica that finds only a backup records that cluster under its own address, since no member has published one. */
 const ADOPTION_ADVICE = "If that cluster ran without discovery, start a replica on its data directory with these settings";
 

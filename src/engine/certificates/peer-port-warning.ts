@@ -33,7 +33,7 @@ export function getPeerPortWarning(admission: PeerAdmission, cas: TrustedCas): s
   if (admission === "ca" && areCasRelated(cas))
     return (
       `authentication is enabled, but the peer port also trusts the client CA, and ${BYPASS_WARNING}. ` +
-      "Use a separate peer CA, a join key, or allowed names (certNames, --peer-cert-allowed-cn)"
+      "Use a separate peer CA, a join key, or allowed names (certNames, --peer-tls-cert-names)"
     );
   return undefined;
 }

@@ -167,6 +167,7 @@ const OPTIONS: OptionRules<EngineOptions> = {
   audit: checkedLater,
   backup: checkedLater,
 };
+export const OPTION_NAMES: readonly string[] = Object.keys(OPTIONS);
 const HISTORY_OPTIONS: OptionRules<HistoryOptions> = {
   maxAgeMs: orInfinity(numberIn(0)),
   minRevisions: checkedLater,
@@ -400,7 +401,7 @@ function resolveUnreachableMs(peer: PeerOptions = {}, option: "replaceAfterMs" |
   return ms;
 }
 
-const PROTECTION_ADVICE = "requires tls, a joinKey (D_ENGINE_JOIN_KEY), or insecure: true";
+const PROTECTION_ADVICE = "requires tls, a joinKey (D_ENGINE_PEER_JOIN_KEY), or insecure: true";
 
 interface ResolvedPeer {
   readonly listener: PeerListener;

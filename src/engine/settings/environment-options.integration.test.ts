@@ -8,6 +8,7 @@ import { serve } from "../../cli/commands/serve.ts";
 import { loadConfig } from "../../cli/config/load-config.ts";
 import { buildNodeConfig } from "../../cli/config/node-config.ts";
 import { SETTINGS } from "../../cli/config/settings.ts";
+import { ETCD_FLAGS } from "../../cli/test/etcd-flags.ts";
 import { CliProcess } from "../../cli/test/processes.ts";
 import { run } from "../../cli/test/run-cli.ts";
 import { Engine, type EngineOptions, type LogRecord, type OpenOptions } from "../../index.ts";
@@ -25,36 +26,52 @@ const withoutUndefined = (options: EngineOptions): EngineOptions => JSON.parse(J
 /** Returns the options that Engine.open would use. */
 const complete = (options: OpenOptions): Promise<EngineOptions> => withEnvironment(options, async (all) => withoutUndefined(all));
 
-test("Engine.open and serve derive the same options from every variable", async () => {
+/** Returns every option, also the nested ones, under the name that the documented rule gives it. */
+function byVariable(options: object, prefix = "D_ENGINE"): Map<string, unknown> {
+  return new Map(
+    Object.entries(options).flatMap(([option, value]): [string, unknown][] => {
+      const name = [prefix, ...option.split(/(?=[A-Z])/).filter((word) => word !== "Ms")].join("_").toUpperCase();
+      return [[name, value], ...(value instanceof Object ? byVariable(value as object, name) : [])];
+    }),
+  );
+}
+
+test("Engine.open and serve derive the same options from every variable, whose name follows from its option", async () => {
   const keyFile = path.join(temporaryDirectory(), "key");
   writeFileSync(keyFile, `${KEY}\n`);
   const common = {
     D_ENGINE_NAME: "n1",
     D_ENGINE_DATA_DIR: "/var/lib/n1",
-    D_ENGINE_LISTEN_PEER_URLS: "https://0.0.0.0:2380",
-    D_ENGINE_INITIAL_ADVERTISE_PEER_URLS: "https://n1:2380",
-    D_ENGINE_INITIAL_CLUSTER: "n1=https://n1:2380,n2=https://n2:2380",
-    D_ENGINE_INITIAL_CLUSTER_TOKEN: "blue",
-    D_ENGINE_LEARNER: "true",
+    D_ENGINE_PEER_LISTEN: "https://0.0.0.0:2380",
+    D_ENGINE_PEER_ADVERTISE: "https://n1:2380",
+    D_ENGINE_BOOTSTRAP: "n1=https://n1:2380,n2=https://n2:2380",
+    D_ENGINE_BOOTSTRAP_TOKEN: "blue",
+    D_ENGINE_ROLE: "learner",
+    D_ENGINE_LIMITS_MAX_KEYS: "40",
+    D_ENGINE_LIMITS_MAX_PENDING_CALLS: "50",
+    D_ENGINE_HISTORY_MAX_AGE: "10m",
+    D_ENGINE_HISTORY_MIN_REVISIONS: "60",
+    D_ENGINE_HISTORY_MAX_REVISIONS: "70",
+    D_ENGINE_HISTORY_MAX_BYTES: "80000",
     D_ENGINE_IF_WIPED: "replace",
-    D_ENGINE_REPLACE_AFTER: "5m",
-    D_ENGINE_REMOVE_AFTER: "2h",
+    D_ENGINE_PEER_REPLACE_AFTER: "5m",
+    D_ENGINE_PEER_REMOVE_AFTER: "2h",
     D_ENGINE_FINISH_UPGRADE_AFTER: "3h",
-    D_ENGINE_SLOW_REQUEST_THRESHOLD: "2s",
-    D_ENGINE_PRIORITY: "7",
-    D_ENGINE_HEARTBEAT_INTERVAL: "50",
+    D_ENGINE_SLOW_REQUEST: "2s",
+    D_ENGINE_PEER_PRIORITY: "7",
+    D_ENGINE_HEARTBEAT: "50",
     D_ENGINE_ELECTION_TIMEOUT: "2s",
-    D_ENGINE_QUOTA_BACKEND_BYTES: "1000000",
-    D_ENGINE_MAX_REQUEST_BYTES: "2048",
-    D_ENGINE_MAX_TXN_OPS: "20",
-    D_ENGINE_MAX_WATCHES: "30",
+    D_ENGINE_LIMITS_MAX_DATA_BYTES: "1000000",
+    D_ENGINE_LIMITS_MAX_REQUEST_BYTES: "2048",
+    D_ENGINE_LIMITS_MAX_TXN_OPS: "20",
+    D_ENGINE_LIMITS_MAX_WATCHES: "30",
     D_ENGINE_AUTO_COMPACTION_MODE: "revision",
     D_ENGINE_AUTO_COMPACTION_RETENTION: "500",
     D_ENGINE_BACKUP_URL: "s3://bucket/app",
     D_ENGINE_BACKUP_INTERVAL: "5s",
     D_ENGINE_BACKUP_BASE_INTERVAL: "6h",
     D_ENGINE_BACKUP_RETENTION: "48h",
-    D_ENGINE_AUDIT_LOG: "stdout",
+    D_ENGINE_AUDIT_TO: "stdout",
     D_ENGINE_AUDIT_OMIT: "user=kube",
     D_ENGINE_AUDIT_MAX_BUFFER_BYTES: "1048576",
     D_ENGINE_AUDIT_MAX_REJECTIONS_PER_SECOND: "9",
@@ -63,39 +80,47 @@ test("Engine.open and serve derive the same options from every variable", async 
     D_ENGINE_UNSAFE_NO_FSYNC: "1",
   };
   const tls = {
-    D_ENGINE_PEER_CERT_FILE: "cert.pem",
-    D_ENGINE_PEER_KEY_FILE: "key.pem",
-    D_ENGINE_PEER_TRUSTED_CA_FILE: "ca.pem",
-    D_ENGINE_PEER_CLIENT_CERT_FILE: "client.pem",
-    D_ENGINE_PEER_CLIENT_KEY_FILE: "client-key.pem",
-    D_ENGINE_PEER_CRL_FILE: "crl.pem",
-    D_ENGINE_PEER_CERT_ALLOWED_URI: "spiffe://example.org/*",
+    D_ENGINE_PEER_TLS_CERT_FILE: "cert.pem",
+    D_ENGINE_PEER_TLS_KEY_FILE: "key.pem",
+    D_ENGINE_PEER_TLS_CA_FILE: "ca.pem",
+    D_ENGINE_PEER_TLS_CLIENT_CERT_FILE: "client.pem",
+    D_ENGINE_PEER_TLS_CLIENT_KEY_FILE: "client-key.pem",
+    D_ENGINE_PEER_TLS_CRL_FILE: "crl.pem",
+    D_ENGINE_PEER_TLS_CERT_URIS: "spiffe://example.org/*",
   };
   const environments = [
-    { D_ENGINE_JOIN_KEY: KEY, D_ENGINE_BACKUP_ENCRYPTION_KEY: KEY },
-    { D_ENGINE_JOIN_KEY_FILE: keyFile, D_ENGINE_BACKUP_ENCRYPTION_KEY_FILE: keyFile, D_ENGINE_JOIN: "n2:2380,https://n3:2380" },
-    { ...tls, D_ENGINE_PEER_CERT_ALLOWED_CN: "n1,n2", D_ENGINE_INITIAL_CLUSTER_STATE: "existing" },
-    { ...tls, D_ENGINE_PEER_CERT_ALLOWED_HOSTNAME: "n1,n2" },
-    { D_ENGINE_LISTEN_PEER_URLS: "http://0.0.0.0:2380", D_ENGINE_INSECURE: "true" },
+    { D_ENGINE_PEER_JOIN_KEY: KEY, D_ENGINE_BACKUP_ENCRYPTION_KEY: KEY },
+    {
+      D_ENGINE_PEER_JOIN_KEY_FILE: keyFile,
+      D_ENGINE_BACKUP_ENCRYPTION_KEY_FILE: keyFile,
+      D_ENGINE_JOIN: "n2:2380,https://n3:2380",
+    },
+    { ...tls, D_ENGINE_PEER_TLS_CERT_NAMES: "n1,n2", D_ENGINE_INITIAL_CLUSTER_STATE: "existing" },
+    { ...tls, D_ENGINE_PEER_TLS_CERT_HOSTS: "n1,n2" },
+    { D_ENGINE_PEER_LISTEN: "http://0.0.0.0:2380", D_ENGINE_PEER_INSECURE: "true" },
   ].map((variables): Record<string, string> => ({ ...common, ...variables }));
-  const {
-    D_ENGINE_INITIAL_CLUSTER: _list,
-    D_ENGINE_INITIAL_CLUSTER_TOKEN: _token,
-    D_ENGINE_IF_WIPED: _wiped,
-    ...unlisted
-  } = common;
+  const { D_ENGINE_BOOTSTRAP: _list, D_ENGINE_BOOTSTRAP_TOKEN: _token, D_ENGINE_IF_WIPED: _wiped, ...unlisted } = common;
   const discovery = {
     D_ENGINE_DISCOVERY: "s3://bucket/app",
     D_ENGINE_ABANDON_CLUSTER: "0123456789abcdef",
     D_ENGINE_RESTORE_TO: "2026-03-01T14:02:00Z",
-    D_ENGINE_ZONE: "a",
+    D_ENGINE_PEER_ZONE: "a",
     D_ENGINE_IF_QUORUM_LOST: "recover",
     D_ENGINE_BACKUP_SYNCHRONOUS_FOR: "30s",
   };
-  environments.push({ ...unlisted, ...discovery, D_ENGINE_JOIN_KEY: KEY });
+  environments.push({ ...unlisted, ...discovery, D_ENGINE_PEER_JOIN_KEY: KEY });
   for (const env of environments) {
     const served = buildNodeConfig(loadConfig(serve.parseLine([]).line, env).config).engine;
     assert.deepEqual(await complete({ env }), withoutUndefined(served));
+    const ofEtcd = /_AUTO_COMPACTION_|_INITIAL_CLUSTER_STATE/;
+    const options = byVariable(served);
+    for (const variable of Object.keys(env).filter((name) => !ofEtcd.test(name))) {
+      if (variable === "D_ENGINE_BOOTSTRAP" && served.join !== undefined) continue;
+      const name = variable.replace(/_FILE$/, "");
+      assert.notEqual(options.get(name), undefined, variable);
+      const without = await complete({ env: { ...env, [variable]: undefined } }).catch(() => ({}));
+      assert.notDeepEqual(byVariable(without).get(name), options.get(name), variable);
+    }
   }
   const tested = environments.flatMap((env) => Object.keys(env));
   assert.deepEqual(
@@ -107,10 +132,10 @@ test("Engine.open and serve derive the same options from every variable", async 
 test("an option overrides its variable, and groups of options merge field by field", async () => {
   const env = {
     D_ENGINE_NAME: "from-variable",
-    D_ENGINE_HEARTBEAT_INTERVAL: "50",
-    D_ENGINE_LISTEN_PEER_URLS: "https://10.0.0.1:2380",
-    D_ENGINE_PRIORITY: "1",
-    D_ENGINE_MAX_WATCHES: "30",
+    D_ENGINE_HEARTBEAT: "50",
+    D_ENGINE_PEER_LISTEN: "https://10.0.0.1:2380",
+    D_ENGINE_PEER_PRIORITY: "1",
+    D_ENGINE_LIMITS_MAX_WATCHES: "30",
     D_ENGINE_BACKUP_ENCRYPTION_KEY: KEY,
     D_ENGINE_AUTO_COMPACTION_RETENTION: "2h",
   };
@@ -119,10 +144,42 @@ test("an option overrides its variable, and groups of options merge field by fie
   assert.deepEqual(await complete({ env, ...code, ...groups, heartbeatMs: undefined }), {
     ...code,
     heartbeatMs: 50,
+    history: { maxAgeMs: 7_200_000, maxRevisions: 5 },
     peer: { listen: "10.0.0.1:2380", joinKey: KEY, priority: 2 },
     limits: { maxKeys: 9, maxWatches: 30 },
     backup: { url: "s3://bucket", encryptionKey: KEY },
   });
+});
+
+test("etcd's names are the only aliases, and ours override them with a warning", async () => {
+  for (const alias of MEMBER_SETTINGS.flatMap(({ aliases = [] }) => aliases))
+    assert.ok(
+      ETCD_FLAGS.some(({ name }) => name === alias),
+      alias,
+    );
+  const env = { D_ENGINE_QUOTA_BACKEND_BYTES: "5000", D_ENGINE_HEARTBEAT: "50", D_ENGINE_HEARTBEAT_INTERVAL: "60" };
+  const guesses = { D_ENGINE_JOIN_KEY: KEY, D_ENGINE_PEER_TLS_CA: "ca.pem", D_ENGINE_TIMEOUT: "5s" };
+  const warnings: string[] = [];
+  const log = ({ level, message }: LogRecord): void => void (level === "warn" && warnings.push(message));
+  const served = buildNodeConfig(loadConfig(serve.parseLine([]).line, env).config).engine;
+  for (const { limits, heartbeatMs } of [await complete({ env: { ...env, ...guesses }, log }), served])
+    assert.deepEqual([limits?.maxDataBytes, heartbeatMs], [5_000, 50]);
+  assert.deepEqual(warnings, [
+    "D_ENGINE_HEARTBEAT_INTERVAL is ignored, because D_ENGINE_HEARTBEAT is set too",
+    "unrecognized environment variable D_ENGINE_JOIN_KEY; did you mean D_ENGINE_PEER_JOIN_KEY?",
+    "unrecognized environment variable D_ENGINE_PEER_TLS_CA; did you mean D_ENGINE_PEER_TLS_CA_FILE?",
+    "there is no variable D_ENGINE_TIMEOUT; pass the option timeoutMs to Engine.open",
+  ]);
+  await assert.rejects(complete({ env: { D_ENGINE_LISTEN_PEER_URLS: "a" } }), /D_ENGINE_LISTEN_PEER_URLS: /);
+});
+
+test("a peer address needs no scheme, and then a certificate is enforced", async () => {
+  const files = { D_ENGINE_PEER_TLS_CERT_FILE: "c", D_ENGINE_PEER_TLS_KEY_FILE: "k" };
+  const { peer, bootstrap } = await complete({
+    env: { ...files, D_ENGINE_PEER_LISTEN: "a:1", D_ENGINE_BOOTSTRAP: "a=a:1,b=unix:/b" },
+  });
+  assert.deepEqual(peer, { listen: "a:1", tls: { cert: "c", key: "k" } });
+  assert.deepEqual(bootstrap, { a: "a:1", b: "unix:/b" });
 });
 
 test("changing the options after the call has no effect", async () => {
@@ -149,16 +206,16 @@ test("empty variables, those of etcd, of the server and of Kubernetes Services s
   assert.deepEqual(loadConfig(serve.parseLine([]).line, links).notices, []);
 
   const records: LogRecord[] = [];
-  await complete({ env: { ...links, D_ENGINE_JOIN_KEY: KEY, D_ENGINE_JION: "a:1" }, log: (record) => records.push(record) });
+  await complete({ env: { ...links, D_ENGINE_PEER_JOIN_KEY: KEY, D_ENGINE_JION: "a:1" }, log: (record) => records.push(record) });
   assert.deepEqual(
     records.map(({ fields }) => fields),
-    [{}, { used: "D_ENGINE_JOIN_KEY", ignored: "D_ENGINE_JION" }],
+    [{}, { used: "D_ENGINE_PEER_JOIN_KEY", ignored: "D_ENGINE_JION" }],
   );
 });
 
 test("a mistyped variable is reported with the closest name, even without a logger", async () => {
   const others = [
-    ...SETTINGS.flatMap(({ name }) => (name.startsWith("discovery-") ? [] : name)),
+    ...SETTINGS.flatMap(({ name }) => (/^(?:discovery|bootstrap)-/.test(name) ? [] : name)),
     "endpoints",
     "output",
     "user",
@@ -182,19 +239,22 @@ test("a mistyped variable is reported with the closest name, even without a logg
 
 test("invalid and unsafe variables are rejected by name, before anything is created", async () => {
   const dataDir = path.join(temporaryDirectory(), "data");
-  const exposed = { D_ENGINE_LISTEN_PEER_URLS: "http://10.0.0.1:2380" };
+  const exposed = { D_ENGINE_PEER_LISTEN: "http://10.0.0.1:2380" };
   for (const [env, message] of [
     [{ D_ENGINE_ELECTION_TIMEOUT: "soon" }, /D_ENGINE_ELECTION_TIMEOUT must be a duration/],
     [{ D_ENGINE_JOIN: "no-port" }, /D_ENGINE_JOIN: "http:\/\/no-port" must have a host and a port/],
     [{ D_ENGINE_BACKUP_INTERVAL: "5s" }, /require D_ENGINE_BACKUP_URL/],
-    [{ D_ENGINE_JOIN_KEY: KEY, D_ENGINE_JOIN_KEY_FILE: "key" }, /D_ENGINE_JOIN_KEY and D_ENGINE_JOIN_KEY_FILE are mutually/],
-    [{ D_ENGINE_INITIAL_CLUSTER_STATE: "existing" }, /neither D_ENGINE_JOIN nor D_ENGINE_INITIAL_CLUSTER lists/],
     [
-      { D_ENGINE_LISTEN_PEER_URLS: "https://127.0.0.1:2380" },
-      /requires D_ENGINE_PEER_CERT_FILE, D_ENGINE_JOIN_KEY or D_ENGINE_JOIN_KEY_FILE/,
+      { D_ENGINE_PEER_JOIN_KEY: KEY, D_ENGINE_PEER_JOIN_KEY_FILE: "key" },
+      /D_ENGINE_PEER_JOIN_KEY and D_ENGINE_PEER_JOIN_KEY_FILE are mutually/,
     ],
-    [exposed, /a joinKey \(D_ENGINE_JOIN_KEY\), or insecure: true \(the environment sets D_ENGINE_LISTEN_PEER_URLS\)/],
-    [{ ...exposed, D_ENGINE_JOIN_KEY: "hunter2" }, /^(?!.*hunter2).*at least 32 characters/],
+    [{ D_ENGINE_INITIAL_CLUSTER_STATE: "existing" }, /neither D_ENGINE_JOIN nor D_ENGINE_BOOTSTRAP lists/],
+    [
+      { D_ENGINE_PEER_LISTEN: "https://127.0.0.1:2380" },
+      /requires D_ENGINE_PEER_TLS_CERT_FILE, D_ENGINE_PEER_JOIN_KEY or D_ENGINE_PEER_JOIN_KEY_FILE/,
+    ],
+    [exposed, /a joinKey \(D_ENGINE_PEER_JOIN_KEY\), or insecure: true \(the environment sets D_ENGINE_PEER_LISTEN\)/],
+    [{ ...exposed, D_ENGINE_PEER_JOIN_KEY: "hunter2" }, /^(?!.*hunter2).*at least 32 characters/],
     [{ D_ENGINE_DISCOVERY_SRV: "example.org" }, /D_ENGINE_DISCOVERY_SRV applies only to `d-engine serve`/],
     [{ D_ENGINE_DATA_DIR: `${dataDir}-other` }, /but D_ENGINE_DATA_DIR is .*pass env: false/],
   ] as const)
@@ -203,10 +263,10 @@ test("invalid and unsafe variables are rejected by name, before anything is crea
 });
 
 test("the CLI takes no secret as a flag, and does not print one", async () => {
-  assert.match((await run(["config", "check", "--join-key", KEY])).stderr, /unknown/);
-  const environment = { D_ENGINE_LISTEN_PEER_URLS: "https://127.0.0.1:2380", D_ENGINE_JOIN_KEY: KEY };
+  assert.match((await run(["config", "check", "--peer-join-key", KEY])).stderr, /unknown/);
+  const environment = { D_ENGINE_PEER_LISTEN: "https://127.0.0.1:2380", D_ENGINE_PEER_JOIN_KEY: KEY };
   const { stdout, stderr } = await run(["config", "print"], { environment });
-  assert.match(stdout, /^listen-peer-urls: /m, stderr);
+  assert.match(stdout, /^peer-listen: /m, stderr);
   assert.ok(!stdout.includes(KEY));
 });
 
@@ -228,9 +288,9 @@ test("the same program runs alone without variables, and as a cluster with them"
     start({
       D_ENGINE_NAME: name,
       D_ENGINE_DATA_DIR: name,
-      D_ENGINE_LISTEN_PEER_URLS: `https://${address}`,
-      D_ENGINE_INITIAL_CLUSTER: addresses.map((member) => member.join("=https://")).join(),
-      D_ENGINE_JOIN_KEY: KEY,
+      D_ENGINE_PEER_LISTEN: `https://${address}`,
+      D_ENGINE_BOOTSTRAP: addresses.map((member) => member.join("=https://")).join(),
+      D_ENGINE_PEER_JOIN_KEY: KEY,
     }),
   );
   await Promise.all([start({}).waitForOutput(/members: 1,1,1/), ...replicas.map((app) => app.waitForOutput(/members: 2,1,1/))]);

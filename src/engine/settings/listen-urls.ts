@@ -42,11 +42,12 @@ function isExposedPlaintext({ scheme, address }: ListenUrl): boolean {
  * etcd's own examples use http://0.0.0.0.
  */
 export function warnIfExposed(settings: SettingsReader, setting: string, urls: readonly ListenUrl[]): void {
-  if (settings.flag("insecure")) return;
+  const optOut = setting === "peer-listen" ? "peer-insecure" : "insecure";
+  if (settings.flag(optOut)) return;
   const exposed = urls.filter(isExposedPlaintext).map(({ url }) => url);
   if (exposed.length > 0)
     settings.warn(
       `${setting} exposes ${exposed.join(", ")} without TLS: any machine that can reach it can read and modify all data. ` +
-        "Use https, or set insecure if this is intended",
+        `Use https, or set ${optOut} if this is intended`,
     );
 }

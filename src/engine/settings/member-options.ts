@@ -15,18 +15,18 @@ export function parseMemberOptions(
   return {
     dataDir: settings.text("data-dir"),
     name: settings.text("name"),
-    bootstrapToken: settings.text("initial-cluster-token") || undefined,
+    bootstrapToken: settings.text("bootstrap-token") || undefined,
     discovery: settings.text("discovery"),
     abandonCluster: settings.text("abandon-cluster"),
     restoreTo: settings.text("restore-to"),
     ifQuorumLost: settings.text("if-quorum-lost") === "recover" ? "recover" : undefined,
-    role: settings.flag("learner") ? "learner" : undefined,
+    role: settings.text("role") as EngineOptions["role"],
     ifWiped: settings.text("if-wiped") === "replace" ? "replace" : undefined,
-    heartbeatMs: settings.number("heartbeat-interval"),
+    heartbeatMs: settings.number("heartbeat"),
     electionTimeoutMs: settings.number("election-timeout"),
     history: parseHistoryOptions(settings),
     finishUpgradeAfterMs: settings.durationOrNever("finish-upgrade-after"),
-    slowRequestMs: settings.number("slow-request-threshold") || undefined,
+    slowRequestMs: settings.number("slow-request") || undefined,
     waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
     closeTimeoutMs: settings.number("close-timeout", { max: HOUR_MS }) || undefined,
     unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
@@ -34,21 +34,39 @@ export function parseMemberOptions(
     backup: parseBackupOptions(settings),
     limits: {
       maxDataBytes: parseQuota(settings),
-      maxTxnOps: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),
-      maxRequestBytes: settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }),
-      maxWatches: settings.number("max-watches", { max: WATCHERS_CEILING }),
+      maxKeys: settings.number("limits-max-keys"),
+      maxPendingCalls: settings.number("limits-max-pending-calls"),
+      maxTxnOps: settings.number("limits-max-txn-ops", { max: TXN_OPS_CEILING }),
+      maxRequestBytes: settings.number("limits-max-request-bytes", { max: COMMAND_BYTES_MAX }),
+      maxWatches: settings.number("limits-max-watches", { max: WATCHERS_CEILING }),
     },
   };
 }
 
 /** As in etcd, 0 means the default and a negative number disables the quota. */
 function parseQuota(settings: SettingsReader): number | undefined {
-  const quota = settings.number("quota-backend-bytes", { min: Number.MIN_SAFE_INTEGER, max: DATA_BYTES_MAX }) ?? 0;
+  const quota = settings.number("limits-max-data-bytes", { min: Number.MIN_SAFE_INTEGER, max: DATA_BYTES_MAX }) ?? 0;
   return quota === 0 ? undefined : quota < 0 ? DATA_BYTES_MAX : quota;
 }
 
-/** As in etcd, a bare number is hours, or revisions if auto-compaction-mode says so. */
 function parseHistoryOptions(settings: SettingsReader): HistoryOptions | "forever" | undefined {
+  const ofEtcd = parseAutoCompaction(settings);
+  const fields = Object.entries({
+    maxAgeMs: settings.durationOrNever("history-max-age"),
+    minRevisions: settings.number("history-min-revisions"),
+    maxRevisions: settings.number("history-max-revisions"),
+    maxBytes: settings.number("history-max-bytes"),
+  }).filter(([, value]) => value !== undefined);
+  if (fields.length === 0) return ofEtcd;
+  if (ofEtcd === "forever")
+    throw new SettingError(
+      "auto-compaction-retention 0 retains all history, so it cannot be combined with a limit on the history",
+    );
+  return { ...ofEtcd, ...Object.fromEntries(fields) };
+}
+
+/** As in etcd, a bare number is hours, or revisions if auto-compaction-mode says so. */
+function parseAutoCompaction(settings: SettingsReader): HistoryOptions | "forever" | undefined {
   const retention = settings.text("auto-compaction-retention");
   if (retention === undefined) return undefined;
   if (/^0+[a-z]*$/.test(retention)) return "forever";
@@ -77,16 +95,16 @@ const RULE_FIELDS: ReadonlyMap<string, keyof AuditRule> = new Map([
   ["outcome", "outcomes"],
 ] as const);
 
-/** Returns undefined unless audit-log is set. */
+/** Returns undefined unless audit-to is set. */
 function parseAuditOptions(settings: SettingsReader): AuditOptions | undefined {
-  const to = settings.text("audit-log");
+  const to = settings.text("audit-to");
   const omit = settings.list("audit-omit")?.map(parseAuditRule);
   const maxBufferBytes = settings.number("audit-max-buffer-bytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
   const maxRejectionsPerSecond = settings.number("audit-max-rejections-per-second", { min: 1 });
   if (to !== undefined) return { to, omit, maxBufferBytes, maxRejectionsPerSecond };
-  // Reject audit settings without audit-log, or an operator could assume that audit logging is on.
+  // Reject audit settings without audit-to, or an operator could assume that audit logging is on.
   if ((omit ?? maxBufferBytes ?? maxRejectionsPerSecond) !== undefined)
-    throw new SettingError("audit log settings require audit-log");
+    throw new SettingError("audit log settings require audit-to");
   return undefined;
 }
 

@@ -1,26 +1,27 @@
 /**
  * The settings of a member, which Engine.open reads from `D_ENGINE_*` variables, and `d-engine serve`
  * also from flags and a file. member-options.ts maps them to options. Only `serve` applies the
- * defaults here; Engine.open has its own.
+ * defaults here; Engine.open has its own. A setting's name follows from its option: see settingName().
  */
-import { TXN_OPS_CEILING } from "../../core/limits.ts";
+import { PENDING_CALLS_DEFAULT } from "../../client/limits.ts";
+import { KEYS_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
 import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_REJECTIONS_PER_SECOND_DEFAULT } from "../limits.ts";
 import { SETTING_CONSTRUCTORS, type Setting } from "./setting.ts";
 
 const { text, list, number, flag, file, secret, duration, milliseconds, choice } = SETTING_CONSTRUCTORS;
 
-export const MEMBER_SETTINGS: readonly Setting[] = [
+const OPTION_SETTINGS: readonly Setting[] = [
   text("name", "NAME", "Name of this member, stored with its data", "default"),
   text("data-dir", "DIR", "Path to the data directory. Default: data, or data-NAME if the member has a name"),
-  list("listen-peer-urls", "URLS", "URLs to listen on for peer traffic. Default: none (single-member cluster)"),
-  list("initial-advertise-peer-urls", "URLS", "URLs to advertise to peers. Default: the peer listen URLs"),
+  list("peer-listen", "URLS", "URLs or HOST:PORT addresses to listen on for peer traffic. Default: none (single-member cluster)"),
+  list("peer-advertise", "URLS", "URLs or HOST:PORT addresses to advertise to peers. Default: peer-listen"),
   text(
-    "initial-cluster",
+    "bootstrap",
     "NAME=URL,...",
     "Initial members for bootstrapping a cluster. Must be the same on every member. Ignored if data already exists",
   ),
   text(
-    "initial-cluster-token",
+    "bootstrap-token",
     "TOKEN",
     "Token that distinguishes a new cluster from an old one at the same addresses. Must be the same on every member",
   ),
@@ -47,84 +48,69 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     "With discovery, replace this cluster if it has vanished, and lose the writes that the backup lacks",
   ),
   text("restore-to", "TIME", "With discovery, restore the backup to this ISO 8601 time, once, after the cluster has stopped"),
-  text("zone", "NAME", "Availability zone of this member. Voters are spread over the zones"),
-  choice(
-    "initial-cluster-state",
-    ["new", "existing"],
-    "Initial cluster state. With existing, a member that has no data joins the existing cluster",
-    "new",
-  ),
-  flag("learner", "Remain a learner after joining, to serve as a read replica"),
+  text("peer-zone", "NAME", "Availability zone of this member. Voters are spread over the zones"),
+  choice("role", ["voter", "learner"], "With learner, never vote after joining, to serve as a read replica"),
   choice(
     "if-wiped",
     ["fail", "replace"],
     "With replace, rejoin as a new member if this member's data is lost or corrupt, or it was removed",
     "fail",
   ),
-  duration("replace-after", "Replace a voter with a learner after it has been unreachable for this long (0s to disable)", "10m"),
-  duration("remove-after", "Remove a learner after it has been unreachable for this long (0s to disable)", "24h"),
+  duration(
+    "peer-replace-after",
+    "Replace a voter with a learner after it has been unreachable for this long (0s to disable)",
+    "10m",
+  ),
+  duration("peer-remove-after", "Remove a learner after it has been unreachable for this long (0s to disable)", "24h"),
   duration(
     "finish-upgrade-after",
     "Finish an upgrade automatically once all members have run the new version for this long (0s to disable)",
     "24h",
   ),
-  {
-    ...duration(
-      "slow-request-threshold",
-      "Log requests that take this long, with where the time went (0s for the default)",
-      "300ms",
-    ),
-    aliases: ["warning-unary-request-duration", "experimental-warning-unary-request-duration"],
-  },
-  number("priority", "NUMBER", "Leadership priority, 0 to 100. This member leads if no other voter has a higher one", 0),
-  milliseconds("heartbeat-interval", "Interval between leader heartbeats", 100),
+  duration("slow-request", "Log requests that take this long, with where the time went (0s for the default)", "300ms"),
+  number("peer-priority", "NUMBER", "Leadership priority, 0 to 100. This member leads if no other voter has a higher one", 0),
+  milliseconds("heartbeat", "Interval between leader heartbeats", 100),
   milliseconds("election-timeout", "Time without a leader before starting an election", 1000),
   number(
-    "quota-backend-bytes",
+    "limits-max-data-bytes",
     "BYTES",
     "Size quota for data and history, up to 4 GiB. 0 means a quarter of memory, capped at 2 GiB",
     0,
   ),
-  number("max-request-bytes", "BYTES", "Maximum size of a request, up to 16 MiB", 1_572_864),
-  number("max-txn-ops", "COUNT", `Maximum number of operations in a transaction, up to ${TXN_OPS_CEILING}`, 128),
-  number("max-watches", "COUNT", "Maximum number of watches. Default: one per 64 KiB of memory, 1,000 to 1,000,000"),
-  choice(
-    "auto-compaction-mode",
-    ["periodic", "revision"],
-    "Interpret auto-compaction-retention as a duration or as a number of revisions",
-    "periodic",
-  ),
-  text(
-    "auto-compaction-retention",
-    "TIME|COUNT",
-    "History to retain: 30m, 2h, 2 (hours), or a number of revisions. 0 retains all history",
-    "1h",
-  ),
+  number("limits-max-request-bytes", "BYTES", "Maximum size of a request, up to 16 MiB", 1_572_864),
+  number("limits-max-txn-ops", "COUNT", `Maximum number of operations in a transaction, up to ${TXN_OPS_CEILING}`, 128),
+  number("limits-max-watches", "COUNT", "Maximum number of watches. Default: one per 64 KiB of memory, 1,000 to 1,000,000"),
+  number("limits-max-keys", "COUNT", `Maximum number of keys. Default and maximum: ${KEYS_MAX}`),
+  number("limits-max-pending-calls", "COUNT", `Maximum number of calls in flight. Default: ${PENDING_CALLS_DEFAULT}`),
+  duration("history-max-age", "Retain the history of keys for this long (0s to ignore age). Default: auto-compaction-retention"),
+  number("history-min-revisions", "COUNT", "Retain this many revisions regardless of their age. Default: 10000"),
+  number("history-max-revisions", "COUNT", "Retain at most this many revisions. Default: 1000000"),
+  number("history-max-bytes", "BYTES", "Retain at most this much history. Default: half of limits-max-data-bytes"),
   file(
-    "join-key-file",
+    "peer-join-key-file",
     "Shared secret that encrypts peer connections without certificates. Only nodes that have it can connect or join",
   ),
-  secret("join-key", "The contents of join-key-file"),
-  file("peer-cert-file", "TLS certificate presented to peers"),
-  file("peer-key-file", "Private key for peer-cert-file"),
-  file("peer-trusted-ca-file", "Require peer certificates signed by this CA"),
+  secret("peer-join-key", "The contents of peer-join-key-file"),
+  file("peer-tls-cert-file", "TLS certificate presented to peers"),
+  file("peer-tls-key-file", "Private key for peer-tls-cert-file"),
+  file("peer-tls-ca-file", "Require peer certificates signed by this CA"),
   file(
-    "peer-client-cert-file",
-    "TLS certificate presented when dialing a peer. Required if peer-cert-file is valid only for server authentication",
+    "peer-tls-client-cert-file",
+    "TLS certificate presented when dialing a peer. Required if peer-tls-cert-file is valid only for server authentication",
   ),
-  file("peer-client-key-file", "Private key for peer-client-cert-file"),
-  list("peer-cert-allowed-hostname", "HOSTS", "Accept only peer certificates issued for one of these host names or IP addresses"),
-  list("peer-cert-allowed-cn", "NAMES", "Accept only peer certificates with one of these common names"),
+  file("peer-tls-client-key-file", "Private key for peer-tls-client-cert-file"),
+  list("peer-tls-cert-hosts", "HOSTS", "Accept only peer certificates issued for one of these host names or IP addresses"),
+  list("peer-tls-cert-names", "NAMES", "Accept only peer certificates with one of these common names"),
   list(
-    "peer-cert-allowed-uri",
+    "peer-tls-cert-uris",
     "URIS",
     "Accept only peer certificates with one of these URIs; no host name is then required. PREFIX/* matches any URI under PREFIX",
   ),
   file(
-    "peer-crl-file",
+    "peer-tls-crl-file",
     "Certificate revocation list (PEM or DER) for peer certificates. Reloaded in the same way as certificates",
   ),
-  flag("insecure", "Suppress the warning about listeners without TLS that are reachable from other machines"),
+  flag("peer-insecure", "Suppress the warning about a peer port that other machines can use without authentication"),
   text(
     "backup-url",
     "URL",
@@ -140,7 +126,7 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     "With discovery, how long a new cluster acknowledges only writes that are backed up. Default: 1m",
   ),
   text(
-    "audit-log",
+    "audit-to",
     "stdout|FILE",
     "Audit log destination: one JSON line per change or denied request. The file can be rotated at any time",
   ),
@@ -166,4 +152,51 @@ export const MEMBER_SETTINGS: readonly Setting[] = [
     "Deadline for stopping, a little less than the time until the kill. Default: by platform, or else 10s, or 28s to seal",
   ),
   flag("unsafe-no-fsync", "Acknowledge writes before they are synced to disk. Acknowledged writes are lost on power failure"),
+];
+
+/** Settings of etcd whose values have no counterpart in a single option. */
+const ETCD_SETTINGS: readonly Setting[] = [
+  choice(
+    "initial-cluster-state",
+    ["new", "existing"],
+    "Initial cluster state. With existing, a member that has no data joins the existing cluster",
+    "new",
+  ),
+  choice(
+    "auto-compaction-mode",
+    ["periodic", "revision"],
+    "Interpret auto-compaction-retention as a duration or as a number of revisions",
+    "periodic",
+  ),
+  text(
+    "auto-compaction-retention",
+    "TIME|COUNT",
+    "History to retain: 30m, 2h, 2 (hours), or a number of revisions. 0 retains all history",
+    "1h",
+  ),
+];
+
+const ETCD_ALIASES: Readonly<Record<string, readonly string[]>> = {
+  bootstrap: ["initial-cluster"],
+  "bootstrap-token": ["initial-cluster-token"],
+  heartbeat: ["heartbeat-interval"],
+  "limits-max-data-bytes": ["quota-backend-bytes"],
+  "limits-max-request-bytes": ["max-request-bytes"],
+  "limits-max-txn-ops": ["max-txn-ops"],
+  "peer-advertise": ["initial-advertise-peer-urls"],
+  "peer-listen": ["listen-peer-urls"],
+  "peer-tls-ca-file": ["peer-trusted-ca-file"],
+  "peer-tls-cert-file": ["peer-cert-file"],
+  "peer-tls-cert-hosts": ["peer-cert-allowed-hostname"],
+  "peer-tls-cert-names": ["peer-cert-allowed-cn"],
+  "peer-tls-client-cert-file": ["peer-client-cert-file"],
+  "peer-tls-client-key-file": ["peer-client-key-file"],
+  "peer-tls-crl-file": ["peer-crl-file"],
+  "peer-tls-key-file": ["peer-key-file"],
+  "slow-request": ["warning-unary-request-duration", "experimental-warning-unary-request-duration"],
+};
+
+export const MEMBER_SETTINGS: readonly Setting[] = [
+  ...OPTION_SETTINGS.map((setting) => ({ ...setting, aliases: ETCD_ALIASES[setting.name] })),
+  ...ETCD_SETTINGS,
 ];

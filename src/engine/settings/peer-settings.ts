@@ -22,26 +22,25 @@ export interface PeerSettings {
 
 /** Throws SettingError. */
 export function parsePeerSettings(settings: SettingsReader, members: MemberAddressList | undefined): PeerSettings {
-  const parseUrls = (name: string): readonly ListenUrl[] => (settings.list(name) ?? []).map((url) => parseListenUrl(url, name));
-  const listenUrls = parseUrls("listen-peer-urls");
-  const advertisedUrls = parseUrls("initial-advertise-peer-urls");
-  const cert = settings.text("peer-cert-file");
-  const key = settings.text("peer-key-file");
-  checkBothOrNeither(settings, "peer-cert-file", "peer-key-file");
+  const listenUrls = readPeerUrls(settings, "peer-listen");
+  const advertisedUrls = readPeerUrls(settings, "peer-advertise");
+  const cert = settings.text("peer-tls-cert-file");
+  const key = settings.text("peer-tls-key-file");
+  checkBothOrNeither(settings, "peer-tls-cert-file", "peer-tls-key-file");
   const client = parsePeerClientCert(settings, cert);
   const rules = parseCertRules(settings);
   const [rule] = Object.entries(rules).find(([, value]) => value !== undefined) ?? [];
   const isSecure = listenUrls.some((url) => url.isSecure);
   if (isSecure && !listenUrls.every((url) => url.isSecure))
     throw new SettingError(
-      "listen-peer-urls: cannot mix https with other schemes. With peer-cert-file, an http URL also accepts TLS",
+      "peer-listen: cannot mix https with other schemes. With peer-tls-cert-file, an http URL also accepts TLS",
     );
   // One key per line.
   const joinKey = settings
-    .secret("join-key")
+    .secret("peer-join-key")
     ?.trim()
     .split(/\s*\n\s*/);
-  checkMutuallyExclusive("join-key-file", joinKey, "peer-cert-file", cert);
+  checkMutuallyExclusive("peer-join-key-file", joinKey, "peer-tls-cert-file", cert);
   // Without listen URLs, no scheme asks for plaintext.
   const enforcesTls = isSecure || listenUrls.length === 0;
   // As with etcd, a member with a certificate and an http URL can reach members that have switched to https.
@@ -49,12 +48,12 @@ export function parsePeerSettings(settings: SettingsReader, members: MemberAddre
     !enforcesTls && joinKey === undefined && [...listenUrls, ...advertisedUrls].every(({ scheme }) => scheme.startsWith("http"));
   // Certificate rules cannot be enforced without TLS and a configured certificate. Fail rather than silently ignore them.
   if (rule !== undefined && (!enforcesTls || cert === undefined))
-    throw new SettingError(`${SETTING_BY_RULE[rule]} requires peer-cert-file and https in listen-peer-urls`);
+    throw new SettingError(`${SETTING_BY_RULE[rule]} requires peer-tls-cert-file and https in peer-listen`);
   if (!enforcesTls && cert !== undefined)
-    settings.warn("peer-cert-file is not enforced yet: the peer port accepts plaintext until listen-peer-urls uses https");
+    settings.warn("peer-tls-cert-file is not enforced yet: the peer port accepts plaintext until peer-listen uses https");
   const advertise = toAddressList(advertisedUrls) || undefined;
   const isSingleMember = settings.text("discovery") === undefined && Object.keys(members ?? {}).length <= 1;
-  const ca = settings.text("peer-trusted-ca-file");
+  const ca = settings.text("peer-tls-ca-file");
   const peer = {
     listen: toAddressList(listenUrls) || undefined,
     advertise: advertise !== undefined && isSingleMember ? toDialable(advertise) : advertise,
@@ -63,49 +62,59 @@ export function parsePeerSettings(settings: SettingsReader, members: MemberAddre
         ? { cert, key, ca, client, ...rules, ...(isTlsOptional ? { optional: true } : {}) }
         : undefined,
     joinKey,
-    replaceAfterMs: settings.durationOrNever("replace-after"),
-    removeAfterMs: settings.durationOrNever("remove-after"),
-    priority: settings.number("priority"),
-    zone: settings.text("zone"),
+    replaceAfterMs: settings.durationOrNever("peer-replace-after"),
+    removeAfterMs: settings.durationOrNever("peer-remove-after"),
+    priority: settings.number("peer-priority"),
+    zone: settings.text("peer-zone"),
   };
   return { peer, listenUrls, advertisedUrls, isSecure, isTlsOptional };
 }
 
+/** As with the `peer` option, an address without a scheme requires TLS if the member has a certificate. */
+export function readPeerUrls(settings: SettingsReader, setting: string): readonly ListenUrl[] {
+  const hasCertificate = settings.text("peer-tls-cert-file") !== undefined || settings.flag("peer-auto-tls");
+  return (settings.list(setting) ?? []).map((text) => parsePeerUrl(text, setting, hasCertificate ? "https" : "http"));
+}
+
+/** Accepts etcd's URLs, and the "host:port" and "unix:PATH" of our options. */
+function parsePeerUrl(text: string, setting: string, scheme = "http"): ListenUrl {
+  if (text.includes("://")) return parseListenUrl(text, setting);
+  return parseListenUrl(text.startsWith("unix:") ? text.replace(":", "://") : `${scheme}://${text}`, setting);
+}
+
 /** The certificate for outgoing peer connections may be valid for client authentication only. */
 function parsePeerClientCert(settings: SettingsReader, peerCertFile: string | undefined): PeerTlsOptions["client"] {
-  const cert = settings.text("peer-client-cert-file");
-  const key = settings.text("peer-client-key-file");
-  checkBothOrNeither(settings, "peer-client-cert-file", "peer-client-key-file");
+  const cert = settings.text("peer-tls-client-cert-file");
+  const key = settings.text("peer-tls-client-key-file");
+  checkBothOrNeither(settings, "peer-tls-client-cert-file", "peer-tls-client-key-file");
   if (cert === undefined || key === undefined) return undefined;
   if (peerCertFile === undefined)
     throw new SettingError(
-      "peer-client-cert-file requires peer-cert-file, which this member presents on incoming peer connections",
+      "peer-tls-client-cert-file requires peer-tls-cert-file, which this member presents on incoming peer connections",
     );
-  const ca = settings.text("peer-trusted-ca-file");
-  const isRestricted = ["cn", "hostname", "uri"].some(
-    (kind) => readAllowList(settings, `peer-cert-allowed-${kind}`) !== undefined,
-  );
+  const ca = settings.text("peer-tls-ca-file");
+  const isRestricted = ["names", "hosts", "uris"].some((kind) => readAllowList(settings, `peer-tls-cert-${kind}`) !== undefined);
   if (ca !== undefined && ca === settings.text("trusted-ca-file") && !isRestricted)
     settings.warn(
-      "with peer-client-cert-file, any client certificate from this CA is accepted as a peer, " +
-        "so your clients could overwrite all data. Set peer-cert-allowed-cn, or use a separate CA for members",
+      "with peer-tls-client-cert-file, any client certificate from this CA is accepted as a peer, " +
+        "so your clients could overwrite all data. Set peer-tls-cert-names, or use a separate CA for members",
     );
   return { cert, key };
 }
 
 const SETTING_BY_RULE: Readonly<Record<string, string>> = {
-  certHosts: "peer-cert-allowed-hostname",
-  certNames: "peer-cert-allowed-cn",
-  certUris: "peer-cert-allowed-uri",
-  crl: "peer-crl-file",
+  certHosts: "peer-tls-cert-hosts",
+  certNames: "peer-tls-cert-names",
+  certUris: "peer-tls-cert-uris",
+  crl: "peer-tls-crl-file",
 };
 
 function parseCertRules(settings: SettingsReader): Pick<PeerTlsOptions, "certHosts" | "certNames" | "certUris" | "crl"> {
-  const certHosts = readAllowList(settings, "peer-cert-allowed-hostname");
-  const certNames = readAllowList(settings, "peer-cert-allowed-cn");
-  checkMutuallyExclusive("peer-cert-allowed-cn", certNames, "peer-cert-allowed-hostname", certHosts);
-  const certUris = readAllowList(settings, "peer-cert-allowed-uri");
-  return { certHosts, certNames, certUris, crl: settings.text("peer-crl-file") };
+  const certHosts = readAllowList(settings, "peer-tls-cert-hosts");
+  const certNames = readAllowList(settings, "peer-tls-cert-names");
+  checkMutuallyExclusive("peer-tls-cert-names", certNames, "peer-tls-cert-hosts", certHosts);
+  const certUris = readAllowList(settings, "peer-tls-cert-uris");
+  return { certHosts, certNames, certUris, crl: settings.text("peer-tls-crl-file") };
 }
 
 /** Returns undefined if every name is allowed. */
@@ -136,8 +145,8 @@ export function parseInitialCluster(list: string | undefined): MemberAddressList
   for (const entry of list.split(",")) {
     const [, member, url] = /^\s*([^=]+)=(.+?)\s*$/.exec(entry) ?? [];
     if (member === undefined || url === undefined)
-      throw new SettingError(`initial-cluster: invalid entry ${JSON.stringify(entry)}; expected NAME=URL`);
-    urls.set(member, [...(urls.get(member) ?? []), parseListenUrl(url, "initial-cluster")]);
+      throw new SettingError(`bootstrap: invalid entry ${JSON.stringify(entry)}; expected NAME=URL`);
+    urls.set(member, [...(urls.get(member) ?? []), parsePeerUrl(url, "bootstrap")]);
   }
   const members = [...urls].map(([name, memberUrls]) => [name, toAddressList(memberUrls)] as const);
   return Object.fromEntries(members.length === 1 ? members.map(([name, address]) => [name, toDialable(address)]) : members);
@@ -147,7 +156,7 @@ export function parseInitialCluster(list: string | undefined): MemberAddressList
 export function parseBootstrapMembers(list: string | undefined, name: string): MemberAddressList | undefined {
   const members = parseInitialCluster(list);
   if (members !== undefined && !Object.hasOwn(members, name))
-    throw new SettingError(`initial-cluster does not include this member, ${name}`);
+    throw new SettingError(`bootstrap does not include this member, ${name}`);
   return members;
 }
 
@@ -158,8 +167,7 @@ export function parseJoinAddresses(
   name: string,
 ): readonly string[] | undefined {
   const urls = settings.list("join");
-  if (urls !== undefined)
-    return urls.map((url) => toAddressList([parseListenUrl(url.includes("://") ? url : `http://${url}`, "join")]));
+  if (urls !== undefined) return urls.map((url) => toAddressList([parsePeerUrl(url, "join")]));
   const peers = Object.entries(existing ?? {}).flatMap(([member, address]) => (member === name ? [] : [address]));
   return peers.length === 0 ? undefined : peers;
 }

@@ -26,8 +26,8 @@ export interface Setting {
   readonly isStrict?: true;
   /** A secret has no flag, because other users can read a command line, and is never printed. */
   readonly isSecret?: true;
-  /** Aliases, for example from older versions of etcd. */
-  readonly aliases?: readonly string[];
+  /** The names that etcd has for it. */
+  readonly aliases?: readonly string[] | undefined;
 }
 
 type Default = Setting["defaultValue"];
@@ -64,6 +64,8 @@ export interface ConfigEntry {
   readonly value: SettingValue;
   /** For example "flag", "ETCD_NAME" or "etcd.yml". */
   readonly source: string;
+  /** The name of etcd under which it was given, if any. */
+  readonly alias?: string;
 }
 
 /** Settings by name. An unset setting has its default or is absent. */
@@ -77,6 +79,19 @@ export interface Notice {
 
 /** An invalid setting. The CLI reports it as a usage error, and Engine.open as INVALID_ARGUMENT. */
 export class SettingError extends Error {}
+
+/**
+ * Returns the setting of an option of Engine.open, such as peer-replace-after for `peer.replaceAfterMs`. A setting whose value is
+ * the path of a file has "-file" appended (decision 211).
+ */
+export const settingName = (option: string): string =>
+  option
+    .replace(/Ms$/, "")
+    .replaceAll(/\.|(?=[A-Z])/g, "-")
+    .toLowerCase();
+
+/** Returns the names of a setting in increasing order of precedence, so that ours overrides etcd's. */
+export const spellingsOf = ({ name, aliases = [] }: Setting): readonly string[] => [...aliases, name];
 
 /** Returns a setting's environment variable, such as D_ENGINE_DATA_DIR for data-dir. */
 export const variableName = (setting: string, prefix = "D_ENGINE_"): string =>

@@ -48,7 +48,7 @@ function SlowRequests({ cluster }: { cluster: ClusterState }) {
     return (
       <Empty icon="clock" title="No slow requests">
         No request has exceeded the threshold since the members started. Set it with <code>slowRequestMs</code> or{" "}
-        <code>--slow-request-threshold</code>.
+        <code>--slow-request</code>.
       </Empty>
     );
   return (

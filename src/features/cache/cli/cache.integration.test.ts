@@ -42,11 +42,11 @@ test(
     assert.match(await scrape(), /^d_engine_cache_evictions_total 0$/m);
     assert.match(await cli("list"), /^CACHE +ENTRIES +BYTES +HIT RATE\nweb \(in app\/\) +3 +\d{3} +75\.0%\n$/);
     assert.match(
-      await cli("keys web --namespace app/ --prefix secret"),
+      await cli("list-keys web --namespace app/ --prefix secret"),
       /^KEY +EXPIRES IN\nsecret\/1 +never\nsecret\/2 +\d{3} s\n$/,
     );
     assert.equal(await cli("get web secret/1 --namespace app/"), '{"a":"secret"}\n');
-    await cli("del web secret/1 --namespace app/");
+    await cli("delete web secret/1 --namespace app/");
     await cli("get web secret/1 --namespace app/", EXIT.negative);
     assert.equal(await cli("clear web --prefix secret --namespace app/"), "deleted 1 key\n");
     assert.equal(await cli("clear web --namespace app/"), "deleted 1 key\n");

@@ -27,7 +27,7 @@ const list = namespacedCommand("cache list")
     return pageResult(json, text);
   });
 
-const keys = namespacedCommand("cache keys <cache>")
+const keys = namespacedCommand("cache list-keys <cache>")
   .description("List the keys of CACHE, and when they expire.")
   .option("--prefix <text>", "List only the keys that start with this")
   .addOptions(PAGE_OPTIONS)
@@ -56,7 +56,7 @@ const get = namespacedCommand("cache get <cache> <key>")
     return { json: { key, value }, text: `${typeof value === "string" ? value : JSON.stringify(value)}\n` };
   });
 
-const del = namespacedCommand("cache del <cache> <key>")
+const del = namespacedCommand("cache delete <cache> <key>")
   .description("Delete an entry on all replicas.")
   .runs(async (client, line, signal) => {
     const key = line.positional("key");

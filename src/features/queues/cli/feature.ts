@@ -1,7 +1,7 @@
 /** Commands that inspect and administer job queues. */
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { JobInfo, JobState } from "../api.ts";
-import { parseInteger, type CommandLine, type CliCommand, type FeatureCli } from "../../../cli/command.ts";
+import { choiceOption, parseInteger, type CommandLine, type CliCommand, type FeatureCli } from "../../../cli/command.ts";
 import { parseDurationMs } from "../../../engine/settings/setting.ts";
 import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatRows, formatNameInNamespace, formatColumns, formatCountOf } from "../../../cli/output.ts";
@@ -41,11 +41,13 @@ const list = namespacedCommand("queue list [queue]")
 
 const jobs = namespacedCommand("queue list-jobs <queue> [state]")
   .description("List the jobs of QUEUE, or only those in STATE: waiting, delayed, active, completed, failed or canceled.")
-  .option("--newest", "List the newest jobs first")
+  .addOption(
+    choiceOption("--order <order>", "Oldest first (ascend) or newest first (descend). Default: ascend", ["ascend", "descend"]),
+  )
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const state = line.optionalPositional("state") as JobState | undefined;
-    const order = line.flag("newest") ? "newest" : "oldest";
+    const order = line.text("order") === "descend" ? "newest" : "oldest";
     const page = await queueOf(client, line).list({ ...pageOf(line, signal), state, order });
     const text = formatColumns(page.jobs, {
       ID: (job) => job.id,
@@ -158,12 +160,12 @@ const retry = namespacedCommand("queue retry <queue> [id]")
 
 const remove = namespacedCommand("queue remove <queue> [id]")
   .description("Remove a job that is not active, or all jobs in a state.")
-  .option("--all <state>", "Remove all jobs in STATE")
+  .option("--state <state>", "Remove all jobs in STATE")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
     const id = line.optionalPositional("id");
-    const state = line.text("all") as "failed" | undefined;
-    if ((id === undefined) === (state === undefined)) throw usageError("specify either ID or --all");
+    const state = line.text("state") as "failed" | undefined;
+    if ((id === undefined) === (state === undefined)) throw usageError("specify either ID or --state");
     if (id !== undefined && !(await queue.remove(id))) throw notFound("job", line);
     const removed = state === undefined ? 1 : await queue.removeAll({ state });
     return { json: { removed }, text: `removed ${formatCountOf(removed, "job")}\n` };
@@ -205,12 +207,12 @@ const configure = namespacedCommand("queue configure <queue> [json]")
     return { json, text: formatRows(Object.entries(json).map(([name, value]) => [name, JSON.stringify(value)])) };
   });
 
-const deleteQueue = namespacedCommand("queue delete <queue>")
+const destroy = namespacedCommand("queue destroy <queue>")
   .description("Remove all jobs, groups, schedules and settings of a queue that has no workers.")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
     await queue.delete();
-    return { json: { name: queue.name }, text: `queue ${escapeControlChars(queue.name)} deleted\n` };
+    return { json: { name: queue.name }, text: `queue ${escapeControlChars(queue.name)} destroyed\n` };
   });
 
 function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
@@ -245,7 +247,7 @@ export const queuesCli: FeatureCli = {
     ...groupCommands,
     ...jobScheduleCommands,
     configure,
-    deleteQueue,
+    destroy,
     pauseCommand("pause", "Stop all workers from claiming jobs. Active jobs continue."),
     pauseCommand("resume", "Allow workers to claim jobs again."),
   ],

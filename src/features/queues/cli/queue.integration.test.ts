@@ -48,7 +48,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   );
   assert.equal((await queue.getSettings()).maxBacklog, Number.POSITIVE_INFINITY);
   await expectOutput(["queue", "configure", "mail", '{"concurrency":7}'], /unknown option concurrency/, EXIT.usage);
-  await expectOutput(["queue", "delete", "inner", "--namespace", "app/"], /queue inner deleted/);
+  await expectOutput(["queue", "destroy", "inner", "--namespace", "app/"], /queue inner destroyed/);
   assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 0);
   await expectOutput(["status"], /history +from revision 1, about \d+ s old/);
 
@@ -120,7 +120,7 @@ test("the CLI cancels and promotes jobs, and manages groups and schedules", { ti
   await expectOutput(["get", "q", id], /state +canceled.*group +acme.*data +2/s);
   await expectOutput(["add", "big", "9007199254740993", "--id", "b"], /^b/);
   assert.match(await (await fetch(`http://${address}/v1/queues/big/jobs/b`)).text(), /"data":9007199254740993/);
-  await expectOutput(["remove", "q", "--all", "canceled"], /removed 1 job/);
+  await expectOutput(["remove", "q", "--state", "canceled"], /removed 1 job/);
   await expectOutput(["upsert-schedule", "q", "daily", "0 9 * * *", "{}", "--time-zone", "Asia/Tokyo"], /daily stored/);
   await expectOutput(["list-schedules", "q"], /daily +0 9 \* \* \* \(Asia\/Tokyo\) +\S+T00:00:00/);
   await expectOutput(["pause-schedule", "q", "daily"], /daily paused/);

@@ -27,7 +27,7 @@ const RECHECK_MS = 1_000;
 const DOCTOR_QUEUES_MAX = 20;
 const ADVICE =
   "Start a worker, or pause the queue if its jobs are meant to wait. " +
-  "If nothing consumes it, stop adding jobs and run `d-engine queue delete`.";
+  "If nothing consumes it, stop adding jobs and run `d-engine queue destroy`.";
 
 /** A queue that has no worker right now, and jobs that one could claim. */
 interface Suspect {
