@@ -66,6 +66,7 @@ const SECTIONS = [
       ["guides/discovery", "Discovery and autoscaling"],
       "guides/dashboard",
       "guides/monitoring",
+      "troubleshooting",
       "guides/tracing",
       "operations/membership",
       "operations/upgrading",
