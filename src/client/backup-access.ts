@@ -58,7 +58,7 @@ export interface BackupLocation {
    * states that a bucket at Tigris is single-region or multi-region, which turns off discovery's warning about regions.
    *
    * Or "postgres://USER:PASSWORD@HOST/DATABASE", with the driver's parameters and an optional `prefix`; or a pool, of which
-   * only the settings are used; or an ObjectStore. Their requests run on the application's thread.
+   * only the settings are used; or an ObjectStore. The requests of those two run on the application's thread.
    */
   readonly url: StoreSource;
   /**

@@ -6,7 +6,7 @@
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import type { Bucket } from "../backup/buckets/bucket.ts";
 import { openBucket } from "../backup/buckets/open-bucket.ts";
-import { loadPg, type ThreadAddress } from "../backup/buckets/thread-address.ts";
+import type { ThreadAddress } from "../backup/buckets/thread-address.ts";
 import type { S3Credentials } from "../backup/options.ts";
 import {
   CLOSE_ADVICE,
@@ -149,8 +149,8 @@ async function openDatabase(
 ): Promise<Bucket | undefined> {
   // oxlint-disable-next-line node/no-process-env -- the drivers complete the URL from this thread's variables
   Object.assign(process.env, address.variables);
-  if (address.hasPg && loadPg() === undefined) return undefined;
-  const { preparePostgresBucket } = await import("../backup/buckets/postgres-bucket.ts");
+  const { loadPgDefaults, preparePostgresBucket } = await import("../backup/buckets/postgres-bucket.ts");
+  if (address.hasPg !== ((await loadPgDefaults()) !== undefined)) return undefined;
   const open = await preparePostgresBucket(address.url, argument).catch(() => undefined);
   return open?.();
 }

@@ -1,7 +1,8 @@
 /**
  * The two connections that a thread has to one database, which discovery, the backup and the outboxes share
  * (docs/decisions/173-share-two-connections.md). Statements wait in lanes, and each lane has one in flight. The backup and the
- * outboxes take turns on one connection, so that discovery waits for neither, as long as both connections work.
+ * outboxes take turns on one connection, so that discovery waits for neither, as long as both connections work. Writes wait
+ * for the backup's tail, so its lane takes whichever connection is free first.
  */
 import { isDeepStrictEqual } from "node:util";
 import { overLimitError } from "../errors.ts";
@@ -37,7 +38,7 @@ const HANDSHAKE = "SELECT current_user::text";
 const CANCEL = `SELECT pg_catalog.pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock'
   AND usename = session_user AND datname = pg_catalog.current_database() AND pg_catalog.starts_with(query, $1::text)`;
 
-export type StatementLane = "discovery" | "background" | "outbox";
+export type StatementLane = "discovery" | "tail" | "background" | "outbox";
 
 export interface PoolUser extends Connector {
   /** An outbox's settings are the application's, and are not used while discovery or the backup has any. */
@@ -159,7 +160,8 @@ export class ConnectionPool {
   /** Returns the oldest statement whose lane is free. */
   #findNext(): Statement | undefined {
     const inFlight = [...this.#slots].flatMap(({ busy }) => busy?.statement ?? []);
-    const takesTurns = (statement: Statement): boolean => statement.lane !== "discovery" && statement !== this.#overdue;
+    const takesTurns = (statement: Statement): boolean =>
+      (statement.lane === "background" || statement.lane === "outbox") && statement !== this.#overdue;
     return this.#waiting.find((next) => !inFlight.some((sent) => sent.lane === next.lane || [sent, next].every(takesTurns)));
   }
 

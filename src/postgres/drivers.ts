@@ -161,7 +161,7 @@ function rejectMissingDriver(argument: string): never {
   throw invalidArgument(argument, "requires a PostgreSQL driver; install the package pg or postgres");
 }
 
-async function loadDriver<T>(name: "pg" | "postgres"): Promise<T | undefined> {
+export async function loadDriver<T>(name: "pg" | "postgres"): Promise<T | undefined> {
   // Fall back to import(), which works in ES module bundles that lack require().
   const driver = ((loadPostgresDriver as (name: string) => unknown)(name) ??
     (await import(/* webpackIgnore: true */ /* @vite-ignore */ name).catch(() => undefined))) as { default?: T } | undefined;

@@ -10,6 +10,7 @@ import { createPostgresStore, openOutbox } from "d-engine/postgres";
 import { serve } from "d-engine/server";
 import pg from "pg";
 import postgres from "postgres";
+import { PostgresBucket } from "../../src/backup/buckets/postgres-bucket.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { Database } from "../../src/postgres/database.ts";
 import { MEMBER_TLS } from "../../src/transport/test/certificates.ts";
@@ -113,6 +114,17 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     await backlog;
     assert.equal((await server.query("SELECT FROM d_engine.d_engine_objects WHERE name LIKE '%seal'")).length, 1);
     await migration.end();
+  });
+
+  test("a segment of the tail, for which writes wait, overtakes a slow statement of the backup", async (context) => {
+    const { url } = await openHostedDatabase(context);
+    const [backup, bucket] = [new Database(url, "url"), new PostgresBucket(url, "url")];
+    context.after(() => [backup, bucket].forEach((user) => user.close()));
+    await Promise.all([backup.query("SELECT 1"), bucket.create("first", Uint8Array.of(1))]);
+    const base = assert.rejects(backup.query("SELECT pg_sleep(600)", [], { timeoutMs: 60_000 }), { code: "CLOSED" });
+    assert.ok(await bucket.create("0123456789abcdef/tail/1_1_1-1", Uint8Array.of(1)));
+    backup.close();
+    await base;
   });
 
   test("the backup overtakes an outbox's slow statement, and leaves it only one connection", async (context) => {

@@ -3,14 +3,18 @@ import { randomBytes } from "node:crypto";
 import type { ListedObject } from "../../client/backup-access.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { dateOf } from "../../host/time/clock.ts";
+import { POSTGRES_STATEMENT_TIMEOUT_MS } from "../../postgres/connection-pool.ts";
 import type { PostgresConnection } from "../../postgres/connection.ts";
 import { Database, type StatementOptions } from "../../postgres/database.ts";
+import { loadDriver } from "../../postgres/drivers.ts";
 import { checkTableSchema, readUrlParameter } from "../../postgres/sql-table.ts";
+import { isTailName } from "../log-tail.ts";
 import type { Bucket, DatabaseState } from "./bucket.ts";
 import { ObjectReader, POSTGRES_LIST_ROWS, type Reading } from "./postgres-object-reader.ts";
 import { ObjectTable } from "./postgres-object-table.ts";
 
-/** Timeout of a statement on the backup's objects, which allows a part of 8 MiB at 130 kB/s. */
+/** The slowest transfer that does not time out, 130 kB/s. The backup's timeout allows a part of 8 MiB at this rate. */
+const POSTGRES_BYTES_PER_MS_MIN = 130;
 const BACKUP_QUERIES: StatementOptions = { lane: "background", timeoutMs: 64_000 };
 const DISCOVERY_QUERIES: StatementOptions = { lane: "discovery" };
 /** Forces a synchronous commit. Otherwise a crash could undo a write that others have already read. */
@@ -29,6 +33,11 @@ export async function preparePostgresBucket(source: string | PostgresConnection,
   open();
   await new Database(source, argument).loadConnector();
   return open;
+}
+
+/** Returns the `defaults` of the copy of `pg` that a URL uses on this thread, or undefined if there is none. */
+export async function loadPgDefaults(): Promise<Readonly<Record<string, unknown>> | undefined> {
+  return (await loadDriver<{ readonly defaults: Record<string, unknown> }>("pg"))?.defaults;
 }
 
 export class PostgresBucket implements Bucket {
@@ -66,7 +75,7 @@ export class PostgresBucket implements Bucket {
         (table) => `INSERT INTO ${table} (prefix, name, body) SELECT $1::text, $2::text, $3::bytea WHERE ${DURABLY}
           ON CONFLICT (prefix, name) DO NOTHING RETURNING name`,
         [this.#prefix, name, bytes],
-        queryOptionsOf(name),
+        isTailName(name) ? tailOptionsOf(bytes) : queryOptionsOf(name),
       )
       .then((rows) => rows.length > 0)
       .finally(() => this.#creating.delete(name));
@@ -127,4 +136,9 @@ function isOfLedger(name: string): boolean {
 
 function queryOptionsOf(name: string): StatementOptions {
   return isOfLedger(name) ? DISCOVERY_QUERIES : BACKUP_QUERIES;
+}
+
+/** Writes wait for a segment, so it must neither queue behind a base nor spend a minute on a dead connection. */
+function tailOptionsOf({ byteLength }: Uint8Array): StatementOptions {
+  return { lane: "tail", timeoutMs: POSTGRES_STATEMENT_TIMEOUT_MS + Math.floor(byteLength / POSTGRES_BYTES_PER_MS_MIN) };
 }

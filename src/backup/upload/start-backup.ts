@@ -20,7 +20,7 @@ import type { Bucket } from "../buckets/bucket.ts";
 import { CLOSE_ADVICE, type StoreRole, type ThreadStore } from "./backup-thread-messages.ts";
 import { forwardBucket, type ForwardedBucket } from "./forwarded-bucket.ts";
 import type { S3Credentials, StoreSource } from "../../client/backup-access.ts";
-import { toThreadAddress } from "../buckets/thread-address.ts";
+import { prepareThreadAddress, type ThreadAddressResolver } from "../buckets/thread-address.ts";
 
 /** Delay before a backup thread that has crashed is replaced. */
 const BACKUP_THREAD_RESTART_MS = 5_000;
@@ -76,10 +76,11 @@ export async function prepareBackup(options: ThreadOptions): Promise<((host: Bac
   // An engine that rejoins starts its backup again, so each start needs buckets of its own.
   const prepare = async (source: StoreSource, argument: string): Promise<(host: BackupHost) => OpenStore> => {
     const open = await prepareBucket(source, argument, credentials);
+    const resolveAddress = await prepareThreadAddress(source);
     return ({ clock }) => {
       const bucket = open(clock);
       bucket.unref?.();
-      return { source, bucket };
+      return { source, bucket, resolveAddress };
     };
   };
   const openBackup = url === undefined ? undefined : await prepare(url, "backup.url");
@@ -132,10 +133,7 @@ function sendExitNotice(worker: Worker, plan: unknown): MessagePort {
 interface OpenStore {
   readonly source: StoreSource;
   readonly bucket: Bucket;
-}
-
-function toThreadStore({ source, bucket }: OpenStore): ThreadStore {
-  return { address: toThreadAddress(source), forwarded: forwardBucket(bucket) };
+  readonly resolveAddress: ThreadAddressResolver;
 }
 
 interface ThreadTarget {
@@ -199,6 +197,10 @@ class BackupThread implements RunningBackup, StoreThread {
     try {
       const nodePort = this.#host.attach!();
       const { backup, ledger } = this.#target;
+      const toThreadStore = ({ bucket, resolveAddress }: OpenStore): ThreadStore => ({
+        address: resolveAddress((record) => this.#host.log(record)),
+        forwarded: forwardBucket(bucket),
+      });
       const target = backup && { store: toThreadStore(backup), encryptionKey: backup.encryptionKey, policy: backup.policy };
       const worker = spawnBackupThread(this.#file, nodePort, { target, ledger: ledger && toThreadStore(ledger) });
       this.#worker = worker;
