@@ -90,6 +90,25 @@ export const SCENARIOS: Scenarios = {
     await deployment.until("it votes again", () => countVoters() === 2, 12_000);
   },
 
+  "a replica whose delay comes and goes does not get its vote back each time": async (seed) => {
+    for (const part of ["disk", "network", "event loop"] as const)
+      for (const healthyMs of [0, INTERMITTENT_MS]) {
+        const deployment = await deployIdle(2, seed);
+        const slow = followerOf(deployment);
+        deployment.isIdle = false;
+        let [returns, wasPair] = [0, true];
+        for (let atMs = 0; atMs < 50_000; atMs += TICK_MS) {
+          setDelay(deployment, slow, part, atMs % (INTERMITTENT_MS + healthyMs) < INTERMITTENT_MS ? 3_000 : 0);
+          await deployment.scheduler.advance(TICK_MS);
+          const isPair = deployment.running.every(({ raft }) => raft()!.configuration.incoming.length === 2);
+          if (isPair && !wasPair) returns++;
+          wasPair = isPair;
+        }
+        // Either replica may win a tiebreak, and each takes its first one for a mere partition.
+        assert.ok(returns <= 3, `its vote flaps: it returned ${returns} times despite its ${part}`);
+      }
+  },
+
   "a backup that lags behind a slow store says so": async (seed) => {
     const deployment = await deployIdle(2, seed);
     const { leader } = deployment;

@@ -5,7 +5,7 @@ import { assertServed, describeSlowCase, listSlowCases } from "./slow-cases.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { runSlowCase, SCENARIOS } from "./slow-part-scenarios.ts";
 
-testScenarios(SCENARIOS);
+testScenarios(SCENARIOS, { slow: ["a replica whose delay comes and goes"] });
 
 for (const slowCase of unlessShort(listSlowCases([10, 300, 1_000, 3_000, 30_000])))
   test(describeSlowCase(slowCase), async (context) => {
@@ -31,6 +31,7 @@ testMutants("test/simulation/slow-part-scenarios.ts", [
     /calls failed|no replica was ready/,
     [LIVENESS, "STALL_TIMEOUTS = 2", "STALL_TIMEOUTS = 200"],
   ],
+  ["each silence is the first", "a replica whose delay comes", /flaps/, [LIVENESS, "state.demotedAt = now;", ""]],
   [
     "an idle peer counts as fast",
     "a slow follower gets",

@@ -154,6 +154,7 @@ export class Autopilot implements PolledComponent {
     if (!this.#propose(raft, { voters, unreachable: demoted, message: "demoting unreachable voters", fields })) return false;
     const { clock } = this.#context.environment;
     for (const id of stalled) this.#liveness.onStalled(id, clock.now());
+    if (goesAlone && !isStalled) for (const id of demoted) this.#liveness.onSilent(id, clock.now());
     return true;
   }
 

@@ -55,6 +55,8 @@ class PeerState {
   trialUntil = 0;
   /** When it last lost its vote for stalling commits, and how long it must wait for it. */
   stall: { readonly at: number; readonly backoffMs: number } | undefined;
+  /** When it last lost its vote in a pair for being silent. */
+  demotedAt: number = Number.NEGATIVE_INFINITY;
 }
 
 export class PeerLiveness {
@@ -319,6 +321,18 @@ export class PeerLiveness {
     const backoffMs = isRepeated ? nextBackoff(last.backoffMs, STALLED_VOTER_BACKOFF_MS_MIN, STALLED_VOTER_BACKOFF_MS_MAX, 4) : 0;
     state.stall = { at: now, backoffMs };
     state.trialUntil = now + Math.max(backoffMs, TRIAL_TIMEOUTS * this.#context.options.electionTimeoutMs);
+  }
+
+  /**
+   * Records that a pair goes on without a silent peer. After one partition or pause it votes again at once. But a long delay that
+   * comes and goes looks like a series of those, and each would cost a failover.
+   */
+  onSilent(peer: MemberId, now: number): void {
+    if (this.hasExited(peer)) return;
+    const state = this.#stateOf(peer);
+    const trialMs = TRIAL_TIMEOUTS * this.#context.options.electionTimeoutMs;
+    if (now < state.demotedAt + 2 * trialMs) state.trialUntil = Math.max(state.trialUntil, now + trialMs);
+    state.demotedAt = now;
   }
 
   /** Returns whether a learner is fit for automatic promotion. */
