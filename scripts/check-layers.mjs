@@ -26,7 +26,7 @@ const LAYERS = {
     "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts discovery/platform",
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
   // The part of discovery that runs on the node's thread. Membership calls it, and it uses membership's lower directories.
-  "discovery/node": "errors.ts core core/raft transport protocol node discovery/ledger-messages.ts",
+  "discovery/node": "errors.ts core core/raft host transport protocol node discovery/ledger-messages.ts",
   node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts discovery/ledger-messages.ts discovery/node",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol node client",
   doctor: "protocol client",

@@ -85,6 +85,8 @@ export type LedgerReport =
       readonly leaseMs: number;
       /** That of the PromiseRequest. */
       readonly round: number;
+      /** How long the store took to write the record. */
+      readonly writeMs: number;
       /** Whether the store is too slow to commit through. */
       readonly isStoreSlow: boolean;
       /** Whether the record allows automatic recovery. */
@@ -103,6 +105,8 @@ export interface Redundancy {
   /** Learners that may not enlarge the quorum yet. */
   readonly probation: readonly { readonly name: string; readonly remainingMs: number }[];
   readonly ledgerProblem?: string | undefined;
+  /** As in StoreLatency. */
+  readonly latencyWarning?: string | undefined;
   /** As in DatabaseState. */
   readonly tableAdvice?: string | undefined;
   /** As in the report of kind "regions". */

@@ -106,6 +106,7 @@ const WARNING_CHECKS = [
     "bucketFailing",
     "Check that every replica can read and write the bucket with its credentials, and that its server is supported.",
   ],
+  ["discovery", "slowStore", "Use PostgreSQL or a bucket in the replicas' region, or give the replicas persistent volumes."],
   ["discovery", "unsafeRegions", "Until then, a partition or a simultaneous start can give a lock two holders."],
   ["discovery", "unsafeSetting", "Change that before the next deployment."],
   ["discovery", "misplacedTable", "Until then, exclude it from your schema tool, and check which roles can read it."],

@@ -1,9 +1,12 @@
 /** Implements Engine.restore for a continuous backup. The state is rebuilt and verified in memory before anything is written. */
 import { withBackupReader } from "../backup/read-backup.ts";
+import type { BackupReader } from "../backup/restore/backup-reader.ts";
 import { planCheckedRestore } from "../backup/restore/later-writes.ts";
 import { replayBefore, replayPlan } from "../backup/restore/replay.ts";
+import type { RestorePlan } from "../backup/restore/restore-plan.ts";
 import { claimRevision } from "../backup/restore/revision-claim.ts";
 import { checkFlag, checkNumber } from "../client/validation.ts";
+import { Ledger } from "../discovery/ledger/ledger.ts";
 import { invalidArgument } from "../errors.ts";
 import { dateOf } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
@@ -33,7 +36,7 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
   return await withBackupReader(from, { signal, onProgress }, async (reader) => {
     const objects = await reader.list();
     const plan = await planCheckedRestore(reader, objects, target);
-    const partial = beforeEntry === undefined ? undefined : await replayBefore(reader, plan, beforeEntry);
+    const partial = beforeEntry === undefined ? undefined : await replayUpTo(reader, plan, beforeEntry);
     const { kv, featureLevel } = partial ?? (await replayPlan(reader, plan, target));
     const leftOut = partial && { firstEntry: kv.appliedIndex + 1, lastEntry: partial.lastEntry };
     const digest = `${plan.timeline.id} ${kv.appliedIndex} ${kv.revision}`;
@@ -57,4 +60,10 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
     if (!isDryRun) await createMemberDirectory(directory, { backup, name, bootstrap, bumpRevision, signal });
     return { revision, keys: kv.table.keys, source, ...(leftOut && { leftOut }) };
   });
+}
+
+/** If discovery has another store than the backup, nothing here vouches for the tail, and its entries count as left out. */
+async function replayUpTo(reader: BackupReader, plan: RestorePlan, beforeEntry: number): ReturnType<typeof replayBefore> {
+  const heartbeat = await reader.request((bucket) => new Ledger(bucket).readNewestHeartbeat(plan.timeline.clusterId));
+  return await replayBefore(reader, plan, beforeEntry, { isSynchronous: heartbeat?.synchronous !== undefined });
 }

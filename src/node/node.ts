@@ -123,7 +123,7 @@ export class Node {
       isReceivingSnapshot: () => this.#components.snapshots.isReceiving,
       sendSnapshot: (to, raft, now) => this.#components.snapshots.send(to, raft, now),
       awaitsBackupBase: () => this.#components.backup.awaitsBase,
-      getRestorableIndex: () => this.#components.backup.restorableIndex,
+      getBackupReport: () => this.#components.backup.lastReport,
       isBackupLagging: () => this.#components.backup.lagsSnapshot,
       hasFullDisk: (peer) => this.#components.spaceAlarms.hasFullDisk(peer),
     });

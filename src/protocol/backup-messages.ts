@@ -19,6 +19,8 @@ export interface BackupPosition {
   readonly snapshotIndex: number;
   /** Whether the leader commits through the tail. */
   readonly isSynchronous: boolean;
+  /** Identifies discovery's store. It changes at a failover, which may lose whatever was uploaded before. */
+  readonly ledgerId: string | undefined;
 }
 
 /** The next entries that a leader with a synchronous backup waits to commit (backup/log-tail.ts). */
@@ -29,12 +31,14 @@ export interface BackupTail {
   readonly first: number;
   readonly last: number;
   readonly featureLevel: number;
+  /** As in BackupPosition. */
+  readonly ledgerId: string | undefined;
   /** Their records. */
   readonly bytes: Uint8Array;
 }
 
 /** The last BackupTail that was stored. */
-export type StoredTail = Pick<BackupTail, "term" | "first" | "last">;
+export type StoredTail = Pick<BackupTail, "term" | "first" | "last" | "ledgerId">;
 
 /** The entry after which the next increment starts. */
 export interface BackupCursor {
@@ -54,6 +58,10 @@ export interface BackupReport {
   readonly restorableSequence: number | undefined;
   /** The last entry of the newest chain. Unlike the cursor, it never skips a gap. */
   readonly restorableIndex: number | undefined;
+  /** The position's `ledgerId` before that chain was last seen to be complete. */
+  readonly ledgerId: string | undefined;
+  /** Whether the increments fail or lag. The status also has errors that endanger no write, such as those of pruning. */
+  readonly isBehind: boolean;
   readonly status: EncodedBackupStatus;
 }
 

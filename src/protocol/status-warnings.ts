@@ -54,6 +54,7 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
     );
   if (ledgerProblem !== undefined)
     yield `${WARNING_PHRASES.bucketFailing}${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;
+  if (redundancy.latencyWarning !== undefined) yield redundancy.latencyWarning;
   if (redundancy.tableAdvice !== undefined) yield `${WARNING_PHRASES.misplacedTable}: ${redundancy.tableAdvice}`;
   if (redundancy.unsafeRegions?.length) yield describeUnsafeRegions(redundancy.unsafeRegions);
   yield* redundancy.unsafeSettings ?? [];

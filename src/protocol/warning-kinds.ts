@@ -11,6 +11,7 @@ export const WARNING_PHRASES = {
   noRedundancy: "no failure is tolerated",
   probation: "is on probation",
   recovery: "replaced the vanished cluster",
+  slowStore: "the discovery store is slow",
   unsafeRegions: "two clusters can form",
   unsafeSetting: "a routine stop can lose the cluster",
 } as const;

@@ -1,5 +1,6 @@
 /** The way out of a bug in the state machine, for which a copy of the package fails an assertion on one command. */
 import assert from "node:assert/strict";
+import { cpSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -100,4 +101,28 @@ test("increments that another version could apply are restored up to the entry t
   const { leftOut } = await Engine.restore({ from, dataDir, beforeEntry: error.details.entry });
   assert.ok(leftOut!.firstEntry === error.details.entry && leftOut!.lastEntry > leftOut!.firstEntry);
   await assertRecovered(await open(context, { dataDir }), revision);
+});
+
+test("a restore before an entry ignores a tail that no heartbeat promises, which may be a deposed leader's", async (context) => {
+  const [bucket, otherBucket] = [temporaryDirectory(), temporaryDirectory()];
+  const [dataDir, otherDataDir] = [temporaryDirectory(), temporaryDirectory()];
+  const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
+  const openReplica = (directory: string, store: string, synchronousForMs: number): Promise<Library.Engine> => {
+    const { href: url } = pathToFileURL(store);
+    return open(context, { dataDir: directory, discovery: url, backup: { url, synchronousForMs, intervalMs: 600_000 }, peer });
+  };
+  await (await openReplica(dataDir, bucket, 600_000)).close({ leave: false });
+  cpSync(bucket, otherBucket, { recursive: true });
+  cpSync(dataDir, otherDataDir, { recursive: true });
+  // A leader on a copy stores entries that the cluster never commits.
+  const deposed = await openReplica(otherDataDir, otherBucket, 600_000);
+  for (let count = 0; count < 20; count++) await deposed.put("uncommitted", "");
+  const tail = path.join(deposed.clusterId, "tail");
+  await breakEngine(deposed);
+  const { entry } = await breakEngine(await openReplica(dataDir, bucket, 0));
+  cpSync(path.join(otherBucket, tail), path.join(bucket, tail), { recursive: true });
+
+  const restored = temporaryDirectory();
+  await Engine.restore({ from: { url: pathToFileURL(bucket).href }, dataDir: restored, beforeEntry: entry });
+  assert.equal(await (await open(context, { dataDir: restored })).get("uncommitted"), undefined);
 });

@@ -41,7 +41,7 @@ export async function call<T>(deployment: SimDeployment, { process }: SimReplica
   return result!;
 }
 
-async function warningsOf(deployment: SimDeployment, replica: SimReplica): Promise<string> {
+export async function warningsOf(deployment: SimDeployment, replica: SimReplica): Promise<string> {
   return (await call(deployment, replica, () => replica.engine!.maintenance.status())).warnings.join("\n");
 }
 

@@ -56,6 +56,8 @@ export interface DeploymentOptions {
   readonly release?: string;
   /** Makes the log short, so that newcomers need a snapshot. */
   readonly truncatesLog?: boolean;
+  /** The store's first epoch, if it can fail over. */
+  readonly epoch?: string;
 }
 
 export interface SimReplica {
@@ -153,6 +155,7 @@ export class SimDeployment {
     this.random = new SimRandom(options.seed);
     this.network = new FaultyNetwork({ scheduler: this.scheduler, random: this.random.split("network") });
     this.bucket = new SimBucket(this.random.split("bucket"));
+    this.bucket.epoch = options.epoch;
     this.scheduler.afterEvent = () => {
       if (this.#violation !== undefined) throw this.#violation;
     };
@@ -454,7 +457,7 @@ export class SimDeployment {
         if (this.ignoresConditions) this.bucket.objects.delete(name);
         return counted(bucket.create(name, bytes, hold).then((isCreated) => isCreated || this.ignoresConditions));
       },
-      get: (name) => counted(bucket.get(name)),
+      get: (name, epoch) => counted(bucket.get(name, epoch)),
       list: (prefix, visit) => counted(bucket.list(prefix, visit)),
     };
   }

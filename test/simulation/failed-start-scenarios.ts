@@ -40,7 +40,7 @@ export function holdHeartbeats({ bucket, claims }: SimDeployment, pattern: RegEx
 
 export function assertNoLoss({ claims }: SimDeployment): void {
   assert.ok(
-    claims.every(({ recovery, revision }) => recovery === undefined && revision < 1e6),
+    claims.every(({ recovery, revision }) => recovery === undefined && revision < claims[0]!.revision + 1e6),
     "a start was treated as a loss",
   );
 }

@@ -10,25 +10,27 @@ import { assertNoLoss, expectStart, holdHeartbeats, killAll, namesOf } from "./f
 import type { Scenarios } from "./scenario-tests.ts";
 
 /** The cluster is new for a moment only. */
-function withOldCluster(seed: number): DeploymentOptions {
+export function withOldCluster(seed: number): DeploymentOptions {
   return { ...withBucket(seed), synchronousForMs: 1, maxRequestGapMs: 200 };
 }
 
-function isPromised(deployment: SimDeployment): boolean {
+export function isPromised(deployment: SimDeployment): boolean {
   const newest = namesOf(deployment, new RegExp(`heartbeats/${deployment.claims.at(-1)!.clusterId}`))
     .toSorted()
     .at(-1)!;
-  return new TextDecoder().decode(deployment.bucket.objects.get(newest)).includes('"synchronous"');
+  const { objects, epoch } = deployment.bucket;
+  const text = new TextDecoder().decode(objects.get(newest));
+  return text.includes('"synchronous"') && (epoch === undefined || text.includes(`"${epoch}"`));
 }
 
-async function deployPair(options: DeploymentOptions): Promise<SimDeployment> {
+export async function deployPair(options: DeploymentOptions): Promise<SimDeployment> {
   const deployment = await deployVoters(2, options);
   await deployment.until("the pair is independent of the store", () => !isPromised(deployment), 3_000);
   await deployment.scheduler.advance(300);
   return deployment;
 }
 
-async function expectResumed(deployment: SimDeployment, withinMs = 10_000): Promise<void> {
+export async function expectResumed(deployment: SimDeployment, withinMs = 10_000): Promise<void> {
   killAll(deployment);
   await expectStart(deployment, withinMs);
   await deployment.settle();
@@ -110,7 +112,7 @@ export const SCENARIOS: Scenarios = {
     await scheduler.advance(2_000);
     assert.ok(!isPromised(deployment), "a write was lost if it dies now");
     await expectWrite(deployment, leader, 3_000);
-    assert.match(leader.complaints.join(), /writes are on one disk/);
+    await deployment.until("it warns", () => leader.complaints.join().includes("writes are on one disk"), 2_000);
     bucket.rejectedNames = undefined;
     await deployment.until("it has promised", () => isPromised(deployment), 15_000);
     await expectResumed(deployment);
@@ -195,7 +197,7 @@ export const SCENARIOS: Scenarios = {
 };
 
 /** While the promise stands, the newest leader must not be able to commit without the backup. */
-function assertKept(deployment: SimDeployment, replica: SimReplica): void {
+export function assertKept(deployment: SimDeployment, replica: SimReplica): void {
   const raft = replica.raft();
   if (raft?.ready !== true || deployment.running.some((other) => (other.raft()?.term ?? 0) > raft.term)) return;
   if (!isPromised(deployment)) return;

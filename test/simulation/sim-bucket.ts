@@ -17,6 +17,10 @@ export class SimBucket {
   extraLatencyMs = 0;
   /** Replaces that for some processes. */
   readonly extraLatencyOf: Map<FaultyProcess, number> = new Map();
+  /** Returns a further delay for the response to one request. */
+  delayOf: ((operation: string, name: string) => number) | undefined;
+  /** Set for a store that can fail over, as PostgreSQL can. */
+  epoch: string | undefined;
   /** The probability that a write fails, and takes effect within the range of `lateMs` afterward. */
   lateRate = 0;
   lateMs: readonly [number, number] = [0, 20_000];
@@ -59,6 +63,12 @@ export class SimBucket {
     this.#random = random;
   }
 
+  /** Promotes a standby that lacks these objects. */
+  failOver(lostNames: readonly string[]): void {
+    this.epoch = `after ${this.epoch}`;
+    for (const name of lostNames) this.objects.delete(name);
+  }
+
   release(): void {
     this.holds = undefined;
     for (const send of this.held.splice(0)) send();
@@ -89,7 +99,7 @@ export class SimBucket {
   open(process?: FaultyProcess): Bucket {
     const objects = (): Map<string, Uint8Array> =>
       process !== undefined && this.#region?.includes(process) === true ? this.#region.objects : this.objects;
-    const send = <T>(operation: string, apply: () => T, isAccepted = true): Promise<T> => {
+    const send = <T>(operation: string, name: string, apply: () => T, isAccepted = true): Promise<T> => {
       if (process === undefined) return Promise.resolve(apply());
       this.requests.push(operation);
       const { scheduler } = process.machine;
@@ -114,16 +124,15 @@ export class SimBucket {
           const result = isApplied ? apply() : undefined;
           if (stall === "after") return;
           const isLost = !isApplied || this.#random.chance(this.failureRate);
-          scheduler.after(
-            (this.extraLatencyOf.get(process) ?? this.extraLatencyMs) + this.#random.between(1, this.maxLatencyMs),
-            () =>
-              process.deliver(
-                () =>
-                  isLost
-                    ? reject(new EngineError("UNAVAILABLE", `${operation} failed`, { reason: "noEndpoint" }))
-                    : resolve(result as T),
-                "timer",
-              ),
+          const extraMs = (this.extraLatencyOf.get(process) ?? this.extraLatencyMs) + (this.delayOf?.(operation, name) ?? 0);
+          scheduler.after(extraMs + this.#random.between(1, this.maxLatencyMs), () =>
+            process.deliver(
+              () =>
+                isLost
+                  ? reject(new EngineError("UNAVAILABLE", `${operation} failed`, { reason: "noEndpoint" }))
+                  : resolve(result as T),
+              "timer",
+            ),
           );
         });
       });
@@ -146,14 +155,16 @@ export class SimBucket {
         this.#unlessHeld(this.holds?.("create", name, bytes), () =>
           send(
             "create",
+            name,
             () => store(name, bytes),
             bytes.length <= this.maxObjectBytes && this.rejectedNames?.test(name) !== true,
           ),
         ),
-      get: (name) => send("get", () => objects().get(name)),
-      has: (name) => send("has", () => objects().has(name)),
+      get: (name, epoch = this.epoch) => send("get", name, () => objects().get(name), epoch === this.epoch),
+      readEpoch: this.epoch === undefined ? undefined : () => send("readEpoch", "", () => this.epoch!),
+      has: (name) => send("has", name, () => objects().has(name)),
       list: async (prefix, visit) => {
-        const listed = await send("list", () =>
+        const listed = await send("list", prefix, () =>
           this.#random.shuffle(
             [...objects()].flatMap(([name, object]) =>
               name.startsWith(prefix) ? [{ name, bytes: object.length, storedAt: this.#storedAt.get(object) }] : [],
@@ -162,7 +173,8 @@ export class SimBucket {
         );
         for (const object of listed) visit(object);
       },
-      delete: (name) => this.#unlessHeld(this.holds?.("delete", name), () => send("delete", () => void objects().delete(name))),
+      delete: (name) =>
+        this.#unlessHeld(this.holds?.("delete", name), () => send("delete", name, () => void objects().delete(name))),
       close: () => {},
       ...(this.usesHostClocks ? { clockId: () => `${process?.machine.name} ${process?.machine.wallOffsetMs}` } : {}),
     };

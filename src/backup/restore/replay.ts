@@ -85,15 +85,19 @@ export async function replayTail(
 /**
  * Like replayPlan() with `beforeEntry`. An entry that no member could apply is in no increment, and neither are those just before
  * it, so this continues with the tail if that has the entry. `lastEntry` is the last one that the backup knows of.
+ *
+ * `isSynchronous` is whether the cluster's newest heartbeat promises the tail. Otherwise the tail may be a deposed leader's,
+ * whose successor has committed other entries at the same indexes.
  */
 export async function replayBefore(
   reader: BackupReader,
   plan: RestorePlan,
   beforeEntry: number,
+  { isSynchronous }: { readonly isSynchronous: boolean },
 ): Promise<ReplayedState & { readonly lastEntry: number }> {
   const { clusterId, uploads } = plan.timeline;
   const state = await replayPlan(reader, plan, { beforeEntry });
-  const names = (await reader.list(tailPrefix(clusterId))).map(({ name }) => name);
+  const names = isSynchronous ? (await reader.list(tailPrefix(clusterId))).map(({ name }) => name) : [];
   const tailEnd = planTail(names, state.kv.appliedIndex)?.at(-1)?.last ?? 0;
   const lastEntry = uploads.reduce((highest, { last }) => Math.max(highest, last), Math.max(tailEnd, beforeEntry));
   return { ...(tailEnd < beforeEntry ? state : await replayTail(reader, state, names, beforeEntry)), lastEntry };

@@ -52,8 +52,7 @@ export class TailUploader {
       } catch (error) {
         if (tail === undefined && EngineError.is(error) && !error.isRetryable) return;
         if (tail !== undefined && delayMs === 0 && !this.#isStopped) {
-          const message =
-            "failed to back up the latest writes; in a new cluster and on the only voter, they wait until that succeeds";
+          const message = "failed to back up the latest writes; in a new cluster and on the only voter, they wait for the backup";
           log({ level: "warn", message, fields: { reason: messageOf(error) } });
         }
         delayMs = nextBackoff(delayMs, BACKUP_RETRY_MS_MIN, BACKUP_HEDGE_MS);

@@ -142,6 +142,10 @@ export class UploadTerm {
   /** False from the start of a flush or an epoch until a listing has shown the whole chain, or a new base has replaced it. */
   #isVerified = true;
   #epoch: string | undefined;
+  /** How often the backup's or discovery's store has failed over in this term. */
+  #failovers = 0;
+  /** As `ledgerId` in BackupReport. */
+  #verifiedLedgerId: string | undefined;
   #isBaseRequested = false;
   #hasUploadedBase = false;
   #prunedBy: Upload | undefined;
@@ -171,6 +175,7 @@ export class UploadTerm {
     this.#progress = { restorableRevision, restorableAtMs, lastSuccessAtMs };
     this.#restorableSequence = report?.restorableSequence;
     this.restorableIndex = report?.restorableIndex;
+    this.#verifiedLedgerId = report?.ledgerId;
     const createLoop = (): Loop => ({ wakeup: new Wakeup(context.clock), error: undefined });
     this.#increments = createLoop();
     this.#bases = createLoop();
@@ -193,6 +198,10 @@ export class UploadTerm {
     if (position.snapshotIndex > this.#flushIndex) {
       this.#flushIndex = position.snapshotIndex;
       if (this.#increments.error === undefined) this.#increments.wakeup.notify();
+    }
+    if (position.ledgerId !== this.#position.ledgerId) {
+      if (this.#position.ledgerId !== undefined) this.#failovers++;
+      for (const { wakeup } of [this.#increments, this.#bases, this.#checks]) wakeup.notify();
     }
     this.#position = position;
     if (this.#isRestorable(position))
@@ -358,7 +367,8 @@ export class UploadTerm {
     const { clock } = this.#context;
     const checker = this.#checker;
     if (checker === undefined) return BACKUP_CHECK_INTERVAL_MS;
-    const isFull = !this.#isVerified;
+    const { ledgerId } = this.#position;
+    const isFull = !this.#isVerified || ledgerId !== this.#verifiedLedgerId;
     const isPeriodic = clock.now() >= this.#checkAt;
     if (!isFull && !isPeriodic && this.#checksDue === 0) return this.#checkAt - clock.now();
     const damaged = await (isFull ? checker.checkAll() : isPeriodic ? checker.checkSome() : checker.checkNext());
@@ -366,7 +376,7 @@ export class UploadTerm {
     this.#checksDue = Math.max(0, this.#checksDue - 1);
     if (isPeriodic) this.#checkAt = clock.now() + BACKUP_CHECK_INTERVAL_MS;
     if (damaged !== undefined) this.#onDamaged(damaged);
-    else if (isFull) this.#onVerified();
+    else if (isFull) this.#onVerified(ledgerId);
     return 0;
   }
 
@@ -375,14 +385,19 @@ export class UploadTerm {
    */
   async #checkEpoch(): Promise<void> {
     const epoch = await this.#context.bucket.readEpoch!();
-    if (epoch !== this.#epoch) {
-      this.#epoch = epoch;
-      this.#isVerified = false;
+    if (epoch === this.#epoch) return;
+    if (this.#epoch !== undefined) {
+      this.#failovers++;
+      this.#verifiedLedgerId = undefined;
     }
+    this.#epoch = epoch;
+    this.#isVerified = false;
   }
 
-  #onVerified(): void {
+  #onVerified(ledgerId: string | undefined): void {
     this.#isVerified = true;
+    this.#verifiedLedgerId = ledgerId;
+    this.#report();
     for (const wake of this.#flushWaiters.splice(0)) wake();
   }
 
@@ -407,7 +422,8 @@ export class UploadTerm {
     this.#isListed = true;
     this.#rebuildChain();
     this.#onChainChanged(this.#progress.lastSuccessAtMs ?? this.#chain?.at(-1)?.timeMs);
-    this.#onVerified();
+    // The timeline also has what was listed or uploaded before a failover.
+    if (this.#failovers === 0) this.#onVerified(this.#position.ledgerId);
     this.#log("info", "this member now uploads the backup");
     for (const { wakeup } of [this.#increments, this.#bases, this.#pruning]) wakeup.notify();
   }
@@ -524,7 +540,7 @@ export class UploadTerm {
       this.#hasUploadedBase = true;
       this.#startChain(base);
       this.#onChainChanged(clock.wallNow());
-      this.#onVerified();
+      this.#onVerified(this.#position.ledgerId);
       this.#log("info", "uploaded a backup base", { bytes: base.bytes });
       this.#pruning.wakeup.notify();
     } finally {
@@ -569,7 +585,8 @@ export class UploadTerm {
   }
 
   /**
-   * Stores the chunks as parts, holding one in memory. It retries each part until the term ends, and fails only if `chunks` does.
+   * Stores the chunks as parts, holding one in memory. It retries each part until the term ends. It fails if `chunks` does,
+   * and after a failover of the store, because the check of the chain that follows one does not cover unfinished uploads.
    */
   async #upload(
     loop: Loop,
@@ -579,6 +596,7 @@ export class UploadTerm {
   ): Promise<Upload> {
     const { codec, random, partBytes = BACKUP_PART_BYTES } = this.#context;
     const header = { ...fields, keyId: codec.keyId, id: wordsToHex(random.uint32(), random.uint32()).slice(4) };
+    const failovers = this.#failovers;
     let payload: Uint8Array[] = [];
     let payloadBytes = 0;
     let part = 0;
@@ -589,6 +607,7 @@ export class UploadTerm {
       payload = [];
       payloadBytes = 0;
       await this.#retry(loop, () => this.#create(name, object));
+      if (failovers !== this.#failovers) throw new Error("the store has failed over during an upload");
       return this.#timeline.add(header, part++, isLast, object.byteLength);
     };
     try {
@@ -672,6 +691,8 @@ export class UploadTerm {
       cursor: this.#cursor,
       restorableSequence: this.#restorableSequence,
       restorableIndex: this.restorableIndex,
+      ledgerId: this.#verifiedLedgerId,
+      isBehind: (this.#increments.error ?? this.#lagError) !== undefined,
       status,
     });
   }

@@ -479,6 +479,10 @@ export class Raft {
     this.#state.tiebreaks.storeId = storeId;
   }
 
+  get tiebreakStore(): string | undefined {
+    return this.#state.tiebreaks.storeId;
+  }
+
   /** The tiebreaker of the incoming voters, if it is in this member's store and not known to be taken. */
   get openTiebreaker(): string | undefined {
     const state = this.#state;

@@ -6,17 +6,21 @@ const OBSERVED: CommitObservations = {
   now: 1_000,
   ledgerId: "a",
   clusterLease: "needed",
+  isAlone: true,
   shouldCatchUp: true,
   lastIndex: 20,
   commitIndex: 18,
   backedUpIndex: 20,
 };
-const QUORUM: CommitRule = { kind: "quorum", round: 1, retryAt: 0 };
+const HEARTBEAT = { now: 1_000, isSynchronous: true, isStoreSlow: false, isTailStalled: false };
+const QUORUM: CommitRule = { kind: "quorum", round: 1, backoffMs: 0, retryAt: 0 };
 const CATCHING_UP = stepCommitRule(QUORUM, OBSERVED);
 const OFFERED = stepCommitRule(CATCHING_UP, OBSERVED);
-const PROMISED = afterHeartbeat(OFFERED, { isSynchronous: true });
+const PROMISED = afterHeartbeat(OFFERED, HEARTBEAT);
+const WITHDRAWING = afterHeartbeat(PROMISED, { ...HEARTBEAT, isTailStalled: true });
+const TOO_SLOW = afterHeartbeat(PROMISED, { ...HEARTBEAT, isSynchronous: false, isStoreSlow: true });
 
-type Input = Partial<CommitObservations> | { readonly isSynchronous: boolean };
+type Input = Partial<CommitObservations> | { readonly isSynchronous: boolean; readonly isTailStalled?: boolean };
 
 const CASES: readonly (readonly [string, CommitRule, Input, CommitRule["kind"]])[] = [
   ["a new leader waits for its heartbeat", ELECTED, {}, "elected"],
@@ -34,10 +38,18 @@ const CASES: readonly (readonly [string, CommitRule, Input, CommitRule["kind"]])
   ["a declined offer may still be accepted", OFFERED, { isSynchronous: false }, "promised"],
   ["a new peer does not end the promise", PROMISED, { shouldCatchUp: false }, "promised"],
   ["a recorded withdrawal does", PROMISED, { isSynchronous: false }, "quorum"],
+  ["a stalled tail starts a withdrawal", PROMISED, { isSynchronous: true, isTailStalled: true }, "withdrawing"],
+  ["a withdrawal never times out", WITHDRAWING, { now: 1e9 }, "withdrawing"],
+  ["a withdrawal ends once it is recorded", WITHDRAWING, { isSynchronous: false }, "quorum"],
+  ["a store that was too slow gets a pause", TOO_SLOW, {}, "quorum"],
+  ["a peer ends that pause", stepCommitRule(TOO_SLOW, { ...OBSERVED, isAlone: false }), {}, "catchingUp"],
 ];
 
 for (const [name, rule, input, expected] of CASES)
   test(name, () => {
-    const next = "isSynchronous" in input ? afterHeartbeat(rule, input) : stepCommitRule(rule, { ...OBSERVED, ...input });
+    const next =
+      "isSynchronous" in input
+        ? afterHeartbeat(rule, { ...HEARTBEAT, ...input })
+        : stepCommitRule(rule, { ...OBSERVED, ...input });
     assert.deepEqual([next.kind, next.round], [expected, rule.round + Number(expected !== rule.kind)]);
   });

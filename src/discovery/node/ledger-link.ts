@@ -10,10 +10,13 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { LedgerReport, LedgerRequests, PromiseRequest } from "../ledger-messages.ts";
 import { isSoleVoter } from "../../core/raft/quorum.ts";
 import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN } from "../ledger-messages.ts";
-import { afterHeartbeat, ELECTED, stepCommitRule, type CommitRule } from "./commit-rule.ts";
+import { afterHeartbeat, CATCH_UP_MS_MAX, ELECTED, stepCommitRule, type CommitRule } from "./commit-rule.ts";
 import type { PolledComponent } from "../../node/context/node-component.ts";
 import type { NodeContext } from "../../node/context/node-context.ts";
 import { renewTiebreakerFrame } from "../../node/frames/member-frames.ts";
+import type { BackupReport } from "../../protocol/backup-messages.ts";
+import { StoreLatency } from "./store-latency.ts";
+import { TailWatch } from "./tail-watch.ts";
 import type { TiebreakDetector } from "./tiebreak-detector.ts";
 
 type Report<Kind extends LedgerReport["kind"]> = LedgerReport & { readonly kind: Kind };
@@ -21,10 +24,12 @@ type Report<Kind extends LedgerReport["kind"]> = LedgerReport & { readonly kind:
 /** No promise lets a successor start within this time of being written. */
 const SHORTEST_LEASE_MS = CLUSTER_LEASE_SHARE * SYNCHRONOUS_SILENCE_MS_MIN;
 const CATCH_UP_FAILED = "failed to bring the backup up to date; until that succeeds or a peer joins, writes are on one disk";
+const TAIL_STALLED = "the backup is too slow or failing; while that lasts, losing all replicas and their disks needs an operator";
 
 /** As in MembershipOptions. */
 interface BackupProgress {
-  getRestorableIndex(): number | undefined;
+  getBackupReport(): BackupReport | undefined;
+  awaitsBackupBase(): boolean;
   isBackupLagging(): boolean;
 }
 
@@ -40,6 +45,11 @@ export class LedgerLink implements PolledComponent {
   /** The commit rule, and the term in which it applies. */
   #commits = { term: 0, rule: ELECTED };
   #heartbeat: Report<"heartbeat"> | undefined;
+  readonly #tailWatch = new TailWatch();
+  readonly #latency = new StoreLatency();
+  #hasLoggedLatency = false;
+  /** While this leader is alone without a promise, when it warns of that. */
+  #warnAt: number | undefined;
   /** The configuration's tiebreakers that may have been claimed. */
   #possiblyClaimed: readonly string[] = [];
   /** The term, leader and configuration of the last check, and when the next is due at the latest. */
@@ -64,6 +74,12 @@ export class LedgerLink implements PolledComponent {
   /** Returns whether this leader's heartbeats reach the store, so that a replica which does not see them uses another one. */
   isRecording(raft: Raft): boolean {
     return this.#heartbeat?.term === raft.term && this.canBreakTies;
+  }
+
+  /** Returns a warning on the leader of a pair whose store is far away. */
+  describeLatency({ role, voters }: Raft): string | undefined {
+    const isAffected = role === "leader" && voters.incoming.length === 2 && this.state?.allowsSynchronous === true;
+    return isAffected ? this.#latency.warning : undefined;
   }
 
   get wasPeerStalled(): boolean {
@@ -125,12 +141,24 @@ export class LedgerLink implements PolledComponent {
     const rule = this.#ruleOf(raft);
     if (report.round !== rule.round) return;
     this.#heartbeat = report;
-    this.#setRule(raft, afterHeartbeat(rule, report));
+    this.#recordLatency(raft, report.writeMs);
+    const now = this.#context.environment.clock.now();
+    // A cluster that has no base yet does not start without its backup.
+    const isTailStalled = this.#tailWatch.onHeartbeat(raft, report.leaseMs, now) && !this.#backup.awaitsBackupBase();
+    this.#setRule(raft, afterHeartbeat(rule, { ...report, now, isTailStalled }));
     // Another attempt of an offer's round may still promise a shorter silence than this one has.
     const isOffer = rule.kind === "offered";
     raft.extendClusterLease(report.startedAt, isOffer ? Math.min(report.leaseMs, SHORTEST_LEASE_MS) : report.leaseMs);
     if (isOffer || this.state!.wantsLease) return;
     if (withdrawsLease(report)) raft.waiveClusterLease(report.term);
+  }
+
+  #recordLatency(raft: Raft, writeMs: number): void {
+    this.#latency.record(writeMs);
+    const warning = this.describeLatency(raft);
+    if (warning === undefined || this.#hasLoggedLatency) return;
+    this.#hasLoggedLatency = true;
+    this.#context.log("warn", warning, {});
   }
 
   #ruleOf({ role, term }: Raft): CommitRule {
@@ -140,28 +168,45 @@ export class LedgerLink implements PolledComponent {
   #stepRule(raft: Raft, now: number): void {
     const { lastIndex, commitIndex, backedUpIndex } = raft;
     const observed = { now, lastIndex, commitIndex, backedUpIndex, ledgerId: this.state!.ledgerId };
-    const [clusterLease, shouldCatchUp] = [describeLease(raft), this.#shouldCatchUp(raft)];
-    this.#setRule(raft, stepCommitRule(this.#ruleOf(raft), { ...observed, clusterLease, shouldCatchUp }));
+    const [clusterLease, isAlone] = [describeLease(raft), isSoleVoter(raft.voters, raft.id)];
+    const shouldCatchUp = this.#needsPromise(raft) && this.#findObstacle(raft) === undefined;
+    this.#setRule(raft, stepCommitRule(this.#ruleOf(raft), { ...observed, clusterLease, isAlone, shouldCatchUp }));
   }
 
-  #shouldCatchUp(raft: Raft): boolean {
-    const { allowsSynchronous, wantsLease, problem } = this.state!;
+  #needsPromise(raft: Raft): boolean {
+    const { allowsSynchronous, wantsLease } = this.state!;
     if (!allowsSynchronous || !isSoleVoter(raft.voters, raft.id) || !raft.ready) return false;
     const { isSealed, needsClusterLease } = raft.configuration;
-    if (isSealed === true || (wantsLease && needsClusterLease !== true)) return false;
-    // Writes are not made to wait for a store that is known to fail.
-    if (problem !== undefined || this.#heartbeat?.isStoreSlow === true) return false;
-    return this.#tailStart(raft) >= raft.firstIndex;
+    return isSealed !== true && (!wantsLease || needsClusterLease === true);
+  }
+
+  /** Returns why an attempt to catch up would be unsafe, or would make writes wait in vain. */
+  #findObstacle(raft: Raft): string | undefined {
+    const { problem, ledgerId } = this.state!;
+    const report = this.#backup.getBackupReport();
+    if (problem !== undefined) return problem;
+    if (this.#heartbeat?.isStoreSlow === true) return "the store is too slow";
+    if (report?.isBehind === true) return "its uploads are failing or lagging";
+    if (report?.ledgerId !== ledgerId) return "it has not been checked since this replica started or the store failed over";
+    return this.#tailStart(raft) < raft.firstIndex ? "it needs a new snapshot first" : undefined;
+  }
+
+  #warnIfUnpromised(raft: Raft, now: number): void {
+    const { kind } = this.#ruleOf(raft);
+    const isUnpromised = (kind === "quorum" || kind === "catchingUp") && this.#needsPromise(raft);
+    this.#warnAt = isUnpromised ? (this.#warnAt ?? now + CATCH_UP_MS_MAX) : undefined;
+    if (this.#warnAt === undefined || now < this.#warnAt) return;
+    this.#warnAt = Number.POSITIVE_INFINITY;
+    this.#context.log("warn", CATCH_UP_FAILED, { reason: this.#findObstacle(raft) ?? "an upload took too long" });
   }
 
   /** The tail continues the chain, with at least one entry. That supersedes whatever an earlier leader has left there. */
   #tailStart(raft: Raft): number {
-    return Math.min((this.#backup.getRestorableIndex() ?? Number.NEGATIVE_INFINITY) + 1, raft.lastIndex);
+    return Math.min((this.#backup.getBackupReport()?.restorableIndex ?? Number.NEGATIVE_INFINITY) + 1, raft.lastIndex);
   }
 
   #setRule(raft: Raft, rule: CommitRule): void {
-    const previous = this.#ruleOf(raft);
-    if (rule === previous) return;
+    if (rule === this.#ruleOf(raft)) return;
     if (rule.kind === "catchingUp") {
       if (raft.configuration.needsClusterLease !== true) {
         if (raft.proposeClusterLease(true) !== undefined) return;
@@ -172,8 +217,8 @@ export class LedgerLink implements PolledComponent {
     } else if (rule.kind === "offered") raft.limitClusterLease(SHORTEST_LEASE_MS);
     // Under an inherited promise, the backup has every committed entry.
     else if (rule.kind === "promised") raft.backedUpIndex ??= raft.commitIndex;
-    else if (raft.backedUpIndex !== undefined) raft.backedUpIndex = undefined;
-    if (previous.kind === "catchingUp" && rule.kind === "quorum") this.#context.log("warn", CATCH_UP_FAILED, {});
+    else if (rule.kind === "quorum" && raft.backedUpIndex !== undefined) raft.backedUpIndex = undefined;
+    if (rule.kind === "withdrawing") this.#context.log("warn", TAIL_STALLED, {});
     this.#commits = { term: raft.term, rule };
     this.recheck();
   }
@@ -182,7 +227,7 @@ export class LedgerLink implements PolledComponent {
     const rule = this.#ruleOf(raft);
     const { kind, round } = rule;
     if (kind === "offered") return { kind: "make", round, ledgerId: rule.ledgerId };
-    if (kind === "quorum" || kind === "catchingUp" || raft.role !== "leader") return { kind: "none", round };
+    if ((kind !== "elected" && kind !== "promised") || raft.role !== "leader") return { kind: "none", round };
     // A new peer counts once it could go on alone, and bring the backup up to date from its own log.
     const { incoming, outgoing } = raft.voters;
     const lacksPeer = incoming.length === 1 || outgoing.length === 1 || raft.commitIndex < raft.configurationIndex;
@@ -212,13 +257,14 @@ export class LedgerLink implements PolledComponent {
     assert(this.state !== undefined, "a node without a ledger requests nothing from it");
     raft.setTiebreakStore(this.state.ledgerId);
     this.#reconcileLease(raft);
+    this.#warnIfUnpromised(raft, now);
     const requests: LedgerRequests = {
       tiebreak: this.#detector.check(raft, now),
       wins: raft.wins,
       configurationIndex: index <= raft.commitIndex ? index : undefined,
       clusterLease: describeLease(raft),
       lacksClusterLease: raft.role === "leader" && raft.lacksClusterLease,
-      isBackupSynchronous: this.#ruleOf(raft).kind === "promised",
+      isBackupSynchronous: ["promised", "withdrawing"].includes(this.#ruleOf(raft).kind),
       promise: this.#requestPromise(raft),
     };
     if (JSON.stringify(requests) !== JSON.stringify(this.requests)) this.requests = requests;

@@ -71,12 +71,6 @@ interface PlannedHeartbeat {
   readonly promise: PromiseRequest;
 }
 
-/** How long it took to read the newest heartbeat, and for how much of that this thread was only waiting. */
-interface ReadLatency {
-  readonly totalMs: number;
-  readonly idleMs: number;
-}
-
 export class HeartbeatRecorder {
   readonly #internals: NodeAccess;
   readonly #options: HeartbeatRecorderOptions;
@@ -152,8 +146,9 @@ export class HeartbeatRecorder {
     const startedAt = this.#clock.now();
     const idleAtStart = this.#idleMs;
     const configurationIndex = this.#status.ledgerRequests?.configurationIndex;
-    // Without a lease at stake, a leader saves the listing by continuing from its own last number.
-    const known = !this.#plan().renewsLease && this.#last?.term === term ? this.#last : undefined;
+    // Without a lease at stake, a leader saves the listing by continuing from its own last number. But only
+    // another listing can show that slow ones have ended.
+    const known = !this.#plan().renewsLease && this.#slowReads === 0 && this.#last?.term === term ? this.#last : undefined;
     this.#last = undefined;
     const [stored, durableIndexes] = await Promise.all([
       known === undefined ? ledger.listHeartbeats(clusterId) : [known.number, known.number - 1],
@@ -163,7 +158,8 @@ export class HeartbeatRecorder {
     if (newest?.term === "fence") return this.#options.onFenced();
     if (isLeasedElsewhere(newest, generation, { epoch, recoversAutomatically: wantsLease }))
       return this.#options.onLeasedElsewhere();
-    const read = { totalMs: this.#clock.now() - startedAt, idleMs: this.#idleMs - idleAtStart };
+    const readMs = this.#clock.now() - startedAt;
+    this.#slowReads = this.#idleMs - idleAtStart > SYNCHRONOUS_READ_MS_MAX ? this.#slowReads + 1 : 0;
     const isOutranked = newest !== undefined && (newest.term === term ? (newest.author ?? "") > author : newest.term > term);
     if (isOutranked && !(await this.#hasOutlasted(newest, term))) return;
     this.#rival = undefined;
@@ -174,8 +170,7 @@ export class HeartbeatRecorder {
     const promised = promise.kind !== "none" && newest?.epoch === epoch ? newest?.synchronous : undefined;
     const isOffered = promise.kind === "make" && promise.ledgerId === this.#options.getLedgerId(ledger);
     const period = promised ?? (isOffered ? { remainingMs: 0, silenceMs: SYNCHRONOUS_SILENCE_MS_MIN } : undefined);
-    if (promised === undefined) this.#slowReads = 0;
-    const synchronous = period && this.#continuePeriod(period, { term, promise }, read);
+    const synchronous = period && this.#continuePeriod(period, { term, promise }, readMs);
     // A new leader does not know yet what is committed, nor how far the log of a member that is down reaches.
     const earlier = isOutranked ? undefined : newest;
     const heartbeat = {
@@ -192,8 +187,9 @@ export class HeartbeatRecorder {
     };
     const idleAtWrite = this.#idleMs;
     if (!(await ledger.addHeartbeat(clusterId, heartbeat))) return;
+    const writeMs = this.#idleMs - idleAtWrite;
     // A write takes one request, and a read two.
-    const isStoreSlow = this.#slowReads >= 2 || 2 * (this.#idleMs - idleAtWrite) > SYNCHRONOUS_READ_MS_MAX;
+    const isStoreSlow = this.#slowReads >= 2 || 2 * writeMs > SYNCHRONOUS_READ_MS_MAX;
     // Any other record lets the node hold the lease for longer, commit without the backup, or drop the lease.
     const isShortRenewal = known === undefined && synchronous?.silenceMs === SYNCHRONOUS_SILENCE_MS_MIN;
     if (renewsLease && !(await this.#confirm(ledger, heartbeat, { mustBeNewest: !isShortRenewal }))) return;
@@ -204,7 +200,7 @@ export class HeartbeatRecorder {
     this.#last = { ...heartbeat, startedAt, round };
     const leaseMs = renewsLease ? CLUSTER_LEASE_SHARE * (synchronous?.silenceMs ?? LEADER_SILENCE_MS) : 0;
     const promises = { isLeased: heartbeat.isLeased, isSynchronous: synchronous !== undefined };
-    this.#options.onRecorded({ kind: "heartbeat", term, startedAt, leaseMs, round, isStoreSlow, ...promises });
+    this.#options.onRecorded({ kind: "heartbeat", term, startedAt, leaseMs, round, writeMs, isStoreSlow, ...promises });
     // The previous one stays, so that a concurrent listing finds at least one. A leftover is harmless.
     for (const number of stored.slice(1, 4)) if (number > 0) ledger.removeHeartbeat(clusterId, number).catch(() => {});
   }
@@ -224,16 +220,15 @@ export class HeartbeatRecorder {
   #continuePeriod(
     period: SynchronousPeriod,
     { term, promise }: Pick<PlannedHeartbeat, "term" | "promise">,
-    read: ReadLatency,
+    latestReadMs: number,
   ): SynchronousPeriod | undefined {
     const remainingMs = this.#remainingMs(period, term);
     if (remainingMs === 0 && promise.kind === "release") return undefined;
-    this.#slowReads = read.idleMs > SYNCHRONOUS_READ_MS_MAX ? this.#slowReads + 1 : 0;
     if (this.#slowReads === 2) this.#options.onTooSlow();
     if (this.#slowReads >= 2) return undefined;
     // One slow read may be the application's fault, and would delay a successor for the rest of the period.
-    const readMs = Math.min(this.#readMs, read.totalMs);
-    this.#readMs = read.totalMs;
+    const readMs = Math.min(this.#readMs, latestReadMs);
+    this.#readMs = latestReadMs;
     const silenceMs = Math.min(LEADER_SILENCE_MS, Math.max(SYNCHRONOUS_SILENCE_MS_MIN, SYNCHRONOUS_SILENCE_READS * readMs));
     return { remainingMs, silenceMs: Math.max(period.silenceMs, Math.ceil(silenceMs)) };
   }

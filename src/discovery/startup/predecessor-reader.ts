@@ -97,7 +97,10 @@ export class PredecessorReader {
     const names = objects.map(({ name }) => name);
     const timeline = findLastWithBase(objects);
     try {
+      const { synchronous, durableIndexes = {} } = (await this.#options.ledger.readNewestHeartbeat(clusterId)) ?? {};
       if (timeline === undefined) {
+        // A cluster stays new until it has a base, so this backup has lost one.
+        if (synchronous?.remainingMs === 0) return undefined;
         // A listing is no snapshot. The marker is deleted before any base, so if it is still there, there never was one.
         const isUnused = await this.#reader?.request((bucket) => bucket.has(tailMarkerName(clusterId)));
         return isUnused === true ? await this.#readInitialState(generation) : undefined;
@@ -105,7 +108,6 @@ export class PredecessorReader {
       const state = await replayPlan(this.#reader!, { timeline, chain: this.#findChain(timeline) }, {});
       const resumed = await replayTail(this.#reader!, state, names);
       // An outdated copy of the backup has no gap, but ends before what the last leader is known to have committed.
-      const { durableIndexes = {} } = (await this.#options.ledger.readNewestHeartbeat(clusterId)) ?? {};
       if (Object.values(durableIndexes).some((index) => index > resumed.kv.appliedIndex)) return undefined;
       return await this.#continueFrom(resumed, objects);
     } catch (error) {
@@ -173,7 +175,7 @@ export class PredecessorReader {
       // Only an operator abandons a cluster that has promised a complete backup.
       const entry = failedEntryOf(error);
       if (entry === undefined) throw error;
-      return replayBefore(reader, copy.plan, entry);
+      return replayBefore(reader, copy.plan, entry, { isSynchronous: true });
     });
   }
 

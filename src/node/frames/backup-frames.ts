@@ -12,8 +12,8 @@ export function encodeBackupReport(report: BackupReport): readonly Uint8Array[] 
 
 /** Returns undefined for malformed input. */
 export function decodeBackupReport(frame: Uint8Array): BackupReport | undefined {
-  const { term, keyId, branch, cursor, restorableSequence, restorableIndex, status } = (decodeJson(frame.subarray(1)) ??
-    {}) as Partial<BackupReport>;
+  const report = (decodeJson(frame.subarray(1)) ?? {}) as Partial<BackupReport>;
+  const { term, keyId, branch, cursor, restorableSequence, restorableIndex, ledgerId, isBehind, status } = report;
   const { url, isEncrypted, timeline, restorableRevision, restorableAtMs, lastSuccessAtMs, error } = status ?? {};
   if (!isCount(term) || typeof keyId !== "string" || !isCount(branch) || branch === 0) return undefined;
   if (
@@ -32,6 +32,8 @@ export function decodeBackupReport(frame: Uint8Array): BackupReport | undefined 
     cursor,
     restorableSequence,
     restorableIndex,
+    ledgerId: typeof ledgerId === "string" ? ledgerId : undefined,
+    isBehind: isBehind === true,
     status: { url, isEncrypted, timeline, ...progress, error },
   };
 }

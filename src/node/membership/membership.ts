@@ -5,6 +5,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
+import type { BackupReport } from "../../protocol/backup-messages.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
@@ -74,7 +75,7 @@ export interface MembershipOptions {
   isBackupLagging(): boolean;
   /** As in BackupFeed. */
   awaitsBackupBase(): boolean;
-  getRestorableIndex(): number | undefined;
+  getBackupReport(): BackupReport | undefined;
   hasFullDisk(peer: MemberId): boolean;
 }
 

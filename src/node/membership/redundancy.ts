@@ -29,6 +29,7 @@ export function describeRedundancy(context: NodeContext, raft: Raft, { ledger, p
       .map(({ id, name }) => ({ name, remainingMs: Math.ceil(probation.remainingMs(id, clock.now())) }))
       .filter(({ remainingMs }) => remainingMs > 0),
     ledgerProblem: ledger.problem,
+    latencyWarning: ledger.describeLatency(raft),
     tableAdvice: ledger.state?.tableAdvice,
     unsafeRegions: ledger.unsafeRegions,
     unsafeSettings: options.unsafeSettings,

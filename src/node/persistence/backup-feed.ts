@@ -59,9 +59,8 @@ export class BackupFeed implements PolledComponent {
     return this.#context.raft?.backedUpIndex !== undefined && this.#report?.status.restorableRevision === undefined;
   }
 
-  /** As in the last BackupReport. */
-  get restorableIndex(): number | undefined {
-    return this.#report?.restorableIndex;
+  get lastReport(): BackupReport | undefined {
+    return this.#report;
   }
 
   onSendingSnapshot(lastIncludedIndex: number): void {
@@ -128,9 +127,9 @@ export class BackupFeed implements PolledComponent {
     const timeMs = kv.lastWriteAtMs ?? Math.max(0, Math.floor(environment.clock.wallNow()));
     const { featureLevel } = raft.configurationAt(index);
     const { sequence } = kv.unversioned;
-    const { term, configurationIndex } = raft;
+    const { term, configurationIndex, tiebreakStore: ledgerId } = raft;
     const isSynchronous = raft.backedUpIndex !== undefined;
-    const cluster = { clusterId: identity.clusterId, term, featureLevel, configurationIndex, isSynchronous };
+    const cluster = { clusterId: identity.clusterId, term, featureLevel, configurationIndex, isSynchronous, ledgerId };
     return { ...cluster, index, clockMs, revision, sequence, timeMs, snapshotIndex: this.#snapshotIndex };
   }
 

@@ -26,7 +26,8 @@ export class BackupTailFeed implements PolledComponent, PendingCalls {
   /** Returns when the call expires. */
   onCall({ call, stored, waitMs }: Call<"backupTail">, now: number): number {
     const { raft, options } = this.#context;
-    if (stored !== undefined) raft?.onBackedUp(stored);
+    // A failover of the store may have lost the segment, which is then sent again.
+    if (stored !== undefined && stored.ledgerId === raft?.tiebreakStore) raft?.onBackedUp(stored);
     if (options.discovered?.clusterId === undefined) this.#respond(call, "ended");
     else this.#waiting.set(call, { deadline: now + waitMs });
     return now + waitMs;
@@ -46,7 +47,7 @@ export class BackupTailFeed implements PolledComponent, PendingCalls {
 
   #sendEntries(call: CallId, raft: Raft, first: number): void {
     const { storage, identity, defer } = this.#context;
-    const { term, termStartIndex } = raft;
+    const { term, termStartIndex, tiebreakStore: ledgerId } = raft;
     const respond = (entries: readonly Entry[]): void => {
       // A leader's log only grows, but a later leader may have replaced what was being read.
       if (entries.length === 0 || raft.term !== term || raft.role !== "leader") return this.#respond(call, undefined);
@@ -60,6 +61,7 @@ export class BackupTailFeed implements PolledComponent, PendingCalls {
         first,
         last,
         featureLevel,
+        ledgerId,
         bytes: writer.take(),
       });
     };
