@@ -118,6 +118,8 @@ test("the advice about settings leads to a valid configuration", async () => {
       ["--data-dir @/etcd", /use a separate data directory/, "--data-dir @/own"],
       ["--heartbeat 1000", /election-timeout: .* three times heartbeat/, "+--election-timeout 3000"],
       ["--heartbeat-interval 1000", /three times heartbeat-interval/, "+--heartbeat 100"],
+      ["--allowed-origins https://a.test/", /allowed-origins: .* without a path/, "--allowed-origins https://a.test"],
+      ["--cors *", /cors is \*: .* any website/, "--cors https://a.test"],
       ["--audit-omit user=a", /require audit-to/, "+--audit-to stdout"],
       [
         "--auth-token jwt,sign-method=ES256",

@@ -27,6 +27,7 @@ const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[]
   [/\bauth\.oidc\.jwksFile\b/g, "oidc-jwks-file"],
   [/\bauth\.oidc\.bearerTokenFile\b/g, "oidc-bearer-token-file"],
   [/\bauth\.oidc\.allowHttp\b/g, "oidc-allow-http"],
+  [/\bhttp\.allowedOrigins\b/g, "allowed-origins"],
   [/\btls\.crl\b/g, "client-crl-file"],
   [/\btls\.(cert|key)\b/g, "$1-file"],
   [/\btls\.ca\b/g, "trusted-ca-file"],

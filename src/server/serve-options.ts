@@ -63,7 +63,11 @@ export interface HttpOptions {
    * without a dot, and names ending in .local, .localhost, .internal, .test, .svc or .home.arpa.
    */
   readonly allowedHosts?: readonly string[] | undefined;
-  /** Additional origins whose pages may call the server (CORS), or "*" for any. */
+  /**
+   * Other origins whose pages may call the server (CORS), such as "https://app.example.com". Default: none. Such a page
+   * authenticates with a token, never with a cookie or a certificate. With "*" and without auth, every website that a browser
+   * on your network opens can read and change all data.
+   */
   readonly allowedOrigins?: readonly string[] | undefined;
   /** Whether to serve etcd's JSON gateway. Default true. */
   readonly gateway?: boolean | undefined;
@@ -232,7 +236,12 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
   });
   validateAdvertisedUrls(advertise ?? []);
   if (typeof http === "object") checkOptions(http, KNOWN_HTTP_OPTIONS, "http");
+  else checkFlag(http, "http");
   const { allowedHosts = [], allowedOrigins = [], gateway = true, metrics = "open" } = typeof http === "object" ? http : {};
+  if (!Array.isArray(allowedHosts) || allowedHosts.some((host) => typeof host !== "string"))
+    throw invalidArgument("http.allowedHosts", "must be an array of host names");
+  checkOrigins(allowedOrigins);
+  checkFlag(gateway, "http.gateway");
   checkChoice(metrics, "http.metrics", ["open", "user", "root"]);
   const certificate = tls === undefined ? undefined : resolveTls(tls);
   const memory = computeMemoryLimits(usableMemory());
@@ -267,11 +276,24 @@ export function resolveDashboardPolicy(http: ServeOptions["http"], addresses: re
   return { availability: dashboard === "auto" ? automatic : dashboard, isReadOnly: dashboardReadOnly };
 }
 
+/** Origins are compared as text, so any other spelling than a browser's would never match. */
+function checkOrigins(origins: readonly string[]): void {
+  const argument = "http.allowedOrigins";
+  if (!Array.isArray(origins)) throw invalidArgument(argument, `must be an array, got ${describeValue(origins)}`);
+  for (const origin of origins as readonly string[]) {
+    const { protocol, host = "" } = URL.canParse(origin) ? new URL(origin) : {};
+    if (origin === "*" || (/^[^*]+$/.test(host) && origin === `${protocol}//${host}`)) continue;
+    const form = 'in lowercase, without a path, a wildcard or a default port, such as "https://app.example.com"';
+    throw invalidArgument(argument, `each must be "*" or an origin ${form}; got ${describeValue(origin)}`);
+  }
+}
+
 /** Validates the TLS options and loads the certificate. Throws INVALID_ARGUMENT. */
 function resolveTls(tls: ServerTlsOptions): ServerCertificate {
   checkOptions(tls, KNOWN_TLS_OPTIONS, "tls");
   const { cert, key, ca, crl, ciphers, minVersion = "TLSv1.2", maxVersion } = tls;
   const { requireClientCert = false, certNames, certHosts, certUris } = tls;
+  checkFlag(requireClientCert, "tls.requireClientCert");
   if (requireClientCert && ca === undefined)
     throw invalidArgument("tls.ca", "required with requireClientCert, to verify client certificates");
   if (crl !== undefined && ca === undefined)

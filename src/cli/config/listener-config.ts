@@ -41,6 +41,8 @@ export function parseClientListeners(settings: SettingsReader): {
   if (listen.length === 0) throw usageError("listen-client-urls: at least one URL is required");
   const advertised = parseUrls("advertise-client-urls");
   const tls = parseClientTls(settings, [...listen, ...metrics]);
+  if (settings.list("allowed-origins")?.includes("*") === true)
+    settings.warn("allowed-origins is *: unless auth is enabled, any website can read and modify all data. List your origins");
   return {
     serve: {
       listen: listen.map(({ url }) => url),

@@ -9,6 +9,7 @@ import { nodeHttp } from "../../host/network/node-http.ts";
 import { FairShare } from "../../host/memory/fair-share.ts";
 import { getCallPeer } from "../../rpc/index.ts";
 import { BodyBudget } from "../../server/http/body-budget.ts";
+import { isPreflight, respondToPreflight, setCorsHeaders } from "../../server/http/cors.ts";
 import { ResponseBacklogBudget } from "../../server/http/response-backlog.ts";
 import { HandshakeTracker } from "../../server/handshake-tracker.ts";
 import { allowHalfClose, stopParsing } from "../../server/node-internals.ts";
@@ -74,9 +75,11 @@ export async function openMetricsListeners(server: Server, { metrics: urls, serv
     inFlight.set(socket, (inFlight.get(socket) ?? 0) + 1);
     if (inFlight.get(socket)! > METRICS_PIPELINED_MAX) return stopParsing(socket.destroy());
     response.once("close", () => inFlight.set(socket, inFlight.get(socket)! - 1));
+    setCorsHeaders(response, allowedOrigins);
     readHttp1Request(request, response, memory, (call) => {
       const rejection = checkRequestOrigin(call, guard);
       if (rejection !== undefined) return call.respond(rejection.status, TEXT_HEADERS, `${rejection.reason}\n`);
+      if (isPreflight(call)) return respondToPreflight(call);
       routes
         .handle(call, { isMonitoring: true })
         .catch((error: unknown) => respondError(call, error))

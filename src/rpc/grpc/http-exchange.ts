@@ -41,6 +41,7 @@ export function getHttpHeader(block: HeaderBlock, name: string): string | undefi
 }
 
 interface ExchangeOptions extends RequestBudget {
+  readonly commonHeaders: Readonly<Record<string, string>>;
   readonly maxBodyBytes: number;
   readonly mayDropBody: ((target: string) => boolean) | undefined;
   readonly onHttpRequest: HttpRequestListener;
@@ -112,7 +113,7 @@ export class HttpExchange implements StreamListener {
     assert(!this.#headersSent, "a request gets one response");
     if (!Number.isInteger(status) || status < 200 || status > 599) throw new RangeError(`invalid response status: ${status}`);
     const fields = [":status", String(status)];
-    for (const [name, value] of Object.entries(headers)) {
+    for (const [name, value] of Object.entries({ ...this.#options.commonHeaders, ...headers })) {
       const lowerName = name.toLowerCase();
       const isForbidden = lowerName.startsWith(":") || classifyHeaderName(lowerName) === HeaderName.connectionSpecific;
       if (isForbidden || !isHeaderNameValid(lowerName) || !isHeaderValueValid(value))

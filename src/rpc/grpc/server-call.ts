@@ -64,6 +64,8 @@ export interface RpcServerSettings {
   readonly onHttpRequest?: HttpRequestListener;
   /** Returns whether a request that exceeds `maxBodyBytes` is passed on without its body, instead of being rejected. */
   readonly mayDropBody?: (target: string) => boolean;
+  /** Returns the headers of every response to a plain request from this origin, including rejections. */
+  readonly httpHeadersFor?: (origin: string | undefined) => Readonly<Record<string, string>>;
   /** Separates unauthenticated requests from the others. Without it, all requests are trusted. */
   readonly admission?: AdmissionControl;
   /**

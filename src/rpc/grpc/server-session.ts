@@ -174,11 +174,13 @@ export class ServerSession implements CallSession {
     unauthenticated: UnauthenticatedRequest | undefined,
   ): StreamListener {
     const { onHttpRequest, onHandlerFailure, maxBodyBytes, mayDropBody } = this.server;
+    const commonHeaders = this.server.httpHeadersFor?.(block.get("origin")) ?? {};
     // Never pass on truncated headers, which the listener would assume to be complete.
-    if (block.oversized) return rejectHttp(stream, block, 431, "request headers are too large");
-    if (onHttpRequest === undefined) return rejectHttp(stream, block, 415, "only gRPC is served");
-    if (!budget.memory.reserve(budget.reservedBytes)) return rejectHttp(stream, block, 503, "too many requests in flight");
-    const options = { ...budget, maxBodyBytes: budget.ticket?.maxBytes ?? maxBodyBytes };
+    if (block.oversized) return rejectHttp(stream, block, commonHeaders, 431, "request headers are too large");
+    if (onHttpRequest === undefined) return rejectHttp(stream, block, commonHeaders, 415, "only gRPC is served");
+    if (!budget.memory.reserve(budget.reservedBytes))
+      return rejectHttp(stream, block, commonHeaders, 503, "too many requests in flight");
+    const options = { ...budget, commonHeaders, maxBodyBytes: budget.ticket?.maxBytes ?? maxBodyBytes };
     const exchange = new HttpExchange(stream, block, { ...options, mayDropBody, onHttpRequest, onHandlerFailure });
     stream.listener = exchange;
     if (unauthenticated?.isRejected === true) exchange.deny();
@@ -187,9 +189,16 @@ export class ServerSession implements CallSession {
   }
 }
 
-function rejectHttp(stream: Stream, block: HeaderBlock, status: number, reason: string): StreamListener {
+function rejectHttp(
+  stream: Stream,
+  block: HeaderBlock,
+  headers: Readonly<Record<string, string>>,
+  status: number,
+  reason: string,
+): StreamListener {
   const isHead = block.get(":method") === "HEAD";
-  stream.sendHeaders(undefined, [":status", String(status), "content-type", "application/json"], isHead);
+  const fields = { ":status": String(status), "content-type": "application/json", ...headers };
+  stream.sendHeaders(undefined, Object.entries(fields).flat(), isHead);
   if (isHead) return IGNORING_LISTENER;
   stream.write(Buffer.from(formatHttpRejection(status, reason)));
   stream.end();

@@ -16,6 +16,7 @@ import {
 import { EngineError } from "../../errors.ts";
 import { rejectGatewayCall, type InternalErrorListener } from "./gateway-call.ts";
 import { BodyBudget } from "./body-budget.ts";
+import { isPreflight, respondToPreflight, setCorsHeaders } from "./cors.ts";
 import { isDashboardNavigation } from "./dashboard-routes.ts";
 import { Gateway } from "./gateway.ts";
 import { rejectWithStatus, createHttp1Server } from "./http1-server.ts";
@@ -111,6 +112,7 @@ export class HttpDispatcher {
     const { unauthenticated, onInternalError } = this.#parts;
     if (socket.destroyed) return stopParsing(socket);
     if (unauthenticated.shouldClose(getCallPeer(socket))) response.setHeader("connection", "close");
+    setCorsHeaders(response, this.#originGuardOptions.allowedOrigins);
     const pipeline = this.#pipelines.get(socket) ?? new Pipeline(socket, this.#pipelineBudget, onInternalError);
     this.#pipelines.set(socket, pipeline);
     const read = (ticket: Ticket | undefined, isRejected: boolean): void => {
@@ -213,6 +215,7 @@ export class HttpDispatcher {
     const rejection = checkRequestOrigin(call, this.#originGuardOptions, isDashboardNavigation(call));
     if (rejection !== undefined)
       return call.respond(rejection.status, ...toRejection(call.path, rejection.status, rejection.reason));
+    if (isPreflight(call)) return respondToPreflight(call);
     const method = this.#gateway?.methodAt(call.path);
     if (isDenied) return (method === undefined ? respondError : rejectGatewayCall)(call, ticket!.deny());
     (method === undefined ? this.#parts.routes.handle(call) : this.#gateway!.handle(method, call, ticket))

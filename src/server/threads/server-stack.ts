@@ -13,6 +13,7 @@ import { RequestAdmission } from "../admission.ts";
 import { Total, CallCounters, createCallCounters } from "../call-counters.ts";
 import { createBufferCollector } from "../../host/memory/buffer-collector.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
+import { corsHeaders } from "../http/cors.ts";
 import { HttpDispatcher } from "../http/http-dispatcher.ts";
 import { JSON_EXPANSION_FACTOR } from "../limits.ts";
 import { Routes } from "../http/routes.ts";
@@ -138,6 +139,7 @@ export class ServerStack {
         maxSendQueueBytes: Math.ceil(maxResponsesBytes / 2),
       },
       maxMessageBytes: options.maxRequestBytes,
+      httpHeadersFor: (origin) => corsHeaders(origin, options.http?.allowedOrigins ?? []),
       mayDropBody: (target) => this.#http.mayDropBody(target),
       maxBodyBytes: JSON_EXPANSION_FACTOR * options.maxRequestBytes,
       maxConnectionMemoryBytes: Math.ceil(maxRequestsBytes / 2),
