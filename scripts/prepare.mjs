@@ -150,7 +150,7 @@ const tsc = (...args) => runCommand(process.execPath, [path.join(root, "node_mod
 const bundle = () => step("Bundling", () => runCommand(process.execPath, ["scripts/bundle.mjs"]));
 
 /**
- * Creates dist/ from only the sources that ship, without checking their types, unless the last build is current. Returns whether
+ * Creates dist/ from only the sources that ship, and checks their types, unless the last build is current. Returns whether
  * that succeeded. See docs/decisions/189-keep-the-install-small.md.
  */
 export async function buildPackage() {
@@ -160,7 +160,7 @@ export async function buildPackage() {
   const config = {
     // This project has the options for JSX.
     extends: "../src/dashboard/ui/tsconfig.json",
-    compilerOptions: { noCheck: true, composite: false, incremental: false, tsBuildInfoFile: null, sourceMap: false },
+    compilerOptions: { composite: false, incremental: false, tsBuildInfoFile: null, sourceMap: false },
     files: Object.values(ENTRY_POINTS).flatMap((group) => Object.values(group).map((source) => `../${source}`)),
     include: [],
   };

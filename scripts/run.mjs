@@ -18,7 +18,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
       executable          the CLI and this Node.js as one file, in release/
       site                the documentation site, in site/dist
       fixtures            this version's data directory, snapshot file and backup, in test/fixtures
-  build package         creates dist/ alone, without tests or type checks, as npm pack does
+  build package         creates dist/ alone, without tests, as npm pack does
   site [OPTIONS]        builds the documentation site and serves it: --port N
   test [WORD...]        the quick tests, or those that the first option selects:
       --tier TIER         ${Object.keys(TIERS).join(", ")}, a comma-separated list, or all

@@ -38,6 +38,7 @@ test("npm pack compiles no test in a fresh clone, and ships the same code as the
     listFiles(path.join(clone, "build")).filter((name) => /\.test\./.test(name)),
     [],
   );
+  assert.doesNotMatch(readFileSync(path.join(clone, "build/tsconfig.package.json"), "utf8"), /noCheck/, "it checks types");
   const [packed, built] = [readPackage(clone), readPackage(ROOT)];
   assert.deepEqual(
     [...built].filter((file) => !packed.has(file)).map((file) => file.split("\n", 1)[0]),

@@ -5,6 +5,7 @@
  */
 import { readFileSync } from "node:fs";
 import { hostname, uptime } from "node:os";
+import type { Performance as NodePerformance } from "node:perf_hooks";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 import { bestEffort } from "../best-effort.ts";
 
@@ -35,7 +36,7 @@ export function createNodeClock(): Clock {
     // Only Linux reports uptime with subsecond precision and including time spent suspended.
     ...(process.platform === "linux" ? { elapsedNow: () => suspended.elapsedMs() } : {}),
     // A runtime without this measure counts as idle.
-    busyMs: () => performance.eventLoopUtilization?.().active ?? 0,
+    busyMs: () => (performance as Partial<Pick<NodePerformance, "eventLoopUtilization">>).eventLoopUtilization?.().active ?? 0,
     setTimer: (delayMs, callback) => new NodeTimer(delayMs, callback),
     defer: (callback) => {
       setImmediate(callback);
