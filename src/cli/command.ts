@@ -261,7 +261,7 @@ export const OUTPUT_OPTION: Option = choiceOption("-o, --output <format>", "Outp
  * neither text nor json.
  */
 export function isJson(line: CommandLine, io: ProcessIo): boolean {
-  const output = line.text("output") ?? io.environment["D_ENGINE_OUTPUT"] ?? "text";
+  const output = line.text("output") ?? (io.environment["D_ENGINE_OUTPUT"] || "text");
   if (output !== "text" && output !== "json")
     throw usageError(`D_ENGINE_OUTPUT must be text or json, not ${JSON.stringify(output)}`);
   return output === "json";

@@ -152,6 +152,10 @@ test("the CLI lists and verifies a backup, and restores it to a time", async (co
     { D_ENGINE_BACKUP_ENCRYPTION_KEY_FILE: at("key") },
   ])
     assert.match((await run(["backup", "verify", from.url], { environment })).stdout, /at revision 3/);
+  assert.notEqual((await run(["backup", "verify", from.url, ...key, "--timeline", "0123456789abcdef"])).code, 0);
+  const preview = ["snapshot", "restore", from.url, "--data-dir", at("new"), "--dry-run", ...key];
+  assert.match((await run([...preview, "--to-revision", "2"])).stdout, /would restore 1 keys/);
+  assert.match((await run([...preview, "--bootstrap", "other=a:1"])).stderr, /does not include this member/);
   const restore = ["snapshot", "restore", from.url, "--data-dir", at("new"), "--to-time", time!.toISOString(), ...key];
   assert.match((await run([...restore, "--dry-run"])).stdout, /would restore 1 keys at revision \d{16} /);
   assert.equal(existsSync(at("new")), false);

@@ -82,6 +82,7 @@ const get = serverCommand("get [key] [end]")
     const json = isJson(line, io);
     const isCountOnly = line.flag("count-only");
     const keysOnly = line.flag("keys-only");
+    if (keysOnly && line.flag("print-value-only")) throw usageError("--keys-only and --print-value-only are mutually exclusive");
     if (line.flag("raw") && (!isKey(target) || json || isCountOnly || keysOnly))
       throw usageError("--raw requires a single KEY and cannot be combined with other output options");
     return withClient(line, io, async (client, signal) => {
@@ -144,7 +145,7 @@ export const kvCommands: readonly CliCommand[] = [put, get, del];
 export const compact: CliCommand = remoteCommand("compact <revision>")
   .alias("compaction")
   .description("Discard the history before REVISION.")
-  .option("--physical", "Wait until the space has been reclaimed")
+  .option("--physical", "With etcd, wait until the history is deleted. d-engine always frees it in the background")
   .runs(async (remote, line) => {
     const revision = line.positivePositional("revision");
     await remote.call("etcdserverpb.KV", "Compact", { revision, physical: line.flag("physical") });

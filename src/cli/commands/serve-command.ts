@@ -18,7 +18,9 @@ export function createServeCommand({ run, fail }: Required<Pick<CliCommand, "run
       "D_ENGINE_PEER_JOIN_KEY and D_ENGINE_BACKUP_ENCRYPTION_KEY can hold the contents of the two key files. They have no flags.",
       "SIGINT or SIGTERM drains requests, transfers leadership and exits; " +
         "a second one exits immediately. SIGHUP reloads certificates.",
-      "With --discovery, a repeated SIGTERM is ignored.",
+      "With --discovery, a repeated SIGTERM is ignored, and these defaults differ: --name is derived from the host name,",
+      "--peer-listen is 0.0.0.0:2380, --peer-replace-after is five election timeouts, --peer-remove-after is 10m,",
+      "--if-wiped is always replace, and --leave-on-stop is true.",
     )
     .option("--config-file <file>", "Configuration file: TOML if the name ends in .toml, otherwise YAML")
     .addOption(new Option("--version").hideHelp())

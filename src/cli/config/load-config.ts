@@ -61,8 +61,8 @@ export function loadConfig(line: CommandLine, environment: ProcessIo["environmen
     const { name, defaultValue } = setting;
     if (defaultValue !== undefined) set(config, name, parseSettingValue(setting, String(defaultValue), name), DEFAULT_SOURCE);
   }
-  const file = line.text("config-file") ?? environment["D_ENGINE_CONFIG_FILE"] ?? environment["ETCD_CONFIG_FILE"];
-  if (file !== undefined) readConfigFile(file, config);
+  const file = line.text("config-file") || environment["D_ENGINE_CONFIG_FILE"] || environment["ETCD_CONFIG_FILE"];
+  if (file) readConfigFile(file, config);
   const notices = [...unknownVariables(environment)];
   // Our variables come last so that they override etcd's.
   for (const prefix of ["ETCD_", "D_ENGINE_"]) {

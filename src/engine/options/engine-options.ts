@@ -44,7 +44,7 @@ export interface PeerOptions {
   readonly replaceAfterMs?: number | undefined;
   /**
    * A learner that the leader cannot reach for this many milliseconds is permanently removed. Defaults to 86,400,000
-   * (one day); Infinity disables it. The leader's setting applies. At least 1,000.
+   * (one day), or to 600,000 with `discovery`; Infinity disables it. The leader's setting applies. At least 1,000.
    */
   readonly removeAfterMs?: number | undefined;
   /**
@@ -197,7 +197,7 @@ export interface EngineOptions {
    * does not participate. With "replace", it joins as a new member and takes over the lost member's
    * vote, so containers need no volumes as long as a majority of members still have their disks.
    * "replace" also applies to a corrupt directory, whose files are moved to a subdirectory once a
-   * quorum of the other members has admitted the replacement.
+   * quorum of the other members has admitted the replacement. With `discovery`, it is always "replace".
    */
   readonly ifWiped?: "fail" | "replace" | undefined;
   /**

@@ -182,6 +182,18 @@ test("a peer address needs no scheme, and then a certificate is enforced", async
   assert.deepEqual(bootstrap, { a: "a:1", b: "unix:/b" });
 });
 
+test("no variable is dropped because it is alone in its group, is zero, or names a default", async () => {
+  const discovery = { D_ENGINE_DISCOVERY: "dns:app", D_ENGINE_PEER_INSECURE: "true" };
+  const { peer, closeTimeoutMs, ifWiped } = await complete({
+    env: { ...discovery, D_ENGINE_CLOSE_TIMEOUT: "0s", D_ENGINE_IF_WIPED: "fail" },
+  });
+  assert.deepEqual([peer, closeTimeoutMs, ifWiped], [{ insecure: true }, 0, "fail"]);
+  assert.equal(
+    (await run(["config", "check"], { environment: { D_ENGINE_CONFIG_FILE: "", D_ENGINE_OUTPUT: "" } })).stdout,
+    "ok\n",
+  );
+});
+
 test("changing the options after the call has no effect", async () => {
   const options = { env: { D_ENGINE_NAME: "n1" }, peer: { listen: "a:1" }, join: ["b:1"] };
   const completed = complete(options);

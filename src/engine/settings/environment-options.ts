@@ -130,7 +130,8 @@ function mergeSettings(options: OpenOptions, settings: SettingsReader): OpenOpti
       "initial-cluster-state is existing, but neither D_ENGINE_JOIN nor D_ENGINE_BOOTSTRAP lists another member",
     );
   const { peer: peerFields, isSecure } = parsePeerSettings(settings, members);
-  const hasPeer = options.peer !== undefined || Object.values(peerFields).some((value) => value !== undefined);
+  const hasPeer =
+    (options.peer ?? member.discovery) !== undefined || Object.values(peerFields).some((value) => value !== undefined);
   const peer = hasPeer ? { ...peerFields, insecure: settings.flag("peer-insecure") || undefined } : undefined;
   const base: OpenOptions = { ...member, peer, join, bootstrap: join === undefined ? members : undefined };
   const merged = overlay(base, options);

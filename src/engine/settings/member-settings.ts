@@ -119,7 +119,7 @@ const OPTION_SETTINGS: readonly Setting[] = [
   file("backup-encryption-key-file", "Random secret of at least 32 characters that encrypts the backup"),
   secret("backup-encryption-key", "The contents of backup-encryption-key-file"),
   duration("backup-interval", "Time between backup increments while there are writes. Default: 2s"),
-  duration("backup-base-interval", "Time between base snapshots while there are writes. Default: 24h"),
+  duration("backup-base-interval", "Time between base snapshots, also in an idle cluster. Default: 24h"),
   duration("backup-retention", "Period in which every revision stays restorable, or 0 to delete nothing. Default: 7d"),
   duration(
     "backup-synchronous-for",
@@ -146,7 +146,7 @@ const OPTION_SETTINGS: readonly Setting[] = [
     "COUNT",
     `Maximum audit lines per second for denied requests, per server thread. Default: ${AUDIT_REJECTIONS_PER_SECOND_DEFAULT}`,
   ),
-  duration("wait-for-dir", "Time to wait for another process to release data-dir and the ports, up to 1h", "0s"),
+  duration("wait-for-dir", "Time to wait for another process to release data-dir, up to 1h", "0s"),
   duration(
     "close-timeout",
     "Deadline for stopping, a little less than the time until the kill. Default: by platform, or else 10s, or 28s to seal",

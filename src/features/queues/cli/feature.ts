@@ -124,6 +124,7 @@ const add = namespacedCommand("queue add <queue> <json>")
   .option("--priority <n>", "Lower numbers run first. Default: 0")
   .option("--max-attempts <n>", "Maximum number of attempts. Default: 3", parseInteger)
   .runs(async (client, line) => {
+    if (line.has("throttle") !== line.has("window")) throw usageError("--throttle and --window must be used together");
     const delayMs = line.durationMs("delay") ?? 0;
     const [unique, throttle, debounce] = ["unique", "throttle", "debounce"].map((name) => line.text(name));
     const options = {
