@@ -1,11 +1,11 @@
 /** d-engine/express-session: a store for express-session. */
 /* oxlint-disable typescript/no-misused-promises -- as with connect-redis, a call without a callback can be awaited */
-import { Writable } from "node:stream";
 import expressSession, { type Session, type SessionData, type Store } from "express-session";
 import { whenOpen, type WhenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
 import { createPrivateSlot } from "../../../host/memory/private-slot.ts";
 import { CREATED, SessionBackend, originOfLoaded, settle, type Callback, type SessionOrigin } from "./session-backend.ts";
+import { holdResponse, responseOf } from "./response-holds.ts";
 import type { UserSessions, ExpressSessionStoreOptions } from "../api.ts";
 import type { WebSession } from "../client/web-session-store.ts";
 
@@ -45,7 +45,8 @@ class BackendStore extends expressSession.Store {
    * cannot revive it. It is recognized by its identity, or by that of its cookie, which a shallow copy shares.
    */
   readonly #origins = createPrivateSlot<readonly SessionOrigin[]>();
-  readonly #pendingSaves = createPrivateSlot<Promise<void> | undefined>();
+  /** The requests in flight, by the ID of the session that they have loaded, because destroy() receives only that. */
+  readonly #requests = new Map<string, Set<object>>();
 
   constructor(backend: WhenOpen<SessionBackend>) {
     super();
@@ -62,41 +63,31 @@ class BackendStore extends expressSession.Store {
   override createSession(...[request, data]: Parameters<Store["createSession"]>): Session & SessionData {
     const session = super.createSession(request, data);
     for (const origin of this.#origins.get(data) ?? []) this.#remember(session, origin);
+    this.#addRequest(session.id, request);
     return session;
+  }
+
+  #addRequest(id: string, request: object): void {
+    const response = responseOf(request);
+    const requests = this.#requests.get(id) ?? new Set();
+    if (response === undefined || requests.has(request)) return;
+    this.#requests.set(id, requests.add(request));
+    response.on("close", () => {
+      if (requests.delete(request) && requests.size === 0) this.#requests.delete(id);
+    });
   }
 
   set(id: string, session: SessionData, callback?: Callback): Promise<void> {
     const origin = this.#originOf(id, session) ?? { id, creation: undefined };
     this.#remember(session, origin);
-    return settle(this.#backend, callback, (backend) => this.#holdResponse(session, backend.createOrUpdate(origin, session)));
-  }
-
-  /**
-   * express-session sends all of a response but its last byte before the save has finished, and a browser follows a redirect as
-   * soon as it has the headers. Corking keeps them in the process until every replica has the session (decision 222).
-   */
-  #holdResponse(session: SessionData, save: Promise<void>): Promise<void> {
-    const { req: request } = session as { readonly req?: { readonly stream?: unknown; readonly socket?: unknown } };
-    // With HTTP/2, the socket is shared with other requests.
-    const stream = request?.stream instanceof Writable ? request.stream : request?.socket;
-    if (!(stream instanceof Writable)) return save;
-    stream.cork();
-    const release = (): void => {
-      if (this.#pendingSaves.get(session) === released) this.#pendingSaves.set(session, undefined);
-    };
-    const released = save.then(release, release);
-    this.#pendingSaves.set(session, released);
-    // This follows the save's callback, so the last byte has joined the rest.
-    void released.then(() => stream.uncork());
+    const save = settle(this.#backend, callback, (backend) => backend.createOrUpdate(origin, session));
+    holdResponse((session as { readonly req?: unknown }).req, save);
     return save;
   }
 
   override touch(id: string, session: SessionData, callback?: Callback): Promise<void> | void {
     const backend = this.#backend.value;
-    // After a save() that the handler did not await, the response ends with this call.
-    const save = this.#pendingSaves.get(session);
-    if (backend === undefined || save !== undefined)
-      return settle(this.#backend, callback, () => Promise.resolve(save).then(() => this.touch(id, session)));
+    if (backend === undefined) return settle(this.#backend, callback, () => Promise.resolve(this.touch(id, session)));
     const origin = this.#originOf(id, session) ?? { id, creation: undefined };
     let isDue: boolean;
     try {
@@ -110,7 +101,9 @@ class BackendStore extends expressSession.Store {
   }
 
   destroy(id: string, callback?: Callback): Promise<void> {
-    return settle(this.#backend, callback, (backend) => backend.destroy(id).then(dropResult));
+    const logout = settle(this.#backend, callback, (backend) => backend.destroy(id).then(dropResult));
+    for (const request of this.#requests.get(id) ?? []) holdResponse(request, logout);
+    return logout;
   }
 
   override clear(callback?: Callback): Promise<void> {
