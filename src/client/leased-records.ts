@@ -6,13 +6,13 @@ import { mapKey } from "../core/bytes.ts";
 import { recordKeyOfText } from "../core/kv/unversioned/record-format.ts";
 import { LOOKUP_QUERY_BYTES_MAX } from "../protocol/call-table.ts";
 import { LEASED_NAMES_MAX, type RecordTableName } from "../protocol/leased-lookup.ts";
-import { RELEASES_BYTES_MAX, type RecordCopies } from "./record-copies.ts";
+import { EXTRA_NAMES_BYTES_MAX, type CopyHolder, type RecordCopies } from "./record-copies.ts";
 import { malformedLookupError, type InternalCalls } from "./internal-calls.ts";
 import type { CallOptions } from "./kv.ts";
 import type { LeasedRecord } from "./data/reads.ts";
 
 /** What a query has left for the names that it reads. */
-const NAMES_BYTES_MAX = LOOKUP_QUERY_BYTES_MAX - RELEASES_BYTES_MAX - 512;
+const NAMES_BYTES_MAX = LOOKUP_QUERY_BYTES_MAX - 2 * EXTRA_NAMES_BYTES_MAX - 512;
 
 /** How a feature's records are found and decoded. Names have one character per byte. */
 export interface LeasedSource<Item> {
@@ -31,22 +31,26 @@ interface Batch<Item> {
   readonly items: Promise<ReadonlyMap<string, Item>>;
 }
 
-/** A client's pending writes, each as a promise that never rejects. Bounded by the limit on pending calls. */
+/** The pending writes under one prefix, each as a promise that never rejects. Bounded by the limit on pending calls. */
 interface PendingWrites {
-  /** The last of each record, by prefix and name. */
-  readonly byKey: Map<string, Promise<unknown>>;
-  /** Those that cover all such keys with a prefix, by the length of that prefix and then by the prefix. */
+  count: number;
+  /** The last of each record. */
+  readonly byName: Map<string, Promise<unknown>>;
+  /** Those that cover all names with a prefix, by the length of that prefix and then by the prefix. */
   readonly ranges: Map<number, Map<string, Promise<unknown>>>;
 }
 
-const pendingByClient = new WeakMap<InternalCalls["context"], PendingWrites>();
+/** By prefix, and only while it has any. */
+const pendingByClient = new WeakMap<InternalCalls["context"], Map<string, PendingWrites>>();
 
 export class LeasedRecords<Item> {
   readonly #calls: InternalCalls;
   readonly #prefix: Uint8Array;
   readonly #source: LeasedSource<Item>;
   readonly #stem: string;
-  readonly #pending: PendingWrites;
+  readonly #pending: Map<string, PendingWrites>;
+  /** Reused whenever this object makes the first of them. */
+  #spare: PendingWrites | undefined;
   /** The reads that have not been sent. */
   #batch: Batch<Item> | undefined;
 
@@ -54,8 +58,8 @@ export class LeasedRecords<Item> {
     this.#calls = calls;
     this.#prefix = prefix;
     this.#source = source;
-    this.#stem = `${mapKey(prefix)}\xff`;
-    this.#pending = pendingByClient.get(calls.context) ?? { byKey: new Map(), ranges: new Map() };
+    this.#stem = mapKey(prefix);
+    this.#pending = pendingByClient.get(calls.context) ?? new Map();
     pendingByClient.set(calls.context, this.#pending);
   }
 
@@ -64,47 +68,67 @@ export class LeasedRecords<Item> {
    * a redirect before it has saved the session.
    */
   track<T>(name: string, write: Promise<T>): Promise<T> {
-    const key = this.#stem + name;
-    const { byKey } = this.#pending;
-    const forget = (): void => void (byKey.get(key) === settled && byKey.delete(key));
+    const pending = this.#beginWrite();
+    const forget = (): void => {
+      if (pending.byName.get(name) === settled) pending.byName.delete(name);
+      this.#endWrite(pending);
+    };
     const settled = write.then(forget, forget);
-    byKey.set(key, settled);
-    this.#copies?.find(this.#stem)?.release(name);
+    pending.byName.set(name, settled);
     return write;
   }
 
-  /** Like track(), for a write to all records whose names start with `namePrefix`. */
-  trackPrefix<T>(namePrefix: string, write: Promise<T>): Promise<T> {
-    const { ranges } = this.#pending;
-    const prefix = this.#stem + namePrefix;
+  /** Like track(), for a write to all records whose names start with `prefix`. */
+  trackPrefix<T>(prefix: string, write: Promise<T>): Promise<T> {
+    const pending = this.#beginWrite();
+    const { ranges } = pending;
     const byPrefix = ranges.get(prefix.length) ?? new Map<string, Promise<unknown>>();
     // A later deletion can end before an earlier one.
     const settled = Promise.allSettled([byPrefix.get(prefix), write]).then(() => {
       if (byPrefix.get(prefix) === settled) byPrefix.delete(prefix);
       if (byPrefix.size === 0) ranges.delete(prefix.length);
+      this.#endWrite(pending);
     });
     ranges.set(prefix.length, byPrefix.set(prefix, settled));
     return write;
   }
 
+  #beginWrite(): PendingWrites {
+    const pending = this.#pending.get(this.#stem) ?? (this.#spare ??= { count: 0, byName: new Map(), ranges: new Map() });
+    if (pending.count++ === 0) this.#pending.set(this.#stem, pending);
+    return pending;
+  }
+
+  #endWrite(pending: PendingWrites): void {
+    if (--pending.count === 0) this.#pending.delete(this.#stem);
+  }
+
+  /** Gives up the copy of a record that this client writes in this tick, so that the write need not invalidate it. */
+  release(name: string): void {
+    this.#holder?.release(name);
+  }
+
+  /** Instead of release(), which takes a lookup, a write may carry this number. Its result must then call onOverwritten(). */
+  get epoch(): number {
+    return this.#holder?.epoch ?? 0;
+  }
+
+  onOverwritten(name: string): void {
+    this.#holder?.onOverwritten(name);
+  }
+
+  get #holder(): CopyHolder | undefined {
+    return this.#calls.copies?.find(this.#stem);
+  }
+
   /** Returns a promise only if the read has to wait. */
   read(name: string, call?: CallOptions): Item | Promise<Item | undefined> {
-    const { byKey, ranges } = this.#pending;
-    const write = byKey.size + ranges.size === 0 ? undefined : this.#pendingWriteOf(this.#stem + name);
+    const pending = this.#pending.size === 0 ? undefined : this.#pending.get(this.#stem);
+    const write = pending && pendingWriteOf(pending, name);
     if (write === undefined) return this.#copies?.pace(this.#calls)?.then(() => this.#read(name, call)) ?? this.#read(name, call);
     // A write that times out ends the wait, so only the caller's own options need a timer.
     const wait = call === undefined ? write : this.#calls.context.waitFor(call, write, "a pending write to the same key");
     return wait.then(() => this.#read(name, call));
-  }
-
-  #pendingWriteOf(key: string): Promise<unknown> | undefined {
-    const { byKey, ranges } = this.#pending;
-    const covering = [];
-    for (const [length, byPrefix] of ranges) {
-      const settled = byPrefix.get(key.slice(0, length));
-      if (settled !== undefined) covering.push(settled);
-    }
-    return covering.length === 0 ? byKey.get(key) : Promise.all([byKey.get(key), ...covering]);
   }
 
   #read(name: string, call: CallOptions | undefined): Item | Promise<Item | undefined> {
@@ -155,9 +179,18 @@ export class LeasedRecords<Item> {
       const { records, clusterMs, settledSequence } = await (holder?.lookUp(names, options, this.#calls) ??
         this.#calls.lookUpLeased(this.#prefix, { kind: "leased", table, names }, options));
       if (records[0]?.name !== names[0]) malformedLookupError();
-      for (const { name, value, sequence } of records)
+      for (const { name, value, sequence } of records.slice(0, names.length))
         items.set(name, this.#source.decode({ value, clusterMs, isSettled: sequence <= settledSequence }));
     }
     return items;
   }
+}
+
+function pendingWriteOf({ byName, ranges }: PendingWrites, name: string): Promise<unknown> | undefined {
+  const covering = [];
+  for (const [length, byPrefix] of ranges) {
+    const settled = byPrefix.get(name.slice(0, length));
+    if (settled !== undefined) covering.push(settled);
+  }
+  return covering.length === 0 ? byName.get(name) : Promise.all([byName.get(name), ...covering]);
 }

@@ -21,8 +21,17 @@ const RENEWAL_SHARE = 0.8;
 const POLL_WAIT_MS = 10_000;
 /** The timeout of lookups for which no caller waits. */
 const BACKGROUND_TIMEOUT_MS = 2_000;
-/** The part of a lookup's size that is left for released names. In JSON, a byte takes at most six. */
-export const RELEASES_BYTES_MAX = 8_192;
+/** The part of a lookup's size that is left for released names, and again for overwritten ones. The longest name fits. */
+export const EXTRA_NAMES_BYTES_MAX = 6_400;
+/** The limit on the overwritten copies that a lookup fetches again, so that they hardly delay the read that it is for. */
+const REFETCH_BYTES_MAX = 64 << 10;
+/** While its member is crowded, a client checks this many copies per lease for whether they are still read. */
+const COLD_SCAN_COPIES = 256;
+/**
+ * A client whose event loop was blocked asks for no lease for `minMs`. If that has happened before within `memoryMs`, it asks for
+ * none for `factor` times as long as it was blocked, up to `maxMs`.
+ */
+const PROBATION = { minMs: 5_000, factor: 20, maxMs: 60_000, memoryMs: 600_000 };
 /** A loop of reads that never wait would keep invalidations from being received. So every so many wait for one tick. */
 const READS_PER_TICK = 256;
 
@@ -63,7 +72,9 @@ export class RecordCopies {
   readonly #releasing = new Set<CopyHolder>();
   #reads = 0;
   #tick: Promise<void> | undefined;
+  #scannedAt = Number.NEGATIVE_INFINITY;
   #isProbing = false;
+  #blockedAt = Number.NEGATIVE_INFINITY;
   #probationUntil = Number.NEGATIVE_INFINITY;
 
   constructor(calls: HolderCalls, sender: Calls, random: Random) {
@@ -111,10 +122,24 @@ export class RecordCopies {
     for (const oldest of this.#copies) {
       // With some slack, releases share a lookup.
       if (this.bytes <= COPIES_BYTES_MAX - COPIES_BYTES_MAX / 64) return;
-      if (!oldest.isUsed) oldest.holder.release(oldest.name);
-      else if (this.#copies.delete(oldest)) this.#copies.add(oldest);
-      oldest.isUsed = false;
+      this.#releaseUnlessUsed(oldest);
     }
+  }
+
+  releaseCold(now: number): void {
+    if (now < this.#scannedAt + leased.CLIENT_LEASE_MS) return;
+    this.#scannedAt = now;
+    let left = Math.min(COLD_SCAN_COPIES, this.#copies.size);
+    for (const oldest of this.#copies) {
+      if (left-- === 0) return;
+      this.#releaseUnlessUsed(oldest);
+    }
+  }
+
+  #releaseUnlessUsed(copy: Copy): void {
+    if (!copy.isUsed) copy.holder.release(copy.name);
+    else if (this.#copies.delete(copy)) this.#copies.add(copy);
+    copy.isUsed = false;
   }
 
   delete(copy: Copy): void {
@@ -146,11 +171,17 @@ export class RecordCopies {
         const firedAt = this.clock.now();
         const lateMs = firedAt - now - leased.CLIENT_LEASE_MS;
         this.#isProbing = false;
-        if (lateMs > leased.CLIENT_LEASE_MS)
-          this.#probationUntil = Math.max(this.#probationUntil, firedAt + leased.probationMs(lateMs));
+        if (lateMs > leased.CLIENT_LEASE_MS) this.#onBlocked(lateMs, firedAt);
       });
     this.#isProbing = true;
     return now >= this.#probationUntil;
+  }
+
+  #onBlocked(blockedMs: number, now: number): void {
+    const { minMs, factor, maxMs, memoryMs } = PROBATION;
+    const probationMs = now - blockedMs < this.#blockedAt + memoryMs ? Math.min(maxMs, factor * blockedMs) : minMs;
+    this.#blockedAt = now;
+    this.#probationUntil = Math.max(this.#probationUntil, now + probationMs);
   }
 }
 
@@ -162,8 +193,13 @@ export class CopyHolder {
   readonly #prefix: Uint8Array;
   readonly #table: leased.RecordTableName;
   readonly #copies = new Map<string, Copy>();
-  /** The names that the member has yet to be notified of, each with whether its next value is wanted. None has a copy. */
-  readonly #released = new Map<string, boolean>();
+  /** The names that the member has yet to be notified of. None has a copy. */
+  readonly #released = new Set<string>();
+  /** The names whose copies this client has overwritten. They join its next read or renewal. */
+  readonly #overwritten = new Set<string>();
+  #overwrittenBytes = 0;
+  /** For each name that is being read, the one lookup whose result may become its copy. */
+  readonly #fetches = new Map<string, leased.LeasedLookup>();
   #epoch = 0;
   #version = 0;
   /** Counts the resets, so that a late result cannot bring an earlier epoch back. */
@@ -188,12 +224,17 @@ export class CopyHolder {
     this.usedAt = all.clock.now();
   }
 
+  get epoch(): number {
+    return this.#epoch;
+  }
+
   /** Returns undefined if the read must go to the member. */
   read(name: string): LeasedRecord | undefined {
     const copy = this.#copies.get(name);
     const { clock, isClosed } = this.#all.calls.context;
     if (copy === undefined || isClosed) return undefined;
     this.#wantsLease = true;
+    copy.isUsed = true;
     const now = clock.now();
     // The monotonic clock stops while the machine is suspended.
     if (now >= this.#until || clock.wallNow() >= this.#wallUntil) return undefined;
@@ -202,17 +243,24 @@ export class CopyHolder {
       this.#renewAt = Number.POSITIVE_INFINITY;
       this.#lookUpInBackground("lease");
     }
-    copy.isUsed = true;
     return { value: copy.value, clusterMs: now + this.#minOffsetMs, isSettled: copy.sequence <= this.#settledSequence };
   }
 
   /** Drops a copy that this client is overwriting or evicting, so that no write has to wait for it. */
   release(name: string): void {
-    const copy = this.#drop(name);
-    if (copy === undefined) return;
-    this.#released.set(name, copy.isUsed);
+    if (this.#drop(name) === undefined) return;
+    this.#released.add(name);
     // Without a lease, no write waits, so the release can join a later lookup.
     if (this.#all.clock.now() < this.#pollsUntil || this.#released.size >= leased.LEASED_NAMES_MAX) this.#all.releaseSoon(this);
+  }
+
+  /** Takes the place of the invalidation for a write of this client. A lookup in flight may have read the old value. */
+  onOverwritten(name: string): void {
+    this.#fetches.delete(name);
+    const copy = this.#drop(name);
+    if (copy === undefined || this.#overwrittenBytes + copy.bytes > REFETCH_BYTES_MAX) return;
+    this.#overwritten.add(name);
+    this.#overwrittenBytes += copy.bytes;
   }
 
   sendReleases(): void {
@@ -237,41 +285,48 @@ export class CopyHolder {
     const wantsLease = options.consistency === "lease" && this.#all.checkResponsive(sentAt) && this.#wantsLease;
     if (wantsLease) this.#wantsLease = false;
     this.usedAt = sentAt;
-    const { released, rewritten } = this.#takeReleases();
-    const holder = { id: this.#id, epoch: this.#epoch, version: this.#version, wantsLease, released, rewritten };
-    const result = await calls.lookUpLeased(this.#prefix, { kind: "leased", table: this.#table, names, holder }, options);
-    if (result.epoch !== this.#epoch && generation === this.#generation) {
-      this.reset();
-      this.#epoch = result.epoch;
+    const released = takeNames(this.#released, leased.LEASED_NAMES_MAX);
+    const query: leased.LeasedLookup = {
+      kind: "leased",
+      table: this.#table,
+      names: options.consistency === "lease" ? this.#withOverwritten(names) : names,
+      holder: { id: this.#id, epoch: this.#epoch, version: this.#version, wantsLease, released },
+    };
+    for (const name of query.names) if (!this.#fetches.has(name)) this.#fetches.set(name, query);
+    try {
+      const result = await calls.lookUpLeased(this.#prefix, query, options);
+      if (result.epoch !== this.#epoch && generation === this.#generation) {
+        this.reset();
+        this.#epoch = result.epoch;
+      }
+      if (result.epoch === this.#epoch && result.version > this.#version) this.#accept(query, result, sentAt, sentWallAt);
+      if (result.leaseMs > 0) {
+        this.#pollsUntil = clock.now() + 2 * leased.CLIENT_LEASE_MS;
+        if (!this.#isPolling) void this.#poll();
+      }
+      return result;
+    } finally {
+      for (const name of query.names) if (this.#fetches.get(name) === query) this.#fetches.delete(name);
     }
-    if (result.epoch === this.#epoch && result.version > this.#version) this.#accept(result, sentAt, sentWallAt);
-    if (result.leaseMs > 0) {
-      this.#pollsUntil = clock.now() + 2 * leased.CLIENT_LEASE_MS;
-      if (!this.#isPolling) void this.#poll();
-    }
-    return result;
   }
 
-  #takeReleases(): Pick<leased.HolderRequest, "released" | "rewritten"> {
-    const releases = { released: [] as string[], rewritten: [] as string[] };
-    let bytes = 0;
-    let count = 0;
-    for (const [name, isWanted] of this.#released) {
-      bytes += 6 * name.length + 3;
-      if (bytes > RELEASES_BYTES_MAX || ++count > leased.LEASED_NAMES_MAX) break;
-      (isWanted ? releases.rewritten : releases.released).push(name);
-      this.#released.delete(name);
-    }
-    return releases;
+  #withOverwritten(names: readonly string[]): readonly string[] {
+    if (this.#overwritten.size === 0) return names;
+    for (const name of names) this.#overwritten.delete(name);
+    const extra = takeNames(this.#overwritten, leased.LEASED_NAMES_MAX - names.length);
+    this.#overwritten.clear();
+    this.#overwrittenBytes = 0;
+    return [...names, ...extra];
   }
 
-  #accept(result: leased.LeasedResult, sentAt: number, sentWallAt: number): void {
+  #accept(query: leased.LeasedLookup, result: leased.LeasedResult, sentAt: number, sentWallAt: number): void {
     const { leaseMs, clusterMs } = result;
     if (result.resetVersion > this.#version) this.#dropAll();
     for (const { name, version } of result.invalidations) if (version > this.#version) this.#drop(name);
     this.#version = result.version;
     this.#settledSequence = result.settledSequence;
-    for (const record of result.records) if (record.isTracked) this.#keep(record);
+    if (result.isCrowded) this.#all.releaseCold(sentAt);
+    for (const record of result.records) if (record.isTracked && this.#fetches.get(record.name) === query) this.#keep(record);
     if (leaseMs === 0) return;
     this.#until = sentAt + leaseMs;
     this.#wallUntil = sentWallAt + leaseMs;
@@ -333,4 +388,18 @@ export class CopyHolder {
     if (this.#copies.delete(name)) this.#all.delete(copy!);
     return copy;
   }
+}
+
+/** Removes and returns as many names as fit a lookup. */
+function takeNames(names: Set<string>, maxCount: number): string[] {
+  const taken = [];
+  let bytes = 0;
+  for (const name of names) {
+    // In JSON, a byte takes at most six.
+    bytes += 6 * name.length + 3;
+    if (bytes > EXTRA_NAMES_BYTES_MAX || taken.length === maxCount) break;
+    taken.push(name);
+    names.delete(name);
+  }
+  return taken;
 }

@@ -14,8 +14,6 @@ import { HEADER_BYTES } from "../core/kv/unversioned/record-format.ts";
 export const CLIENT_LEASE_MS = 250;
 /** Both sides forget a holder that has made no lookup for this long. */
 export const HOLDER_IDLE_MS = 60_000;
-/** A holder that is late by some time goes without a lease for this many times as long, up to the maximum. */
-const PROBATION = { factor: 20, maxMs: 600_000 };
 /** What a member spends on tracking a name, besides its characters, and at most for one holder. */
 export const TRACKED_NAME_BYTES = 128;
 export const HOLDER_BYTES_MAX: number = 2 << 20;
@@ -43,8 +41,6 @@ export interface HolderRequest {
   readonly wantsLease: boolean;
   /** The names of which the client had no copy at that version. */
   readonly released: readonly string[];
-  /** Like `released`, but the client is writing them, and wants those that have changed by the time of the result. */
-  readonly rewritten: readonly string[];
 }
 
 export interface LeasedResult {
@@ -58,6 +54,8 @@ export interface LeasedResult {
   readonly leaseMs: number;
   /** The version that last invalidated all copies. */
   readonly resetVersion: number;
+  /** Whether the member is short of memory for tracking, so that the client should release the copies that it does not read. */
+  readonly isCrowded: boolean;
   readonly invalidations: readonly { readonly name: string; readonly version: number }[];
   /** Later names are left out once the result is large. */
   readonly records: readonly FoundRecord[];
@@ -71,18 +69,14 @@ export interface FoundRecord {
   readonly value: Uint8Array | undefined;
 }
 
-export function probationMs(lateMs: number): number {
-  return Math.min(PROBATION.maxMs, PROBATION.factor * lateMs);
-}
-
 /** Returns whether a parsed query, which may come from any client, is a valid LeasedLookup. */
 export function isLeasedLookup(parsed: object): parsed is LeasedLookup {
   const { kind, table, names, holder } = parsed as Readonly<Record<string, unknown>>;
   if (kind !== "leased" || (table !== "records" && table !== "evictable") || !areNames(names)) return false;
   if (holder === undefined) return true;
-  const { id, epoch, version, wantsLease, released, rewritten } = (holder ?? {}) as Readonly<Record<string, unknown>>;
+  const { id, epoch, version, wantsLease, released } = (holder ?? {}) as Readonly<Record<string, unknown>>;
   if (typeof id !== "string" || id.length > HOLDER_ID_LENGTH_MAX || typeof wantsLease !== "boolean") return false;
-  return isCount(epoch) && isCount(version) && areNames(released) && areNames(rewritten);
+  return isCount(epoch) && isCount(version) && areNames(released);
 }
 
 function areNames(names: unknown): boolean {
@@ -93,11 +87,12 @@ function areNames(names: unknown): boolean {
 export function encodeLeasedResult(result: LeasedResult): Uint8Array {
   const { clusterMs, settledSequence, epoch, version, leaseMs, resetVersion, invalidations, records } = result;
   // With the exact size, a large value is copied only once.
-  let bytes = 6 * 8 + 4;
+  let bytes = 6 * 8 + 1 + 4;
   for (const { name } of invalidations) bytes += 4 + name.length + 8;
   for (const { name, value } of records) bytes += 4 + name.length + 1 + 8 + 4 + (value?.length ?? 0);
   const writer = new ByteWriter(bytes);
   for (const number of [clusterMs, settledSequence, epoch, version, leaseMs, resetVersion]) writer.f64(number);
+  writer.u8(Number(result.isCrowded));
   writer.u32(invalidations.length);
   for (const invalidation of invalidations) {
     writer.bytes(mapKeyToBytes(invalidation.name));
@@ -124,6 +119,7 @@ export function decodeLeasedResult(bytes: Uint8Array): LeasedResult | undefined 
     version: reader.f64(),
     leaseMs: reader.f64(),
     resetVersion: reader.f64(),
+    isCrowded: reader.flag(),
     invalidations,
     records,
   };

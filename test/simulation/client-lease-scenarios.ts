@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import type { Client } from "../../src/client/client.ts";
 import { ANONYMOUS, createCaller, type Caller } from "../../src/core/kv/auth/caller.ts";
 import type { Cache } from "../../src/features/cache/api.ts";
-import { CLIENT_LEASE_MS } from "../../src/protocol/leased-lookup.ts";
+import { CLIENT_LEASE_MS, type HolderRequest, type LeasedResult } from "../../src/protocol/leased-lookup.ts";
 import { scopeOf } from "../../src/client/scope/scope.ts";
 import { SimClients } from "../../src/testing/simulated/sim-clients.ts";
 import type { FaultyClusterOptions, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
@@ -59,6 +59,13 @@ class Reader {
 
   async hold(read?: () => Promise<unknown>): Promise<void> {
     assert.ok(await this.readOften(read), "the client reads its own copy");
+  }
+
+  /** Bypasses the client's own copies, so that a scenario can break the protocol. */
+  lookUp(fields: Partial<HolderRequest>, names: readonly string[] = ["a"]): Promise<LeasedResult> {
+    const holder = { id: "x", epoch: 0, version: 0, wantsLease: true, released: [], ...fields };
+    const query = { kind: "leased", table: "evictable", names, holder } as const;
+    return scopeOf(this.client).internalCalls.lookUpLeased(Buffer.from("__d-engine/caches/c/"), query, { consistency: "lease" });
   }
 
   /** The read may wait or fail. */
@@ -260,12 +267,8 @@ export const SCENARIOS: Scenarios = {
 
   "a client that keeps renewing, and acknowledges nothing, delays writes by one lease": async (seed) => {
     const [cluster, reader] = await open({ seed, nodes: 1 });
-    const holder = { id: "x", epoch: 0, version: 0, wantsLease: true, released: [], rewritten: [] };
-    const query = { kind: "leased", table: "evictable", names: ["a"], holder } as const;
     const renew = (): void => {
-      void scopeOf(reader.client).internalCalls.lookUpLeased(Buffer.from("__d-engine/caches/c/"), query, {
-        consistency: "lease",
-      });
+      void reader.lookUp({});
       cluster.scheduler.after(10, renew);
     };
     renew();
@@ -273,6 +276,97 @@ export const SCENARIOS: Scenarios = {
     const write = (): Promise<number> => cluster.time(cacheOf(cluster.members[0]).set("a", 1));
     const delaysMs = [await write(), await write(), await write()] as const;
     assert.ok(delaysMs[0] > PROMPT_MS && Math.max(...delaysMs) < DELAYED_MS && delaysMs[2] < PROMPT_MS, delaysMs.join());
+  },
+
+  "a client that takes new IDs, or acknowledges late, delays writes for a small share of the time": async (seed) => {
+    for (const takesNewIds of [true, false]) {
+      const [cluster, reader] = await open({ seed, nodes: 1 });
+      const { scheduler } = cluster;
+      const endsAt = scheduler.now + 20_000;
+      let waitedMs = 0;
+      for (let round = 0; scheduler.now < endsAt; round++) {
+        await cluster.wait(reader.lookUp({ id: takesNewIds ? String(round) : "x" }));
+        if (!takesNewIds)
+          scheduler.after(
+            90,
+            () => void reader.lookUp({}, []).then(({ epoch, version }) => reader.lookUp({ epoch, version }, [])),
+          );
+        const writeMs = await cluster.time(cacheOf(cluster.members[0]).set("a", round));
+        if (writeMs > PROMPT_MS) waitedMs += writeMs;
+        else await scheduler.advance(200);
+      }
+      assert.ok(waitedMs > 0 && waitedMs < (takesNewIds ? 4_000 : 1_000), `writes waited for ${waitedMs} ms`);
+    }
+  },
+
+  "a client that overflows its holder delays no write to other entries": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    for (let round = 0, isReset = false; !isReset; round++) {
+      const names = Array.from({ length: 120 }, (_, at) => `${round} ${at}`.padEnd(200));
+      isReset = (await cluster.wait(reader.lookUp({}, names))).resetVersion > 0;
+      assert.ok((await cluster.time(cacheOf(cluster.members[0]).set("other", 1))) < PROMPT_MS && round < 500);
+    }
+  },
+
+  "a write does not wait for the copies of what it evicts, but a deletion of that does": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1, node: { maxDataBytes: 1 << 20 } });
+    const cache = cacheOf(cluster.members[0]);
+    reader.reachOnly();
+    for (let at = 0; at < 8; at++) assert.ok((await cluster.time(cache.set(String(at), "x".repeat(50_000)))) < PROMPT_MS);
+    assert.equal(await cluster.wait(cache.delete("a")), false);
+    await reader.assertFresh();
+  },
+
+  "hundreds of writes that wait for a client delay neither another write nor the deletion of another prefix": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    const [member] = cluster.members;
+    const cache = cacheOf(member);
+    reader.reachOnly();
+    // Writes with different timeouts get entries of their own.
+    const writes = Array.from({ length: 300 }, (_, at) => cache.set("a", at, { timeoutMs: 5_000 + at }));
+    assert.deepEqual(await cluster.resultsWithin(50, writes), []);
+    assert.ok((await cluster.time(cache.set("other", 1))) < PROMPT_MS);
+    assert.ok((await cluster.time(cache.deletePrefix("o"))) < PROMPT_MS);
+    await cluster.wait(cache.deletePrefix("a"));
+    await reader.assertFresh();
+  },
+
+  "a client that was paused once for a long time soon reads its copies again": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    reader.process.pause();
+    await cluster.wait(cacheOf(cluster.members[0]).set("a", "new"));
+    await cluster.scheduler.advance(20_000);
+    reader.process.resume();
+    await cluster.scheduler.advance(6_000);
+    await reader.hold();
+  },
+
+  "a client's own writes take one round trip each, and its next lookup fetches their values": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    const cache = reader.client.cache("c");
+    const { internalCalls } = scopeOf(reader.client);
+    const nextId = (): number => internalCalls.context.calls.members(1_000).call;
+    const firstId = nextId();
+    await cluster.wait(cache.set("a", "new"));
+    await cluster.wait(cache.getOrLoad("b", () => 1));
+    assert.deepEqual(await cluster.resultsWithin(0.001, [reader.get()]), ["new"], "stale copy");
+    assert.equal(nextId() - firstId - 1, ["set", "miss", "claim", "set"].length);
+    assert.equal(await cluster.wait(reader.get("b")), 1, "stale copy");
+  },
+
+  "a result that a client's own write has overtaken does not become a copy": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1 });
+    const { internalCalls } = scopeOf(reader.client);
+    const lookUp = internalCalls.lookUpLeased.bind(internalCalls);
+    const cache = reader.client.cache("c");
+    internalCalls.lookUpLeased = async (...args) => {
+      internalCalls.lookUpLeased = lookUp;
+      const result = await lookUp(...args);
+      await cache.set("b", "new");
+      return result;
+    };
+    assert.equal(await cluster.wait(reader.get("b")), undefined);
+    assert.equal(await cluster.wait(reader.get("b")), "new", "stale copy");
   },
 
   "a leader's reads do not wait for the disk of a follower that keeps writing": async (seed) => {

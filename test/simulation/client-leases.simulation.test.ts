@@ -6,6 +6,7 @@ import { testMutants, testScenarios } from "./scenario-tests.ts";
 
 const COPIES = "client/record-copies.ts";
 const CLIENTS = "node/data/client-leases.ts";
+const HOLDER = "node/data/client-holder.ts";
 const STALE = /stale copy/;
 
 const firstOf = ([edit]: readonly Edit[]): [string, string, string] => [edit!.file, edit!.find, edit!.replace];
@@ -18,7 +19,20 @@ testMutants("test/simulation/client-lease-scenarios.ts", [
   ["a member forgets the leases of a former owner", "a write outlasts", STALE, firstOf(FORGETS_FORMER_OWNER)],
   ["copies survive their epoch", "a lease from", STALE, [COPIES, "this.#dropAll();\n    this.#released.clear();", ""]],
   ["a client ignores its wall clock", "a suspension", STALE, [COPIES, " || clock.wallNow() >= this.#wallUntil", ""]],
-  ["only changes wait for clients", "a deletion that", STALE, [CLIENTS, "if (this.#invalidated.size === 0) return;", "return;"]],
+  [
+    "only changes wait for clients",
+    "a deletion that",
+    STALE,
+    [HOLDER, "if (!this.#isPending(this.#last, now))", "if (this.#delayed.size > 0)"],
+  ],
+  ["a writer keeps its own copy", "every kind", STALE, ["client/leased-records.ts", "this.#holder?.onOverwritten(name);", ""]],
+  ["a writer keeps a late result", "a result that", STALE, [COPIES, " && this.#fetches.get(record.name) === query", ""]],
+  [
+    "a new ID evades probation",
+    "a client that takes",
+    /writes waited/,
+    [HOLDER, "this.user?.probation.charge(from, until);", ""],
+  ],
   [
     "a member confirms what it lacks",
     "a member that lacks",
@@ -32,7 +46,7 @@ testMutants("test/simulation/client-lease-scenarios.ts", [
     [CLIENTS, ", until - now, wallUntil - this.#options.clock.wallNow()", ""],
   ],
   ["holders survive a snapshot", "a snapshot", STALE, [CLIENTS, "this.#holders.clear();", ""]],
-  ["copies survive a revocation", "a revoked", STALE, [CLIENTS, "if (!holder.isUser) continue;", "continue;"]],
+  ["copies survive a revocation", "a revoked", STALE, [CLIENTS, "if (holder.user === undefined) continue;", "continue;"]],
   [
     "a slow follower gets announcements",
     "a leader's reads",

@@ -6,7 +6,7 @@ import { scopeOf, type Scope } from "../../src/client/scope/scope.ts";
 import type { Raft } from "../../src/core/raft/raft.ts";
 import { WebSessionStore } from "../../src/features/web-sessions/client/web-session-store.ts";
 import type { Environment } from "../../src/node/context/environment.ts";
-import { FRAME_READ_LEASE, readLeaseFrame } from "../../src/node/frames/read-lease-frames.ts";
+import { decodeReadLeaseFrame, FRAME_READ_LEASE } from "../../src/node/frames/read-lease-frames.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import { type FaultyClusterOptions, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
@@ -103,7 +103,7 @@ export class ScriptedCluster extends ObservedCluster {
         onFrame: (from, lane, bytes) => {
           const kind =
             bytes[0] === FRAME_READ_LEASE
-              ? readLeaseFrame.decode(bytes)!.step
+              ? decodeReadLeaseFrame(bytes)!.step
               : (decodeRaftMessage(bytes, { from, to: node.memberId })?.kind ?? "other");
           const deliver = (): void => this.#receivers.get(node)!(from, bytes);
           const frame = { from: this.nodes.find(({ memberId }) => memberId === from), to: node, kind, deliver };

@@ -24,7 +24,7 @@ import type { CallId, ReadCall } from "../../protocol/messages.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { Coverage, ReadLease } from "../context/replicated-state.ts";
-import { readLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-frames.ts";
+import { decodeReadLeaseFrame, encodeReadLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-frames.ts";
 import { coversAll, exceedsCoverage, intersectCoverage, NO_COVERAGE } from "./lease-coverage.ts";
 
 /** How long other members assume that a lease lasts, and thus how long a dead holder delays a write. The same on all members. */
@@ -128,12 +128,12 @@ export class ReadLeases implements PolledComponent, PendingCalls {
       if (sent.index > this.#publishingIndex) {
         this.#publishingIndex = sent.index;
         if (sent.except.length > 0 && raft.leader !== raft.id) this.#owe(raft.leader, sent.index, sent);
-        this.#send(raft.leader, { step: "publish", id: 0, ...sent }, raft, now);
+        this.#send(raft.leader, { step: "publish", id: 0, index: sent.index, except: sent.except }, raft, now);
       }
     }
     this.#confirm(raft, now);
     if (this.#awaitsClients || now >= this.#publishAt) this.#publish(raft, now);
-    this.#release(NO_COVERAGE, now);
+    if (this.#held.size > 0) this.#release(NO_COVERAGE, now);
   }
 
   deadline(raft: Raft): number {
@@ -161,7 +161,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     if (coversAll(coverage, owed.index)) this.#owed = undefined;
     if (!exceedsCoverage(coverage, owed.sent)) return;
     owed.sent = coverage;
-    this.#send(owed.to, { step: "invalidated", id: 0, ...coverage }, raft, now);
+    this.#send(owed.to, { step: "invalidated", id: 0, index: coverage.index, except: coverage.except }, raft, now);
   }
 
   #renewAt(raft: Raft, intervalMs: number): number {
@@ -170,13 +170,13 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   }
 
   onFrame(from: MemberId, bytes: Uint8Array, raft: Raft, now: number): void {
-    const message = readLeaseFrame.decode(bytes);
+    const message = decodeReadLeaseFrame(bytes);
     if (message !== undefined) this.#receive(from, message, raft, now);
   }
 
   #send(to: MemberId, message: ReadLeaseMessage, raft: Raft, now: number): void {
     if (to === raft.id) this.#receive(to, message, raft, now);
-    else this.#context.send(to, "urgent", readLeaseFrame.encode(message));
+    else this.#context.send(to, "urgent", encodeReadLeaseFrame(message));
   }
 
   /** A statement about a committed index never becomes false, so a message is valid however late it arrives, and in any term. */
@@ -217,9 +217,10 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   }
 
   #release(published: Coverage, now: number): void {
+    const except = published.except.length === 0 ? undefined : new Set(published.except);
     for (const [call, { index, sequence, safeAt, results }] of this.#held) {
       if (index > published.index && now < safeAt) return;
-      if (published.except.includes(index) && now < safeAt) continue;
+      if (except?.has(index) === true && now < safeAt) continue;
       this.#held.delete(call);
       if (now >= safeAt || coversAll(published, index)) this.#context.state.onPublished?.(sequence);
       this.#context.post({ kind: "written", call, results });
@@ -250,8 +251,9 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   /** Sends "invalidate" to the holders that lack a pending write, and "published" for the writes that every live lease covers. */
   #publish(raft: Raft, now: number): void {
     if (!this.#isLeader(raft)) return;
-    const participants = [...this.#participants];
-    const target = Math.max(0, ...participants.map(([, { publishing }]) => publishing));
+    const participants = this.#participants;
+    let target = 0;
+    for (const { publishing } of participants.values()) target = Math.max(target, publishing);
     const inheritedUntil = raft.electedAt + READ_LEASE_MS;
     const safeIndex = now < inheritedUntil ? 0 : target;
     this.#publishAt = safeIndex < target ? inheritedUntil : Number.POSITIVE_INFINITY;
@@ -272,7 +274,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
       if (coversAll(published, origin.publishing) && now >= origin.leaseUntil) this.#participants.delete(id);
       if (!exceedsCoverage(published, origin.published)) continue;
       origin.published = published;
-      this.#send(id, { step: "published", id: 0, ...published }, raft, now);
+      this.#send(id, { step: "published", id: 0, index: published.index, except: published.except }, raft, now);
     }
   }
 

@@ -1,9 +1,12 @@
 /** What a member knows about one client's copies of the leased records under one prefix (client-leases.ts). */
-import { probationMs, TRACKED_NAME_BYTES, type LeasedResult } from "../../protocol/leased-lookup.ts";
+import { HOLDER_BYTES_MAX, TRACKED_NAME_BYTES, type LeasedResult } from "../../protocol/leased-lookup.ts";
 import type { LookupWait } from "../feature-hooks.ts";
+import { HOLDER_PROBATION, LeaseProbation } from "./lease-probation.ts";
 
-/** A client that takes longer to acknowledge an invalidation is put on probation. */
-const ACKNOWLEDGMENT_MS_MAX = 100;
+/** The part of a wait that counts toward no probation, because a healthy client may need it for its round trip. */
+const ACKNOWLEDGMENT_GRACE_MS = 25;
+/** With more unacknowledged invalidations, the deletion of a prefix waits for all of them instead of searching them. */
+const SEARCHED_INVALIDATIONS_MAX = 512;
 /** The client's clock may run at this fraction of the member's rate. */
 const CLOCK_RATE_MIN = 0.9;
 
@@ -18,9 +21,20 @@ interface Invalidation {
 
 const NONE: Invalidation = { version: 0, until: Number.NEGATIVE_INFINITY };
 
+export interface HolderUsage {
+  holders: number;
+  bytes: number;
+}
+
+/** What all holders of one user share. */
+export interface HolderUser extends HolderUsage {
+  readonly probation: LeaseProbation;
+}
+
 export class ClientHolder {
   readonly epoch: number;
-  readonly isUser: boolean;
+  /** Undefined for an attached process, which is trusted. */
+  readonly user: HolderUser | undefined;
   /** That of the last result. */
   version = 0;
   leaseUntil: number = Number.NEGATIVE_INFINITY;
@@ -35,21 +49,28 @@ export class ClientHolder {
   #reset = NONE;
   #last = NONE;
   #acknowledged = 0;
-  /** The oldest invalidation that it has to acknowledge at once, because it had a lease. */
-  #owed: { readonly version: number; readonly since: number } | undefined;
-  #probationUntil = Number.NEGATIVE_INFINITY;
+  readonly #probation = new LeaseProbation(HOLDER_PROBATION);
   /** The entries that wait for it, by index. */
-  readonly #delayed = new Map<number, Invalidation>();
-  readonly #total: { bytes: number };
+  readonly #delayed = new Map<number, Invalidation & { readonly since: number }>();
+  readonly #total: HolderUsage;
 
-  constructor(epoch: number, isUser: boolean, total: { bytes: number }) {
+  constructor(epoch: number, user: HolderUser | undefined, total: HolderUsage) {
     this.epoch = epoch;
-    this.isUser = isUser;
+    this.user = user;
     this.#total = total;
+    total.holders++;
+    if (user !== undefined) user.holders++;
   }
 
-  get owesAcknowledgment(): boolean {
-    return this.#owed !== undefined;
+  close(): void {
+    this.#addBytes(-this.bytes);
+    this.#total.holders--;
+    if (this.user !== undefined) this.user.holders--;
+  }
+
+  /** A client stays below the limit unless its releases were lost. */
+  get isFull(): boolean {
+    return this.bytes > HOLDER_BYTES_MAX;
   }
 
   /** Records that the current result carries a copy. */
@@ -58,69 +79,80 @@ export class ClientHolder {
     this.#held.set(name, this.version);
   }
 
-  /** Returns false if the name is not held, or a result after `version` may have given the client a new copy. */
-  release(name: string, version: number): boolean {
-    if ((this.#held.get(name) ?? Number.POSITIVE_INFINITY) > version) return false;
+  /** Does nothing if a result after `version` may have given the client a new copy. */
+  release(name: string, version: number): void {
+    if ((this.#held.get(name) ?? Number.POSITIVE_INFINITY) > version) return;
     this.#count(name, -1);
-    return this.#held.delete(name);
+    this.#held.delete(name);
   }
 
-  /** Returns false if the name is not held. */
-  invalidate(name: string, now: number): boolean {
-    if (!this.#held.delete(name)) return false;
+  /** Unless an entry waits for it, the client is notified only with its next result. */
+  invalidate(name: string): void {
+    if (!this.#held.delete(name)) return;
     if (this.#stale.has(name)) this.#count(name, -1);
-    this.#stale.set(name, this.#beginInvalidation(now));
-    return true;
+    this.#stale.set(name, this.#beginInvalidation());
   }
 
-  invalidateAll(now: number): void {
-    this.#reset = this.#beginInvalidation(now);
+  invalidateAll(): void {
+    this.#reset = this.#beginInvalidation();
     this.#held.clear();
     this.#stale.clear();
-    this.#total.bytes -= this.bytes;
-    this.bytes = 0;
+    this.#addBytes(-this.bytes);
   }
 
-  #beginInvalidation(now: number): Invalidation {
+  #beginInvalidation(): Invalidation {
     this.#last = { version: this.version + 1, until: this.leaseUntil };
-    if (now < this.leaseUntil) this.#owed ??= { version: this.#last.version, since: now };
     return this.#last;
   }
 
-  /** Makes an entry wait while the client may serve an outdated copy of this name, or without a name, of any. */
-  delay(index: number, name: string | undefined, now: number): void {
-    const invalidation = name === undefined ? this.#last : (this.#stale.get(name) ?? this.#reset);
-    if (this.#isPending(invalidation, now) && invalidation.version > (this.#delayed.get(index)?.version ?? 0))
-      this.#delayed.set(index, invalidation);
+  /** Makes an entry wait while the client may serve an outdated copy of this name or prefix. Returns whether it may. */
+  delay(index: number, name: string, isPrefix: boolean, now: number): boolean {
+    if (!this.#isPending(this.#last, now)) return false;
+    const invalidation = isPrefix ? this.#lastUnder(name) : (this.#stale.get(name) ?? this.#reset);
+    if (!this.#isPending(invalidation, now)) return false;
+    const { version, until } = invalidation;
+    if (version > (this.#delayed.get(index)?.version ?? 0)) this.#delayed.set(index, { version, until, since: now });
+    return true;
+  }
+
+  #lastUnder(prefix: string): Invalidation {
+    if (this.#stale.size > SEARCHED_INVALIDATIONS_MAX) return this.#last;
+    let last = this.#reset;
+    for (const [name, invalidation] of this.#stale)
+      if (invalidation.version > last.version && name.startsWith(prefix)) last = invalidation;
+    return last;
   }
 
   /** Adds the entries that still wait for it. Returns when the first of them stops doing so. */
   collectDelayed(indexes: Set<number>, now: number): number {
     let earliest = Number.POSITIVE_INFINITY;
     for (const [index, invalidation] of this.#delayed) {
-      if (this.#isPending(invalidation, now)) {
-        indexes.add(index);
-        earliest = Math.min(earliest, invalidation.until);
-      } else this.#delayed.delete(index);
+      if (!this.#isPending(invalidation, now)) continue;
+      indexes.add(index);
+      earliest = Math.min(earliest, invalidation.until);
     }
     return earliest;
   }
 
-  mayBeStale(now: number): boolean {
-    return this.#isPending(this.#last, now);
+  /** Charges the client for the time that entries have waited, and forgets those that no longer do. Returns whether any does. */
+  updateDelayed(now: number): boolean {
+    for (const [index, delay] of this.#delayed) {
+      const from = delay.since + ACKNOWLEDGMENT_GRACE_MS;
+      const until = Math.min(now, delay.until);
+      this.#probation.charge(from, until);
+      this.user?.probation.charge(from, until);
+      if (!this.#isPending(delay, now)) this.#delayed.delete(index);
+    }
+    return this.#delayed.size > 0;
   }
 
   #isPending({ version, until }: Invalidation, now: number): boolean {
     return version > this.#acknowledged && now < until;
   }
 
-  acknowledge(version: number, now: number): void {
-    const lateMs = now - (this.#owed?.since ?? now);
-    if (lateMs > ACKNOWLEDGMENT_MS_MAX) this.#probationUntil = now + probationMs(lateMs);
+  acknowledge(version: number): void {
     if (version <= this.#acknowledged || version > this.version) return;
     this.#acknowledged = version;
-    if (this.#owed !== undefined && this.#owed.version <= version)
-      this.#owed = this.mayBeStale(now) ? { version: this.#last.version, since: now } : undefined;
     for (const [name, invalidation] of this.#stale) {
       if (invalidation.version > version) continue;
       this.#stale.delete(name);
@@ -129,16 +161,23 @@ export class ClientHolder {
   }
 
   /** Begins the next result, which grants a lease of up to `offeredMs`. */
-  beginResult(offeredMs: number, now: number): Omit<LeasedResult, "clusterMs" | "settledSequence" | "records"> {
-    const leaseMs = now < this.#probationUntil ? 0 : offeredMs;
+  beginResult(offeredMs: number, now: number): Omit<LeasedResult, "clusterMs" | "settledSequence" | "isCrowded" | "records"> {
+    // During a lease, a reset would make every write under the prefix wait.
+    if (this.isFull && now >= this.leaseUntil) this.invalidateAll();
+    const isOnProbation = this.#probation.isActive(now) || this.user?.probation.isActive(now) === true;
+    const leaseMs = this.isFull || isOnProbation ? 0 : offeredMs;
     if (leaseMs > 0) this.leaseUntil = Math.max(this.leaseUntil, now + leaseMs / CLOCK_RATE_MIN);
     const invalidations = Array.from(this.#stale, ([name, { version }]) => ({ name, version }));
     return { epoch: this.epoch, version: ++this.version, leaseMs, resetVersion: this.#reset.version, invalidations };
   }
 
   #count(name: string, sign: 1 | -1): void {
-    const bytes = sign * (TRACKED_NAME_BYTES + name.length);
+    this.#addBytes(sign * (TRACKED_NAME_BYTES + name.length));
+  }
+
+  #addBytes(bytes: number): void {
     this.bytes += bytes;
     this.#total.bytes += bytes;
+    if (this.user !== undefined) this.user.bytes += bytes;
   }
 }

@@ -8,8 +8,10 @@
  *   1. A client holds a session, and is blocked.
  *   2. A logout deletes the session, and waits for that client.
  *   3. A second logout finds nothing to delete. If it did not wait too, the client could serve the session after it.
+ *
+ * No entry waits for the records that it evicts or that expire, because no caller is promised anything about those.
  */
-import { mapKey } from "../../core/bytes.ts";
+import { EMPTY_BYTES, equalBytes, mapKey } from "../../core/bytes.ts";
 import { principalOf } from "../../core/kv/auth/caller.ts";
 import type { CommandReader } from "../../core/kv/commands/command.ts";
 import { commandSetOf } from "../../core/kv/commands/command-table.ts";
@@ -25,11 +27,16 @@ import type { CallId } from "../../protocol/messages.ts";
 import { READ_LEASE_MS } from "../consensus/read-leases.ts";
 import type { Coverage, LeaseClients, ReadLease } from "../context/replicated-state.ts";
 import type { FeatureLookups, LookupContext, LookupWait, LookupWaits } from "../feature-hooks.ts";
-import { ClientHolder } from "./client-holder.ts";
+import { ClientHolder, type HolderUsage, type HolderUser } from "./client-holder.ts";
+import { LeaseProbation, USER_PROBATION } from "./lease-probation.ts";
 
 /** Beyond these limits, clients read through the member. */
 export const HOLDERS_MAX = 1_024;
 const TRACKED_BYTES_MAX = 16 << 20;
+/** The part of either limit that one user may take, of what the others have left. */
+const USER_SHARE = 3 / 4;
+/** Beyond this part of the bytes, clients release cold copies, so that there is usually space for new ones. */
+const CROWDED_SHARE = 7 / 8;
 /** A larger value would displace too many other copies. */
 const COPY_BYTES_MAX = 1 << 20;
 /** A result ends with the record that takes it beyond this size. */
@@ -46,6 +53,14 @@ export interface ClientLeasesOptions {
   settledSequence(): number;
 }
 
+/** A LeasedTarget, and the holders under its command's prefix. */
+interface Target {
+  readonly holders: ReadonlyMap<string, ClientHolder>;
+  readonly name: string;
+  readonly isPrefix: boolean;
+  readonly writerEpoch: number;
+}
+
 export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>, LookupWaits<LeasedLookup> {
   readonly waits: LookupWaits<LeasedLookup> = this;
   readonly accepts: (query: object) => boolean = leased.isLeasedLookup;
@@ -56,12 +71,14 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
   readonly #options: ClientLeasesOptions;
   /** By prefix, and then by principal and ID. */
   readonly #holders = new Map<string, Map<string, ClientHolder>>();
-  #total = { holders: 0, bytes: 0 };
-  /** The holders that may have pending invalidations, with their prefixes. */
-  readonly #invalidated = new Map<ClientHolder, string>();
+  /** Most writes have the prefix of the last, and comparing it costs much less than converting and hashing it. */
+  #lastPrefix = { bytes: EMPTY_BYTES, key: "" };
+  /** By principal, and only while they have holders. */
+  readonly #users = new Map<string, HolderUser>();
+  #total: HolderUsage = { holders: 0, bytes: 0 };
+  /** The holders for which entries may be waiting. */
+  readonly #delaying = new Set<ClientHolder>();
   readonly #polls = new Map<CallId, ClientHolder>();
-  /** The sequence numbers that the rewritten records of a lookup had when it arrived. */
-  readonly #rewritten = new WeakMap<LeasedLookup, readonly (readonly [string, number])[]>();
   #lastLeaseUntil = Number.NEGATIVE_INFINITY;
   /** Until then, clients may hold leases of which nothing is known: from this member's last process, or its last state. */
   #unknownUntil: number;
@@ -69,6 +86,9 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
   /** The entry that is being applied, and the version of the auth store before it. */
   #index = 0;
   #authVersion = 0;
+  /** What its commands concern. */
+  #targets: Target[] = [];
+  #hasAuthCommand = false;
 
   constructor(context: LookupContext, options: ClientLeasesOptions) {
     this.#context = context;
@@ -87,11 +107,15 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
       this.coverageGrowsAt = Number.POSITIVE_INFINITY;
       return { index: Math.max(appliedIndex, this.lease.index), except: [] };
     }
-    const delayed = new Set<number>();
     this.coverageGrowsAt = this.#lastLeaseUntil;
-    for (const holder of this.#invalidated.keys())
+    return { index: appliedIndex, except: this.#delaying.size === 0 ? [] : this.#collectDelayed(now) };
+  }
+
+  #collectDelayed(now: number): number[] {
+    const delayed = new Set<number>();
+    for (const holder of this.#delaying)
       this.coverageGrowsAt = Math.min(this.coverageGrowsAt, holder.collectDelayed(delayed, now));
-    return { index: appliedIndex, except: [...delayed] };
+    return [...delayed];
   }
 
   onEntryBegin(index: number): void {
@@ -99,80 +123,77 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
     this.#authVersion = this.#context.machine.authStore.version;
   }
 
-  /** After any change to users or roles, each user's copies must be read again, which authorizes them. */
   onEntryEnd(): void {
-    if (this.#context.machine.authStore.version === this.#authVersion) return;
+    const hasAuthChanged = this.#context.machine.authStore.version !== this.#authVersion;
+    if (hasAuthChanged || this.#hasAuthCommand) this.#awaitUsers(hasAuthChanged);
+    this.#hasAuthCommand = false;
+    if (this.#targets.length === 0) return;
     const now = this.#options.clock.now();
-    for (const [prefix, holders] of this.#holders)
+    for (const { holders, name, isPrefix, writerEpoch } of this.#targets)
+      for (const holder of holders.values())
+        if (holder.epoch !== writerEpoch && holder.delay(this.#index, name, isPrefix, now)) this.#delaying.add(holder);
+    this.#targets = [];
+  }
+
+  /** After any change to users or roles, each user's copies must be read again, which authorizes them. */
+  #awaitUsers(hasAuthChanged: boolean): void {
+    const now = this.#options.clock.now();
+    for (const holders of this.#holders.values())
       for (const holder of holders.values()) {
-        if (!holder.isUser) continue;
-        holder.invalidateAll(now);
-        holder.delay(this.#index, undefined, now);
-        this.#invalidated.set(holder, prefix);
+        if (holder.user === undefined) continue;
+        if (hasAuthChanged) holder.invalidateAll();
+        if (holder.delay(this.#index, "", true, now)) this.#delaying.add(holder);
       }
   }
 
   readonly #onChange = (key: Uint8Array): void => {
     const parts = splitRecordKey(key);
-    const prefix = mapKey(parts.prefix);
-    const holders = this.#holders.get(prefix);
+    const holders = this.#holdersOf(parts.prefix);
     if (holders === undefined) return;
     const name = mapKey(parts.name);
-    const now = this.#options.clock.now();
-    for (const holder of holders.values()) {
-      if (!holder.invalidate(name, now)) continue;
-      holder.delay(this.#index, name, now);
-      this.#invalidated.set(holder, prefix);
-    }
+    for (const holder of holders.values()) holder.invalidate(name);
   };
 
   /** A command without a set changes users or roles. */
   readonly #onCommand = (reader: CommandReader): void => {
-    if (this.#invalidated.size === 0) return;
+    if (this.#holders.size === 0) return;
     const commandSet = commandSetOf(reader.op);
-    const command = commandSet && reader.record(commandSet);
-    const bytes = command && commandSet.declaration.leasedName?.(command);
-    const name = bytes && mapKey(bytes);
-    const target = commandSet && mapKey(reader.key());
-    const now = this.#options.clock.now();
-    for (const [holder, prefix] of this.#invalidated) if (prefix === (target ?? prefix)) holder.delay(this.#index, name, now);
+    if (commandSet === undefined) return void (this.#hasAuthCommand = true);
+    const holders = this.#holdersOf(reader.key());
+    const command = holders && reader.record(commandSet);
+    const target = command && commandSet.declaration.leasedTarget?.(command);
+    if (holders === undefined || target === undefined) return;
+    this.#targets.push({ holders, name: mapKey(target.name), isPrefix: target.isPrefix, writerEpoch: target.holder });
   };
+
+  #holdersOf(prefix: Uint8Array): ReadonlyMap<string, ClientHolder> | undefined {
+    if (!equalBytes(prefix, this.#lastPrefix.bytes)) this.#lastPrefix = { bytes: new Uint8Array(prefix), key: mapKey(prefix) };
+    return this.#holders.get(this.#lastPrefix.key);
+  }
 
   /** Runs before the entries of this iteration are applied, so that a client's own write does not have to invalidate its copy. */
   onArrived(call: Call<"lookup">, query: LeasedLookup): void {
     const holder = this.#find(call, query);
     if (holder === undefined) return;
-    const { epoch, released, rewritten } = query.holder!;
+    const { epoch, released } = query.holder!;
     const version = epoch === holder.epoch ? query.holder!.version : 0;
-    if (holder.owesAcknowledgment) this.coverageGrowsAt = 0;
-    holder.acknowledge(version, this.#options.clock.now());
+    if (this.#delaying.has(holder)) this.coverageGrowsAt = 0;
+    holder.acknowledge(version);
     for (const name of released) holder.release(name, version);
-    const names = rewritten.filter((name) => holder.release(name, version));
-    if (names.length > 0)
-      this.#rewritten.set(
-        query,
-        names.map((name) => [name, this.#readRecord(call, query, name).sequence]),
-      );
   }
 
   read(call: Call<"lookup">, query: LeasedLookup): Uint8Array {
     const now = this.#options.clock.now();
     const holder = this.#find(call, query) ?? this.#register(call, query, now);
     if (holder !== undefined) holder.seenAt = now;
-    // A client stays below this limit unless its releases were lost.
-    if (holder !== undefined && holder.bytes > leased.HOLDER_BYTES_MAX) {
-      holder.invalidateAll(now);
-      this.#invalidated.set(holder, mapKey(call.key));
-    }
     const header = holder?.beginResult(query.holder!.wantsLease ? this.#offerMs(now) : 0, now) ?? NO_HOLDER;
     if (holder !== undefined) this.#lastLeaseUntil = Math.max(this.#lastLeaseUntil, holder.leaseUntil);
     const records: leased.FoundRecord[] = [];
     let bytes = 0;
-    for (const [name, knownSequence] of [...query.names.map((each) => [each] as const), ...(this.#rewritten.get(query) ?? [])]) {
+    for (const name of query.names) {
       if (bytes > RESULT_BYTES) break;
       const { sequence, value } = this.#readRecord(call, query, name);
-      if (sequence === knownSequence) continue;
-      const isTracked = holder !== undefined && (value?.length ?? 0) <= COPY_BYTES_MAX && this.#total.bytes < TRACKED_BYTES_MAX;
+      const isTracked = holder?.isFull === false && (value?.length ?? 0) <= COPY_BYTES_MAX && !this.#isCrowded(holder);
       if (isTracked) holder.track(name);
       records.push({ name, isTracked, sequence, value });
       bytes += value?.length ?? 0;
@@ -187,9 +208,14 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
       version,
       leaseMs,
       resetVersion,
+      isCrowded: holder !== undefined && this.#isCrowded(holder, CROWDED_SHARE),
       invalidations,
       records,
     });
+  }
+
+  #isCrowded({ user }: ClientHolder, share = 1): boolean {
+    return !hasCapacity(share * TRACKED_BYTES_MAX, this.#total.bytes, user?.bytes);
   }
 
   #offerMs(now: number): number {
@@ -212,23 +238,23 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
   }
 
   #find(call: Call<"lookup">, { holder }: LeasedLookup): ClientHolder | undefined {
-    return holder && this.#holders.get(mapKey(call.key))?.get(holderKey(call, holder));
+    return holder && this.#holdersOf(call.key)?.get(holderKey(call, holder));
   }
 
-  #register(call: Call<"lookup">, { table, holder: request }: LeasedLookup, now: number): ClientHolder | undefined {
-    if (request === undefined || this.#total.holders === HOLDERS_MAX) return undefined;
+  /** A lookup without names creates no holder, because it is exempt from rate limits. */
+  #register(call: Call<"lookup">, { table, names, holder: request }: LeasedLookup, now: number): ClientHolder | undefined {
+    if (request === undefined || names.length === 0) return undefined;
+    const principal = principalOf(call.caller);
+    const user = call.caller && (this.#users.get(principal) ?? createUser());
+    if (!hasCapacity(HOLDERS_MAX, this.#total.holders, user?.holders)) return undefined;
+    if (user !== undefined) this.#users.set(principal, user);
     const { random } = this.#options;
-    const holder = new ClientHolder(
-      random.uint32() * 2 ** 20 + (random.uint32() >>> 12) + 1,
-      call.caller !== undefined,
-      this.#total,
-    );
+    const holder = new ClientHolder(random.uint32() * 2 ** 20 + (random.uint32() >>> 12) + 1, user, this.#total);
     const prefix = mapKey(call.key);
     this.#holders.set(
       prefix,
       (this.#holders.get(prefix) ?? new Map<string, ClientHolder>()).set(holderKey(call, request), holder),
     );
-    this.#total.holders++;
     this.#sweepAt = Math.min(this.#sweepAt, now + SWEEP_INTERVAL_MS);
     this.#storeOf(table).observer = { type: KINDS.get(table)!.entryType, onChange: this.#onChange };
     this.#context.machine.observeLeasedCommands(this.#onCommand);
@@ -245,7 +271,7 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
 
   mustWait(call: Call<"lookup">, query: LeasedLookup): boolean {
     const holder = this.#find(call, query);
-    return holder !== undefined && holder.epoch === query.holder!.epoch && !holder.owesAcknowledgment;
+    return holder !== undefined && holder.epoch === query.holder!.epoch && !holder.updateDelayed(this.#options.clock.now());
   }
 
   add(poll: LookupWait<LeasedLookup>): void {
@@ -256,11 +282,10 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
   }
 
   step(now: number): void {
-    for (const holder of this.#invalidated.keys()) {
-      if (holder.owesAcknowledgment) this.#endPoll(holder);
-      // This also frees the entries that no longer wait, on a member whose coverage nobody asks for.
-      holder.collectDelayed(new Set(), now);
-      if (!holder.mayBeStale(now)) this.#invalidated.delete(holder);
+    if (this.#delaying.size === 0 && now < this.#sweepAt) return;
+    for (const holder of this.#delaying) {
+      if (holder.updateDelayed(now)) this.#endPoll(holder);
+      else this.#delaying.delete(holder);
     }
     if (now >= this.#sweepAt) this.#sweep(now);
   }
@@ -272,11 +297,11 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
         if (isIdle || now + SWEEP_INTERVAL_MS >= (holder.poll?.waitUntil ?? 0)) this.#endPoll(holder);
         if (!isIdle) continue;
         holders.delete(key);
-        this.#total.holders--;
-        this.#total.bytes -= holder.bytes;
+        holder.close();
       }
       if (holders.size === 0) this.#holders.delete(prefix);
     }
+    for (const [principal, { holders }] of this.#users) if (holders === 0) this.#users.delete(principal);
     this.#sweepAt = this.#holders.size === 0 ? Number.POSITIVE_INFINITY : now + SWEEP_INTERVAL_MS;
     if (this.#holders.size === 0) for (const table of KINDS.keys()) this.#storeOf(table).observer = undefined;
   }
@@ -298,11 +323,21 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
     const polls = Array.from(this.#polls.values(), ({ poll }) => poll as LookupWait<LeasedLookup>);
     this.#unknownUntil = Math.max(this.#unknownUntil, this.#lastLeaseUntil);
     this.#holders.clear();
-    this.#invalidated.clear();
+    this.#users.clear();
+    this.#delaying.clear();
+    this.#targets = [];
     this.#polls.clear();
     this.#total = { holders: 0, bytes: 0 };
     return polls;
   }
+}
+
+function createUser(): HolderUser {
+  return { holders: 0, bytes: 0, probation: new LeaseProbation(USER_PROBATION) };
+}
+
+function hasCapacity(max: number, used: number, usedByUser = 0): boolean {
+  return usedByUser < USER_SHARE * (max - used + usedByUser);
 }
 
 /** No user can acknowledge an invalidation for another. */

@@ -1,11 +1,11 @@
 /** The frame with which members grant read leases and publish writes to their holders. */
 import { isCount } from "../../core/count.ts";
-import { isAbsentOr, isOneOf, jsonFrame, type JsonFrame } from "./json-frame.ts";
 
 export const FRAME_READ_LEASE = 57;
-/** If more entries than this wait for clients, all later ones do too. */
-export const COVERAGE_EXCEPTIONS_MAX = 256;
+/** If more entries than this wait for clients, all later ones do too. Within a client's lease, that takes 14,000 a second. */
+export const COVERAGE_EXCEPTIONS_MAX = 4_096;
 
+const EXCEPTIONS_OFFSET = 18;
 const READ_LEASE_STEPS = ["request", "grant", "publish", "invalidate", "invalidated", "published"] as const;
 
 /** See consensus/read-leases.ts. */
@@ -19,11 +19,25 @@ export interface ReadLeaseMessage {
   readonly except?: readonly number[] | undefined;
 }
 
-export const readLeaseFrame: JsonFrame<ReadLeaseMessage> = jsonFrame(FRAME_READ_LEASE, {
-  step: isOneOf(READ_LEASE_STEPS),
-  id: isCount,
-  index: isCount,
-  except: isAbsentOr(
-    (value): value is number[] => Array.isArray(value) && value.length <= COVERAGE_EXCEPTIONS_MAX && value.every(isCount),
-  ),
-});
+/** `u8 type | u8 step | f64 id | f64 index | f64 each exception`. Most writes to a cache or a session take two of these. */
+export function encodeReadLeaseFrame({ step, id, index, except = [] }: ReadLeaseMessage): readonly Uint8Array[] {
+  const frame = Buffer.allocUnsafe(EXCEPTIONS_OFFSET + 8 * except.length);
+  frame[0] = FRAME_READ_LEASE;
+  frame[1] = READ_LEASE_STEPS.indexOf(step);
+  let at = 2;
+  for (const number of [id, index, ...except]) at = frame.writeDoubleLE(number, at);
+  return [frame];
+}
+
+/** Returns undefined if the frame is malformed. */
+export function decodeReadLeaseFrame(frame: Uint8Array): ReadLeaseMessage | undefined {
+  const step = READ_LEASE_STEPS[frame[1]!];
+  const count = (frame.length - EXCEPTIONS_OFFSET) / 8;
+  if (step === undefined || !isCount(count) || count > COVERAGE_EXCEPTIONS_MAX) return undefined;
+  const view = new DataView(frame.buffer, frame.byteOffset, frame.length);
+  const id = view.getFloat64(2, true);
+  const index = view.getFloat64(10, true);
+  const except = [];
+  for (let at = EXCEPTIONS_OFFSET; at < frame.length; at += 8) except.push(view.getFloat64(at, true));
+  return isCount(id) && isCount(index) && except.every(isCount) ? { step, id, index, except } : undefined;
+}

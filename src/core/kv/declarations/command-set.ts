@@ -82,6 +82,14 @@ export type CommandDeclarations<Command extends RecordCommand, Results extends R
   readonly [Kind in Command["kind"]]: RecordDeclaration<CommandOf<Command, Kind>, Results[Kind]>;
 };
 
+export interface LeasedTarget {
+  readonly name: Uint8Array;
+  /** Whether it stands for all names that start with `name`. */
+  readonly isPrefix: boolean;
+  /** The epoch of a holder that drops its copy when it gets the command's result, so that nothing need wait for it, or 0. */
+  readonly holder: number;
+}
+
 export interface CommandSetDeclaration<
   Command extends RecordCommand,
   Results extends ResultsOf<Command>,
@@ -97,8 +105,8 @@ export interface CommandSetDeclaration<
    * Set if its records may be read under a read lease. Its responses then wait for the holders (node/consensus/read-leases.ts).
    */
   readonly isLeased?: true;
-  /** Returns the name of the only leased record that a command concerns, or undefined if it may concern any under its prefix. */
-  leasedName?(command: Command): Uint8Array | undefined;
+  /** Returns the leased records that a command concerns, if any. Those that it merely evicts are not among them. */
+  leasedTarget?(command: Command): LeasedTarget | undefined;
   /** Set if only its layouts limit the size of the application's own commands. A server still applies `maxRequestBytes`. */
   readonly hasOwnSizeLimit?: true;
   /**

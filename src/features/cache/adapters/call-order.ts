@@ -2,7 +2,8 @@
  * Orders and paces the calls of a Keyv store, as a connection to Redis does (decision 220).
  *
  * A cache keeps its client's writes in order, and makes a read wait for earlier writes. But a read that has to wait can see a
- * later write, as in `Promise.all([get(key), delete(key)])`. So the reads and the writes of each key take turns here.
+ * later write, as in `Promise.all([get(key), delete(key)])`. So from such a read on, the reads and the writes of
+ * its key take turns here.
  */
 import { EngineError, overLimitError } from "../../../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
@@ -48,6 +49,11 @@ export class CallOrder {
   #waitingCount = 0;
   #lastSerial = 0;
 
+  /** Whether no call is in flight or waits. */
+  get isIdle(): boolean {
+    return this.#weight === 0;
+  }
+
   /** Throws OVERLOADED. */
   checkCapacity(): void {
     if (this.#waitingCount < WAITING_CALLS_MAX) return;
@@ -72,6 +78,7 @@ export class CallOrder {
   #admit<T>(call: OrderedCall<T>, weight: number): T | Promise<T> {
     const { key, isRead } = call;
     const turns = this.#turns.size === 0 ? undefined : this.#turns.get(key);
+    if (turns === undefined && !isRead) return this.#occupy(Promise.resolve(start(call)), weight);
     const isItsTurn = turns === undefined || (turns.length === 1 && turns[0]!.isRead === isRead);
     if (!isItsTurn && turns.at(-1)!.isRead !== isRead && turns.length < TURNS_PER_KEY_MAX)
       turns.push({ isRead, unfinished: 0, deferred: [] });
@@ -79,8 +86,16 @@ export class CallOrder {
     if (!(result instanceof Promise)) return result;
     if (turns === undefined) this.#turns.set(key, [{ isRead, unfinished: 1, deferred: [] }]);
     else turns.at(-1)!.unfinished++;
+    return this.#occupy(result, weight, () => this.#leaveTurn(key));
+  }
+
+  #occupy<T>(result: Promise<T>, weight: number, onSettled?: () => void): Promise<T> {
     this.#weight += weight;
-    const finish = (): void => this.#finish(key, weight);
+    const finish = (): void => {
+      onSettled?.();
+      this.#weight -= weight;
+      while (this.#first !== undefined && this.#weight + this.#first.weight <= WINDOW_WEIGHT) this.#takeFirst().admit();
+    };
     const lastSerial = this.#lastSerial;
     result.then(finish, (error: unknown) => {
       // The calls that were waiting when this one started have waited as long. An outage would otherwise pile their values up.
@@ -91,15 +106,12 @@ export class CallOrder {
     return result;
   }
 
-  #finish(key: string | undefined, weight: number): void {
+  #leaveTurn(key: string | undefined): void {
     const turns = this.#turns.get(key)!;
-    this.#weight -= weight;
-    if (--turns[0]!.unfinished === 0) {
-      turns.shift();
-      if (turns.length === 0) this.#turns.delete(key);
-      else for (const resume of turns[0]!.deferred.splice(0)) resume();
-    }
-    while (this.#first !== undefined && this.#weight + this.#first.weight <= WINDOW_WEIGHT) this.#takeFirst().admit();
+    if (--turns[0]!.unfinished > 0) return;
+    turns.shift();
+    if (turns.length === 0) this.#turns.delete(key);
+    else for (const resume of turns[0]!.deferred.splice(0)) resume();
   }
 
   #takeFirst(): WaitingCall {

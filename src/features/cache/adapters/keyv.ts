@@ -92,7 +92,17 @@ class CacheStore implements KeyvStore {
   }
 
   get<Value>(key: string): Promise<Value | undefined> {
-    return this.#read((cache) => this.#get(cache, key) as Value | undefined);
+    const open = this.#cache.value;
+    if (open === undefined || !this.#order.isIdle) return this.#read((cache) => this.#get(cache, key) as Value | undefined);
+    // Most reads come from memory, and then need no turn.
+    try {
+      const name = this.#keyOf(key);
+      const value = open.read(name, this.#call);
+      if (typeof value === "string" && !this.#isHashed(name)) return Promise.resolve(value as Value);
+      return this.#read(() => this.#getInTurn(name, () => value) as Value | undefined);
+    } catch (error) {
+      return this.#read(() => Promise.reject(error as Error));
+    }
   }
 
   getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
@@ -181,7 +191,11 @@ class CacheStore implements KeyvStore {
 
   #get(cache: Cache, original: string): unknown {
     const key = this.#keyOf(original);
-    const value = this.#order.run({ key, isRead: true, bytes: 0, start: () => cache.read(key, this.#call) });
+    return this.#getInTurn(key, () => cache.read(key, this.#call));
+  }
+
+  #getInTurn(key: string, start: () => unknown): unknown {
+    const value = this.#order.run({ key, isRead: true, bytes: 0, start });
     return this.#isHashed(key) ? Promise.resolve(value).then(valueOfHashed) : value;
   }
 

@@ -7,9 +7,8 @@ import type { CallOptions } from "../../../client/kv.ts";
 import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
 import { FailureLog } from "../../../client/supervision/failure-log.ts";
 import { timeoutError } from "../../../client/validation.ts";
-import { ByteReader } from "../../../core/byte-reader.ts";
-import { EMPTY_BYTES } from "../../../core/bytes.ts";
-import { HEADER_BYTES, openRecord } from "../../../core/kv/unversioned/record-format.ts";
+import { EMPTY_BYTES, mapKey } from "../../../core/bytes.ts";
+import { HEADER_BYTES, readHeader } from "../../../core/kv/unversioned/record-format.ts";
 import { EngineError, withOverallTimeout } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
@@ -24,9 +23,9 @@ const DELETE_STEPS_IN_FLIGHT_MAX = 8;
 const SET_OVERHEAD_BYTES = 128;
 
 const warnings = new WeakMap<FeatureHost, FailureLog>();
-const reader = new ByteReader();
-/** Small values are copied into one buffer, so most reads can reuse the view of the last. */
-let view: DataView = new DataView(new ArrayBuffer(0));
+/** Copying a header here costs less than a view of each record. */
+const headerBytes = new Uint8Array(HEADER_BYTES);
+const headerView = new DataView(headerBytes.buffer);
 
 export class CacheCalls {
   readonly records: LeasedRecords<CacheItem | undefined>;
@@ -70,9 +69,17 @@ export class CacheCalls {
 
   /** Resolves with what `read` returns. May throw instead of rejecting. */
   run<T>(command: CacheCommand, call: CallOptions | undefined, read: (result: CacheResult) => T): Promise<T> {
-    const result = this.#calls.run(CACHE_COMMAND_SET, this.#prefix, command, call, read);
+    const onResult = "holder" in command && command.holder !== 0 ? this.#droppingCopy(command.key, read) : read;
+    const result = this.#calls.run(CACHE_COMMAND_SET, this.#prefix, command, call, onResult);
     if (command.kind === "set") this.#calls.context.calls.onCostlyWork(1);
     return result;
+  }
+
+  #droppingCopy<T>(key: Uint8Array, read: (result: CacheResult) => T): typeof read {
+    return (result) => {
+      this.records.onOverwritten(mapKey(key));
+      return read(result);
+    };
   }
 
   /**
@@ -114,10 +121,9 @@ export class CacheCalls {
 
 function decodeRecord({ value, clusterMs }: LeasedRecord): CacheItem | undefined {
   if (value === undefined) return undefined;
-  const { buffer, byteOffset, length } = value;
-  if (view.buffer !== buffer) view = new DataView(buffer);
-  const body = new Uint8Array(buffer, byteOffset + HEADER_BYTES, length - HEADER_BYTES);
-  const item = readCacheItem(openRecord(reader.openAt(view, byteOffset, length)), body, clusterMs);
+  for (let at = 0; at < HEADER_BYTES; at++) headerBytes[at] = value[at]!;
+  const body = value.subarray(HEADER_BYTES);
+  const item = readCacheItem(readHeader(headerView, 0), body, clusterMs);
   if (item === undefined) return undefined;
   // The next read reuses the memory of `value`.
   const { format, readAtMs, remainingMs } = item;

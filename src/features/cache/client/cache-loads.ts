@@ -111,7 +111,8 @@ export class CacheLoads {
 
   /** Resolves with undefined if the key has a value or a claim, and with 0 if the cache cannot store either. */
   async #claim(key: Uint8Array): Promise<number | undefined> {
-    const { outcome, number } = await this.#calls.run({ kind: "claim", key, claim: 0 }, undefined, (result) => result);
+    const command = { kind: "claim", key, holder: this.#calls.records.epoch, claim: 0 } as const;
+    const { outcome, number } = await this.#calls.run(command, undefined, (result) => result);
     return outcome === "exists" ? undefined : number;
   }
 
@@ -119,12 +120,13 @@ export class CacheLoads {
   async #loadWithClaim(load: Load, claim: number, ended: Cancellation, cover: () => void): Promise<Loaded> {
     const { host } = this.#scope;
     const key = mapKeyToBytes(load.name);
+    const holder = this.#calls.records.epoch;
     // A restored cluster numbers its claims anew.
     const clusterId = host.clusterId();
     const isClaimed = (): boolean => claim !== 0 && host.clusterId() === clusterId;
     // Neither has to succeed: the claim expires.
     const tryTo = async (kind: "claim" | "delete"): Promise<void> => {
-      if (isClaimed()) await this.#calls.runToEnd({ kind, key, claim }, undefined).catch(() => {});
+      if (isClaimed()) await this.#calls.runToEnd({ kind, key, holder, claim }, undefined).catch(() => {});
     };
     const renew = (): void => {
       renewal = host.clock.setTimer(RENEWAL_INTERVAL_MS, renew);
@@ -138,7 +140,7 @@ export class CacheLoads {
       if (value === undefined) return undefined;
       const { format, value: transient } = blameArgument("load", () => encodeCacheValue(value), "cannot cache its result");
       const bytes = new Uint8Array(transient);
-      const command = { kind: "set", key, claim, ifAbsent: false, ttlMs: load.ttlMs, format, value: bytes } as const;
+      const command = { kind: "set", key, holder, claim, ifAbsent: false, ttlMs: load.ttlMs, format, value: bytes } as const;
       const excess = this.#calls.describeExcess(load.name, bytes);
       if (excess !== undefined) this.#calls.warnOfUncached(excess);
       else if (isClaimed()) {

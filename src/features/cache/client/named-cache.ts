@@ -114,7 +114,16 @@ export class NamedCache<T> implements api.Cache<T> {
       this.#calls.warnOfUncached(excess);
       return Promise.resolve(this.#calls.records.read(name, options)).then((item) => !hasValue(item));
     }
-    const command = { kind: "set", key: mapKeyToBytes(name), claim: 0, ifAbsent, ttlMs, format, value: bytes } as const;
+    const command = {
+      kind: "set",
+      key: mapKeyToBytes(name),
+      holder: this.#holder,
+      claim: 0,
+      ifAbsent,
+      ttlMs,
+      format,
+      value: bytes,
+    } as const;
     return this.#write(name, command, options, (result) => {
       this.#calls.warnIfEvicted(result);
       if (isDone(result)) this.#reporter.onWritten(result.number !== SET_STORED);
@@ -132,20 +141,23 @@ export class NamedCache<T> implements api.Cache<T> {
   async delete(key: string, options?: CallOptions): Promise<boolean> {
     this.#check(options, CALL_OPTIONS);
     const name = toName(key);
-    return await this.#write(name, { kind: "delete", key: mapKeyToBytes(name), claim: 0 }, options, isDone);
+    return await this.#write(name, { kind: "delete", key: mapKeyToBytes(name), holder: this.#holder, claim: 0 }, options, isDone);
   }
 
   async getAndDelete(key: string, options?: CallOptions): Promise<T | undefined> {
     this.#check(options, CALL_OPTIONS);
     const calls = this.#calls;
     const name = toName(key);
-    const result = await calls.records.track(name, calls.runToEnd({ kind: "take", key: mapKeyToBytes(name) }, options));
+    const result = await calls.records.track(
+      name,
+      calls.runToEnd({ kind: "take", key: mapKeyToBytes(name), holder: this.#holder }, options),
+    );
     if (!isDone(result)) return undefined;
     const taken = takenName(result.number);
     try {
       const item = await calls.records.read(taken, options);
       // Otherwise it expires.
-      calls.runToEnd({ kind: "delete", key: mapKeyToBytes(taken), claim: 0 }, undefined).catch(() => {});
+      calls.runToEnd({ kind: "delete", key: mapKeyToBytes(taken), holder: this.#holder, claim: 0 }, undefined).catch(() => {});
       return item && (decodeCacheValue(name, item) as T);
     } catch (error) {
       if (!EngineError.is(error)) throw error;
@@ -158,7 +170,13 @@ export class NamedCache<T> implements api.Cache<T> {
     this.#check(options, WRITE_OPTIONS);
     validation.checkNumber(by, "by", { min: Number.MIN_SAFE_INTEGER });
     const name = toName(key);
-    const command = { kind: "increment", key: mapKeyToBytes(name), by, ttlMs: this.#ttlOf(options) } as const;
+    const command = {
+      kind: "increment",
+      key: mapKeyToBytes(name),
+      holder: this.#holder,
+      by,
+      ttlMs: this.#ttlOf(options),
+    } as const;
     return await this.#write(name, command, options, (result) => {
       if (isDone(result)) return result.number;
       throw invalidValue(key, [{ message: "the value of a counter, and the sum, must be safe integers" }]);
@@ -174,7 +192,7 @@ export class NamedCache<T> implements api.Cache<T> {
   async setTtl(key: string, ttlMs: number, options?: CallOptions): Promise<boolean> {
     this.#check(options, CALL_OPTIONS);
     const name = toName(key);
-    const command = { kind: "expire", key: mapKeyToBytes(name), ttlMs: toTtl(ttlMs) } as const;
+    const command = { kind: "expire", key: mapKeyToBytes(name), holder: this.#holder, ttlMs: toTtl(ttlMs) } as const;
     return isDone(await this.#calls.records.track(name, this.#calls.runToEnd(command, options)));
   }
 
@@ -202,6 +220,10 @@ export class NamedCache<T> implements api.Cache<T> {
 
   clear(options?: CallOptions): Promise<number> {
     return this.deletePrefix("", options);
+  }
+
+  get #holder(): number {
+    return this.#calls.records.epoch;
   }
 
   #onRead(name: string, item: CacheItem | undefined): T | undefined {

@@ -6,6 +6,7 @@
 import type { SenderContext } from "../../../client/calls/client-context.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { EngineError } from "../../../errors.ts";
+import { SET_CROWDED } from "../commands/cache-command.ts";
 import { CACHE_REPORT_KEYS_MAX } from "../limits.ts";
 import type { CacheCalls } from "./cache-calls.ts";
 
@@ -15,6 +16,8 @@ export const REPORT_INTERVAL_MS = 2_000;
 const EARLY_REPORT_KEYS = 32;
 /** A report drops its older keys at about this size. */
 const REPORT_BYTES_MAX = 16 << 10;
+/** While eviction is far off, the cluster ignores a report's keys. So one with more hits than this does not collect any. */
+const UNCROWDED_SAMPLED_HITS_MAX = 2_048;
 /** How long a client that may not write sends no report, each of which the audit log would record. */
 const DENIED_PAUSE_MS = 600_000;
 
@@ -40,6 +43,8 @@ export class ReadReporter {
   readonly #calls: CacheCalls;
   readonly #prefix: string;
   readonly #all: Map<string, Reads>;
+  /** As of the last write or report. */
+  #isCrowded = true;
 
   constructor(context: SenderContext, calls: CacheCalls, prefix: string) {
     this.#context = context;
@@ -53,7 +58,7 @@ export class ReadReporter {
   onRead(name: string, foundAtMs: number | undefined): void {
     const reads = this.#all.get(this.#prefix) ?? this.#begin(REPORT_INTERVAL_MS);
     if (foundAtMs === undefined) return void reads.misses++;
-    reads.hits++;
+    if (++reads.hits > UNCROWDED_SAMPLED_HITS_MAX && !this.#isCrowded) return dropNames(reads);
     if (reads.names.has(name)) return;
     reads.sinceMs = reads.names.size === 0 ? foundAtMs : Math.min(reads.sinceMs, foundAtMs);
     if (reads.names.size === CACHE_REPORT_KEYS_MAX / 2 || reads.bytes >= REPORT_BYTES_MAX / 2) {
@@ -71,6 +76,7 @@ export class ReadReporter {
   }
 
   onWritten(isCrowded: boolean): void {
+    this.#isCrowded = isCrowded;
     const reads = this.#all.get(this.#prefix);
     if (reads !== undefined) reads.isUrgent = isCrowded;
   }
@@ -100,12 +106,18 @@ export class ReadReporter {
     if (reads.isPaused || hits + misses === 0) return;
     const keys = Array.from(new Set([...reads.olderNames, ...names]), (name) => ({ key: mapKeyToBytes(name) }));
     const sinceMs = Math.max(0, Math.floor(reads.sinceMs));
-    names.clear();
-    Object.assign(reads, { hits: 0, misses: 0, bytes: 0, olderNames: [] });
+    dropNames(reads);
+    Object.assign(reads, { hits: 0, misses: 0 });
     try {
-      await this.#calls.run({ kind: "report", hits, misses, sinceMs, keys }, undefined, () => {});
+      await this.#calls.run({ kind: "report", hits, misses, sinceMs, keys }, undefined, ({ number }) => {
+        this.#isCrowded = number === SET_CROWDED;
+      });
     } catch (error) {
       if (EngineError.is(error, "PERMISSION_DENIED")) this.#begin(DENIED_PAUSE_MS).isPaused = true;
     }
   }
+}
+
+function dropNames(reads: Reads): void {
+  if (reads.names.size > 0) Object.assign(reads, { bytes: 0, olderNames: [], names: new Set() });
 }

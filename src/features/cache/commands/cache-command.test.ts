@@ -9,8 +9,17 @@ test("a write to a cache counts toward no quota, and only a full disk rejects it
   const key = Uint8Array.of(1);
   const value = new Uint8Array(10_000);
   const { record, count } = packBatch((batch) => {
-    batch.record(CACHE_COMMAND_SET, key, { kind: "set", key, claim: 0, ifAbsent: false, ttlMs: 0, format: "bytes", value });
-    batch.record(CACHE_COMMAND_SET, key, { kind: "delete", key, claim: 0 });
+    batch.record(CACHE_COMMAND_SET, key, {
+      kind: "set",
+      key,
+      holder: 0,
+      claim: 0,
+      ifAbsent: false,
+      ttlMs: 0,
+      format: "bytes",
+      value,
+    });
+    batch.record(CACHE_COMMAND_SET, key, { kind: "delete", key, holder: 0, claim: 0 });
   });
   assert.ok(growthCost(record, count, newMachine()).bytes < 100);
   assert.deepEqual([classifyGrowth(record, count), classifyGrowth(record, count, "all")], ["none", "some"]);

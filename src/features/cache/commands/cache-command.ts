@@ -22,13 +22,18 @@ export type CacheFormat = (typeof CACHE_FORMATS)[number];
 /** No UTF-8 text starts with this byte or a higher one, so such names are free for a cache's own entries. */
 export const INTERNAL_NAME_BYTE = 0xfe;
 
-/** A `claim` other than 0 makes the command apply only while the key has that claim. Any other write to the key ends it. */
-interface Conditional {
+interface KeyedWrite {
   readonly key: Uint8Array;
+  /** As in LeasedTarget. It has no effect on the state. */
+  readonly holder: number;
+}
+
+/** A `claim` other than 0 makes the command apply only while the key has that claim. Any other write to the key ends it. */
+interface Conditional extends KeyedWrite {
   readonly claim: number;
 }
 
-/** The number in the result of a "set". If the caches are crowded, reports of reads are urgent. */
+/** The number in the result of a "set" or a "report". If the caches are crowded, reports of reads are urgent. */
 export const SET_STORED = 0;
 export const SET_CROWDED = 1;
 export const SET_EVICTED = 2;
@@ -42,9 +47,8 @@ export interface SetCommand extends Conditional {
 }
 
 /** Its result's number is the sum. */
-export interface IncrementCommand {
+export interface IncrementCommand extends KeyedWrite {
   readonly kind: "increment";
-  readonly key: Uint8Array;
   readonly by: number;
   readonly ttlMs: number;
 }
@@ -66,9 +70,9 @@ export type CacheCommand =
   | (Conditional & { readonly kind: "delete" })
   /** Claims a key without a value for a loader, or renews `claim`. Its result's number is the claim. */
   | (Conditional & { readonly kind: "claim" })
-  | { readonly kind: "expire"; readonly key: Uint8Array; readonly ttlMs: number }
+  | (KeyedWrite & { readonly kind: "expire"; readonly ttlMs: number })
   /** Moves a value to takenName() of its result's number, from where only the caller reads it. */
-  | { readonly kind: "take"; readonly key: Uint8Array }
+  | (KeyedWrite & { readonly kind: "take" })
   /** Removes a bounded number of the entries whose keys start with `key`. Its result's number counts their values. */
   | { readonly kind: "deletePrefix"; readonly key: Uint8Array }
   | { readonly kind: "placeholder" };
@@ -84,10 +88,10 @@ export interface CacheResult {
 
 export type CacheResults = Readonly<Record<CacheCommand["kind"], CacheResult>>;
 
-const NO_KEY = Uint8Array.of(INTERNAL_NAME_BYTE);
 const KEY = bytesField(0, CACHE_KEY_BYTES_MAX);
 const TTL = integerField(0, CACHE_TTL_MS_MAX);
 const COUNT = integerField(0);
+const KEYED = { key: KEY, holder: COUNT };
 const INTEGER = integerField(Number.MIN_SAFE_INTEGER);
 
 export const CACHE_RESULT: Codec<CacheResult> = codecOf<CacheResult>({
@@ -121,7 +125,10 @@ export const CACHE_COMMANDS: CommandSetDeclaration<CacheCommand, CacheResults> =
   noun: "cache",
   overheadBytes: 0,
   isLeased: true,
-  leasedName: (command) => (command.kind === "deletePrefix" ? undefined : "key" in command ? command.key : NO_KEY),
+  leasedTarget: (command) =>
+    "key" in command
+      ? { name: command.key, isPrefix: command.kind === "deletePrefix", holder: "holder" in command ? command.holder : 0 }
+      : undefined,
   hasOwnSizeLimit: true,
   placeholder: { kind: "placeholder" },
   rejections: {},
@@ -132,7 +139,7 @@ export const CACHE_COMMANDS: CommandSetDeclaration<CacheCommand, CacheResults> =
       code: 1,
       isHot: true,
       layout: {
-        key: KEY,
+        ...KEYED,
         claim: COUNT,
         ifAbsent: FLAG,
         ttlMs: TTL,
@@ -141,12 +148,12 @@ export const CACHE_COMMANDS: CommandSetDeclaration<CacheCommand, CacheResults> =
       },
       audit: { operation: "CacheSet" },
     },
-    delete: { ...REMOVING, code: 2, layout: { key: KEY, claim: COUNT }, audit: { operation: "CacheDelete" } },
-    increment: { ...WRITING, code: 3, layout: { key: KEY, by: INTEGER, ttlMs: TTL }, audit: { operation: "CacheIncrement" } },
-    expire: { ...WRITING, code: 4, layout: { key: KEY, ttlMs: TTL }, audit: { operation: "CacheExpire" } },
-    take: { ...WRITING, code: 5, layout: { key: KEY }, audit: { operation: "CacheTake" } },
+    delete: { ...REMOVING, code: 2, layout: { ...KEYED, claim: COUNT }, audit: { operation: "CacheDelete" } },
+    increment: { ...WRITING, code: 3, layout: { ...KEYED, by: INTEGER, ttlMs: TTL }, audit: { operation: "CacheIncrement" } },
+    expire: { ...WRITING, code: 4, layout: { ...KEYED, ttlMs: TTL }, audit: { operation: "CacheExpire" } },
+    take: { ...WRITING, code: 5, layout: { ...KEYED }, audit: { operation: "CacheTake" } },
     deletePrefix: { ...REMOVING, code: 6, layout: { key: KEY }, audit: { operation: "CacheDeletePrefix" } },
-    claim: { ...WRITING, code: 7, layout: { key: KEY, claim: COUNT }, audit: { operation: "CacheClaim" } },
+    claim: { ...WRITING, code: 7, layout: { ...KEYED, claim: COUNT }, audit: { operation: "CacheClaim" } },
     report: {
       ...COMMON,
       code: 8,

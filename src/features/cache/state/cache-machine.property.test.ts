@@ -54,10 +54,11 @@ for (const [name, edit] of unlessShort(Object.entries(MUTANTS))) {
 test("an entry of short commands copies a bounded amount of values", () => {
   const machine = newMachine();
   const value = new Uint8Array(CACHE_VALUE_BYTES_MAX);
-  const set = { kind: "set", key: PREFIX, claim: 0, ifAbsent: false, ttlMs: 0, format: "bytes", value } as const;
+  const set = { kind: "set", key: PREFIX, holder: 0, claim: 0, ifAbsent: false, ttlMs: 0, format: "bytes", value } as const;
   apply(machine, (batch) => batch.record(CACHE_COMMAND_SET, PREFIX, set));
   const results = apply(machine, (batch) => {
-    for (let ttlMs = 1; ttlMs <= 100; ttlMs++) batch.record(CACHE_COMMAND_SET, PREFIX, { kind: "expire", key: PREFIX, ttlMs });
+    for (let ttlMs = 1; ttlMs <= 100; ttlMs++)
+      batch.record(CACHE_COMMAND_SET, PREFIX, { kind: "expire", key: PREFIX, holder: 0, ttlMs });
   });
   const outcomes = [];
   while (results.next()) outcomes.push(CACHE_COMMAND_SET.declarationOf("expire").result(results)!.outcome);
@@ -68,7 +69,16 @@ test("an entry of short commands copies a bounded amount of values", () => {
 test("a backup in progress keeps no overwritten value in memory", () => {
   const machine = newMachine();
   const backup = readBackupSnapshot(machine);
-  const set = { kind: "set", key: PREFIX, claim: 0, ifAbsent: false, ttlMs: 0, format: "bytes", value: PREFIX } as const;
+  const set = {
+    kind: "set",
+    key: PREFIX,
+    holder: 0,
+    claim: 0,
+    ifAbsent: false,
+    ttlMs: 0,
+    format: "bytes",
+    value: PREFIX,
+  } as const;
   for (let round = 0; round < 10; round++) apply(machine, (batch) => batch.record(CACHE_COMMAND_SET, PREFIX, set));
   while (!machine.maintain(1_000));
   assert.equal(machine.retainedBytes, 0);

@@ -26,7 +26,7 @@ import {
 import { CACHE_CLAIM_MS } from "../limits.ts";
 import * as records from "./cache-records.ts";
 import { userHashOf, type SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
-import { cacheCapacityBytes, CACHES } from "./cache-space.ts";
+import { CacheCapacity, CACHES } from "./cache-space.ts";
 import { EvictionOrder, type CacheWrite } from "./eviction-order.ts";
 
 /** Maximum number of entries that one command removes, which takes about a millisecond. Replicated. */
@@ -76,6 +76,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
   readonly #store: UnversionedStore;
   readonly #entries: ExpiringEntries;
   readonly #order: EvictionOrder;
+  readonly #capacity: CacheCapacity;
   readonly #result = new ByteWriter();
   /** The bytes of stored values that the entry at `index` has copied. */
   #copied = { index: 0, bytes: 0 };
@@ -90,10 +91,11 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
       const recency = this.#order.find(prefix, name);
       if (recency !== 0) store.delete(recency);
     });
-    const excessBytes = (): number => store.bytes - cacheCapacityBytes(context.data);
+    this.#capacity = new CacheCapacity(context.data);
+    const excessBytes = (): number => store.bytes - this.#capacity.bytes;
     this.maintenance = {
       get isPending() {
-        return excessBytes() > 0 && store.bytesOfType(records.TYPE_RECENCY) > 0;
+        return store.bytesOfType(records.TYPE_RECENCY) > 0 && excessBytes() > 0;
       },
       step: () => this.#evict(Math.min(excessBytes(), EVICTION_STEP_BYTES)) > 0,
     };
@@ -120,7 +122,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
       bytes: this.#store.bytesOf(list + records.VALUES),
       ...this.#statsOf(prefix),
       usedBytes: this.#store.bytes,
-      maxBytes: cacheCapacityBytes(this.#context.data),
+      maxBytes: this.#capacity.bytes,
       evictions: this.evictions,
     };
   }
@@ -161,10 +163,9 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     if (command.ifAbsent && this.#isLive(ref, records.VALUES)) return EXISTS;
     const deadline = this.#deadlineOf(command.ttlMs);
     const flags = CACHE_FORMATS.indexOf(command.format);
-    const capacityBytes = cacheCapacityBytes(this.#context.data);
     const entry = { position: records.VALUES, deadline, flags, body: command.value };
-    if (!this.#write(prefix, command.key, ref, entry, capacityBytes)) return DONE_EVICTED;
-    return this.#isCrowded(capacityBytes) ? DONE_CROWDED : DONE;
+    if (!this.#write(prefix, command.key, ref, entry)) return DONE_EVICTED;
+    return this.#isCrowded ? DONE_CROWDED : DONE;
   }
 
   #increment(prefix: Uint8Array, ref: RecordRef, { key, by, ttlMs }: IncrementCommand): CacheResult {
@@ -215,14 +216,13 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
   }
 
   #report(prefix: Uint8Array, { hits, misses, sinceMs, keys }: ReportCommand): CacheResult {
-    const isCrowded = this.#isCrowded(cacheCapacityBytes(this.#context.data));
-    if (isCrowded) for (const { key } of keys) this.#order.onRead(prefix, key, sinceMs);
+    if (this.#isCrowded) for (const { key } of keys) this.#order.onRead(prefix, key, sinceMs);
     const stats = this.#statsOf(prefix);
     const body = packNumbers(stats.hits + hits, stats.misses + misses);
     const entry = { position: records.INTERNAL, deadline: this.#deadlineOf(STATS_MS), flags: 0, body };
     // This also shows that the cache is in use.
     this.#write(prefix, records.STATS_NAME, this.#entries.find(prefix, records.STATS_NAME), entry);
-    return DONE;
+    return this.#isCrowded ? DONE_CROWDED : DONE;
   }
 
   #statsOf(prefix: Uint8Array): Pick<CacheUsage, "hits" | "misses"> {
@@ -236,13 +236,8 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
    * Replaces `ref`, unless that is 0, and then evicts at most as much as that adds, which bounds the work. An entry that would
    * displace half of all others counts as evicted at once. Returns whether it was stored.
    */
-  #write(
-    prefix: Uint8Array,
-    name: Uint8Array,
-    ref: RecordRef,
-    { position, deadline, flags, body }: NewEntry,
-    capacityBytes = cacheCapacityBytes(this.#context.data),
-  ): boolean {
+  #write(prefix: Uint8Array, name: Uint8Array, ref: RecordRef, { position, deadline, flags, body }: NewEntry): boolean {
+    const capacityBytes = this.#capacity.bytes;
     const store = this.#store;
     const bytes = 2 * format.recordBytes(prefix.length + 2 + name.length, format.HEADER_BYTES) + body.length;
     if (bytes > capacityBytes / 2) {
@@ -254,11 +249,10 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     const bytesBefore = store.bytes;
     const userHash = userHashOf(this.#context.caller) || APPLICATION_HASH;
     const writer = this.#entries.begin(prefix, position, deadline, userHash, flags);
+    const list = format.readHeader(writer.view, 0).list - position;
     writer.raw(body);
     if (ref === 0) store.put(format.recordKey(prefix, records.CACHE_ENTRIES.entryTag, name), writer.written());
     else store.replace(ref, writer.written());
-    const list = this.#entries.listOf(prefix);
-    assert(list !== format.NO_LIST, "a cache with an entry has its lists");
     this.#order.onWritten(prefix, name, list, userHash);
     const excessBytes = store.bytes - Math.max(bytesBefore, capacityBytes);
     if (excessBytes <= 0) return true;
@@ -285,8 +279,8 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
   }
 
   /** While eviction is far off, a read is not worth a write. */
-  #isCrowded(capacityBytes: number): boolean {
-    return this.#store.bytes > capacityBytes / 2;
+  get #isCrowded(): boolean {
+    return this.#store.bytes > this.#capacity.bytes / 2;
   }
 
   /** Returns undefined once this entry of the log has copied so much that its short commands could exhaust the memory. */

@@ -29,14 +29,15 @@ const ttlMs = fc.constantFrom(0, 0, 1_000, 9_000);
 /** 1 stands for the key's last claim, and 2 for the one before. */
 const claim = fc.constantFrom(0, 0, 1, 1, 2);
 const value = fc.constantFrom("", "7", "07", String(Number.MAX_SAFE_INTEGER), "secret".repeat(50)).map(mapKeyToBytes);
-const setFields = { key, claim, ifAbsent: fc.boolean(), ttlMs, format: fc.constantFrom("text", "json"), value };
+const holder = fc.nat(1);
+const setFields = { key, holder, claim, ifAbsent: fc.boolean(), ttlMs, format: fc.constantFrom("text", "json"), value };
 
 export const cacheCommand: fc.Arbitrary<CacheCommand> = fc.oneof(
   { weight: 4, arbitrary: fc.record({ kind: fc.constant("set"), ...setFields }) },
-  { weight: 4, arbitrary: fc.record({ kind: fc.constantFrom("claim", "claim", "delete"), key, claim }) },
-  { weight: 2, arbitrary: fc.record({ kind: fc.constantFrom("take", "deletePrefix"), key }) },
-  fc.record({ kind: fc.constant("increment"), key, by: fc.constantFrom(1, -3), ttlMs }),
-  fc.record({ kind: fc.constant("expire"), key, ttlMs }),
+  { weight: 4, arbitrary: fc.record({ kind: fc.constantFrom("claim", "claim", "delete"), key, holder, claim }) },
+  { weight: 2, arbitrary: fc.record({ kind: fc.constantFrom("take", "deletePrefix"), key, holder }) },
+  fc.record({ kind: fc.constant("increment"), key, holder, by: fc.constantFrom(1, -3), ttlMs }),
+  fc.record({ kind: fc.constant("expire"), key, holder, ttlMs }),
   fc.record({
     kind: fc.constant("report"),
     hits: fc.nat(9),

@@ -249,7 +249,9 @@ export class WebSessionStore {
 
   #run<T>(id: string, command: PlainSessionCommand | LabeledSessionCommand, read: (result: WebSessionResult) => T): Promise<T> {
     const write = this.#scope.internalCalls.run(WEB_SESSION_COMMAND_SET, this.#prefix, command, this.#call, read);
-    return this.#records.track(toRecordName(id), write);
+    const name = toRecordName(id);
+    this.#records.release(name);
+    return this.#records.track(name, write);
   }
 
   async #lookUp(query: Omit<WebSessionLookup, "kind">): Promise<Records> {

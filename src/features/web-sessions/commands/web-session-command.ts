@@ -137,7 +137,10 @@ export const WEB_SESSION_COMMANDS: CommandSetDeclaration<WebSessionCommand, WebS
   noun: "session store",
   overheadBytes: UNVERSIONED_RECORD_OVERHEAD_BYTES,
   isLeased: true,
-  leasedName: (command) => (command.kind === "clear" || command.kind === "destroyByUser" ? undefined : command.id),
+  leasedTarget: (command) =>
+    command.kind === "clear" || command.kind === "destroyByUser"
+      ? { name: new Uint8Array(0), isPrefix: true, holder: 0 }
+      : { name: command.id, isPrefix: false, holder: 0 },
   rejections: {},
   commands: {
     // In a full store, users stay logged in, and can log out.

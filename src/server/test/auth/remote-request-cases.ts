@@ -182,7 +182,9 @@ const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof CommandSets
       ),
     ],
   ],
-  caches: [["read and write", write((batch) => batch.record(CACHE_COMMAND_SET, key, { kind: "delete", key, claim: 0 }))]],
+  caches: [
+    ["read and write", write((batch) => batch.record(CACHE_COMMAND_SET, key, { kind: "delete", key, holder: 0, claim: 0 }))],
+  ],
   OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
   OP_NO_SPACE: [["any user", noSpace(), onlyMembers]],
 };
