@@ -15,7 +15,7 @@ const modes = (home: string): Readonly<Record<Mode, ClusterOptions["engine"] & {
   /** Adds 2 ms to every sync. */
   slow: { workerUrl: new URL("slow/worker.js", home) },
   /** In-memory record store. */
-  memory: { store: "memory" },
+  memory: { recordStore: "memory" },
   /** Records event-loop stalls on the node thread. */
   timed: { workerUrl: new URL("timed/worker.js", home) },
 });

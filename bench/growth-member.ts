@@ -57,7 +57,7 @@ const engine: library.Engine = await serveCommands<library.Engine, GrowthCommand
       case "close":
         return await engine.close();
       default:
-        return (await queue.counts()).delayed;
+        return (await queue.getCounts()).delayed;
     }
   },
 );

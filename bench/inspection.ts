@@ -50,8 +50,8 @@ export async function measureInspection({ directoryPrefix, quick, print, goals }
     const pairs: (readonly [number, number])[] = [];
     for (let round = 0; round < rounds; round++)
       pairs.push([
-        await timeMs(() => large.inspect.children(prefix, { sizes })),
-        await timeMs(() => small.inspect.children(prefix, { sizes })),
+        await timeMs(() => large.inspect.listChildren(prefix, { sizes })),
+        await timeMs(() => small.inspect.listChildren(prefix, { sizes })),
       ]);
     const [largeMs, smallMs] = [median(pairs.map((pair) => pair[0])), median(pairs.map((pair) => pair[1]))];
     print(`  opening ${what}: ${largeMs.toFixed(2)} ms, and ${smallMs.toFixed(2)} ms with 1,000 keys`);

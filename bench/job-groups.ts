@@ -54,7 +54,7 @@ async function onEngine(engine: Engine, jobs: number, groupConcurrency: number |
     const worker = queue.work({ concurrency: CONCURRENCY }, handler);
     return () => worker.close();
   });
-  await queue.delete();
+  await queue.destroy();
   return rate;
 }
 
@@ -105,7 +105,7 @@ async function compareThroughput({ quick, print, goals, series, directoryPrefix 
 
 /** Returns the median time from an add to the start of its handler, while ten slots run the backlog's jobs for 2 ms each. */
 async function waitBehind(queue: Queue, backlog: number): Promise<number> {
-  await fill(queue, backlog - (await queue.counts()).waiting, () => "large");
+  await fill(queue, backlog - (await queue.getCounts()).waiting, () => "large");
   let onStarted = (): void => {};
   const worker = queue.work({ concurrency: 10 }, ({ group }) => (group === "large" ? sleep(2) : onStarted()));
   const waits: number[] = [];

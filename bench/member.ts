@@ -71,9 +71,9 @@ async function handleRequest(request: Request): Promise<unknown> {
         await sleep(50);
       }
     case "voters":
-      return (await engine.members()).members.filter(({ role }) => role === "voter").length;
+      return (await engine.listMembers()).members.filter(({ role }) => role === "voter").length;
     case "isVoter":
-      return (await engine.members()).members.some(({ id, role }) => id === engine.memberId && role === "voter");
+      return (await engine.listMembers()).members.some(({ id, role }) => id === engine.memberId && role === "voter");
     case "fill": {
       const fillValue = new Uint8Array(request.valueBytes ?? VALUE_BYTES).fill(3);
       // Write in chunks to limit the number of pending calls. Keys are not retained here, so that

@@ -44,7 +44,7 @@ function onEngine(client: Client): BenchQueue {
       const worker = queue.work({ concurrency }, handler);
       return () => worker.close();
     },
-    destroy: () => queue.delete(),
+    destroy: () => queue.destroy(),
   };
 }
 

@@ -34,7 +34,7 @@ type Sample = Readonly<Record<string, number>>;
 interface Setup {
   readonly replicas: number;
   readonly role?: "leader" | "follower";
-  readonly ttlMs?: number;
+  readonly leaseTtlMs?: number;
 }
 
 interface Rivals {
@@ -75,7 +75,7 @@ async function sampleCrash({ contenders, holder, others, work, restart }: Rivals
 
 async function sampleEngine(
   directoryPrefix: string,
-  { replicas, role, ttlMs }: Setup,
+  { replicas, role, leaseTtlMs }: Setup,
   crash: Crash,
   turn: number,
 ): Promise<Sample> {
@@ -85,7 +85,7 @@ async function sampleEngine(
   const addresses = await freeAddresses(Array.from({ length: replicas }, (_, at) => `n${at + 1}`));
   const start = (name: string, alias = name): Promise<Contender> => {
     const cluster = replicas === 1 ? {} : { role: "voter" as const, discovery: s3.url, peer: { listen: addresses[name]! } };
-    const engine = { dataDir: path.join(directory, name), ttlMs, ...cluster };
+    const engine = { dataDir: path.join(directory, name), leaseTtlMs, ...cluster };
     return contenders.start(alias, { engine }, { env: S3_ENVIRONMENT, launcher: crash === "restart" ? IN_CONTAINER : [] });
   };
   try {
@@ -127,7 +127,7 @@ const ROWS: readonly (readonly [Crash, string, Setup, number, number?])[] = [
   ["restart", "one of a pair has opened in a new container", { replicas: 2 }, 1_500, 500],
   // A lease does not age while its cluster has no leader.
   ["kill", "kill -9 of a pair's leader, default TTL", { replicas: 2 }, 11_000],
-  ["kill", "kill -9 of a pair's leader, TTL of 4 s", { replicas: 2, ttlMs: 4_000 }, 5_000],
+  ["kill", "kill -9 of a pair's leader, TTL of 4 s", { replicas: 2, leaseTtlMs: 4_000 }, 5_000],
 ];
 
 export async function measureTakeover({ directoryPrefix, quick, print, goals, series }: BenchContext): Promise<void> {

@@ -21,7 +21,7 @@ console.log((await n2.get("greeting"))?.text());
 // the node first waits until it has applied this write.
 console.log((await n3.get("greeting", { consistency: "eventual", minRevision: revision }))?.text());
 
-const { members } = await n1.members();
+const { members } = await n1.listMembers();
 console.log(members.map(({ name, role }) => `${name} ${role}`).toSorted());
 
 // Two of three nodes form a quorum, so the cluster stays available without the third.

@@ -41,7 +41,7 @@ const LAYERS = {
   "dashboard/ui": "core host client dashboard features/ui.tsx",
   dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor engine wire features/dashboard.ts",
   server:
-    "dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
+    "adapters dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
   sharing:
     "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup engine wire remote discovery/platform",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",

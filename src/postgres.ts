@@ -27,7 +27,7 @@ const STORE_OPTIONS: ReadonlySet<string> = new Set(["prefix", "tableSchema"]);
  *
  * @example
  * const store = createPostgresStore(pool, { prefix: "staging" });
- * const engine = await Engine.open({ discovery: store, backup: { url: store }, peer: { joinKey } });
+ * const engine = await Engine.open({ discovery: store, backup: { store }, peer: { joinKey } });
  */
 export function createPostgresStore(
   database: string | PostgresConnection,

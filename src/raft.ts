@@ -7,7 +7,11 @@ import { openRaftNode } from "./engine/raft-node/open-raft-node.ts";
 import type { RaftNode as RaftNodeInterface, RaftNodeOptions } from "./engine/raft-node/raft-node.ts";
 
 export type RaftNode = RaftNodeInterface;
-/** Opens a node that replicates your own state machine. See docs/guides/state-machines.md. */
+/**
+ * Opens a node that replicates your own state machine. See docs/guides/state-machines.md.
+ *
+ * @experimental
+ */
 export const RaftNode: {
   /** Like `Engine.open`, but reads no environment variables. Rejects with INCOMPATIBLE for a key-value directory. */
   open(options: RaftNodeOptions): Promise<RaftNodeInterface>;

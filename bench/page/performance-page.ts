@@ -239,7 +239,7 @@ function renderTakeover(figures: Figures): string {
     ["an exit or uncaught exception", "an exit of a pair's leader", "exit"],
     ["a restart in a new container, from `open`", "one of a pair has opened", "restart"],
     ["`kill -9`", "kill -9 of a pair's leader, default", "kill"],
-    ["`kill -9`, with `ttlMs: 4_000`", "kill -9 of a pair's leader, TTL"],
+    ["`kill -9`, with `leaseTtlMs: 4_000`", "kill -9 of a pair's leader, TTL"],
   ].map(([label, ours, theirs]) => {
     const seconds = (name: string, side: string): string => withUnit(figures.median(`takeover after ${name}`, side) / 1_000, "s");
     const peers = ["redlock", "BullMQ"].map((side) =>

@@ -41,7 +41,7 @@ async function useRedis(port: number): Promise<Backend> {
 }
 
 async function useEngine(tolerance: number): Promise<Backend> {
-  const [{ Engine }, { createExpressSessionStore }, { createExpressStore }] = await Promise.all([
+  const [{ Engine }, { createExpressSessionStore }, { createExpressRateLimitStore }] = await Promise.all([
     import("d-engine"),
     import("d-engine/express-session"),
     import("d-engine/express-rate-limit"),
@@ -51,7 +51,7 @@ async function useEngine(tolerance: number): Promise<Backend> {
   queue.work({ concurrency: 4 }, () => {});
   return {
     sessions: createExpressSessionStore(engine),
-    limits: createExpressStore(engine, { name: "api", tolerance }),
+    limits: createExpressRateLimitStore(engine, { name: "api", tolerance }),
     addJob: (payload) => queue.add(payload),
     engine,
   };

@@ -77,7 +77,7 @@ async function handleRequest(request: DemoRequest): Promise<Responses[DemoReques
     case "watch":
       return printWatch(request.prefix);
     case "members": {
-      const { members, leader } = await engine.members();
+      const { members, leader } = await engine.listMembers();
       return members
         .map((member) => ({ name: member.name, address: member.peerAddress, isLeader: member.id === leader }))
         .toSorted((a, b) => (a.name < b.name ? -1 : 1));

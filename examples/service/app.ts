@@ -1,7 +1,7 @@
 /** The web application. Any replica can serve any request. */
 import { fileURLToPath } from "node:url";
 import { EngineError, type Client } from "d-engine";
-import { createExpressStore } from "d-engine/express-rate-limit";
+import { createExpressRateLimitStore } from "d-engine/express-rate-limit";
 import { createExpressSessionStore } from "d-engine/express-session";
 import express, { type ErrorRequestHandler, type Express } from "express";
 import { rateLimit } from "express-rate-limit";
@@ -66,7 +66,7 @@ export function createApp(
   });
 
   const limitExports = rateLimit({
-    store: createExpressStore(engine, { name: "exports" }),
+    store: createExpressRateLimitStore(engine, { name: "exports" }),
     limit: 3,
     windowMs: 60_000,
     keyGenerator: (req) => req.session.user!,

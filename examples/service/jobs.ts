@@ -6,7 +6,7 @@ import type { Client, Queue } from "d-engine";
 const TTL_MS = 3_000;
 const WEEKS = 52;
 
-export type Exports = Queue<{ year: number }, { year: number }, string>;
+export type Exports = Queue<{ year: number }, string>;
 
 interface Progress {
   readonly replica: string;
@@ -18,7 +18,7 @@ export function startJobs(engine: Client, replica: string): Exports {
   const exports: Exports = engine.queue("exports");
   const onError = (error: unknown) =>
     console.log(`${replica}: ${String(error)}`);
-  const options = { ttlMs: TTL_MS, onError };
+  const options = { leaseTtlMs: TTL_MS, onError };
 
   exports.work({ ...options, concurrency: 4 }, async (job, run) => {
     // The progress is a checkpoint, from which another replica can continue.
@@ -33,7 +33,7 @@ export function startJobs(engine: Client, replica: string): Exports {
   });
 
   engine.schedule("report", "*/5 * * * * *", options, async (run) => {
-    const { completed } = await exports.counts();
+    const { completed } = await exports.getCounts();
     const report = { at: run.scheduledAt, replica, completed };
     // This commits only if no other replica has taken over meanwhile.
     await run.txn({

@@ -13,6 +13,6 @@ orders.work({ concurrency: 10 }, async (job, { signal, stage }) => {
 });
 
 engine.schedule("tasks/report", "* * * * *", async () => {
-  const { completed } = await orders.counts();
+  const { completed } = await orders.getCounts();
   console.log(`${completed} orders were shipped recently`);
 });

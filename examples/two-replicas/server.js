@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { createServer } from "node:http";
 import { fileURLToPath } from "node:url";
 import { EngineError } from "d-engine";
-import { createExpressStore } from "d-engine/express-rate-limit";
+import { createExpressRateLimitStore } from "d-engine/express-rate-limit";
 import { createExpressSessionStore } from "d-engine/express-session";
 import { createAdapter } from "d-engine/socket.io";
 import express from "express";
@@ -44,7 +44,7 @@ app.use(express.json(), sessions);
 
 app.use(
   rateLimit({
-    store: createExpressStore(engine, { name: "api", tolerance: 0.1 }),
+    store: createExpressRateLimitStore(engine, { name: "api", tolerance: 0.1 }),
     limit: 300,
     windowMs: 60_000,
   }),

@@ -62,6 +62,8 @@ const prose = (parts) =>
 
 const describe = ({ comment }) =>
   paragraphs(
+    comment?.hasModifier("@experimental") &&
+      "**[Experimental](../stability.md#experimental):** it can change in a minor release.",
     prose(comment?.summary),
     comment?.blockTags.map(({ content }) => prose(content)),
   );

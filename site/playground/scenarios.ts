@@ -30,7 +30,7 @@ function write(token) {
 let holder;
 cluster.onStart(async ({ engine, log, sleep }) => {
   const { token, signal } = await engine.lock("locks/db", {
-    ttlMs: 10_000,
+    leaseTtlMs: 10_000,
     timeoutMs: 600_000,
   });
   holder = engine.name;
@@ -63,7 +63,7 @@ cluster.heal();
     program: `const startedAt = Date.now();
 cluster.onStart(({ engine, log }) => {
   const options = {
-    ttlMs: 7_000,
+    leaseTtlMs: 7_000,
     onSkipped: ({ reason }) => log("skipped:", reason),
   };
   engine.schedule("tasks/report", "*/10 * * * * *", options, (run) => {
@@ -98,7 +98,7 @@ cluster.onStart(async ({ engine, log, sleep }) => {
 
   const onError = (error, { jobId }) =>
     log("invoice", jobId, "failed:", error.code);
-  const options = { ttlMs: 10_000, onError };
+  const options = { leaseTtlMs: 10_000, onError };
   queue.work(options, async ({ id }, { stage }) => {
     log("started invoice", id);
     stage({ success: [{ increment: "billed" }] });

@@ -24,7 +24,7 @@ export async function checkClientHealth(client: Client): Promise<ClientHealth> {
       return { ready, reasons };
     }
     if (workControlOf(client).signals?.isStopping === true) return { ready: false, reasons: ["shutting down"] };
-    await client.members({ timeoutMs: HEALTH_CHECK_TIMEOUT_MS });
+    await client.listMembers({ timeoutMs: HEALTH_CHECK_TIMEOUT_MS });
     return { ready: true, reasons: [] };
   } catch (error) {
     return { ready: false, reasons: [messageOf(error)] };

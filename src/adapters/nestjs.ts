@@ -34,7 +34,7 @@ const WORK_HOOKS = "d-engine:work-hooks";
 export const D_ENGINE = "d-engine:client";
 
 /** Returns the injection token of a queue. */
-export function getQueueToken(name: string): string {
+export function getEngineQueueToken(name: string): string {
   return `d-engine:queue:${name}`;
 }
 
@@ -44,8 +44,8 @@ export function InjectEngine(): PropertyDecorator & ParameterDecorator {
 }
 
 /** Injects one of the module's `queues`. */
-export function InjectQueue(name: string): PropertyDecorator & ParameterDecorator {
-  return Inject(getQueueToken(name));
+export function InjectEngineQueue(name: string): PropertyDecorator & ParameterDecorator {
+  return Inject(getEngineQueueToken(name));
 }
 
 interface WorkSetup {
@@ -189,7 +189,7 @@ export class DEngineModule {
       { provide: D_ENGINE, inject: [OPENED], useFactory: ({ client }: Opened) => client },
       { provide: DEngineHealth, inject: [D_ENGINE], useFactory: (client: Client) => new DEngineHealth(client) },
       ...Object.entries(queues).map(([name, queueOptions]) => ({
-        provide: getQueueToken(name),
+        provide: getEngineQueueToken(name),
         inject: [D_ENGINE],
         useFactory: (client: Client) => client.queue(name, queueOptions),
       })),

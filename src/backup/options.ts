@@ -1,5 +1,5 @@
 /** The options of continuous backup, and their validation. Unlike the rest of this directory, this file is loaded at startup. */
-import type { BackupLocation, ObjectStore, S3Credentials } from "../client/backup-access.ts";
+import type { BackupLocation, ObjectStore, S3Credentials, StoreSource } from "../client/backup-access.ts";
 import { checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
 import { DAY_MS } from "../host/time/time-units.ts";
@@ -49,13 +49,17 @@ export interface BackupPolicy {
   readonly retentionMs: number;
 }
 
+export interface ResolvedLocation extends Pick<BackupLocation, "encryptionKey" | "credentials"> {
+  readonly source: StoreSource;
+}
+
 export interface ResolvedBackup {
-  readonly location: BackupLocation;
+  readonly location: ResolvedLocation;
   readonly policy: BackupPolicy;
   readonly synchronousForMs: number;
 }
 
-const KNOWN_LOCATION: ReadonlySet<string> = new Set(["url", "encryptionKey", "credentials"]);
+const KNOWN_LOCATION: ReadonlySet<string> = new Set(["url", "store", "encryptionKey", "credentials"]);
 const KNOWN_BACKUP: ReadonlySet<string> = new Set([
   ...KNOWN_LOCATION,
   "intervalMs",
@@ -89,11 +93,10 @@ export function checkBackupLocation(
   location: BackupLocation,
   argument: string,
   known: ReadonlySet<string> = KNOWN_LOCATION,
-): BackupLocation {
+): ResolvedLocation {
   checkOptions(location, known, argument);
-  const { url, encryptionKey, credentials } = location;
-  const problem = findBucketProblem(url);
-  if (problem !== undefined) throw invalidArgument(`${argument}.url`, problem);
+  const { encryptionKey, credentials } = location;
+  const source = checkSource(location, argument);
   const key = typeof encryptionKey === "string" ? encryptionKey.trim() : undefined;
   if (encryptionKey !== undefined && (key === undefined || key.length < BACKUP_KEY_LENGTH_MIN || /\s/.test(key))) {
     const reason =
@@ -103,7 +106,22 @@ export function checkBackupLocation(
   }
   if (credentials !== undefined && typeof credentials !== "function")
     throw invalidArgument(`${argument}.credentials`, "must be a function that returns { accessKeyId, secretAccessKey }");
-  return { url, encryptionKey: key, credentials };
+  return { source, encryptionKey: key, credentials };
+}
+
+function checkSource({ url, store }: BackupLocation, argument: string): StoreSource {
+  if (store === undefined) {
+    const problem =
+      typeof url === "string"
+        ? findBucketProblem(url)
+        : `must be a string, got ${describeValue(url)}; a pool or an ObjectStore goes in ${argument}.store`;
+    if (problem !== undefined) throw invalidArgument(`${argument}.url`, problem);
+    return url!;
+  }
+  if (url !== undefined) throw invalidArgument(`${argument}.store`, `cannot be combined with ${argument}.url`);
+  if (isObjectStore(store) || isPostgresConnection(store)) return store;
+  const expected = `a PostgreSQL pool, or an ObjectStore with url, ${STORE_METHODS.join(", ")}`;
+  throw invalidArgument(`${argument}.store`, `must be ${expected}; a URL goes in ${argument}.url`);
 }
 
 /** Returns whether any thread can open the bucket from this alone. */

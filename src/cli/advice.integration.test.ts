@@ -177,7 +177,7 @@ test("locks finds a lock among many keys without a prefix", async (context) => {
   const { address, engine } = await startServed(context, {}, { thread: "inline", timeoutMs: 60_000 });
   for (let i = 0; i < 1_000; i++)
     await engine.txn({ success: Array.from({ length: 100 }, (_, j) => ({ put: `a${i * 100 + j}`, value: "" })) });
-  await engine.lock("jobs/mail", { ttlMs: 600_000 });
+  await engine.lock("jobs/mail", { leaseTtlMs: 600_000 });
   const { stdout, stderr } = await run(["lock-holder", "list", "--timeout", "60s"], {
     environment: { D_ENGINE_ENDPOINTS: address },
   });

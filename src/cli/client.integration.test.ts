@@ -67,7 +67,7 @@ test("a holder exits when its key is deleted, and a waiter when it has had no se
   assert.equal(lostError.code, EXIT.rejected);
   assert.match(lostError.stderr, /a was lost: its key was deleted/);
 
-  await engine.lock("b", { ttlMs: 600_000 });
+  await engine.lock("b", { leaseTtlMs: 600_000 });
   const waiter = startCommand(context, createCliClient(address), "lock b --ttl 1 --timeout 1m");
   await until(async () => !waiter.isRunning() || (await engine.count({ prefix: "b/" })) === 2);
   await server.close({ graceMs: 0 });

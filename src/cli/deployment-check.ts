@@ -43,7 +43,7 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }:
   const clock = createNodeClock();
   const random = createNodeRandom();
   const { listen, advertise } = node.peer!;
-  const sources = [...new Set([discovery.storeSource, backup?.location.url ?? discovery.storeSource])];
+  const sources = [...new Set([discovery.storeSource, backup?.location.source ?? discovery.storeSource])];
   const variables = ["D_ENGINE_DISCOVERY", "D_ENGINE_BACKUP_URL"];
   const buckets = await Promise.all(
     sources.map(async (source, at) => (await prepareBucket(source, variables[at]!, undefined))(clock)),

@@ -11,8 +11,8 @@ test("every listing continues with --cursor, and rejects a malformed one", async
   context.after(() => server.close().then(() => engine.close()));
   for (const name of ["a", "b", "c"]) {
     await engine.put(`keys/${name}`, "needle");
-    await engine.lock(`locks/${name}`, { ttlMs: 600_000 });
-    await engine.semaphore(name, { permits: 1 }).acquire({ ttlMs: 600_000 });
+    await engine.lock(`locks/${name}`, { leaseTtlMs: 600_000 });
+    await engine.semaphore(name, { permits: 1 }).acquire({ leaseTtlMs: 600_000 });
     await engine.queue(name).pause();
     await engine.queue("a").add(name);
     await engine.distribution(name).add("item");

@@ -124,7 +124,7 @@ export interface Auth {
   /** Also invalidates the user's tokens. */
   deleteUser(name: string, options?: CallOptions): Promise<void>;
   /** Returns all users, sorted by name. */
-  users(options?: CallOptions): Promise<readonly AuthUser[]>;
+  listUsers(options?: CallOptions): Promise<readonly AuthUser[]>;
   grantRole(name: string, role: string, options?: CallOptions): Promise<void>;
   revokeRole(name: string, role: string, options?: CallOptions): Promise<void>;
 
@@ -135,7 +135,7 @@ export interface Auth {
   /** Also revokes the role from all users. */
   deleteRole(name: string, options?: CallOptions): Promise<void>;
   /** Returns all roles, sorted by name. */
-  roles(options?: CallOptions): Promise<readonly AuthRole[]>;
+  listRoles(options?: CallOptions): Promise<readonly AuthRole[]>;
   /**
    * Replaces any existing permission on the same target: granting "read" and then "write" leaves
    * only "write".
@@ -154,5 +154,5 @@ export interface Auth {
    * Returns all limits with their current usage, user limits first. A user without the "root" role
    * sees only their own.
    */
-  limits(options?: CallOptions): Promise<readonly LimitStatus[]>;
+  listLimits(options?: CallOptions): Promise<readonly LimitStatus[]>;
 }

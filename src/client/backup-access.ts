@@ -13,6 +13,8 @@ export interface ListedObject {
  * What `discovery` and `backup` need from a bucket. Implement it for another provider, and check it with `objectStoreSuite` of
  * `d-engine/testing`. Every read must see all completed writes. Names are ASCII paths, and objects rarely exceed 8 MiB. Each
  * request needs a timeout, and must not be retried if it may have taken effect. A write that rejects may still take effect.
+ *
+ * @experimental
  */
 export interface ObjectStore {
   /** Identifies the store in messages and among replicas, so it must be the same on all, and contain no secret. */
@@ -48,7 +50,7 @@ export interface S3Credentials {
   readonly expiration?: Date | undefined;
 }
 
-/** Where a continuous backup is stored, and how to access it. */
+/** Where a continuous backup is stored, and how to access it. Give either `url` or `store`. */
 export interface BackupLocation {
   /**
    * "s3://BUCKET/PREFIX" or "file:///DIRECTORY". An S3 URL accepts the parameters `endpoint`, `region` and
@@ -57,10 +59,14 @@ export interface BackupLocation {
    * ("AES256", "aws:kms" or "aws:kms:dsse") and `kmsKeyId` set the encryption headers of each upload. `consistent=true`
    * states that a bucket at Tigris is single-region or multi-region, which turns off discovery's warning about regions.
    *
-   * Or "postgres://USER:PASSWORD@HOST/DATABASE", with the driver's parameters and an optional `prefix`; or a pool, of which
-   * only the settings are used; or an ObjectStore. The requests of those two run on the application's thread.
+   * Or "postgres://USER:PASSWORD@HOST/DATABASE", with the driver's parameters and an optional `prefix`.
    */
-  readonly url: StoreSource;
+  readonly url?: string | undefined;
+  /**
+   * A `pg` pool or a postgres.js instance, of which only the settings are used, or an ObjectStore. Its requests run on the
+   * application's thread, so prefer `url`.
+   */
+  readonly store?: PostgresConnection | ObjectStore | undefined;
   /**
    * Encrypts the backup with AES-256-GCM. A random secret of at least 32 characters, such as the output of
    * `openssl rand -hex 32`. The backup cannot be restored without it.

@@ -178,8 +178,10 @@ export interface Maintenance {
    *
    * With auth enabled, it requires the "root" role. Rejects with UNSUPPORTED against etcd, and with OVERLOADED if 32 other
    * calls are waiting for reports.
+   *
+   * @experimental
    */
-  diagnostics(options?: DiagnosticsOptions): Promise<Diagnostics>;
+  getDiagnostics(options?: DiagnosticsOptions): Promise<Diagnostics>;
   /**
    * Discards history before `revision`, which itself remains readable. Rejects with COMPACTED if
    * history already starts at or after it, and with FUTURE_REVISION if it does not exist yet.

@@ -37,12 +37,12 @@ await engine.auth.addUser({ name: "me", roles: ["mine"] });
 
 type PagedCall = (client: Client, options: PageOptions) => Promise<Page>;
 const INSPECTIONS: Readonly<Record<string, PagedCall>> = {
-  children: (client, options) => client.inspect.children("", options),
+  children: (client, options) => client.inspect.listChildren("", options),
   search: (client, options) => client.inspect.search({ all: true }, "docs/", options),
-  locks: (client, options) => client.inspect.locks(options),
-  leases: (client, options) => client.inspect.leases(options),
-  schedules: (client, options) => client.inspect.schedules(options),
-  queues: (client, options) => client.inspect.queues(options),
+  locks: (client, options) => client.inspect.listLocks(options),
+  leases: (client, options) => client.inspect.listLeases(options),
+  schedules: (client, options) => client.inspect.listSchedules(options),
+  queues: (client, options) => client.inspect.listQueues(options),
 };
 const PAGED_CALLS: Readonly<Record<string, PagedCall>> = {
   ...INSPECTIONS,

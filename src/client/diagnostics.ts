@@ -1,4 +1,4 @@
-/** Types for `maintenance.diagnostics()`. */
+/** Types for `maintenance.getDiagnostics()`. */
 import type { CallOptions } from "./kv.ts";
 
 export type {

@@ -47,9 +47,9 @@ export function createOperations(parts: OperationParts): Operations {
     txn: ((txn: unknown, options?: CallOptions, extra?: unknown) =>
       runTransaction(context, txn, optionsOrCallback(options, extra))) as Primitives["txn"],
     watch: (target, options, extra?: unknown) => watches.watch(target, optionsOrCallback(options, extra), user),
-    revisionAt: (time, options) => revisionAt(context, time, options),
-    timeOf: (revision, options) => timeOf(context, revision, options),
-    async *history(target, options) {
+    getRevisionAt: (time, options) => revisionAt(context, time, options),
+    getRevisionTime: (revision, options) => timeOf(context, revision, options),
+    async *scanHistory(target, options) {
       yield* (await loadHistory()).readHistory(operations, context, target, options);
     },
     lease: leases.lease.bind(leases),
@@ -58,7 +58,7 @@ export function createOperations(parts: OperationParts): Operations {
     maintenance: new LocalMaintenance(context, status),
     cluster: new ClusterCalls(context, () => status.members.value, random),
     // Every user may list the members.
-    members: (options) => status.readMembers(options),
+    listMembers: (options) => status.readMembers(options),
     watchMembers: (options = {}) => status.members.watch(options, context.processRef),
   };
   return operations;

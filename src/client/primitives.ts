@@ -102,14 +102,14 @@ export interface Primitives extends AsyncDisposable {
    * UNSUPPORTED against etcd.
    *
    * @example
-   * const before = await client.get("config/port", { revision: await client.revisionAt("1 hour ago") });
+   * const before = await client.get("config/port", { revision: await client.getRevisionAt("1 hour ago") });
    */
-  revisionAt(time: Date | string, options?: CallOptions): Promise<Revision>;
+  getRevisionAt(time: Date | string, options?: CallOptions): Promise<Revision>;
   /**
    * Returns when a revision was written. Timestamps are the same on all members and never go backwards.
    * Resolves with undefined if the revision is compacted, does not exist yet, or was written by etcd.
    */
-  timeOf(revision: Revision, options?: CallOptions): Promise<Date | undefined>;
+  getRevisionTime(revision: Revision, options?: CallOptions): Promise<Date | undefined>;
   /**
    * Streams the retained versions of a key or range in revision order, up to the current revision. They are
    * preceded, in key order, by the versions that were current when the retained history starts. Throws
@@ -117,9 +117,9 @@ export interface Primitives extends AsyncDisposable {
    * starts slightly after the oldest revision. `timeoutMs` applies to each request.
    *
    * @example
-   * for await (const { writtenAt, kind, key } of client.history({ prefix: "config/" })) console.log(writtenAt, kind, key);
+   * for await (const { writtenAt, kind, key } of client.scanHistory({ prefix: "config/" })) console.log(writtenAt, kind, key);
    */
-  history(target: Target, options?: KeyHistoryOptions): AsyncIterable<KeyVersion>;
+  scanHistory(target: Target, options?: KeyHistoryOptions): AsyncIterable<KeyVersion>;
 
   /**
    * Grants a lease and keeps it alive until it is closed, revoked or abandoned. Attached keys are deleted when it
@@ -139,7 +139,7 @@ export interface Primitives extends AsyncDisposable {
   readonly auth: Auth;
 
   /** Returns the membership, with a linearizable read. */
-  members(options?: CallOptions): Promise<Members>;
+  listMembers(options?: CallOptions): Promise<Members>;
   /** Yields the current membership, then each committed change. A slow consumer sees only the latest. */
   watchMembers(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Members>;
 

@@ -25,12 +25,12 @@ export function callLogger(log: LogOption | undefined, record: LogRecord): void 
 }
 
 /** Such a TTL works until the first failover, so it is reported even without a logger. */
-export function warnIfTtlIsShort(ttlMs: number, electionTimeoutMs: number, log: LogOption | undefined): void {
+export function warnIfTtlIsShort(leaseTtlMs: number, electionTimeoutMs: number, log: LogOption | undefined): void {
   const safeMs = SAFE_TTL_ELECTION_TIMEOUTS * electionTimeoutMs;
-  if (ttlMs >= safeMs) return;
+  if (leaseTtlMs >= safeMs) return;
   const risk = "healthy holders would lose their locks and jobs";
-  const reason = `${ttlMs} may not outlast a failover, in which ${risk}; use at least ${safeMs}`;
-  const warning = invalidArgument("ttlMs", reason);
+  const reason = `${leaseTtlMs} may not outlast a failover, in which ${risk}; use at least ${safeMs}`;
+  const warning = invalidArgument("leaseTtlMs", reason);
   if (log === undefined) emitProcessWarning(warning);
   else callLogger(log, { level: "warn", message: warning.message, fields: {} });
 }

@@ -112,12 +112,13 @@ export function describeObject(value: object): string {
 export function checkLeaseTiming(
   { ttlMs, maxAppLagMs }: { readonly ttlMs: number; readonly maxAppLagMs: number | undefined },
   minTtlMs: number,
+  option: "leaseTtlMs" | "ttlMs" = "leaseTtlMs",
 ): void {
   checkNumber(maxAppLagMs, "maxAppLagMs", { min: APP_LAG_MS_MIN, integer: false });
-  checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
+  checkNumber(ttlMs, option, { min: 1, max: TTL_MS_MAX });
   if (ttlMs < minTtlMs)
     throw invalidArgument(
-      "ttlMs",
+      option,
       `must be at least ${minTtlMs} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
     );
 }

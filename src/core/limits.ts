@@ -330,3 +330,6 @@ export const LISTING_ITEMS_MAX = 10_000;
  * indexOf() cover only this many characters, beyond which its worst case is no longer linear.
  */
 export const SEARCH_TEXT_BYTES_MAX = 250;
+
+/** The part of the free space that all evictable records together may borrow (decision 185). Replicated. */
+export const BORROWED_POOL_SHARE: number = 3 / 4;

@@ -15,7 +15,7 @@ async function start(context: TestContext, options: TestClusterOptions = {}) {
 
 /** Leaves out all history, as a caller that polls does. */
 async function findingsOf(engine: Engine): Promise<readonly string[]> {
-  const findings = diagnose(await engine.maintenance.diagnostics({ startAt: new Date(2 ** 50) }));
+  const findings = diagnose(await engine.maintenance.getDiagnostics({ startAt: new Date(2 ** 50) }));
   return findings.map(({ severity, check, member }) => [severity, check, member].join(" ").trim());
 }
 
@@ -28,13 +28,13 @@ test("a lost member is a warning, and critical once the quorum is lost", async (
   await cluster.clock.advance(5_000);
   const lost = [leader.name, other.name].toSorted().map((name) => `critical member ${name}`);
   assert.deepEqual(await findingsOf(follower), ["critical leader", ...lost]);
-  for (const { advice } of diagnose(await follower.maintenance.diagnostics()))
+  for (const { advice } of diagnose(await follower.maintenance.getDiagnostics()))
     assert.doesNotMatch(advice, /member remove/, "a removal needs a quorum");
 });
 
 test("the advice on redundancy does not ask for replicas that are already there", async (context) => {
   const { leader } = await start(context, { nodes: 1 });
-  const diagnostics = await leader.maintenance.diagnostics();
+  const diagnostics = await leader.maintenance.getDiagnostics();
   const adviceFor = (...others: readonly string[]): string => {
     const warnings = ["no failure is tolerated: writes are on one disk only", ...others];
     const members = diagnostics.members.map((member) => ({ ...member, report: { ...member.report!, warnings } }));

@@ -1,4 +1,4 @@
-/** Derives findings from `maintenance.diagnostics()`. Pure, and free of Node.js's modules. */
+/** Derives findings from `maintenance.getDiagnostics()`. Pure, and free of Node.js's modules. */
 import type { Diagnostics, MemberDiagnostics, MemberReport } from "../client/diagnostics.ts";
 import { warningsOfKind } from "../protocol/warning-kinds.ts";
 

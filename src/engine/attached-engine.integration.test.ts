@@ -49,7 +49,7 @@ test("an attached engine can write, read, scan and back up the first engine's da
       let scanned = 0;
       for await (const _ of client.scan({ prefix: "k" })) scanned++;
       assert.equal(scanned, 200);
-      assert.equal((await client.members()).members.length, 1);
+      assert.equal((await client.listMembers()).members.length, 1);
       assert.ok(client.isLeader());
     }
     let bytes = 0;

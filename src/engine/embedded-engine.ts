@@ -182,7 +182,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       clock,
       random,
       timeoutMs: settings.timeoutMs,
-      ttlMs: settings.ttlMs,
+      leaseTtlMs: settings.leaseTtlMs,
       log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
       usesAuth: () => status.node.isAuthEnabled === true,
       prepareToStop: () => context.calls.send({ kind: "prepareToStop" }),

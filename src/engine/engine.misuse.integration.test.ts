@@ -173,7 +173,7 @@ test("a signal that is not an AbortSignal is rejected before anything is sent", 
       await assert.rejects(engine.put("a", "1", { signal }), INVALID);
       await assert.rejects(engine.get("a", { signal }), INVALID);
       await assert.rejects(engine.range({ all: true }, { signal }), INVALID);
-      await assert.rejects(engine.members({ signal }), INVALID);
+      await assert.rejects(engine.listMembers({ signal }), INVALID);
       assert.throws(() => engine.watch({ all: true }, { signal }), INVALID);
       assert.throws(() => engine.scan({ all: true }, { signal }), INVALID);
     }
@@ -292,7 +292,7 @@ test("close() resolves whenever it is called, and every in-flight call settles",
       engine.range({ all: true }),
       engine.scan({ all: true }).ready(),
       engine.watch({ all: true }).ready(),
-      engine.members(),
+      engine.listMembers(),
       engine.waitReady(),
     ];
     for (let i = 0; i < ticks; i++) await new Promise((resolve) => setImmediate(resolve));

@@ -27,7 +27,7 @@ export async function restoreLazily(
 /** Distinguishes a bucket's location from a stream, such as an HTTP response, which may also have a `url`. */
 function isFromBucket(options: RestoreOptions | BucketRestoreOptions): options is BucketRestoreOptions {
   const from: unknown = options?.from;
-  return typeof from === "object" && from !== null && "url" in from && !(Symbol.asyncIterator in from);
+  return typeof from === "object" && from !== null && ("url" in from || "store" in from) && !(Symbol.asyncIterator in from);
 }
 
 export async function recoverLazily(options: RecoverOptions): Promise<RecoverResult> {

@@ -28,8 +28,8 @@ export async function openEngine(options: EngineOptions): Promise<Engine> {
 export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
   const resolved = resolveOptions(options);
   // A node without peers never fails over.
-  if (options.ttlMs !== undefined && resolved.node.peer !== undefined)
-    warnIfTtlIsShort(options.ttlMs, resolved.node.electionTimeoutMs, options.log);
+  if (options.leaseTtlMs !== undefined && resolved.node.peer !== undefined)
+    warnIfTtlIsShort(options.leaseTtlMs, resolved.node.electionTimeoutMs, options.log);
   const { audit } = resolved.settings;
   if (audit !== undefined) blameArgument("audit.to", () => checkLineDestination(audit.to));
   return resolved;

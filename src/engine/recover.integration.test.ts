@@ -48,7 +48,7 @@ describe("Engine.recover", () => {
   for (const store of ["segments", "memory"] as const) {
     test(`creates a new cluster with all data and leases, and higher revisions, from a member with the store ${store}`, async () => {
       const from = newDirectory();
-      const old = await createMember(from, { store });
+      const old = await createMember(from, { recordStore: store });
       const before = readMemberIdentity(from)!;
       const startedAt = Date.now();
       const result = await Engine.recover({ from });
@@ -56,7 +56,7 @@ describe("Engine.recover", () => {
       assert.equal(result.keys, 21);
       assert.notEqual(result.clusterId, before.clusterId);
       assert.equal(readMemberIdentity(result.oldDataDir)!.clusterId, before.clusterId, "the old member is kept");
-      const engine = await open(from, { store });
+      const engine = await open(from, { recordStore: store });
       assert.equal(engine.name, "one");
       assert.equal((await engine.get("k/7"))?.text(), "v7");
       assert.equal(await engine.get("k/3"), undefined);

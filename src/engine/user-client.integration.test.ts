@@ -70,7 +70,7 @@ test("a user's client is restricted by its roles even while auth is disabled", a
     user.maintenance.hash(),
     collect(user.maintenance.snapshot()),
     user.cluster.finishUpgrade(),
-    user.auth.users(),
+    user.auth.listUsers(),
     user.auth.grantRole("u", "root"),
     engine.as("nobody").get("r/a"),
   ];
@@ -180,7 +180,7 @@ test("users, roles and authors survive a restart and a restore", async () => {
   const first = await Engine.open({ dataDir: join(directory, "first") });
   await addUser(first);
   await Promise.all([first.as("u").put("w/a", "1"), first.put("w/a", "2")]);
-  const time = await first.timeOf(2);
+  const time = await first.getRevisionTime(2);
   assert.ok(Math.abs(Number(time) - Date.now()) < 60_000);
   await Engine.restore({ from: first.maintenance.snapshot(), dataDir: join(directory, "second"), bumpRevision: 0 });
   await first.close();

@@ -55,7 +55,7 @@ test("a prefix limit applies to everyone and a user limit to that user, and all 
   await cluster.crash(name);
   await cluster.restart(name);
   for (const member of cluster.engines) {
-    const used = (await member.auth.limits()).map(({ target, used: { keys, bytes } }) => [target, keys, bytes]);
+    const used = (await member.auth.listLimits()).map(({ target, used: { keys, bytes } }) => [target, keys, bytes]);
     assert.deepEqual(used, [
       [{ user: "u" }, 3, 32],
       [{ prefix: "t/" }, 3, 32],
@@ -64,7 +64,7 @@ test("a prefix limit applies to everyone and a user limit to that user, and all 
   }
   await engine.auth.deleteUser("u");
   await engine.auth.setLimits({ prefix: "t/" }, {});
-  assert.deepEqual(await engine.auth.limits(), []);
+  assert.deepEqual(await engine.auth.listLimits(), []);
   await engine.put("t/c", "");
 });
 
@@ -116,7 +116,7 @@ test("a rate-limited user receives a retry delay, and can still delete and renew
   assert.equal(await engine.get("t/refused"), undefined);
   await cluster.clock.advance(250);
   assert.deepEqual(await outcomesOf([user.put("t/a", ""), user.put("t/a", "")]), ["ok", "OVERLOADED"]);
-  const [{ used }] = (await engine.auth.limits()) as [Awaited<ReturnType<typeof engine.auth.limits>>[0]];
+  const [{ used }] = (await engine.auth.listLimits()) as [Awaited<ReturnType<typeof engine.auth.listLimits>>[0]];
   assert.deepEqual([used.operations, used.rejectedOperations], [6, 6]);
 });
 
@@ -156,7 +156,7 @@ test("a remote client's rejected write does not fail the rest of its batch", asy
     (await engine.range({ all: true })).kvs.map(({ key }) => Buffer.from(key).toString()),
     ["free", "t/2"],
   );
-  assert.equal((await client.auth.limits())[0]!.used.rejectedOperations, 2);
+  assert.equal((await client.auth.listLimits())[0]!.used.rejectedOperations, 2);
 });
 
 test("watches and operations are counted across a member's threads, including watches that predate the limit", async (t) => {
@@ -174,7 +174,7 @@ test("watches and operations are counted across a member's threads, including wa
   for (const thread of [engine, other])
     await assert.rejects(thread.as("u").watch("t/b").ready(), { code: "OVERLOADED", details });
   await engine.as("v").watch("t/b").ready();
-  assert.equal((await engine.auth.limits())[0]!.used.watches, 2);
+  assert.equal((await engine.auth.listLimits())[0]!.used.watches, 2);
   await older.close();
   await engine.as("u").watch("t/b").ready();
   assert.deepEqual(await outcomesOf([engine.as("u").put("t/a", ""), other.as("u").put("t/a", "")]), ["ok", "OVERLOADED"]);

@@ -55,9 +55,17 @@ export interface Client extends Primitives, Features {}
  * created.
  */
 export interface Features {
-  /** Lists and searches keys, and shows locks, leases, schedules and queues, for dashboards and operators. */
+  /**
+   * Lists and searches keys, and shows locks, leases, schedules and queues, for dashboards and operators.
+   *
+   * @experimental
+   */
   readonly inspect: Inspection;
-  /** Lets an operator take a lock from its holder, and run, pause or resume a schedule. */
+  /**
+   * Lets an operator take a lock from its holder, and run, pause or resume a schedule.
+   *
+   * @experimental
+   */
   readonly admin: Admin;
 
   /**
@@ -84,6 +92,8 @@ export interface Features {
   /**
    * Returns typed access to the documents under `name/`. Sends no request and does not need to be closed. Keep lock
    * names outside that prefix, or their keys appear in the collection's watches.
+   *
+   * @experimental
    */
   collection<In, Out>(name: string, options: CollectionOptions<In, Out>): Collection<In, Out>;
   /**
@@ -102,6 +112,7 @@ export interface Features {
    * Previews the writes that would return a range to its state at an earlier time or revision. Rejects
    * with COMPACTED if history starts later. With a backup in `from`, it rejects as Engine.restore would.
    *
+   * @experimental
    * @example
    * const plan = await client.planRevert({ prefix: "config/" }, { to: "10 minutes ago" });
    * const { applied, conflicts } = await plan.apply();
@@ -128,7 +139,7 @@ export interface Features {
 
   /**
    * Acquires a distributed lock. Waiters are served in FIFO order, and the lock is not reentrant.
-   * By default, waits for `ttlMs` plus five seconds and then rejects with a TIMEOUT that names the
+   * By default, waits for `leaseTtlMs` plus five seconds and then rejects with a TIMEOUT that names the
    * holder.
    *
    * Each caller writes a key under `name/`, so choose a name such as "locks/invoices" that is not a
@@ -193,15 +204,19 @@ export interface Features {
    * missing ones are removed. The name must not contain a slash. Throws INVALID_ARGUMENT or CLOSED; later errors go
    * to `onError`. Names and items have at most 256 characters.
    *
+   * @experimental
    * @example
    * const tenants = client.distribute("tenants", ["acme", "globex"], (tenant, { signal }) => sync(tenant, signal));
    * await tenants.add("initech");
    */
   distribute(name: string, items: readonly string[], fn: ItemHandler): Distributor;
+  /** @experimental */
   distribute(name: string, items: readonly string[], options: DistributeOptions | undefined, fn: ItemHandler): Distributor;
   /**
    * Returns a handle for inspecting and changing a distribution without running any of its items.
    * Sends no request and does not need to be closed. The keys are under `__d-engine/distributions/name/`.
+   *
+   * @experimental
    */
   distribution(name: string): Distribution;
   /**
@@ -215,7 +230,7 @@ export interface Features {
    * request and does not need to be closed. The name must not contain a slash. Does not work
    * against etcd.
    */
-  queue<In = unknown, Out = In, Result = unknown>(name: string, options?: QueueOptions<In, Out>): Queue<In, Out, Result>;
+  queue<In = unknown, Result = unknown, Out = In>(name: string, options?: QueueOptions<In, Out>): Queue<In, Result, Out>;
   /**
    * Returns the rate limiter `name`, whose prefix is `__d-engine/rate-limits/name/`. Sends no
    * request and does not need to be closed. Does not work against etcd.
@@ -237,7 +252,7 @@ export interface Features {
 /**
  * Read-only. Each call returns one page of what the caller may read, with at most 10,000 entries and about 1 MiB. `limit`
  * defaults to 1,000 children, 100 matches or 500 other entries. The node does the work in time slices, and stops when
- * `signal` aborts. Against etcd, children() and locks() scan the keys in the client instead, and the other calls reject
+ * `signal` aborts. Against etcd, listChildren() and listLocks() scan the keys in the client, and the other calls reject
  * with UNSUPPORTED. In a namespace, names are relative to it.
  */
 export interface Inspection {
@@ -245,9 +260,9 @@ export interface Inspection {
    * Lists the keys and directories directly under `prefix`, in key order. "" is the root.
    *
    * @example
-   * const { children } = await client.inspect.children("config/");
+   * const { children } = await client.inspect.listChildren("config/");
    */
-  children(prefix: Key, options?: ChildrenOptions): Promise<ChildrenResult>;
+  listChildren(prefix: Key, options?: ChildrenOptions): Promise<ChildrenResult>;
   /**
    * Finds the keys whose name or value contains `text`, which is at most 250 bytes and not a pattern.
    *
@@ -260,24 +275,24 @@ export interface Inspection {
    * Lists locks, elections, semaphores and the locks of tasks, by name. Includes those of etcd's clients. The cost
    * depends on the number of leases, not of keys.
    */
-  locks(options?: ListingOptions): Promise<InspectionPage & { readonly locks: readonly LockInfo[] }>;
+  listLocks(options?: ListingOptions): Promise<InspectionPage & { readonly locks: readonly LockInfo[] }>;
   /**
    * Lists leases by ID. An administrator sees all of them. A namespace, or any other user, sees
    * those with a key that it may read.
    */
-  leases(options?: PageOptions): Promise<Page & { readonly leases: readonly LeaseSummary[] }>;
+  listLeases(options?: PageOptions): Promise<Page & { readonly leases: readonly LeaseSummary[] }>;
   /** Lists schedules by name, including those that no replica runs any more. */
-  schedules(options?: ListingOptions): Promise<InspectionPage & { readonly schedules: readonly ScheduleInfo[] }>;
+  listSchedules(options?: ListingOptions): Promise<InspectionPage & { readonly schedules: readonly ScheduleInfo[] }>;
   /** Lists the queues that have any keys, in all namespaces. `prefix` applies to the queue's key prefix. */
-  queues(options?: ListingOptions): Promise<InspectionPage & { readonly queues: readonly QueueInfo[] }>;
+  listQueues(options?: ListingOptions): Promise<InspectionPage & { readonly queues: readonly QueueInfo[] }>;
   /** Lists the rate limiters that are counting any keys, in all namespaces. `prefix` applies to the limiter's prefix. */
-  rateLimiters(options?: ListingOptions): Promise<InspectionPage & { readonly limiters: readonly RateLimiterInfo[] }>;
+  listRateLimiters(options?: ListingOptions): Promise<InspectionPage & { readonly limiters: readonly RateLimiterInfo[] }>;
 }
 
 /** Against etcd, only pausing and resuming work. In a namespace, names are relative to it. */
 export interface Admin {
   /**
-   * Takes the lock `name`, as listed by inspect.locks(), away from its holders. Their leases can no longer be renewed, so their
+   * Takes the lock `name`, as listed by inspect.listLocks(), away from its holders. Their leases can no longer be renewed, so their
    * signals abort at the next keep-alive. The next waiter enters once a holder has released the lock or its TTL has
    * run out. Resolves without waiting for that, with false if there was no such holder.
    *

@@ -10,7 +10,7 @@ test("a feature that runs in the background throws at the call for the options t
   const cluster = await openCluster(context);
   const remote = await cluster.connect();
   for (const client of [cluster.engine("n1"), remote.namespace("app/")]) {
-    for (const options of [{ ttlMs: 10 }, { ttlMs: Number.MAX_SAFE_INTEGER }, { maxAppLagMs: 5 }]) {
+    for (const options of [{ leaseTtlMs: 10 }, { leaseTtlMs: Number.MAX_SAFE_INTEGER }, { maxAppLagMs: 5 }]) {
       const expected = { code: "INVALID_ARGUMENT", message: new RegExp(Object.keys(options)[0]!) };
       await assert.rejects(client.lease({ ttlMs: 10_000, ...options }), expected);
       assert.throws(() => client.singleton("s", options, nothing), expected);
@@ -58,7 +58,7 @@ test("the console shows the fields of a view's entry and of a key without its va
 test("an item's handler sees the time left on its lease, and none once the item is released", async (context) => {
   const cluster = await openCluster(context);
   let remainingMs = (): number => Number.NaN;
-  const distributor = cluster.engine("n1").distribute("d", ["a"], { ttlMs: 10_000 }, async (_item, held) => {
+  const distributor = cluster.engine("n1").distribute("d", ["a"], { leaseTtlMs: 10_000 }, async (_item, held) => {
     remainingMs = () => held.remainingMs();
     await once(held.signal, "abort");
   });

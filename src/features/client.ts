@@ -98,13 +98,13 @@ function createFeatures(scope: Scope): Features {
 function createLazyInspection(scope: Scope): { readonly inspect: Inspection; readonly admin: Admin } {
   const load = async (): Promise<Inspection & Admin> => (await loadInspector()).createInspector(scope);
   const inspect: Inspection = {
-    children: async (...args) => (await load()).children(...args),
+    listChildren: async (...args) => (await load()).listChildren(...args),
     search: async (...args) => (await load()).search(...args),
-    locks: async (...args) => (await load()).locks(...args),
-    leases: async (...args) => (await load()).leases(...args),
-    schedules: async (...args) => (await load()).schedules(...args),
-    queues: async (...args) => (await load()).queues(...args),
-    rateLimiters: async (...args) => (await load()).rateLimiters(...args),
+    listLocks: async (...args) => (await load()).listLocks(...args),
+    listLeases: async (...args) => (await load()).listLeases(...args),
+    listSchedules: async (...args) => (await load()).listSchedules(...args),
+    listQueues: async (...args) => (await load()).listQueues(...args),
+    listRateLimiters: async (...args) => (await load()).listRateLimiters(...args),
   };
   const admin: Admin = {
     forceRelease: async (...args) => (await load()).forceRelease(...args),

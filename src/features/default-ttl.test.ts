@@ -5,16 +5,16 @@ import { checkEngineOptions } from "../engine/open-engine.ts";
 import { resolveConnectOptions } from "../remote/options.ts";
 import { openCluster, until, untilAborted } from "./queues/test/queue-fixture.ts";
 
-test("the ttlMs of an engine or a client is the default of every feature, and not of keys", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { ttlMs: 4_000 } });
+test("the leaseTtlMs of an engine or a client is the default of every feature, and not of keys", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { leaseTtlMs: 4_000 } });
   const engine = cluster.engine("n1");
   for (const [client, ttlMs] of [
     [engine, 4_000],
-    [await cluster.connect({ ttlMs: 6_000 }), 6_000],
+    [await cluster.connect({ leaseTtlMs: 6_000 }), 6_000],
   ] as const) {
     const app = client.namespace(`${ttlMs}/`);
     await app.lock(["a", "b"]);
-    await app.lock("own", { ttlMs: 20_000 });
+    await app.lock("own", { leaseTtlMs: 20_000 });
     await app.semaphore("permits", { permits: 1 }).acquire();
     await app.election("election").campaign();
     await app.register("presence", "");
@@ -24,23 +24,23 @@ test("the ttlMs of an engine or a client is the default of every feature, and no
     app.distribute("items", ["item"], (_, { signal }) => untilAborted(signal));
     app.queue("jobs").work(() => {});
     const count = async (): Promise<number> =>
-      (await engine.inspect.leases()).leases.filter((each) => each.ttlMs === ttlMs).length;
+      (await engine.inspect.listLeases()).leases.filter((each) => each.ttlMs === ttlMs).length;
     await until(cluster, async () => (await count()) === 8);
     assert.equal((await app.get("key"))?.lease, undefined);
   }
 });
 
-test("a default ttlMs that may not outlast a failover causes a warning, and one that cannot be kept alive is rejected", () => {
+test("a default leaseTtlMs that may not outlast a failover causes a warning, and one that cannot be kept alive is rejected", () => {
   const warnings: string[] = [];
   const log = ({ message }: LogRecord): void => void warnings.push(/at least (\d+)/.exec(message)![1]!);
   const member = { dataDir: "memory:", peer: { listen: "127.0.0.1:2380" }, log };
-  checkEngineOptions({ ...member, ttlMs: 4_000 });
-  checkEngineOptions({ ...member, ttlMs: 2_000, electionTimeoutMs: 500 });
-  checkEngineOptions({ dataDir: "memory:", ttlMs: 1_000, log });
-  resolveConnectOptions({ endpoints: ["store:2379"], ttlMs: 4_000, log });
+  checkEngineOptions({ ...member, leaseTtlMs: 4_000 });
+  checkEngineOptions({ ...member, leaseTtlMs: 2_000, electionTimeoutMs: 500 });
+  checkEngineOptions({ dataDir: "memory:", leaseTtlMs: 1_000, log });
+  resolveConnectOptions({ endpoints: ["store:2379"], leaseTtlMs: 4_000, log });
   assert.deepEqual(warnings, []);
-  checkEngineOptions({ ...member, ttlMs: 4_000, electionTimeoutMs: 2_000 });
-  resolveConnectOptions({ endpoints: ["store:2379"], ttlMs: 3_999, log });
+  checkEngineOptions({ ...member, leaseTtlMs: 4_000, electionTimeoutMs: 2_000 });
+  resolveConnectOptions({ endpoints: ["store:2379"], leaseTtlMs: 3_999, log });
   assert.deepEqual(warnings, ["8000", "4000"]);
-  assert.throws(() => checkEngineOptions({ ...member, ttlMs: 10 }), { code: "INVALID_ARGUMENT", message: /ttlMs/ });
+  assert.throws(() => checkEngineOptions({ ...member, leaseTtlMs: 10 }), { code: "INVALID_ARGUMENT", message: /leaseTtlMs/ });
 });

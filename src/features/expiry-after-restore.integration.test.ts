@@ -31,7 +31,7 @@ test(
       await finished.configure({ keepCompleted: { maxAgeMs: ms }, rateLimit: { max: 1, windowMs: ms } });
       await finished.add(1);
       const worker = finished.work(() => {});
-      await until(async () => (await finished.counts()).waiting + (await finished.counts()).active === 0);
+      await until(async () => (await finished.getCounts()).waiting + (await finished.getCounts()).active === 0);
       await worker.close();
       await Promise.all([
         sessions.save("a", sessions.encode({}), ms),
@@ -67,10 +67,10 @@ test(
         session: (await sessions.get("a")) === undefined,
         window: (await window.consume("a")).allowed,
         bucket: (await bucket.consume("a")).allowed,
-        delay: (await queue.counts()).delayed === 0,
+        delay: (await queue.getCounts()).delayed === 0,
         throttle: (await queue.add(2, { throttle: { key: "a", windowMs: ms } })).added,
         groupPause: !(await queue.listGroups()).groups.some(({ isPaused }) => isPaused),
-        retention: (await finished.counts()).completed === 0,
+        retention: (await finished.getCounts()).completed === 0,
       };
       assert.deepEqual(
         Object.entries(hasExpired).filter(([, value]) => value !== (ms === SHORT_MS)),

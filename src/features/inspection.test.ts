@@ -17,25 +17,26 @@ import type { ScheduleInfo } from "./tasks/api.ts";
 const ignore = (): void => {};
 
 async function scheduleOf(sim: Replicas): Promise<ScheduleInfo> {
-  return (await sim.wait(sim.engines[2].inspect.schedules())).schedules[0]!;
+  return (await sim.wait(sim.engines[2].inspect.listSchedules())).schedules[0]!;
 }
 
 test("a holder's time is when it acquired the lock, not when it queued, and survives compaction", async (context) => {
   const sim = await openInspectedReplicas(context);
   const [a, b, c] = sim.engines;
-  const wallNow = async (): Promise<number> => (await sim.wait(c.timeOf((await sim.wait(c.put("now", ""))).revision)))!.getTime();
+  const wallNow = async (): Promise<number> =>
+    (await sim.wait(c.getRevisionTime((await sim.wait(c.put("now", ""))).revision)))!.getTime();
   const first = await sim.wait(a.lock("l", { owner: "a" }));
   const queuedAt = await wallNow();
   const second = b.lock("l", { owner: "b", timeoutMs: 60_000 });
   await sim.advance(5_000);
-  const [contended] = (await sim.wait(c.inspect.locks())).locks;
+  const [contended] = (await sim.wait(c.inspect.listLocks())).locks;
   assert.deepEqual([contended!.holders[0]!.owner, contended!.waiters[0]!.owner, contended!.waiting], ["a", "b", 1]);
   assert.ok(Math.abs(contended!.waiters[0]!.queuedAt!.getTime() - queuedAt) < 200);
   const releasedAt = await wallNow();
   await sim.wait(first.release());
   const { token } = await sim.wait(second);
   for (const isCompacted of [false, true]) {
-    const [holder] = (await sim.wait(c.inspect.locks())).locks[0]!.holders;
+    const [holder] = (await sim.wait(c.inspect.listLocks())).locks[0]!.holders;
     assert.equal(holder!.token, token);
     assert.ok(Math.abs(holder!.acquiredAt!.getTime() - releasedAt) < 200, `compacted: ${isCompacted}`);
     await sim.advance(3_000);
@@ -56,7 +57,7 @@ test("locks(), leases() and queues() list each kind, and only what the caller ma
   );
   a.queue("idle").work(ignore);
   await sim.advance(8_000);
-  const { locks } = await sim.wait(b.inspect.locks());
+  const { locks } = await sim.wait(b.inspect.listLocks());
   assert.deepEqual(
     locks
       .filter(({ name }) => name !== "broken")
@@ -70,13 +71,13 @@ test("locks(), leases() and queues() list each kind, and only what the caller ma
   );
   const broken = locks.find(({ name }) => name === "broken")!;
   assert.deepEqual([broken.kind, broken.lastFailure?.error?.message, broken.failures > 1], ["singleton", "no database", true]);
-  assert.ok((await sim.wait(b.inspect.locks({ limit: 2 }))).cursor);
-  const { queues } = await sim.wait(b.inspect.queues());
+  assert.ok((await sim.wait(b.inspect.listLocks({ limit: 2 }))).cursor);
+  const { queues } = await sim.wait(b.inspect.listQueues());
   assert.deepEqual(
     queues.map(({ namespace, name, waiting }) => `${namespace}${name} ${waiting}`),
     ["idle 0", "mail 1", "team/reports 1"],
   );
-  assert.ok((await sim.wait(b.inspect.leases())).leases.some(({ keys, ttlMs }) => keys[0] === "ttl" && ttlMs === 60_000));
+  assert.ok((await sim.wait(b.inspect.listLeases())).leases.some(({ keys, ttlMs }) => keys[0] === "ttl" && ttlMs === 60_000));
 
   const reader = await createReader(sim, { prefix: "team/" });
   for (const [client, prefix] of [
@@ -84,15 +85,15 @@ test("locks(), leases() and queues() list each kind, and only what the caller ma
     [a.namespace("team/"), ""],
   ] as const) {
     assert.deepEqual(
-      (await sim.wait(client.inspect.locks())).locks.map(({ name }) => name),
+      (await sim.wait(client.inspect.listLocks())).locks.map(({ name }) => name),
       [`${prefix}shared`],
     );
     assert.deepEqual(
-      (await sim.wait(client.inspect.queues())).queues.map(({ namespace }) => namespace),
+      (await sim.wait(client.inspect.listQueues())).queues.map(({ namespace }) => namespace),
       [prefix],
     );
     assert.deepEqual(
-      (await sim.wait(client.inspect.leases())).leases.map(({ keys }) => String(keys[0]).startsWith(`${prefix}shared/`)),
+      (await sim.wait(client.inspect.listLeases())).leases.map(({ keys }) => String(keys[0]).startsWith(`${prefix}shared/`)),
       [true, true],
     );
   }
@@ -120,9 +121,9 @@ test("a schedule's last failure stays visible after many successes, and once no 
   await assert.rejects(sim.wait(sim.engines[1].admin.runSchedule("jobs/report")), { code: "REJECTED" });
   sim.engines[0].namespace("app/").schedule("nightly", "0 3 * * *", () => {});
   await sim.advance(500);
-  assert.equal((await sim.wait(sim.engines[1].inspect.schedules({ prefix: "app/" }))).schedules[0]!.cron, "0 3 * * *");
+  assert.equal((await sim.wait(sim.engines[1].inspect.listSchedules({ prefix: "app/" }))).schedules[0]!.cron, "0 3 * * *");
   const reader = await createReader(sim, { prefix: "other/" });
-  assert.deepEqual((await sim.wait(reader.inspect.schedules())).schedules, []);
+  assert.deepEqual((await sim.wait(reader.inspect.listSchedules())).schedules, []);
 });
 
 test("a paused schedule drops its occurrences but runs on request, and a run whose replica dies is lost", async (context) => {
@@ -165,7 +166,7 @@ test("locks() does not wait for the deletion of a candidate that was detached fr
   await sim.advance(200);
   await sim.wait(c.put(key, ""));
   let owner: string | undefined;
-  void c.inspect.locks().then(({ locks }) => (owner = locks[0]!.holders[0]!.owner));
+  void c.inspect.listLocks().then(({ locks }) => (owner = locks[0]!.holders[0]!.owner));
   await sim.advance(500);
   assert.equal(owner, "b");
 });
@@ -177,7 +178,7 @@ test("listings ignore oversized queue names, run logs and cron expressions, whic
   await sim.wait(engine.queue(longestName).add(1));
   await sim.wait(engine.put(`${"team/__d-engine/queues/".padEnd(KEY_BYTES_MAX - 1, "q")}/`, ""));
   assert.deepEqual(
-    (await sim.wait(engine.inspect.queues())).queues.map(({ name }) => name),
+    (await sim.wait(engine.inspect.listQueues())).queues.map(({ name }) => name),
     [longestName],
   );
 
@@ -193,7 +194,7 @@ test("listings ignore oversized queue names, run logs and cron expressions, whic
   };
   for (const [name, log] of Object.entries(logs))
     await sim.wait(engine.put(runLogKey(name), JSON.stringify({ ...createRunLogState("schedule"), ...log })));
-  const { schedules } = await sim.wait(engine.inspect.schedules());
+  const { schedules } = await sim.wait(engine.inspect.listSchedules());
   assert.deepEqual(
     schedules.map(({ name, cron }) => `${name} ${cron}`),
     ["cron undefined", "largest undefined"],

@@ -11,16 +11,16 @@ import { readRateLimiters } from "./rate-limits/client/limiter-inspection.ts";
 export function createInspector(scope: Scope): Inspection & Admin {
   const lister = new Lister(scope, scope.namespace);
   return {
-    children: (prefix, options) => readChildren(lister, prefix, options),
+    listChildren: (prefix, options) => readChildren(lister, prefix, options),
     search: (range, text, options) => search(lister, range, text, options),
-    async locks(options) {
+    async listLocks(options) {
       const request = parseListOptions("locks", options);
       return await readLocks(lister, request, await readTaskSummaries(lister, request));
     },
-    leases: (options) => readLeases(lister, options),
-    schedules: (options) => readSchedules(lister, parseListOptions("schedules", options)),
-    queues: (options) => readQueues(lister, parseListOptions("queues", options)),
-    rateLimiters: (options) => readRateLimiters(lister, parseListOptions("limiters", options)),
+    listLeases: (options) => readLeases(lister, options),
+    listSchedules: (options) => readSchedules(lister, parseListOptions("schedules", options)),
+    listQueues: (options) => readQueues(lister, parseListOptions("queues", options)),
+    listRateLimiters: (options) => readRateLimiters(lister, parseListOptions("limiters", options)),
     forceRelease: (name, options) => forceRelease(lister, name, options),
     runSchedule: (name, options) => runSchedule(lister, name, options),
     pauseSchedule: (name, options) => setPaused(lister, name, true, options),

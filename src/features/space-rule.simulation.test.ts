@@ -22,7 +22,7 @@ const WRITES: Readonly<Record<string, (client: Client, name: string) => Promise<
 };
 
 async function findingsOf(client: Client): Promise<string[]> {
-  const findings = diagnose(await client.maintenance.diagnostics());
+  const findings = diagnose(await client.maintenance.getDiagnostics());
   return findings.filter(({ check }) => check === "quota").map(({ severity, message }) => `${severity}: ${message}`);
 }
 
@@ -90,7 +90,7 @@ async function floodQueuesThenLogIn(flooder: Client, other: Client): Promise<voi
   for (let queues = 0, added = 1; added > 0; queues++) {
     const queue = flooder.queue(`flood${queues}`);
     await flood(other, () => queue.add(TEXT), 1_000);
-    added = (await queue.counts()).waiting;
+    added = (await queue.getCounts()).waiting;
   }
   for (const write of Object.values(WRITES).slice(1)) for (let at = 0; at < 8; at++) await write(other, String(at));
 }

@@ -37,7 +37,7 @@ test("three members bootstrap a cluster, and each serves every call", async () =
         );
       }
     }
-    const { members, leader } = await engines[0]!.members();
+    const { members, leader } = await engines[0]!.listMembers();
     assert.deepEqual(members.map(({ name }) => name).sort(), names);
     assert.equal(leader, (await cluster.leader()).memberId);
   } finally {
@@ -290,7 +290,7 @@ test("a single-member cluster opened without a listener can add one later", asyn
     const dataDir = cluster.dataDir("n1");
     const first = await Engine.open({ dataDir, name: "n1", thread: "inline" });
     await first.put("a", "1");
-    assert.equal((await first.members()).members[0]?.peerAddress, "");
+    assert.equal((await first.listMembers()).members[0]?.peerAddress, "");
     await first.close();
     const second = await Engine.open({ dataDir, thread: "inline", peer: { listen: cluster.bootstrap["n1"]! } });
     assert.equal((await second.get("a"))?.text(), "1");
@@ -306,7 +306,7 @@ test("a single-member cluster opened without a listener can add one later", asyn
     const fourth = await Engine.open({ dataDir, thread: "inline", peer: { listen } });
     for (const value of ["2", "3"]) await fourth.put("a", value);
     assert.equal(
-      (await fourth.members()).members[0]?.peerAddress,
+      (await fourth.listMembers()).members[0]?.peerAddress,
       "n1.test:2380",
       "the advertised address needs to be set only once",
     );
@@ -334,7 +334,7 @@ test("a member logs that its machine's address has changed", async (context) => 
   assert.equal(warning?.fields["peerAddress"], "10.9.9.9:2380");
   assert.match(String(warning.fields["localAddresses"]), /127\.0\.0\.1/);
   await using moved = await Engine.open({ dataDir, thread: "inline", peer: { ...peer, advertise: peer.listen } });
-  await until(async () => (await moved.members()).members[0]?.peerAddress === peer.listen, 60_000);
+  await until(async () => (await moved.listMembers()).members[0]?.peerAddress === peer.listen, 60_000);
 });
 
 test("every member accepts the largest possible request, even if the leader has a lower limit for its own callers", async () => {

@@ -197,7 +197,7 @@ test("a bug during an iteration stops the node and fails every call, even those 
       engine.getMany(["a"]),
       engine.put("b", "1"),
       engine.range({ all: true }),
-      engine.members(),
+      engine.listMembers(),
       engine.watch({ all: true }).ready(),
       engine.scan({ all: true }).ready(),
     ];

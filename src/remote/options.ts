@@ -24,7 +24,7 @@ import {
 
 /** Maximum number of endpoints passed to connect(). One that responds is enough, because the rest are discovered. */
 const CONNECT_ENDPOINTS_MAX = 64;
-/** The election timeout that connect() assumes when it checks its `ttlMs`. It is the default of both d-engine and etcd. */
+/** The election timeout that connect() assumes when it checks its `leaseTtlMs`. It is the default of both d-engine and etcd. */
 const REMOTE_ELECTION_TIMEOUT_MS = 1_000;
 
 /** The client that connect() returns. */
@@ -103,11 +103,11 @@ export interface ConnectOptions {
   /** Timeout for calls that do not specify one. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
-   * The default `ttlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest wait for
+   * The default `leaseTtlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest wait for
    * the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than 4,000 causes a warning,
    * because healthy holders can then lose their work in a failover.
    */
-  readonly ttlMs?: number | undefined;
+  readonly leaseTtlMs?: number | undefined;
   /**
    * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first if the process
    * has child processes. Pass false if those or requests in flight need the TTL to end. Default: true.
@@ -149,7 +149,7 @@ const OPTIONS: OptionRules<ConnectOptions> = {
   waitForServerMs: numberIn(0, Number.POSITIVE_INFINITY),
   timeoutMs: checkTimeout,
   pingTimeoutMs: integerIn(10, TIMER_MS_MAX),
-  ttlMs: (ttlMs) => checkLeaseTiming({ ttlMs, maxAppLagMs: undefined }, 1),
+  leaseTtlMs: (leaseTtlMs) => checkLeaseTiming({ ttlMs: leaseTtlMs, maxAppLagMs: undefined }, 1),
   releaseOnExit: checkFlag,
   thread: choiceOf("worker", "inline"),
   log: LOG_RULE,
@@ -165,7 +165,7 @@ const DEFAULTS = {
   waitForServerMs: 0,
   timeoutMs: CALL_TIMEOUT_MS_DEFAULT,
   pingTimeoutMs: 5_000,
-  ttlMs: FEATURE_TTL_MS_DEFAULT,
+  leaseTtlMs: FEATURE_TTL_MS_DEFAULT,
   releaseOnExit: true,
   thread: "worker",
 } as const;
@@ -192,7 +192,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
       `must be an array of 1 to ${CONNECT_ENDPOINTS_MAX} addresses, got ${describeValue(endpoints)}`,
     );
   const { tls, auth, log, ...options } = { ...DEFAULTS, ...readOptions(given, OPTIONS) };
-  warnIfTtlIsShort(options.ttlMs, REMOTE_ELECTION_TIMEOUT_MS, log);
+  warnIfTtlIsShort(options.leaseTtlMs, REMOTE_ELECTION_TIMEOUT_MS, log);
   return {
     ...options,
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),

@@ -219,7 +219,7 @@ class RemotePort implements RouterListener {
       clock,
       random,
       timeoutMs: this.#settings.timeoutMs,
-      ttlMs: this.#settings.ttlMs,
+      leaseTtlMs: this.#settings.leaseTtlMs,
       log: this.#settings.hasLog ? this.#settings.log : undefined,
       declarations: this.#host.declarations,
       usesAuth: () => this.#settings.auth !== undefined || this.#settings.tls.cert !== undefined,

@@ -1,6 +1,7 @@
 /** d-engine/dashboard: the dashboard as a request handler, for an application's own HTTP server. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import { whenOpen } from "../adapters/when-open.ts";
 import type { Client } from "../client/client.ts";
 import { checkOptions, describeValue } from "../client/validation.ts";
 import { ByteWriter } from "../core/bytes.ts";
@@ -56,13 +57,13 @@ const GRANT_FIELDS: ReadonlySet<string> = new Set(["user", "access", "roles"]);
  * Returns a handler for Express or `node:http`. It ignores the path, so it can be mounted anywhere. Put it behind
  * your application's login. Throws INVALID_ARGUMENT unless `engine` was opened by Engine.open.
  *
- *   app.use("/admin", requireLogin, dashboard(engine));
+ *   app.use("/admin", requireLogin, createDashboardHandler(engine));
  */
-export function dashboard<Request extends IncomingMessage = IncomingMessage>(
-  engine: Client,
+export function createDashboardHandler<Request extends IncomingMessage = IncomingMessage>(
+  engine: Client | PromiseLike<Client>,
   options: DashboardOptions<Request> = {},
 ): (request: Request, response: ServerResponse) => void {
-  const handle = mount(engine as Engine, options);
+  const handle = mountWhenOpen(engine, options);
   return (request, response) => void handle(request, request, response);
 }
 
@@ -75,13 +76,12 @@ interface FastifyScope<Request> {
 /**
  * Returns the dashboard as a Fastify plugin. The application's hooks run first, and `authorize` receives Fastify's request.
  *
- *   await app.register(fastifyDashboard(engine), { prefix: "/admin" });
+ *   await app.register(createDashboardPlugin(engine), { prefix: "/admin" });
  */
-export function fastifyDashboard<Request extends { readonly raw: IncomingMessage; readonly headers: IncomingMessage["headers"] }>(
-  engine: Client,
-  options: DashboardOptions<Request> = {},
-): (app: object) => Promise<void> {
-  const handle = mount(engine as Engine, options);
+export function createDashboardPlugin<
+  Request extends { readonly raw: IncomingMessage; readonly headers: IncomingMessage["headers"] },
+>(engine: Client | PromiseLike<Client>, options: DashboardOptions<Request> = {}): (app: object) => Promise<void> {
+  const handle = mountWhenOpen(engine, options);
   return async (app) => {
     const scope = app as FastifyScope<Request>;
     // The body stays unread until the request is authorized.
@@ -94,6 +94,16 @@ export function fastifyDashboard<Request extends { readonly raw: IncomingMessage
 }
 
 type Exchange = DashboardExchange & Pick<HttpCall, "host" | "isSecure" | "end">;
+
+/** Requests wait for a promised engine, and fail if it could not be opened. */
+function mountWhenOpen<Request>(engine: Client | PromiseLike<Client>, options: DashboardOptions<Request>) {
+  const mounted = whenOpen(engine, (opened) => mount(opened as Engine, options));
+  return (request: Request, raw: IncomingMessage, response: ServerResponse): Promise<void> =>
+    mounted
+      .use((handle) => handle(request, raw, response))
+      // The caller has not been authorized, so only the process's warning gives the reason.
+      .catch(() => void (response.headersSent ? response : response.writeHead(503)).end());
+}
 
 /** Returns the handler of a request, which never rejects. `request` is the framework's, and `raw` that of node:http. */
 function mount<Request>(engine: Engine, options: DashboardOptions<Request>) {

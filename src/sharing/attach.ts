@@ -59,7 +59,9 @@ export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngi
   // The port calls this only after the engine has opened.
   const log = ({ level, message, fields }: LogRecord, isUrgent?: boolean): void =>
     internals.status.log(level, message, fields, isUrgent);
-  const seals = successor?.options["discovery"] !== undefined && successor.options["backup.url"] !== undefined;
+  const seals =
+    successor?.options["discovery"] !== undefined &&
+    (successor.options["backup.url"] ?? successor.options["backup.store"]) !== undefined;
   const port = new ProcessPort({
     seals,
     directory,

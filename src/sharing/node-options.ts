@@ -21,7 +21,7 @@ const PER_PROCESS: ReadonlySet<string> = new Set([
   "signal",
   "consistency",
   "allowConsistencyOverride",
-  "ttlMs",
+  "leaseTtlMs",
   "releaseOnExit",
   "timeoutMs",
   "closeTimeoutMs",
@@ -37,10 +37,11 @@ const IDENTITY_OR_SECURITY: ReadonlySet<string> = new Set([
   "bootstrapToken",
   "discovery",
   "role",
-  "store",
+  "recordStore",
   "unsafeNoFsync",
   "audit",
   "backup.url",
+  "backup.store",
   "backup.encryptionKey",
 ]);
 const GROUPS: ReadonlySet<string> = new Set(["peer", "limits", "backup"]);

@@ -57,7 +57,7 @@ test("a snapshot restores the keys and their timestamps", async (context) => {
   const source = await openFilled();
   context.after(() => source.close());
   const restored = await openRestored(context, source.maintenance.snapshot());
-  assert.deepEqual(await restored.timeOf(130), await source.timeOf(130));
+  assert.deepEqual(await restored.getRevisionTime(130), await source.getRevisionTime(130));
   assert.deepEqual(await restored.maintenance.hash(), await source.maintenance.hash());
 });
 

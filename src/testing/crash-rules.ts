@@ -95,7 +95,7 @@ const RULES: Rules<Exclude<AnyHandle, AnyView>> = {
   singleton: "handle",
   work: "handle",
   export: "stream",
-  history: "stream",
+  scanHistory: "stream",
   scan: "stream",
   snapshot: "stream",
   subscribe: "stream",

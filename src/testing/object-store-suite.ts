@@ -13,6 +13,7 @@ import type { SuiteCase } from "../storage/log-store-suite.ts";
  * Creates test cases for any test runner. Each call of `open` must return another client of the same store.
  * The cases leave about 1,300 objects and 10 MB under `conformance/`.
  *
+ * @experimental
  * @example
  * for (const { name, run } of objectStoreSuite(() => new AzureStore(container))) test(name, run);
  */

@@ -148,7 +148,11 @@ const LINK_FAULT_NAMES: ReadonlySet<string> = new Set(["lossRate", "delayMs", "d
 /** Engine options that the cluster sets itself. */
 const RESERVED_ENGINE_OPTIONS = ["dataDir", "name", "bootstrap", "peer", "thread", "workerUrl"];
 
-/** Resolves when all nodes are open and serving. Rejects with INVALID_ARGUMENT. */
+/**
+ * Resolves when all nodes are open and serving. Rejects with INVALID_ARGUMENT.
+ *
+ * @experimental
+ */
 export async function createTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions(options, OPTION_NAMES, "options");
   const { nodes = 3, seed = randomInt(2 ** 31), time = "virtual", onMessage } = options;
@@ -246,7 +250,8 @@ class VirtualCluster implements TestCluster {
       // A partitioned leader may still consider itself the leader. A linearizable read shows
       // whether a majority follows it.
       for (const engine of claimants().map(({ name }) => this.engine(name)))
-        if ((await engine.members({ timeoutMs: 5_000 }).catch(() => undefined)) !== undefined && engine.isLeader()) return engine;
+        if ((await engine.listMembers({ timeoutMs: 5_000 }).catch(() => undefined)) !== undefined && engine.isLeader())
+          return engine;
       await this.#driver.sleep(1);
     }
   }

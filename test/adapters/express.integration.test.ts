@@ -4,9 +4,9 @@ import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import type { Client } from "d-engine";
-import { createExpressStore } from "d-engine/express-rate-limit";
+import { createExpressRateLimitStore } from "d-engine/express-rate-limit";
 import { createRunCoordinator } from "d-engine/node-cron";
-import { RateLimiterDEngine, type FlexibleLimiterSettings } from "d-engine/rate-limiter-flexible";
+import { RateLimiterDEngine, type RateLimiterDEngineOptions } from "d-engine/rate-limiter-flexible";
 import express, { type Express } from "express";
 import { rateLimit, type Options } from "express-rate-limit";
 import { schedule } from "node-cron";
@@ -63,11 +63,11 @@ test("two replicas share the limits of express-rate-limit", TEST_TIMEOUT, async 
         windowMs: HOUR_MS,
         logger,
         skip: ({ path }) => path !== "/dynamic",
-        store: createExpressStore(client),
+        store: createExpressRateLimitStore(client),
       }),
     );
     for (const [name, options] of Object.entries(routes)) {
-      const limiter = rateLimit({ windowMs: HOUR_MS, logger, ...options, store: createExpressStore(client, { name }) });
+      const limiter = rateLimit({ windowMs: HOUR_MS, logger, ...options, store: createExpressRateLimitStore(client, { name }) });
       app.get(`/${name}`, limiter);
       app.delete(`/${name}`, async ({ ip }, response) => {
         const hits = (await limiter.getKey(ip!))?.totalHits;
@@ -122,7 +122,7 @@ test("two replicas share the limits of rate-limiter-flexible", TEST_TIMEOUT, asy
   await assertDeniedByReads(engine, urls, "/");
   assertRetryAfter((await request(urls[1]!)).headers, 2 * HOUR_MS);
 
-  const pair = (settings: Partial<FlexibleLimiterSettings>): RateLimiterDEngine[] =>
+  const pair = (settings: Partial<RateLimiterDEngineOptions>): RateLimiterDEngine[] =>
     clients.map((storeClient) => new RateLimiterDEngine({ storeClient, points: 5, duration: 3_600, ...settings }));
   const outcome = (result: Promise<RateLimiterRes | boolean | null>): Promise<unknown> =>
     result.then(
@@ -195,7 +195,7 @@ test("node-cron runs each occurrence on one of two replicas, and continues when 
 
 test("a store's resetAll() clears the hits of every key", TEST_TIMEOUT, async (context) => {
   const { engine } = await openReplicas(context);
-  const store = createExpressStore(engine);
+  const store = createExpressRateLimitStore(engine);
   rateLimit({ limit: 5, windowMs: HOUR_MS, store });
   for (const key of ["a", "b"]) await store.increment(key);
   await store.resetAll!();

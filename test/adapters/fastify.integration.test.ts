@@ -6,7 +6,7 @@ import { test, type TestContext } from "node:test";
 import rateLimit from "@fastify/rate-limit";
 import type { Client } from "d-engine";
 import { dEnginePlugin } from "d-engine/fastify";
-import { createFastifyStore } from "d-engine/fastify-rate-limit";
+import { createFastifyRateLimitStore } from "d-engine/fastify-rate-limit";
 import { fastify, type FastifyInstance } from "fastify";
 import {
   assertDeniedByReads,
@@ -101,7 +101,7 @@ test("two replicas share the limits of @fastify/rate-limit", TEST_TIMEOUT, async
     open: { max: 1, skipOnError: true },
   };
   const { urls } = await start(context, clients, async (app) => {
-    await app.register(rateLimit, { max: 10, timeWindow: HOUR_MS, store: createFastifyStore(app.engine) });
+    await app.register(rateLimit, { max: 10, timeWindow: HOUR_MS, store: createFastifyRateLimitStore(app.engine) });
     app.get("/", () => "ok");
     for (const [name, limit] of Object.entries(routes)) app.get(`/${name}`, { config: { rateLimit: limit } }, () => "ok");
     const manual = app.createRateLimit({ max: 5 });

@@ -25,7 +25,7 @@ import {
   DEngineHealth,
   DEngineModule,
   InjectEngine,
-  InjectQueue,
+  InjectEngineQueue,
   QueueProcessor,
 } from "d-engine/nestjs";
 import { createThrottlerStorage } from "d-engine/nestjs-throttler";
@@ -97,7 +97,7 @@ class Jobs {
 
 @Controller()
 class MailController {
-  @InjectQueue("mail") readonly mail!: Queue<string>;
+  @InjectEngineQueue("mail") readonly mail!: Queue<string>;
   @Inject(HealthCheckService) readonly checks!: HealthCheckService;
   @Inject(DEngineHealth) readonly health!: DEngineHealth;
 
@@ -139,7 +139,7 @@ test(
     const second = await startReplica(engine);
     const secondJobs = second.get(Jobs);
     const urls = [await first.getUrl(), await second.getUrl()];
-    await waitUntil(async () => (await mail.counts()).workers === 2);
+    await waitUntil(async () => (await mail.getCounts()).workers === 2);
     for (const url of urls) {
       assert.equal((await request(`${url}/mail`, { method: "POST" })).text, "hello");
       await waitUntil(async () => (await request(`${url}/readyz`)).text.includes('"d-engine":{"status":"up"'));
@@ -147,7 +147,7 @@ test(
     await assert.rejects(mail.waitForResult((await mail.add("bad", { maxAttempts: 1 })).id), { code: "REJECTED" });
     await waitUntil(() => errors.some((error) => /^Jobs\.send: job .* of queue mail failed: no mailbox$/.test(String(error))));
     assert.ok(!(firstJobs.isRelay && secondJobs.isRelay));
-    assert.equal((await mail.counts()).workers, 2);
+    assert.equal((await mail.getCounts()).workers, 2);
 
     await first.close();
     assert.equal((await engine.get("sent-at-shutdown"))?.text(), "3", "the running job finishes before the client closes");

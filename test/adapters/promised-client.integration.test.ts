@@ -5,9 +5,9 @@ import { createServer } from "node:http";
 import { test } from "node:test";
 import { promisify } from "node:util";
 import { Engine } from "d-engine";
-import { createExpressStore } from "d-engine/express-rate-limit";
+import { createExpressRateLimitStore } from "d-engine/express-rate-limit";
 import { createExpressSessionStore } from "d-engine/express-session";
-import { createFastifyStore } from "d-engine/fastify-rate-limit";
+import { createFastifyRateLimitStore } from "d-engine/fastify-rate-limit";
 import { createFastifySessionStore } from "d-engine/fastify-session";
 import { createKeyvStore } from "d-engine/keyv";
 import { createThrottlerStorage } from "d-engine/nestjs-throttler";
@@ -20,7 +20,7 @@ import { Server } from "socket.io";
 function callAdapters(opening: Promise<Engine>): Promise<unknown>[] {
   const keyv = createKeyvStore(opening);
   const sessions = [createExpressSessionStore(opening), createFastifySessionStore(opening, { name: "fastify" })];
-  const fastifyLimit = new (createFastifyStore(opening))({});
+  const fastifyLimit = new (createFastifyRateLimitStore(opening))({});
   // These have the same description, and different promises of one engine. They must not share a counter.
   const limiters = [opening, opening.then((engine) => engine)].map(
     (storeClient) => new RateLimiterDEngine({ storeClient, points: 5, duration: 600 }),
@@ -40,7 +40,7 @@ function callAdapters(opening: Promise<Engine>): Promise<unknown>[] {
     new Promise((resolve, reject) =>
       fastifyLimit.incr("a", (error, hit) => (error ? reject(error) : resolve(hit?.current)), 600_000, 5),
     ),
-    Promise.resolve(createExpressStore(opening).increment("a")).then(({ totalHits }) => totalHits),
+    Promise.resolve(createExpressRateLimitStore(opening).increment("a")).then(({ totalHits }) => totalHits),
     createThrottlerStorage(opening)
       .increment("a", 600_000, 5, 0, "default")
       .then(({ totalHits }) => totalHits),

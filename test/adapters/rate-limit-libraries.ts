@@ -13,8 +13,8 @@ import { MemoryStore, rateLimit, type AugmentedRequest, type Options, type Store
 import fc from "fast-check";
 import { fastify, type FastifyRequest } from "fastify";
 import { RateLimiterMemory, RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
-import { createExpressStore } from "../../src/features/rate-limits/adapters/express-rate-limit.ts";
-import { createFastifyStore } from "../../src/features/rate-limits/adapters/fastify-rate-limit.ts";
+import { createExpressRateLimitStore } from "../../src/features/rate-limits/adapters/express-rate-limit.ts";
+import { createFastifyRateLimitStore } from "../../src/features/rate-limits/adapters/fastify-rate-limit.ts";
 import { createThrottlerStorage } from "../../src/features/rate-limits/adapters/nestjs-throttler.ts";
 import { RateLimiterDEngine } from "../../src/features/rate-limits/adapters/rate-limiter-flexible.ts";
 import { TICK_MS, toTicks, type Backend, type Library, type Observation } from "./store-comparison.ts";
@@ -35,7 +35,7 @@ const orComputed = <T>(value: fc.Arbitrary<T>): fc.Arbitrary<T | "computed"> =>
   fc.oneof(value, value, fc.constant("computed" as const));
 
 function createStore(backend: Backend, prefix: string): Store {
-  if (backend.kind !== "redis") return backend.kind === "ours" ? createExpressStore(backend.client) : new MemoryStore();
+  if (backend.kind !== "redis") return backend.kind === "ours" ? createExpressRateLimitStore(backend.client) : new MemoryStore();
   const { RedisStore } = loadPeer("rate-limit-redis") as { readonly RedisStore: new (options: object) => Store };
   return new RedisStore({ prefix, sendCommand: (name: string, ...args: string[]) => backend.redis.call(name, ...args) });
 }
@@ -132,7 +132,7 @@ export const FASTIFY: AnyLibrary = library({
       timeWindow: timeWindow === "computed" ? (request: FastifyRequest) => Number(queryOf(request)["timeWindow"]) : timeWindow,
     });
     const app = fastify();
-    const store = backend.kind === "ours" ? createFastifyStore(backend.client) : undefined;
+    const store = backend.kind === "ours" ? createFastifyRateLimitStore(backend.client) : undefined;
     await app.register(fastifyRateLimit, {
       ...toOptions(limits.global),
       ...(store && { store }),

@@ -137,7 +137,7 @@ test(
     await waitUntil("the slow job has started", () => finishSlowJob !== undefined);
     await (closing = app.close());
     assert.equal(workerEvents.at(-1), "slow completed with 7", "the shutdown waits for a running job");
-    const { waiting, active, completed, failed } = await engine.queue("orders").counts();
+    const { waiting, active, completed, failed } = await engine.queue("orders").getCounts();
     assert.deepEqual({ waiting, active, completed, failed }, { waiting: 0, active: 0, completed: 5, failed: 0 });
     assert.deepEqual(errors, []);
   },

@@ -172,9 +172,9 @@ test("failed jobs outlast caches and completed jobs, and their deletion is print
   await worker.close();
   await engine.close();
   const reopened = await fixture.open(options);
-  const deleted = 120 - (await reopened.queue("q").counts()).failed;
+  const deleted = 120 - (await reopened.queue("q").getCounts()).failed;
   assert.ok((await reopened.metrics()).includes(`d_engine_queue_evicted_jobs_total{queue="q",state="failed"} ${deleted}\n`));
-  assert.ok(JSON.stringify(await reopened.maintenance.diagnostics()).includes(`has deleted ${deleted} failed`));
+  assert.ok(JSON.stringify(await reopened.maintenance.getDiagnostics()).includes(`has deleted ${deleted} failed`));
 });
 
 test("after a gap in the events, a wait for a job that is gone rejects", async (context) => {
@@ -430,7 +430,7 @@ test("closing the engine waits for a running job, and starts no other", async (c
 
 /** Runs a job on a client that can be closed by itself. Resolves once the processor has been called. */
 async function startOnOwnClient(fixture: Fixture, processor: Processor) {
-  const engine = await fixture.open({ ttlMs: 1_000 });
+  const engine = await fixture.open({ leaseTtlMs: 1_000 });
   await engine.auth.addUser({ name: "root", roles: ["root"] });
   const client = engine.as("root");
   const queue = fixture.on(engine).queue();
@@ -534,9 +534,9 @@ test("both kinds of worker share a queue's rate limit", async (context) => {
   const theirs = bullmq.worker(null);
   await (await theirs.getNextJob("token"))!.moveToCompleted(null, "token", false);
   fixture.own(ours.work({ concurrency: 6 }, () => {}));
-  await waitUntil("the limit is reached", async () => (await ours.counts()).completed >= 3);
+  await waitUntil("the limit is reached", async () => (await ours.getCounts()).completed >= 3);
   assert.equal(await theirs.getNextJob("token", { block: false }), undefined);
-  assert.equal((await ours.counts()).waiting, 3);
+  assert.equal((await ours.getCounts()).waiting, 3);
 });
 
 test("an add that is deduplicated leaves a canceled job with its ID alone", async (context) => {
@@ -572,7 +572,7 @@ test("a worker of a new queue reports that a full store has no space for it, and
   await assert.rejects(bullmq.worker(null).getNextJob("token"), { code: "OVERLOADED" });
   bullmq.worker(async () => "done");
   await waitUntil("the worker has reported it", () => fixture.errors.length > 0);
-  await others[0]!.delete();
+  await others[0]!.destroy();
   const { id } = await bullmq.queue().add("job", {});
   assert.equal(await engine.queue("q").waitForResult(id!), "done");
 });

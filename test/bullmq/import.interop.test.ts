@@ -117,7 +117,7 @@ for (const [version, load] of Object.entries({ 5: loadBullmq5, 6: () => bullmq6 
     const writes = await countWrites();
     const plan = await run({ dryRun: true });
     assert.deepEqual(
-      [(await engine.queue("mail").counts()).waiting, await engine.count({ prefix: "__d-engine/bullmq" })],
+      [(await engine.queue("mail").getCounts()).waiting, await engine.count({ prefix: "__d-engine/bullmq" })],
       [0, 0],
     );
     assert.deepEqual(await run(), plan);
@@ -233,7 +233,7 @@ for (const [problem, cause] of Object.entries(OBSTACLES)) {
     await cause(setting);
     assert.match((await setting.run({ queues, dryRun: true })).problems.join(), new RegExp(problem));
     await assert.rejects(setting.run({ queues }), { code: "REJECTED", message: new RegExp(problem) });
-    assert.equal((await setting.engine.queue("first").counts()).waiting, 0);
+    assert.equal((await setting.engine.queue("first").getCounts()).waiting, 0);
   });
 }
 

@@ -47,7 +47,7 @@ async function open(): Promise<Engine> {
 }
 
 async function change({ kind, name }: ChangeCommand): Promise<true> {
-  const member = (await engine.members()).members.find((candidate) => candidate.name === name);
+  const member = (await engine.listMembers()).members.find((candidate) => candidate.name === name);
   if (member === undefined) throw new EngineError("NOT_FOUND", `member ${name} not found`, { resource: "member", id: name });
   await engine.cluster[kind](member.id);
   return true;
@@ -82,7 +82,9 @@ async function execute(command: MemberCommand): Promise<unknown> {
       return { isLeader: engine.isLeader(), isReady: engine.health().ready, state: state.kind, failure } satisfies MemberStatus;
     }
     case "members":
-      return { members: (await engine.members()).members.map(({ name, role }) => ({ name, role })) } satisfies MembershipReport;
+      return {
+        members: (await engine.listMembers()).members.map(({ name, role }) => ({ name, role })),
+      } satisfies MembershipReport;
     case "change":
       return change(command.change);
     case "changes":

@@ -48,7 +48,7 @@ async function run(
   copyPackage(directory, edits);
   const program = pathToFileURL(path.join(directory, "build/test/support/outbox-process.js"));
   const env = { DATABASE_URL: server.url };
-  const cluster = await ProcessCluster.create<OutboxCommand>({ nodes: 3, program, env, engine: { ttlMs: TTL_MS } });
+  const cluster = await ProcessCluster.create<OutboxCommand>({ nodes: 3, program, env, engine: { leaseTtlMs: TTL_MS } });
   context.after(() => cluster.close());
   await Promise.all(cluster.nodes.map((node) => node.start()));
   await server.query(`CREATE TABLE orders (id int PRIMARY KEY); ${SLOW_DELETES}; ${FAILING_DELETES}`);

@@ -27,7 +27,7 @@ export async function runQueueLoadCommand(client: Client, { kind }: QueueLoadCom
   }
   const defaults = { maxAttempts: 1_000, maxStalls: 1_000, backoff: { delayMs: 50, factor: 1 } };
   const queue = client.queue<boolean>(CHAOS_QUEUE, { defaults });
-  queue.work({ concurrency: 32, ttlMs: 4_000, onError }, async ({ id, data: isStaged, attempt }, { token, stage }) => {
+  queue.work({ concurrency: 32, leaseTtlMs: 4_000, onError }, async ({ id, data: isStaged, attempt }, { token, stage }) => {
     report({ queue: "started", id, token, attempt, pid: process.pid });
     if (isStaged) stage({ success: [{ increment: COMPLETIONS + id }, { put: TOKENS + id, value: String(token) }] });
     await sleep(Math.random() * (Math.random() < 0.02 ? 1_000 : 30));

@@ -148,7 +148,7 @@ test("no job is lost or completes twice while workers, producers and members are
   await Promise.all(clients.map((client) => client.request({ kind: "stopProducer" })));
   await Promise.all(members.all.map(({ node }) => node!.request({ kind: "stopProducer" })));
   for (const deadline = performance.now() + DRAIN_MS_MAX; ; await sleep(200)) {
-    const { waiting, delayed, active, failed } = await queue.counts();
+    const { waiting, delayed, active, failed } = await queue.getCounts();
     if (waiting + delayed + active + failed === 0) break;
     assert.ok(performance.now() < deadline, `jobs are stuck: ${JSON.stringify({ waiting, delayed, active, failed })}`);
   }
@@ -193,7 +193,7 @@ for (const where of ["embedded", "through connect()"]) {
       await using client = where === "embedded" ? await Engine.open({ dataDir: temporaryDirectory() }) : await connectToServer(t);
       const queue = client.queue("q");
       const jobs = await queue.addBulk(Array.from({ length: 14 }, () => ({ data: null, maxStalls: 0 })));
-      queue.work({ concurrency: 14, ttlMs: 3_000, maxAppLagMs: 3_000 }, handler);
+      queue.work({ concurrency: 14, leaseTtlMs: 3_000, maxAppLagMs: 3_000 }, handler);
       for (const { id } of jobs) await queue.waitForResult(id);
     });
   }

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { Engine, type OpenOptions } from "d-engine";
-import { dashboard, fastifyDashboard, type DashboardOptions } from "d-engine/dashboard";
+import { createDashboardHandler, createDashboardPlugin, type DashboardOptions } from "d-engine/dashboard";
 import express from "express";
 import fastify, { type FastifyRequest } from "fastify";
 import type { CleanupScope } from "../../src/server/test/wire.ts";
@@ -19,12 +19,12 @@ type StartApplication = (
 
 export const APPLICATIONS: Readonly<Record<string, StartApplication>> = {
   Express: (context, engine, options) =>
-    listen(context, express().use(express.json(), express.urlencoded()).use(PATH, dashboard(engine, options))),
-  "node:http": (context, engine, options) => listen(context, dashboard(engine, options)),
+    listen(context, express().use(express.json(), express.urlencoded()).use(PATH, createDashboardHandler(engine, options))),
+  "node:http": (context, engine, options) => listen(context, createDashboardHandler(engine, options)),
   async Fastify(context, engine, options) {
     const app = fastify({ forceCloseConnections: true });
     context.after(() => app.close());
-    await app.register(fastifyDashboard<FastifyRequest>(engine, options), { prefix: PATH });
+    await app.register(createDashboardPlugin<FastifyRequest>(engine, options), { prefix: PATH });
     return (await app.listen({ host: "127.0.0.1", port: 0 })) + PATH;
   },
 };

@@ -7,7 +7,7 @@ import path from "node:path";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { dashboard, type DashboardGrant } from "d-engine/dashboard";
+import { createDashboardHandler, type DashboardGrant } from "d-engine/dashboard";
 import { createExpressSessionStore } from "d-engine/express-session";
 import { DASHBOARD_PAGE_ROWS } from "../../src/dashboard/limits.ts";
 import { CALL_CONTENT_TYPE } from "../../src/dashboard/protocol.ts";
@@ -128,7 +128,7 @@ test("no call reveals or changes what its user may not access", async (context) 
     );
   }
   engine.schedule("z/job", "0 0 29 2 *", { owner: "secret" }, () => {});
-  await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
+  await until(async () => (await engine.inspect.listSchedules()).schedules.length === 1);
   const [ann, root] = await Promise.all(
     ["ann", "root"].map(async (name) => ({ authorization: await fetchAuthToken(address, name) })),
   );
@@ -246,17 +246,22 @@ test("authorize fails closed, and can limit a user to roles", async (context) =>
   for (const [grant, status] of rows) {
     const url = await listen(
       context,
-      dashboard(engine, { authorize: () => (grant instanceof Error ? Promise.reject(grant) : (grant as DashboardGrant)) }),
+      createDashboardHandler(engine, {
+        authorize: () => (grant instanceof Error ? Promise.reject(grant) : (grant as DashboardGrant)),
+      }),
     );
     assert.equal((await post(url, "put", WRITES.put)).status, status, JSON.stringify(grant));
   }
   assert.ok(logged.includes("dashboard request failed"));
-  assert.throws(() => dashboard(Promise.resolve(engine) as never), /await Engine.open/);
+  assert.throws(() => createDashboardHandler(Promise.resolve(engine) as never), /await Engine.open/);
 });
 
 test("malformed parameters get a typed error, and stalled calls do not lock other users out", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, dashboard(engine, { authorize: ({ headers }) => ({ ...ANN, user: headers.from ?? "ann" }) }));
+  const url = await listen(
+    context,
+    createDashboardHandler(engine, { authorize: ({ headers }) => ({ ...ANN, user: headers.from ?? "ann" }) }),
+  );
   for (const [name, params] of Object.entries({ ...READS, ...WRITES }))
     for (const field of Object.keys(params))
       for (const value of [undefined, null, -1, 0, "", "\u20AC", []]) {
@@ -279,7 +284,7 @@ test("bulk calls beyond the limit wait for their turn, and do not delay other ca
   const openMember = (name: keyof typeof bootstrap): ReturnType<typeof openMemoryEngine> =>
     openMemoryEngine(context, { name, peer: { listen: bootstrap[name] }, bootstrap, timeoutMs: 60_000 });
   // Until the second member starts, only a call with invalid parameters can finish.
-  const handler = dashboard(await openMember("n1"));
+  const handler = createDashboardHandler(await openMember("n1"));
   let received = 0;
   const url = await listen(context, (incoming, response) => {
     incoming.on("end", () => received++);
@@ -304,15 +309,18 @@ test("a body that the application has stopped reading gets a typed error", async
     return ANN;
   };
   const urls = [
-    await listen(context, (incoming, response) => void peek(incoming).then(() => dashboard(engine)(incoming, response))),
-    await listen(context, dashboard(engine, { authorize: peek })),
+    await listen(
+      context,
+      (incoming, response) => void peek(incoming).then(() => createDashboardHandler(engine)(incoming, response)),
+    ),
+    await listen(context, createDashboardHandler(engine, { authorize: peek })),
   ];
   for (const url of urls) assert.match((await post(url, "session")).body, /already consumed/);
 });
 
 test("history and the live feed are bounded, and say what they omit", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, dashboard(engine));
+  const url = await listen(context, createDashboardHandler(engine));
   await engine.put("cold", "1");
   await Promise.all(Array.from({ length: 1_500 }, (_, at) => engine.put("hot", String(at))));
   const { versions, more } = await call(url, "history", { key: "hot" });
@@ -333,7 +341,7 @@ test("history and the live feed are bounded, and say what they omit", async (con
 
 test("the live feed hides internal keys unless asked, and they do not displace others", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, dashboard(engine));
+  const url = await listen(context, createDashboardHandler(engine));
   await Promise.all(Array.from({ length: DASHBOARD_PAGE_ROWS }, (_, at) => engine.put(`team/__d-engine/${at}`, "")));
   for (const key of ["locks/a/1f.held", "mine/last-run"]) await engine.put(key, "");
   const { changes, hidden, isPartial } = await call(url, "changes", { prefix: "", after: 1, internal: false });
@@ -343,7 +351,7 @@ test("the live feed hides internal keys unless asked, and they do not displace o
 
 test("a scan of jobs is bounded, and says where to continue", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, dashboard(engine, { authorize: () => ANN }));
+  const url = await listen(context, createDashboardHandler(engine, { authorize: () => ANN }));
   const queue = engine.namespace("z/").queue("mail");
   const max = DASHBOARD_SCAN_PAGES_MAX * DASHBOARD_PAGE_ROWS;
   await queue.add("Needle", { id: "oldest" });
@@ -365,7 +373,7 @@ test("a scan of jobs is bounded, and says where to continue", async (context) =>
 
 test("failures are grouped by error, and an action on jobs applies only to what was previewed", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, dashboard(engine, { authorize: () => ANN }));
+  const url = await listen(context, createDashboardHandler(engine, { authorize: () => ANN }));
   const queue = engine.namespace("z/").queue<string>("mail", { defaults: { maxAttempts: 1 } });
   const fail = async (messages: Readonly<Record<string, string>>): Promise<void> => {
     await using _worker = queue.work({ onError: () => {} }, ({ data }) => Promise.reject(new Error(data)));
@@ -395,7 +403,7 @@ test("failures are grouped by error, and an action on jobs applies only to what 
 
 test("the live feed marks the gap that a concurrent compaction leaves", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, dashboard(engine));
+  const url = await listen(context, createDashboardHandler(engine));
   for (let round = 0; round < 36; round++) {
     const { revision: after } = await engine.put("key", "");
     for (const value of ["1", "2", "3"]) await engine.put("key", value);
@@ -410,7 +418,7 @@ test("the live feed marks the gap that a concurrent compaction leaves", async (c
 
 test("a lock is listed even if the data under its name exceeds the maximum response size", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, dashboard(engine));
+  const url = await listen(context, createDashboardHandler(engine));
   for (let at = 0; at < 66; at++) await engine.put(`files/data/${at}`, new Uint8Array(1 << 20));
   for (const owner of ["a", "b"]) {
     const lease = await engine.lease({ ttlMs: 60_000 });
@@ -423,7 +431,7 @@ test("a lock is listed even if the data under its name exceeds the maximum respo
 
 test("writes apply only what was previewed, and never make a leased key permanent", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, dashboard(engine, { authorize: () => ANN }));
+  const url = await listen(context, createDashboardHandler(engine, { authorize: () => ANN }));
   const { revision } = await engine.put("a/1", "old");
   await engine.put("other", "");
   await engine.put("a/1", "new");

@@ -183,7 +183,7 @@ test("locks, schedules and queues can be controlled, and their data is never mar
   await dashboard.click("Run now");
   await dashboard.sees(markup, dashboard.row("failing"));
   await dashboard.click("Pause");
-  await until(async () => (await client.inspect.schedules()).schedules[0]!.isPaused);
+  await until(async () => (await client.inspect.listSchedules()).schedules[0]!.isPaused);
   await dashboard.click("Resume");
   await dashboard.sees("Resumed");
   await dashboard.click("Cluster");

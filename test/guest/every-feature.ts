@@ -3,11 +3,11 @@ import { once } from "node:events";
 import { Queue, QueueEvents, Worker } from "bullmq";
 import { connect, Engine, type Client } from "d-engine";
 import { createBackendFactory } from "d-engine/bullmq";
-import { dashboard } from "d-engine/dashboard";
-import { createExpressStore } from "d-engine/express-rate-limit";
+import { createDashboardHandler } from "d-engine/dashboard";
+import { createExpressRateLimitStore } from "d-engine/express-rate-limit";
 import { createExpressSessionStore } from "d-engine/express-session";
 import { dEnginePlugin } from "d-engine/fastify";
-import { createFastifyStore } from "d-engine/fastify-rate-limit";
+import { createFastifyRateLimitStore } from "d-engine/fastify-rate-limit";
 import { createFastifySessionStore } from "d-engine/fastify-session";
 import { createKeyvStore } from "d-engine/keyv";
 import { DEngineModule } from "d-engine/nestjs";
@@ -35,7 +35,7 @@ export async function openEveryFeature(database: string): Promise<readonly Closa
   await remote.put("key", "value");
   await useFeatures(engine);
   await openOutbox(engine, { database });
-  dashboard(engine, { authorize: () => false });
+  createDashboardHandler(engine, { authorize: () => false });
   // Each framework gets an attached engine.
   const app = fastify();
   await app.register(dEnginePlugin, { open });
@@ -64,7 +64,8 @@ async function useFeatures(client: Client): Promise<void> {
 }
 
 async function useAdapters(client: Client): Promise<readonly Closable[]> {
-  for (const create of [createExpressStore, createFastifyStore, createThrottlerStorage, createRunCoordinator]) create(client);
+  for (const create of [createExpressRateLimitStore, createFastifyRateLimitStore, createThrottlerStorage, createRunCoordinator])
+    create(client);
   for (const create of [createExpressSessionStore, createFastifySessionStore]) create(client);
   await new RateLimiterDEngine({ storeClient: client, points: 1, duration: 1 }).consume("key");
   await createKeyvStore(client).set("key", "value");

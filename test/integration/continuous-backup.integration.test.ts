@@ -140,7 +140,7 @@ test("the CLI lists and verifies a backup, and restores it to a time", async (co
   await putEach(engine, "a");
   await sleep(5);
   await putEach(engine, "b");
-  const [time, { hash }] = [await engine.timeOf(2), await engine.maintenance.hash()];
+  const [time, { hash }] = [await engine.getRevisionTime(2), await engine.maintenance.hash()];
   await engine.close();
   writeFileSync(at("key"), `${encryptionKey}\n`);
   const key = ["--encryption-key-file", at("key")];

@@ -23,7 +23,7 @@ test("the processes of a workspace share one hidden store, and the one that crea
   const program = `import { Engine } from ${JSON.stringify(import.meta.resolve("d-engine"))};
     const engine = await Engine.open({ env: {} });
     await engine.queue("q").add(1);
-    console.log(String((await engine.queue("q").counts()).waiting));
+    console.log(String((await engine.queue("q").getCounts()).waiting));
     await engine.close();`;
   const root = createTree({
     "package.json": WORKSPACE,

@@ -85,7 +85,7 @@ test(
     const replica = await startReplica(context, proxy.url);
     const sql = `(await import(${JSON.stringify(import.meta.resolve("postgres"))})).default(process.env.D_ENGINE_DISCOVERY)`;
     await (
-      await startReplica(context, proxy.url, {}, `discovery: ${sql}, backup: { url: ${sql} }`)
+      await startReplica(context, proxy.url, {}, `discovery: ${sql}, backup: { store: ${sql} }`)
     ).exit(ENDINGS["an empty event loop"]);
     proxy.setFault("slow");
     await replica.waitUntilLeaseLapses();

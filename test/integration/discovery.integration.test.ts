@@ -87,7 +87,7 @@ test("members that all return at new addresses, or at each other's, elect a lead
     assert.equal(await engines[0]!.increment("rounds"), round + 1);
     const expected = slots.map((slot) => `voter 127.0.0.1:${ports[slot]}`);
     const describe = async (engine: Engine): Promise<string> => {
-      const { role, peerAddress } = (await engine.members()).members.find(({ id }) => id === engine.memberId)!;
+      const { role, peerAddress } = (await engine.listMembers()).members.find(({ id }) => id === engine.memberId)!;
       return `${role} ${peerAddress}`;
     };
     await until(async () => (await Promise.all(engines.map(describe))).join() === expected.join());
@@ -159,7 +159,7 @@ test("an empty replica that precedes a cluster's move to discovery asks for its 
   joining.catch(() => {});
   await until(() => logs.some((line) => line.includes("has no reachable leader")));
   await open(0);
-  assert.equal((await (await joining).queue("mail").counts()).delayed, 1);
+  assert.equal((await (await joining).queue("mail").getCounts()).delayed, 1);
   assert.match(logs.join(), /ran without discovery, start a replica on its data directory/);
 });
 
@@ -319,7 +319,7 @@ test("replicas in two regions on Tigris are reported by a process warning, the s
   };
   const script = `const { Engine } = await import("d-engine");
     const engine = await Engine.open(${JSON.stringify(options)});
-    console.log(JSON.stringify(await engine.maintenance.diagnostics()));
+    console.log(JSON.stringify(await engine.maintenance.getDiagnostics()));
     await engine.close();`;
   const HTTP_PROXY = new URL(s3.url).searchParams.get("endpoint")!;
   const replica = new CliProcess(context, ["--input-type=module", "-e", script], {
@@ -340,6 +340,6 @@ test("a replica warns at startup and in the diagnostics if its platform's settin
   const engine = await open(0).finally(() => delete process.env["RAILWAY_REPLICA_ID"]);
   const advice = /Railway kills a replica 0 s after SIGTERM.* RAILWAY_DEPLOYMENT_DRAINING_SECONDS/;
   assert.match(logs.join("\n"), advice);
-  const findings = diagnose(await engine.maintenance.diagnostics());
+  const findings = diagnose(await engine.maintenance.getDiagnostics());
   assert.match(JSON.stringify(findings), advice);
 });

@@ -11,7 +11,7 @@ import { assertSealed, createFileStore, ENDINGS, ExitingProcess } from "./exitin
 import { AFTER_FIRST_MINUTE, startPostgres, startS3, replicaVariables, startReplica } from "./exiting-process.ts";
 
 /** The lock would otherwise keep the process alive. */
-const LOCK = `void (await engine.unref().lock("lock", { timeoutMs: 5_000, ttlMs: 60_000 }))`;
+const LOCK = `void (await engine.unref().lock("lock", { timeoutMs: 5_000, leaseTtlMs: 60_000 }))`;
 const WITH_POSTGRES = { skip: WITHOUT_POSTGRES };
 
 test("on every kind of exit, the last replica releases its locks and seals", async (context) => {

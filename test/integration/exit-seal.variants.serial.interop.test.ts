@@ -15,7 +15,7 @@ import {
 import { startApplication, writeApplication } from "./stop-signals.ts";
 
 /** The lock would otherwise keep the process alive. */
-const LOCK = `void (await engine.unref().lock("lock", { timeoutMs: 5_000, ttlMs: 60_000 }))`;
+const LOCK = `void (await engine.unref().lock("lock", { timeoutMs: 5_000, leaseTtlMs: 60_000 }))`;
 const WITH_POSTGRES = { skip: WITHOUT_POSTGRES };
 
 test("an exit seals with two engines in the process, and with a ledger apart from the backup", async (context) => {
@@ -48,7 +48,7 @@ test(
   async (context) => {
     const url = await startPostgres(context);
     const pool = `new (await import("pg")).default.Pool({ connectionString: process.env.D_ENGINE_DISCOVERY })`;
-    const options = `discovery: ${pool}, backup: { url: ${pool} }`;
+    const options = `discovery: ${pool}, backup: { store: ${pool} }`;
     const [first, last] = [await startReplica(context, url, {}, options), await startReplica(context, url, {}, options)];
     await first.exit();
     await until(async () => (await last.roles()) === "voter");

@@ -76,7 +76,7 @@ export class ExitingProcess {
   }
 
   async roles(): Promise<string> {
-    return (await this.run<string[]>("(await engine.members()).members.map(({ role }) => role)")).sort().join();
+    return (await this.run<string[]>("(await engine.listMembers()).members.map(({ role }) => role)")).sort().join();
   }
 
   async runsNode(): Promise<boolean> {

@@ -32,7 +32,7 @@ test("an abort stops a search or a listing on the node, also through connect()",
     return user + system;
   };
   for (const listing of [
-    (signal?: AbortSignal) => engine.inspect.children("", { signal }),
+    (signal?: AbortSignal) => engine.inspect.listChildren("", { signal }),
     (signal?: AbortSignal) => remote.inspect.search({ all: true }, "absent", { signal }),
   ]) {
     await listing();

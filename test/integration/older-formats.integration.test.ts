@@ -71,7 +71,7 @@ test("an older peer can neither join nor connect", async (context) => {
   assert.match(JSON.stringify(decodeJoinResponse(response)), /rejected.*run its version/);
   older.transport.setPeers([{ id: engine.memberId, address }]);
   await older.waitForReport(/no common protocol version.*run the same version/);
-  assert.equal((await engine.members()).members.length, 1);
+  assert.equal((await engine.listMembers()).members.length, 1);
 });
 
 test("a data directory, a snapshot file and a backup of an earlier candidate are rejected untouched", async () => {

@@ -36,7 +36,7 @@ test(
     assert.equal((await next.get("k"))?.text(), "2");
     await next.close();
     const dataDir = path.join(temporaryDirectory(), "restored");
-    const { source } = await Engine.restore({ from: { url: pool }, dataDir, toRevision: first.revision, dryRun: true });
+    const { source } = await Engine.restore({ from: { store: pool }, dataDir, toRevision: first.revision, dryRun: true });
     assert.equal(source.revision, first.revision);
     assert.ok(replicas.countLogs(/postgres:\/\/127/) > 0);
     assert.ok(![diagnostics, ...replicas.logs].join().includes(POSTGRES_PASSWORD));

@@ -17,7 +17,7 @@ async function startWaits(queue: Queue): Promise<{ readonly result: Promise<unkn
   await queue.add(null, { id: "later", delayMs: 3_600_000 });
   const result = queue.waitForResult("later").catch((error: { readonly code: string }) => error.code);
   await queue.waitForResult((await queue.add(null)).id);
-  await until(async () => (await queue.counts()).active === 0);
+  await until(async () => (await queue.getCounts()).active === 0);
   return { result };
 }
 
@@ -50,7 +50,7 @@ test("an idle worker does not keep a process alive after unref()", async () => {
       await queue.waitForResult((await queue.add(null)).id);
       client.unref();
       await new Promise((resolve) => setTimeout(resolve, 600));
-      await queue.counts();
+      await queue.getCounts();
     }`;
   await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program], { timeout: 60_000 });
 });
@@ -62,7 +62,7 @@ test("long polls survive a takeover between attached processes", async (t) => {
   const queue = engine.queue("q");
   const { result } = await startWaits(queue);
   await owner.kill();
-  await queue.counts();
+  await queue.getCounts();
   await assertPrompt("a job", async () => await queue.waitForResult((await queue.add(null)).id));
   await assertPrompt("a removal", () => Promise.all([queue.remove("later"), result]));
   assert.equal(await result, "NOT_FOUND");

@@ -14,7 +14,7 @@ export function start(context: TestContext, dataDir: string, ...flags: string[])
 export const readQuota = (application: ScriptedApplication): Promise<number> =>
   application.run(`(await engine.queue("later").add(1), (await engine.maintenance.status()).maxDataBytes)`);
 export const countFailed = (application: ScriptedApplication): Promise<number> =>
-  application.run(`(await engine.queue("mail").counts()).failed`);
+  application.run(`(await engine.queue("mail").getCounts()).failed`);
 
 export async function failJobs(application: ScriptedApplication, count: number): Promise<void> {
   await application.run(`{

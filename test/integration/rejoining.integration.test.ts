@@ -33,7 +33,7 @@ async function startWork(client: Client, name: string): Promise<Set<string>> {
     for await (const { kind } of client.channel("news").subscribe()) seen.add(kind);
   };
   for (const loop of [watch, listen]) loop().catch((error: unknown) => seen.add(String(error)));
-  const lock = await client.lock(`locks/${name}`, { ttlMs: 600_000 });
+  const lock = await client.lock(`locks/${name}`, { leaseTtlMs: 600_000 });
   lock.signal.addEventListener("abort", () => seen.add("lock lost"));
   return seen;
 }

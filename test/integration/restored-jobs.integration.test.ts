@@ -23,7 +23,7 @@ async function open(context: TestContext, dataDir: string, options: Partial<Engi
 
 /** Runs the queue's jobs and one more, and returns the last token. */
 async function drain(engine: Engine): Promise<number> {
-  const queue = engine.queue<unknown, unknown, number>("q");
+  const queue = engine.queue<unknown, number>("q");
   const { id } = await queue.add({});
   await using _ = queue.work({ concurrency: 100 }, (_job, { token }) => token);
   return await queue.waitForResult(id);
@@ -43,7 +43,7 @@ test("a snapshot file and a recovery keep jobs, and issue no token of the old cl
     const dataDir = newDirectory();
     await Engine.restore({ from: file, dataDir, bumpRevision });
     const restored = await open(context, dataDir);
-    assert.equal((await restored.queue("q").counts()).waiting, 300);
+    assert.equal((await restored.queue("q").getCounts()).waiting, 300);
     assert.equal((await restored.queue("q").get("job 7"))?.data, payload);
     assert.ok((await drain(restored)) > lastToken + 1e11);
   }
@@ -85,7 +85,7 @@ test("restores of one continuous backup issue different tokens, whatever their p
     const dataDir = newDirectory();
     await Engine.restore({ from: backup, dataDir, ...options });
     const restored = await open(context, dataDir);
-    assert.equal((await restored.queue("q").counts()).completed > 0, options.toRevision === undefined);
+    assert.equal((await restored.queue("q").getCounts()).completed > 0, options.toRevision === undefined);
     const token = await drain(restored);
     assert.ok(token > lastToken, `token ${token} follows ${lastToken}`);
     lastToken = token;
@@ -100,8 +100,8 @@ test("a restore requeues active jobs, and a connected worker of the old cluster 
   const client = await connect({ endpoints: [address] });
   context.after(() => client.close());
   const tokens: number[] = [];
-  const queue = client.queue<unknown, unknown, string>("q");
-  queue.work({ ttlMs: 600_000, onError: () => {} }, async (_job, { token, signal }) => {
+  const queue = client.queue<unknown, string>("q");
+  queue.work({ leaseTtlMs: 600_000, onError: () => {} }, async (_job, { token, signal }) => {
     if (tokens.push(token) === 1) await new Promise((resolve) => signal.addEventListener("abort", resolve));
     return "done";
   });

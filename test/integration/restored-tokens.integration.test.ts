@@ -25,7 +25,7 @@ async function saveSnapshot(engine: Engine): Promise<string> {
 }
 
 async function issueTokens(engine: Engine): Promise<{ readonly lock: number; readonly job: number; readonly lease: string }> {
-  const queue = engine.queue<unknown, unknown, number>("q");
+  const queue = engine.queue<unknown, number>("q");
   const { id } = await queue.add({});
   await using _ = queue.work({ concurrency: 100 }, (_job, { token }) => token);
   const lease = await engine.lease({ ttlMs: 60_000, keepAlive: false });

@@ -37,7 +37,7 @@ async function start(context: TestContext, { uid, gid }: typeof USER, options: o
 }
 
 const addJob = (application: ScriptedApplication): Promise<number> =>
-  application.run(`(await engine.queue("q").add(1), (await engine.queue("q").counts()).waiting)`);
+  application.run(`(await engine.queue("q").add(1), (await engine.queue("q").getCounts()).waiting)`);
 
 describe("a run as root", { skip: process.geteuid?.() !== 0 && "needs root" }, () => {
   test("creates the user's store, shares it in either role, and may be killed", async (context) => {

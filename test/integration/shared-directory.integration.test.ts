@@ -82,7 +82,7 @@ test("a standby does not use a thread whose file has been replaced", TIMEOUT, as
 test("the locks and tasks of a killed process are released at once, but not its explicit leases", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const engine = await open(t, dataDir);
-  const own = await engine.lock("own", { ttlMs });
+  const own = await engine.lock("own", { leaseTtlMs: ttlMs });
   const other = await startSharing(t, { dataDir });
   await other.request({ kind: "hold", ttlMs });
   assert.ok((await isHeld(engine, "lock")) && (await isHeld(engine, "job")));
@@ -204,7 +204,7 @@ test("under node --watch, a singleton starts without waiting for its predecessor
       program,
       `import { Engine } from ${JSON.stringify(import.meta.resolve("d-engine"))};
       const engine = await Engine.open({ dataDir: ${dataDir} });
-      engine.singleton("job", { ttlMs: ${ttlMs} }, () => new Promise(() => console.log("running edit ${edit}")));`,
+      engine.singleton("job", { leaseTtlMs: ${ttlMs} }, () => new Promise(() => console.log("running edit ${edit}")));`,
     );
   save(1);
   const app = new CliProcess(t, [program], { command: [process.execPath, "--watch"], isGroupLeader: true });

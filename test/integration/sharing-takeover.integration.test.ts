@@ -76,7 +76,7 @@ async function assertFailsAfter(t: TestContext, found: RegExp, change: (dataDir:
   copyData(original, dataDir);
   const host = await startSharing(t, { dataDir });
   const engine = await open(t, dataDir);
-  const lock = await engine.lock("lock", { ttlMs: 3_600_000 });
+  const lock = await engine.lock("lock", { leaseTtlMs: 3_600_000 });
   host.request({ kind: "close" }).catch(() => {});
   const isLocked = (name: string): boolean => name.startsWith("lock");
   blockUntil(

@@ -239,13 +239,13 @@ test("of engines that close together with leave, exactly the last leaves the clu
   const options = { name: "n2", peer: { listen: second }, join: [first] };
   // The second attaches before the node has joined.
   const engines = [await open(t, dataDir, options), await open(t, dataDir, options), await open(t, dataDir, options)];
-  const lock = await engines[1]!.lock("lock", { ttlMs: 60_000 });
+  const lock = await engines[1]!.lock("lock", { leaseTtlMs: 60_000 });
   await engines[0]!.close({ leave: true });
   await lock.txn({ success: [{ put: "guarded", value: "" }] });
-  assert.equal((await seed.members()).members.length, 2);
+  assert.equal((await seed.listMembers()).members.length, 2);
   engines.push(await open(t, dataDir, options));
   await Promise.all(engines.map((engine) => engine.close({ leave: true })));
-  assert.equal((await seed.members()).members.length, 1);
+  assert.equal((await seed.listMembers()).members.length, 1);
 });
 
 test("an attached engine stops with its node when the member is removed", TIMEOUT, async (t) => {
@@ -323,7 +323,7 @@ test(
 test("store options that JSON cannot represent are compared, or rejected with a typed error", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   await open(t, dataDir);
-  const openWith = (options: unknown): Promise<Engine> => open(t, dataDir, { store: { module: "store", options } });
+  const openWith = (options: unknown): Promise<Engine> => open(t, dataDir, { recordStore: { module: "store", options } });
   await assert.rejects(openWith({ size: 1n }), { code: "INVALID_ARGUMENT", message: /different store;/ });
   const circular: unknown[] = [];
   circular.push(circular);
@@ -372,7 +372,7 @@ test("a build step gets an engine that touches no directory, joins no cluster an
   // Each of them would have requested a lease by the time of these responses.
   for (let call = 0; call < 5; call++) assert.deepEqual(await engine.leases.list(), []);
   assert.ok(jobs.every(({ state }) => state === "waiting"));
-  assert.equal((await engine.queue("mail").counts()).waiting, 1);
+  assert.equal((await engine.queue("mail").getCounts()).waiting, 1);
   assert.ok(!existsSync(dataDir));
 });
 

@@ -152,7 +152,7 @@ test("a script that is interrupted does not report success", { skip: NO_SIGNALS 
 test("closing from the application's handler does not release a lock that is in use", { skip: NO_SIGNALS }, async (context) => {
   const cwd = writeApplication(`
     const observer = await Engine.open({ dataDir: "data" });
-    const engine = await Engine.open({ dataDir: "data", handleSignals: true, ttlMs: 600_000 });
+    const engine = await Engine.open({ dataDir: "data", handleSignals: true, leaseTtlMs: 600_000 });
     const lock = await engine.lock("lock");
     process.on("SIGTERM", async () => {
       await engine.close();
@@ -166,7 +166,7 @@ test("closing from the application's handler does not release a lock that is in 
 test("an exit runs no abort listener, and ends even if the clock is faked", { timeout: 120_000 }, async (context) => {
   const cwd = writeApplication(`
     const engine = await Engine.open(JSON.parse(process.env.OPTIONS));
-    (await engine.lock("lock", { ttlMs: 600_000 })).signal.addEventListener("abort", () => console.log("ran on"));
+    (await engine.lock("lock", { leaseTtlMs: 600_000 })).signal.addEventListener("abort", () => console.log("ran on"));
     const frozen = process.hrtime();
     process.hrtime = () => frozen;
     throw new Error("on purpose");`);
@@ -183,13 +183,13 @@ test("work that ignores its signal moves once its process has ended, and not bef
     import { readSync, writeSync } from "node:fs";
     import { Worker } from "bullmq";
     import { createBackendFactory } from "d-engine/bullmq";
-    const ttlMs = 600_000;
-    const engine = await Engine.open({ dataDir: "data", handleSignals: true, closeTimeoutMs: 4_000, ttlMs });
+    const leaseTtlMs = 600_000;
+    const engine = await Engine.open({ dataDir: "data", handleSignals: true, closeTimeoutMs: 4_000, leaseTtlMs });
     const run = (name, signal) => new Promise(() => {
       console.log("running", name);
       signal.addEventListener("abort", () => console.log("aborted", name));
     });
-    const options = { connection: {}, lockDuration: ttlMs };
+    const options = { connection: {}, lockDuration: leaseTtlMs };
     new Worker("bullmq", (job, token, signal) => run("bullmq", signal), options, createBackendFactory(engine));
     engine.queue("own").work((job, { signal }) => run("own", signal));
     engine.singleton("singleton", ({ signal }) => run("singleton", signal));

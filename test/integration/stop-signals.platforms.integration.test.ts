@@ -53,7 +53,7 @@ test(
     const { startReady, isSealed } = await createDeployment(context);
     const last = await startReady(
       writeApplication(`${OPEN}
-      await runEndlessJob(engine, { ttlMs: 3_000 });
+      await runEndlessJob(engine, { leaseTtlMs: 3_000 });
       await new Promise((held) => void engine.withLock("lock", () => new Promise(() => held())));
       engine.onShutdown(({ signal }) => new Promise(() => signal.addEventListener("abort", () => console.log("aborted"))));
       void (async () => { for (;;) await engine.increment("count"); })().catch(() => {});`),

@@ -20,7 +20,7 @@ export function setUp(context: TestContext): {
   const directory = temporaryDirectory();
   const contenders = new Contenders(directory);
   context.after(() => contenders.close());
-  return { contenders, engine: { dataDir: path.join(directory, "data"), ttlMs, unsafeNoFsync: true } };
+  return { contenders, engine: { dataDir: path.join(directory, "data"), leaseTtlMs: ttlMs, unsafeNoFsync: true } };
 }
 
 export async function startThree(contenders: Contenders, engine: EngineOptions, inWorker = false): Promise<Contender[]> {

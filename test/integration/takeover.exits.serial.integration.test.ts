@@ -54,7 +54,7 @@ test("the work of a connect() client moves when it exits", TIMEOUT, async (conte
   const { contenders, engine } = setUp(context);
   const server = await contenders.start("server", { engine });
   const endpoints = await server.request<string[]>({ kind: "serve" });
-  const client = await contenders.start("client", { connect: { endpoints, ttlMs } });
+  const client = await contenders.start("client", { connect: { endpoints, leaseTtlMs: ttlMs } });
   await checkTakeover(contenders, client, [server], "an uncaught exception");
 });
 

@@ -76,8 +76,8 @@ import {
   type PeerTlsOptions,
   type WatchOptions,
 } from "d-engine";
-import { dashboard, type DashboardOptions } from "d-engine/dashboard";
-import { createExpressStore, type RateLimitStoreOptions } from "d-engine/express-rate-limit";
+import { createDashboardHandler, type DashboardOptions } from "d-engine/dashboard";
+import { createExpressRateLimitStore, type RateLimitStoreOptions } from "d-engine/express-rate-limit";
 import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "d-engine/express-session";
 import { dEnginePlugin, type DEnginePluginOptions } from "d-engine/fastify";
 import { createKeyvStore, type KeyvStoreOptions } from "d-engine/keyv";
@@ -98,12 +98,6 @@ import {
   type ServeOptions,
   type ServerTlsOptions,
 } from "d-engine/server";
-import {
-  openDiskStorage,
-  openSegmentRecordStore,
-  type DiskStorageOptions,
-  type SegmentRecordStoreOptions,
-} from "d-engine/storage";
 import { createTestCluster, type TestClusterOptions } from "d-engine/testing";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -193,7 +187,7 @@ const engineOptions: Undefined<EngineOptions> = {
   backup: undefined,
   exclusive: undefined,
   buildStep: undefined,
-  ttlMs: undefined,
+  leaseTtlMs: undefined,
   releaseOnExit: undefined,
   discovery: undefined,
   abandonCluster: undefined,
@@ -201,7 +195,7 @@ const engineOptions: Undefined<EngineOptions> = {
   ifQuorumLost: undefined,
   signal: undefined,
   ...node,
-  store: undefined,
+  recordStore: undefined,
   history: undefined,
   audit: undefined,
 };
@@ -272,7 +266,7 @@ test("an engine and its calls ignore undefined options", async () => {
     id: undefined,
     onFailed: undefined,
     concurrency: undefined,
-    ttlMs: undefined,
+    leaseTtlMs: undefined,
     maxAppLagMs: undefined,
     onError: undefined,
     signal: undefined,
@@ -305,7 +299,7 @@ test("an engine and its calls ignore undefined options", async () => {
   const bucket: Undefined<TokenBucketOptions> = { maxBurst: undefined, maxKeys: undefined, ifFull: undefined };
   await engine.rateLimiter("b", { ...bucket, algorithm: "tokenBucket", max: 1, windowMs: 1_000 }).wait("a");
   const channel: Undefined<ChannelOptions> = { schema: undefined, codec: undefined };
-  const subscribe: Undefined<SubscribeOptions> = { prefix: undefined, signal: undefined };
+  const subscribe: Undefined<SubscribeOptions> = { asPrefix: undefined, signal: undefined };
   await engine.channel("c", channel).subscribe(subscribe).ready(call);
   await engine.channel("c", channel).publish(1, call);
   const cache = engine.cache("c", { ttlMs: undefined } satisfies Undefined<CacheOptions>);
@@ -328,18 +322,18 @@ test("an engine and its calls ignore undefined options", async () => {
   const importOptions: Undefined<ImportOptions> = { ...call, ifExists: undefined, dryRun: undefined };
   assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
   const diagnostics: Undefined<DiagnosticsOptions> = { ...call, startAt: undefined };
-  assert.equal((await engine.maintenance.diagnostics(diagnostics)).members.length, 1);
+  assert.equal((await engine.maintenance.getDiagnostics(diagnostics)).members.length, 1);
   const keyPage = { ...page, revision: undefined };
   const children: Undefined<ChildrenOptions> = { ...keyPage, sizes: undefined, delimiter: undefined };
   const search: Undefined<SearchOptions> = { ...keyPage, in: undefined, ignoreCase: undefined };
   const listing: Undefined<ListingOptions> = { ...page, prefix: undefined };
   const forceRelease: Undefined<ForceReleaseOptions> = { ...call, token: undefined };
-  await Promise.all([engine.inspect.children("", children), engine.inspect.search({ all: true }, "a", search)]);
-  await Promise.all([engine.inspect.locks(listing), engine.admin.forceRelease("none", forceRelease)]);
+  await Promise.all([engine.inspect.listChildren("", children), engine.inspect.search({ all: true }, "a", search)]);
+  await Promise.all([engine.inspect.listLocks(listing), engine.admin.forceRelease("none", forceRelease)]);
   const keyHistory: Undefined<KeyHistoryOptions> = { ...call, fromRevision: undefined };
-  for await (const { key } of engine.history("b", keyHistory)) assert.equal(key, "b");
+  for await (const { key } of engine.scanHistory("b", keyHistory)) assert.equal(key, "b");
   const mounted: Undefined<DashboardOptions> = { authorize: undefined, allowedHosts: undefined };
-  dashboard(engine, mounted);
+  createDashboardHandler(engine, mounted);
   const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
   await engine.planRevert({ all: true }, { ...revert, to: "now" });
   const stream = engine.watch("b", watch);
@@ -361,7 +355,7 @@ test("an engine and its calls ignore undefined options", async () => {
 test("locks, jobs and presence ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const lockDefaults: Undefined<HoldOptions> = {
-    ttlMs: undefined,
+    leaseTtlMs: undefined,
     owner: undefined,
     maxAppLagMs: undefined,
     maxHoldMs: undefined,
@@ -369,7 +363,7 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const permit: Undefined<PermitOptions> = { ...call, ...lockDefaults };
   const lock: Undefined<LockOptions> = { ...permit, mode: undefined };
   const campaign: Undefined<CampaignOptions> = { ...permit, value: undefined };
-  const register: Undefined<RegisterOptions> = { onError: undefined, ...call, ttlMs: undefined, maxAppLagMs: undefined };
+  const register: Undefined<RegisterOptions> = { onError: undefined, ...call, leaseTtlMs: undefined, maxAppLagMs: undefined };
   const background: Undefined<BackgroundOptions> = { onError: undefined, signal: undefined };
   const job: Undefined<TaskOptions> = { ...lockDefaults, ...background, rebalance: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, ifReturned: undefined, restartDelayMs: undefined };
@@ -386,7 +380,7 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const semaphore: Undefined<SemaphoreOptions> = {};
   await engine.semaphore("semaphore", { ...semaphore, permits: 1 }).withPermit(permit, () => {});
   const distribute: Undefined<DistributeOptions> = {
-    ttlMs: undefined,
+    leaseTtlMs: undefined,
     owner: undefined,
     maxAppLagMs: undefined,
     rebalanceDelayMs: undefined,
@@ -493,26 +487,6 @@ test("the other entry points ignore undefined options", async () => {
   const query: Undefined<QueryOptions> = { ...call, consistency: undefined, maxStalenessMs: undefined };
   await raft.read(new Uint8Array(), query);
   await raft.close();
-  const directory = temporaryDirectory();
-  const disk: Undefined<DiskStorageOptions> = {
-    workerUrl: undefined,
-    waitForDirMs: undefined,
-    segmentBytes: undefined,
-    store: undefined,
-    fileSystem: undefined,
-    maxTailBytes: undefined,
-    isCorrupt: undefined,
-    onProgress: undefined,
-  };
-  const storage = await openDiskStorage({
-    ...disk,
-    directory: path.join(directory, "log"),
-    unsafeNoFsync: true,
-    thread: "worker",
-  });
-  await storage.close();
-  const segments: Undefined<SegmentRecordStoreOptions> = { segmentBytes: undefined, fileSystem: undefined, random: undefined };
-  await (await openSegmentRecordStore(path.join(directory, "store"), segments)).close();
   const cluster: Undefined<TestClusterOptions> = {
     nodes: undefined,
     seed: undefined,
@@ -532,7 +506,7 @@ test("connect() ignores undefined options", async () => {
     protocol: undefined,
     consistency: undefined,
     thread: undefined,
-    ttlMs: undefined,
+    leaseTtlMs: undefined,
     releaseOnExit: undefined,
   };
   const options: Undefined<ConnectOptions> = {
@@ -585,7 +559,7 @@ test("the adapters ignore undefined options", async () => {
     tolerance: undefined,
     timeoutMs: undefined,
   };
-  assert.equal((await createExpressStore(engine, store).increment("a")).totalHits, 1);
+  assert.equal((await createExpressRateLimitStore(engine, store).increment("a")).totalHits, 1);
   const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined, graceMs: undefined, backgroundWork: undefined };
   const app = fastify();
   await app.register(dEnginePlugin, { ...plugin, open });
@@ -607,6 +581,8 @@ test("continuous backup and its restore ignore undefined options", async () => {
   const directory = temporaryDirectory();
   const url = pathToFileURL(path.join(directory, "bucket")).href;
   const backup: Undefined<BackupOptions> = {
+    url: undefined,
+    store: undefined,
     encryptionKey: undefined,
     credentials: undefined,
     intervalMs: undefined,

@@ -75,7 +75,7 @@ async function statusOf({ endpoint }: Replica): Promise<string> {
 async function untilVoters(client: RemoteClient, count: number): Promise<void> {
   for (
     const deadline = Date.now() + WAIT_MS;
-    (await client.members()).members.filter(({ role }) => role === "voter").length !== count;
+    (await client.listMembers()).members.filter(({ role }) => role === "voter").length !== count;
     await sleep(100)
   )
     assert.ok(Date.now() < deadline, `there are not ${count} voters`);

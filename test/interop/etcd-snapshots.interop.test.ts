@@ -295,7 +295,7 @@ test("etcd serves a snapshot that has jobs, and they come back after it has chan
     const { warnings } = await Engine.restore({ from: await etcd.save(), dataDir });
     assert.equal(/2000 jobs are restored/.test(String(warnings)), change !== "get key");
     await using engine = await Engine.open({ dataDir, thread: "inline" });
-    assert.equal((await engine.queue("q").counts()).waiting, 2_000);
+    assert.equal((await engine.queue("q").getCounts()).waiting, 2_000);
     assert.equal((await engine.queue("q").get("job 1999"))?.data, "x".repeat(5_997));
   }
 });

@@ -128,7 +128,7 @@ test("BullMQ", { skip, timeout: 120_000 }, async (outer) => {
     await ours.addBulk(jobs);
     ours.work({ concurrency: 50 }, ignore);
     await clock.advance(10_000);
-    assert.equal((await ours.counts()).completed, 1_000);
+    assert.equal((await ours.getCounts()).completed, 1_000);
   });
 
   await outer.test("removeOnComplete and a maxCount of 0 both free the ID", async (context) => {
@@ -207,7 +207,7 @@ test("BullMQ", { skip, timeout: 120_000 }, async (outer) => {
       await ours.upsertSchedule("s", { everyMs: 1_000 }, 1, { ifOverlapping });
       ours.work({ concurrency: 2 }, (_job, { signal }) => once(signal, "abort"));
       await clock.advance(5_000);
-      assert.equal((await ours.counts()).active, active);
+      assert.equal((await ours.getCounts()).active, active);
     }
   });
 
@@ -318,7 +318,7 @@ test("BullMQ", { skip, timeout: 120_000 }, async (outer) => {
     most = 0;
     ours.work({ concurrency: 6 }, () => track(() => clock.sleep(100)));
     await clock.advance(5_000);
-    assert.deepEqual([most, (await ours.counts()).waiting], [2, 2]);
+    assert.deepEqual([most, (await ours.getCounts()).waiting], [2, 2]);
   });
 
   await outer.test("the rate limit's window is fixed there, and slides here", async (context) => {
@@ -360,8 +360,8 @@ test("BullMQ", { skip, timeout: 120_000 }, async (outer) => {
     await ourWorker.close();
     assert.deepEqual([await ours.retryAll({ state: "canceled" }), await ours.removeAll({ state: "waiting" })], [1, 1]);
     await ours.add(2);
-    await ours.delete();
-    assert.equal((await ours.counts()).waiting, 0);
+    await ours.destroy();
+    assert.equal((await ours.getCounts()).waiting, 0);
   });
 
   await outer.test("a later worker is added there, and replaces the first here unless it has an ID", async (context) => {
@@ -374,7 +374,7 @@ test("BullMQ", { skip, timeout: 120_000 }, async (outer) => {
       ours.work({ id, onError: ignore }, fail);
       await clock.advance(1_000);
     }
-    assert.equal((await ours.counts()).workers, 2);
+    assert.equal((await ours.getCounts()).workers, 2);
   });
 
   await outer.test("a handler that blocks the event loop loses its job only there", async (context) => {
@@ -388,7 +388,7 @@ test("BullMQ", { skip, timeout: 120_000 }, async (outer) => {
     context.after(() => engine.close());
     runs = 0;
     const ours = engine.queue("q");
-    ours.work({ ttlMs: 1_000 }, block);
+    ours.work({ leaseTtlMs: 1_000 }, block);
     await ours.waitForResult((await ours.add(1)).id);
     assert.equal(runs, 1);
   });

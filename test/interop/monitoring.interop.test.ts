@@ -89,7 +89,7 @@ function expectHealthy({ prometheus, cli }: Fixture): Promise<void> {
 const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext) => Promise<void>>> = {
   "on a healthy cluster, no alert fires and every Grafana query returns data": async (fixture, context) => {
     const { client, prometheus, cli } = fixture;
-    await client.lock("held", { ttlMs: 600_000 });
+    await client.lock("held", { leaseTtlMs: 600_000 });
     client.schedule("report", { everyMs: 1_000 }, { onError: ignore }, ignore);
     client.queue("mail").work({ onError: ignore }, ignore);
     // `lease grant` provides the calls of etcd's gRPC API.
@@ -258,7 +258,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
 
   "a single voter": async (fixture) => {
     const { cluster } = fixture.client;
-    const others = (await fixture.client.members()).members.filter(({ name }) => name !== "n1");
+    const others = (await fixture.client.listMembers()).members.filter(({ name }) => name !== "n1");
     for (const { id } of others) await cluster.demote(id);
     await expectFinding(fixture, /warning \[redundancy\] cluster: no failure is tolerated: writes are on one disk only/);
     await expectAlerts(fixture, "SingleCopy");
@@ -272,7 +272,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
   },
 
   "a name that does not resolve": async (fixture) => {
-    const { members } = await fixture.client.members();
+    const { members } = await fixture.client.listMembers();
     await fixture.client.cluster.updateAddress(members.find(({ name }) => name === "n3")!.id, "n3.invalid:2380");
     await expectFinding(fixture, /warning \[dns\] n1: cannot resolve the peer name n3\.invalid .*\n {2}Fix the DNS record/);
   },

@@ -32,7 +32,7 @@ describe("a cluster with discovery in PostgreSQL", { skip: WITHOUT_POSTGRES, con
     const { replicas, server, route, isolate } = await setUp(context);
     const first = await replicas.open(route.url, { backup: { url: route.url, intervalMs: 60_000 } });
     assert.ok(await isSynchronous(first));
-    await first.lock("lock", { ttlMs: 600_000 });
+    await first.lock("lock", { leaseTtlMs: 600_000 });
     const old = await first.put("k", "old");
     const { revision } = await first.put("k", "new");
     isolate();

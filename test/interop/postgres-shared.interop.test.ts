@@ -192,7 +192,7 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
       await poll(() => replicas.countLogs(COPY) > 0 && replicas.countLogs(/heartbeats do not appear/) > 0);
       stop.abort();
       await opening;
-      assert.equal((await production.members()).members.length, 1);
+      assert.equal((await production.listMembers()).members.length, 1);
     });
 
   test("a replica joins after a real failover, also if the leader cannot reach the new primary", async (context) => {

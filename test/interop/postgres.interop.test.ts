@@ -132,8 +132,8 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     const stop = (pair: readonly Engine[]) => Promise.all(pair.map((engine) => engine.close()));
     const old = await openPair();
     await until(() => replicas.countLogs(/uploaded a backup base/) > 0);
-    const time = (await old[0].timeOf((await old[0].put("k", "good")).revision))!;
-    await until(async () => (await old[0].timeOf((await old[0].put("clock", "")).revision))! > time);
+    const time = (await old[0].getRevisionTime((await old[0].put("k", "good")).revision))!;
+    await until(async () => (await old[0].getRevisionTime((await old[0].put("clock", "")).revision))! > time);
     const damage = await old[0].put("k", "bad");
     const env = { D_ENGINE_RESTORE_TO: time.toISOString() };
     const opening = openPair(env);

@@ -163,5 +163,5 @@ void test("the server conforms to its OpenAPI document", unless(SCHEMATHESIS, "s
   assert.equal(await run.exited, 0, run.stdout + run.stderr);
   context.diagnostic(run.stdout.slice(run.stdout.indexOf("SUMMARY")));
   assert.match(run.stdout, /Tested: 15\n/);
-  assert.equal((await queue.counts()).completed, 1);
+  assert.equal((await queue.getCounts()).completed, 1);
 });

@@ -83,7 +83,7 @@ const CALLS: readonly ((id: string, count: number) => Promise<LoadEvent>)[] = [
     return { kind: "logout", id };
   },
   () =>
-    engine.withLock("lock", { ttlMs: 60_000 }, async ({ token }) => {
+    engine.withLock("lock", { leaseTtlMs: 60_000 }, async ({ token }) => {
       const fromMs = now();
       await sleep(1);
       return { kind: "hold", name: "lock", token, fromMs, toMs: now() };
@@ -133,7 +133,7 @@ async function execute({ kind }: ReplicaCommand | CommonCommand): Promise<unknow
     case "isReady":
       return engine.health().ready;
     case "isDrained": {
-      const { waiting, delayed, active } = await jobs.counts();
+      const { waiting, delayed, active } = await jobs.getCounts();
       return waiting + delayed + active === 0;
     }
     case "lead":

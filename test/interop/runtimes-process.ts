@@ -129,7 +129,7 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
       log: (record) => void process.stdout.write(`${JSON.stringify(record)}\n`),
     });
     process.stdout.write(`count ${await engine.increment("count")}\n`);
-    await engine.lock("lock", { timeoutMs: Infinity, ttlMs: 3_600_000 });
+    await engine.lock("lock", { timeoutMs: Infinity, leaseTtlMs: 3_600_000 });
     process.stdout.write(`locked ${await engine.increment("count")}\n`);
     await once(process.stdin.resume(), "end");
     await engine.close();
@@ -138,7 +138,7 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
   async exit() {
     // With `exclusive`, nothing but the previous run's exit can have released the lock.
     const engine = await Engine.open({ ...PATIENT, dataDir: addresses[0]!, exclusive: true });
-    const { signal } = await engine.lock("lock", { timeoutMs: 10_000, ttlMs: 3_600_000 });
+    const { signal } = await engine.lock("lock", { timeoutMs: 10_000, leaseTtlMs: 3_600_000 });
     signal.addEventListener("abort", () => process.stdout.write("aborted\n"));
     process.exit(7);
   },

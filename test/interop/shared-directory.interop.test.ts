@@ -64,7 +64,7 @@ test("Next.js builds without running jobs or joining a cluster, and reloads a jo
         const mail = engine.queue("mail");
         const added = await mail.addBulk(Array.from({ length: 8 }, (_, data) => ({ data })));
         const edits = await Promise.all(added.map(({ id }) => mail.waitForResult(id)));
-        return new Response(edits.join("") + " on " + (await mail.counts()).workers);
+        return new Response(edits.join("") + " on " + (await mail.getCounts()).workers);
       }`,
     "lib/engine.js": engineModule(1),
     "instrumentation.js": `export async function register() {

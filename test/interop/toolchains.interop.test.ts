@@ -21,7 +21,7 @@ import { Engine, EngineError, type KeyValue } from "d-engine";
 import { connect, type Client } from "d-engine/client";
 import { RaftNode } from "d-engine/raft";
 import { serve } from "d-engine/server";
-import { openDiskStorage } from "d-engine/storage";
+import { openMemoryRecordStore } from "d-engine/storage";
 import { createTestCluster } from "d-engine/testing";
 
 export async function main(): Promise<void> {
@@ -30,7 +30,7 @@ export async function main(): Promise<void> {
   // @ts-expect-error a value is text or bytes
   await engine.put("a", 2);
   const client: Client = await connect("127.0.0.1:2379");
-  console.log(client, kv?.text(), EngineError.is(undefined), RaftNode.open, serve, openDiskStorage, createTestCluster);
+  console.log(client, kv?.text(), EngineError.is(undefined), RaftNode.open, serve, openMemoryRecordStore, createTestCluster);
   await engine.close();
 }
 `;
@@ -65,7 +65,7 @@ test("Jest's CommonJS tests load every entry point and run an engine, a server a
       const { connect } = require("d-engine/client");
       const { RaftNode } = require("d-engine/raft");
       const { serve } = require("d-engine/server");
-      const { createMemoryStorage } = require("d-engine/storage");
+      const { openMemoryRecordStore } = require("d-engine/storage");
       const { createTestCluster } = require("d-engine/testing");
 
       let engine;
@@ -108,7 +108,7 @@ test("Jest's CommonJS tests load every entry point and run an engine, a server a
         await cluster[Symbol.asyncDispose]();
       });
       test("the other entries are there", () => {
-        expect([typeof RaftNode.open, typeof createMemoryStorage]).toEqual(["function", "function"]);
+        expect([typeof RaftNode.open, typeof openMemoryRecordStore]).toEqual(["function", "function"]);
       });`,
   });
   assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +6 passed, 6 total$/m);

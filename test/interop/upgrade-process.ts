@@ -86,7 +86,7 @@ async function execute(command: UpgradeCommand): Promise<unknown> {
     case "featureLevels":
       return (await engine.maintenance.status()).featureLevels;
     case "addresses":
-      return (await engine.members()).members.map(({ peerAddress }) => peerAddress);
+      return (await engine.listMembers()).members.map(({ peerAddress }) => peerAddress);
     case "leader": {
       const { term } = await engine.waitReady({ timeoutMs: 30_000 });
       return { isLeader: engine.isLeader(), term } satisfies Leadership;

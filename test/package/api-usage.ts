@@ -33,7 +33,7 @@ import {
   type WatchEvent,
 } from "d-engine";
 import { connect } from "d-engine/client";
-import { createMemoryStorage, logStoreSuite, openDiskStorage, type LogStore, type Storage } from "d-engine/storage";
+import { openMemoryRecordStore, openSegmentRecordStore, type OpenRecordStore } from "d-engine/storage";
 
 // Opening an engine.
 
@@ -73,7 +73,7 @@ export async function opening(): Promise<void> {
   // @ts-expect-error `insecure` must be true or omitted.
   await Engine.open({ dataDir: "./data", peer: { listen: "0.0.0.0:2380", insecure: false } });
   // @ts-expect-error An application's own storage cannot be sent to the worker.
-  await Engine.open({ dataDir: "./data", storage: createMemoryStorage() });
+  await Engine.open({ dataDir: "./data", storage: openMemoryRecordStore() });
   // @ts-expect-error An engine is created by Engine.open, not by a constructor.
   void new Engine();
   await engine.close();
@@ -319,7 +319,7 @@ export async function service(engine: Engine): Promise<void> {
     if (request.url === "/readyz") response.writeHead(ready ? 200 : 503).end(reasons.join("\n"));
   });
   const leader: LeaderInfo = await engine.waitReady({ timeoutMs: 10_000 });
-  const members: Members = await engine.members();
+  const members: Members = await engine.listMembers();
   for await (const update of engine.watchMembers()) void update.index;
   for await (const change of engine.watchLeader()) void change?.term;
   for await (const state of engine.watchState({ signal: AbortSignal.timeout(1_000) })) void describe(state);
@@ -365,19 +365,12 @@ export async function coordination(client: Client): Promise<number> {
   // @ts-expect-error Only a schedule's callback receives `scheduledAt`.
   client.singleton("d", ({ scheduledAt }) => scheduledAt);
   client.schedule("e", "0 3 * * *", ({ scheduledAt }) => scheduledAt.getTime());
-  return await client.withLock("f", { ttlMs: 5_000 }, async ({ token }) => token);
+  return await client.withLock("f", { leaseTtlMs: 5_000 }, async ({ token }) => token);
 }
 
 // d-engine/storage.
 
-export async function storage(): Promise<void> {
-  const memory: Storage = createMemoryStorage();
-  const disk: LogStore = await openDiskStorage({ directory: "./data", unsafeNoFsync: false, thread: "worker" });
-  // @ts-expect-error `unsafeNoFsync` is required.
-  await openDiskStorage({ directory: "./data", thread: "worker" });
-  for (const { name, run } of logStoreSuite(() => Promise.resolve(disk))) void [name, run];
-  await memory.close();
-}
+export const recordStores: readonly OpenRecordStore[] = [openMemoryRecordStore, openSegmentRecordStore];
 
 export async function remoteClient(): Promise<Client> {
   await using client = await connect({
@@ -405,8 +398,8 @@ export async function users(engine: Engine): Promise<Client> {
   await auth.grantPermission("billing", { access: "delete", target: "a" });
   await auth.changePassword("root", "another secret", { timeoutMs: 1_000 });
   if (!(await auth.status()).enabled) await auth.enable();
-  for (const { name, roles } of await auth.users()) if (roles.includes("old")) await auth.revokeRole(name, "old");
-  for (const { name, permissions } of await auth.roles()) if (permissions.length === 0) await auth.deleteRole(name);
+  for (const { name, roles } of await auth.listUsers()) if (roles.includes("old")) await auth.revokeRole(name, "old");
+  for (const { name, permissions } of await auth.listRoles()) if (permissions.length === 0) await auth.deleteRole(name);
   await auth.disable();
   await auth.deleteUser("root");
   return engine.as("plugin");

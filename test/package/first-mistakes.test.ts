@@ -4,7 +4,6 @@ import path from "node:path";
 import { test } from "node:test";
 import { Engine } from "d-engine";
 import { RaftNode } from "d-engine/raft";
-import { openDiskStorage, openSegmentRecordStore } from "d-engine/storage";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 test("new Engine() and new RaftNode() point to open()", () => {
@@ -29,10 +28,4 @@ test("a queue rejects a handler that is passed to anything but work()", async ()
   assert.throws(() => Reflect.apply(engine.queue, engine, ["q", {}, handler]), expected);
   await assert.rejects(engine.queue("q").upsertSchedule("s", "* * * * *", handler), expected);
   await assert.rejects(engine.queue("q").add(handler), expected);
-});
-
-test("the storage functions reject a misspelled option", async () => {
-  const options = { segmentSize: 1, directory: temporaryDirectory(), unsafeNoFsync: true, thread: "inline" } as const;
-  await assert.rejects(openDiskStorage(options), /unknown option segmentSize/);
-  await assert.rejects(openSegmentRecordStore(options.directory, options as never), /unknown option segmentSize/);
 });

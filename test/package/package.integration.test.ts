@@ -333,7 +333,10 @@ test("a custom store that imports the package itself works in the disk thread", 
     `import { openSegmentRecordStore } from "d-engine/storage";
     export default (path) => openSegmentRecordStore(path);`,
   );
-  writeFileSync(path.join(directory, "stored.js"), application(`{ store: { module: new URL("./store.js", import.meta.url) } }`));
+  writeFileSync(
+    path.join(directory, "stored.js"),
+    application(`{ recordStore: { module: new URL("./store.js", import.meta.url) } }`),
+  );
   assert.equal(runNode("stored.js"), "works\n");
 });
 

@@ -29,7 +29,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
       const client = await connectForTest(context, { ...options, auth });
       const [allowed, denied] = await Promise.allSettled([client.put("app/k", "v"), client.put("other", "v")]);
       assert.deepEqual([allowed.status, denied.status], ["fulfilled", "rejected"]);
-      const calls = [client.get("other"), client.watch("other").ready(), client.lock("other"), client.auth.users()];
+      const calls = [client.get("other"), client.watch("other").ready(), client.lock("other"), client.auth.listUsers()];
       await Promise.all(calls.map((call) => assert.rejects(call, { code: "PERMISSION_DENIED", mayHaveApplied: false })));
     }
   });
@@ -77,7 +77,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
     const { address, auth } = await startServerWithUsers(context, APP_KEYS);
     const client = await connectForTest(context, { endpoints: [address], ...INLINE, auth: APP_CREDENTIALS });
     const watch = client.watch("app/k");
-    const lock = await client.lock("app/l", { ttlMs: 2_000 });
+    const lock = await client.lock("app/l", { leaseTtlMs: 2_000 });
     await auth.changePassword("app", "another");
     const rejection = { code: "UNAUTHENTICATED", message: /authentication failed/, mayHaveApplied: false };
     const startedAt = performance.now();
@@ -94,7 +94,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
     const { address, auth } = await startServerWithUsers(context, APP_KEYS);
     const client = await connectForTest(context, { endpoints: [address], ...INLINE, auth: APP_CREDENTIALS });
     const watch = client.watch(APP_KEYS, { only: "deletes" });
-    const [lock, lease] = await Promise.all([client.lock("app/l", { ttlMs: 3_000 }), client.lease({ ttlMs: 3_000 })]);
+    const [lock, lease] = await Promise.all([client.lock("app/l", { leaseTtlMs: 3_000 }), client.lease({ ttlMs: 3_000 })]);
     const waiting = assert.rejects(client.lock("app/l", { timeoutMs: Number.POSITIVE_INFINITY }), { code: "PERMISSION_DENIED" });
     while ((await client.count(APP_KEYS)) < 2) await sleep(10);
     await auth.revokeRole("app", "app");

@@ -197,7 +197,7 @@ test("a TLS client never dials a discovered address in plaintext, and trusts onl
   const [plain, secure]: [Socket[], Socket[]] = [[], []];
   const advertised = [`http://${await hungEndpoint(context, plain)}`, `https://${await hungEndpoint(context, secure)}`];
   internalsOf(engine)!.addresses.add(advertised);
-  await until(async () => (await engine.members()).members[0]!.clientAddresses.includes(advertised[0]!));
+  await until(async () => (await engine.listMembers()).members[0]!.clientAddresses.includes(advertised[0]!));
   const options = { endpoints: [direct], auth: { username: "u", password: "p" }, ...LONG_TIMEOUTS };
   await assert.rejects(connect({ ...options, tls: { ca: UNTRUSTED_TLS.ca, cert, key }, connectTimeoutMs: 100 }), {
     code: "UNAVAILABLE",
@@ -214,7 +214,7 @@ test("without discovery, a client dials only its endpoints", async (context) => 
   const dialed: Socket[] = [];
   const advertise = [`http://${await hungEndpoint(context, dialed)}`];
   const { address, server, engine } = await startServed(context, { advertise }, INLINE);
-  await until(async () => (await engine.members()).members[0]!.clientAddresses.length > 0);
+  await until(async () => (await engine.listMembers()).members[0]!.clientAddresses.length > 0);
   const client = await connectForTest(context, { endpoints: [address], discoverMembers: false, ...LONG_TIMEOUTS });
   await server.close();
   await until(async () => /ECONNREFUSED/.test(String(await client.get("k", { timeoutMs: 50 }).catch((error: unknown) => error))));
@@ -224,7 +224,7 @@ test("without discovery, a client dials only its endpoints", async (context) => 
 test("another cluster at a discovered address is not used", async (context) => {
   const otherCluster = await startServed(context, {}, INLINE);
   const { address, server, engine } = await startServed(context, { advertise: [`http://${otherCluster.address}`] }, INLINE);
-  await until(async () => (await engine.members()).members[0]!.clientAddresses.length > 0);
+  await until(async () => (await engine.listMembers()).members[0]!.clientAddresses.length > 0);
   const client = await connectForTest(context, address);
   await server.close();
   await until(async () =>

@@ -205,7 +205,7 @@ test("a write whose session expires before it can be resent reports that it may 
 
 test("closing a remote client releases its locks and ends its calls, even if no server responds", async (context) => {
   const { cluster, client, leader, timed } = await setUp(context);
-  await client.lock("l", { ttlMs: 60_000 });
+  await client.lock("l", { leaseTtlMs: 60_000 });
   const last = client.put("k", "v");
   assert.ok((await timed(client.close())) < 200);
   await last;

@@ -88,7 +88,7 @@ test("after unref(), calls in flight keep the process alive, and watches, leases
     for (const protocol of ["auto", "etcd"]) {
       const client = (await connect({ ...options, protocol })).unref();
       await client.view("k");
-      await client.lock(protocol, { ttlMs: 600_000 });
+      await client.lock(protocol, { leaseTtlMs: 600_000 });
       await client.put("k", protocol);
     }
     const client = (await connect(options)).unref().ref();
@@ -105,14 +105,14 @@ test("after unref(), calls in flight keep the process alive, and watches, leases
 
 test("after unref(), a pending watch.ready() or campaign() keeps the process alive", async (context) => {
   const { address, engine } = await startServed(context, {}, INLINE);
-  const leadership = await engine.election("e").campaign({ ttlMs: 600_000 });
+  const leadership = await engine.election("e").campaign({ leaseTtlMs: 600_000 });
   const script = `
     const { connect } = await import(${JSON.stringify(compiledUrl("src/remote/index.ts").href)});
     const client = (await connect({ endpoints: [${JSON.stringify(address)}], ...${JSON.stringify({ ...LONG_TIMEOUTS, ...INLINE })} })).unref();
     await client.namespace("app/").watch("k").ready();
     // This timer fires only if something else keeps the process alive.
     setTimeout(() => console.log("waiting"), 500).unref();
-    await client.election("e").campaign({ ttlMs: 600_000 });
+    await client.election("e").campaign({ leaseTtlMs: 600_000 });
     console.log("elected");`;
   const program = new CliProcess(context, ["--input-type=module", "--eval", script], { command: [process.execPath] });
   await program.waitForOutput(/waiting/);

@@ -7,7 +7,7 @@ import { startServed } from "../../src/server/test/wire.ts";
 import { connectForTest } from "../../src/remote/test/clients.ts";
 
 const LONG_TIMEOUTS = { timeoutMs: 60_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000, thread: "inline" } as const;
-const LONG_TTL = { ttlMs: 60_000 };
+const LONG_TTL = { leaseTtlMs: 60_000 };
 
 /** Resolves when the job has run, and rejects with the first error that it reports. */
 async function runJob(start: (run: () => void, onError: (error: unknown) => void) => AsyncDisposable): Promise<void> {

@@ -105,7 +105,7 @@ for (const [name, proxy] of Object.entries(PROXIES)) {
 
       const { revision } = await client.put("n", "0");
       const watches = [client, etcdClient].map((caller) => createBatchReader(caller.watch("n", { fromRevision: revision + 1 })));
-      const lock = await client.lock("report", { ttlMs: 60_000 });
+      const lock = await client.lock("report", { leaseTtlMs: 60_000 });
       const { memberId } = await client.maintenance.status();
       const victim = members.find(({ engine }) => engine.memberId === memberId)!;
       await victim.server.close({ graceMs: 0 });

@@ -74,7 +74,7 @@ void test("MemberUpdate changes a member's peer URLs and rejects invalid ones", 
   for (const urls of invalidUrls)
     await assert.rejects(update(urls), { code: 3, message: "etcdserver: given member URLs are invalid" }, urls.join(" "));
   await assert.rejects(update(twoUrls, "00000000000000ff"), { code: 5, message: "etcdserver: member not found" });
-  assert.deepEqual((await engine.members()).members[0]?.peerAddress, "10.0.0.1:2380,n1.example:2380");
+  assert.deepEqual((await engine.listMembers()).members[0]?.peerAddress, "10.0.0.1:2380,n1.example:2380");
 });
 
 void test("Alarm with DEACTIVATE repairs a member with the CORRUPT alarm, and is a no-op for others", async (context) => {

@@ -613,7 +613,7 @@ const RECOVERY: Scenarios = {
     const shuffled = deployment.random.shuffle(deployment.running);
     const [survivor, other] = shuffled as [SimReplica, SimReplica];
     const engine = survivor.engine!;
-    const lock = await call(deployment, survivor, () => engine.lock("locks/held", { ttlMs: 600_000 }));
+    const lock = await call(deployment, survivor, () => engine.lock("locks/held", { leaseTtlMs: 600_000 }));
     const seen: string[] = [];
     const watch = async (): Promise<void> => {
       for await (const batch of engine.watch("watched", { ifCompacted: "reset" }))

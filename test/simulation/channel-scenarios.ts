@@ -261,7 +261,7 @@ export const SCENARIOS: Scenarios = {
     const sleep = (): Promise<void> => new Promise((resolve) => void cluster.scheduler.after(200, resolve));
     for (const [at, [, client]] of clients.entries()) {
       const count = async (): Promise<void> => {
-        for await (const { kind } of client.channel("f").subscribe({ prefix: true })) if (kind === "message") received[at]!++;
+        for await (const { kind } of client.channel("f").subscribe({ asPrefix: true })) if (kind === "message") received[at]!++;
       };
       void count();
       void flood(client, 200, sleep, () => cluster.scheduler.now > endAt);

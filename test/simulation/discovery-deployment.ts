@@ -533,7 +533,8 @@ export class SimDeployment {
       this.#lockHolders.delete(replica);
     };
     const run = async (): Promise<void> => {
-      while (engine!.state.kind !== "closed") await engine!.withLock("locks/shared", { ttlMs }, hold).catch(() => sleep(500));
+      while (engine!.state.kind !== "closed")
+        await engine!.withLock("locks/shared", { leaseTtlMs: ttlMs }, hold).catch(() => sleep(500));
     };
     process.deliver(() => void run());
   }

@@ -28,7 +28,7 @@ export async function expectRoles(deployment: SimDeployment, voters: number, lea
   let names: readonly string[] = [];
   let learnerCount = -1;
   await deployment.until(`there are ${voters} voters and ${learners} learners`, () => {
-    void deployment.leader?.engine!.members().then(
+    void deployment.leader?.engine!.listMembers().then(
       ({ members }) => {
         names = members.filter(({ role }) => role === "voter").map(({ name }) => name);
         learnerCount = members.length - names.length;

@@ -16,7 +16,7 @@ const KINDS = ["lock", "singleton", "job"] as const;
 export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>> = {
   "an exiting holder's signals abort before its successors start, and its work does not wait for the TTL": async (seed) => {
     const random = new SimRandom(seed);
-    await using cluster = await createTestCluster({ seed, engine: { ttlMs: 60_000 } });
+    await using cluster = await createTestCluster({ seed, engine: { leaseTtlMs: 60_000 } });
     const holders = new Map<string, { readonly name: string; readonly signal: AbortSignal }>();
     const violations: string[] = [];
     const isHeld = (kind: string): boolean => holders.get(kind)?.signal.aborted === false;

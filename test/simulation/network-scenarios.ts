@@ -86,7 +86,7 @@ const DIAL_ONLY: Scenarios = {
       await subscribe(deployment, deployment.running)
     )();
     for (const replica of [voters[0]!, dialers[0]!]) {
-      const { members } = await call(deployment, replica, () => replica.engine!.maintenance.diagnostics());
+      const { members } = await call(deployment, replica, () => replica.engine!.maintenance.getDiagnostics());
       assert.deepEqual(
         members.map(({ error }) => error),
         [undefined, undefined, undefined, undefined],

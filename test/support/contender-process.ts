@@ -76,7 +76,7 @@ async function handle(command: ContenderCommand | CommonCommand): Promise<unknow
     case "serve":
       return (await (await import("d-engine/server")).serve(engine, { listen: "127.0.0.1:0" })).addresses;
     case "isVoter":
-      return (await engine.members()).members.some(({ id, role }) => id === engine.memberId && role === "voter");
+      return (await engine.listMembers()).members.some(({ id, role }) => id === engine.memberId && role === "voter");
     case "leader":
       await engine.waitReady({ timeoutMs: 20_000 });
       return { isLeader: engine.isLeader() };

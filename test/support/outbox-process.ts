@@ -48,7 +48,7 @@ async function handle(command: OutboxCommand | CommonCommand): Promise<unknown> 
   if (command.kind === "isRelay") return outbox.state === "running";
   if (command.kind === "isDrained") {
     const { rows } = await outbox.getBacklog();
-    const { waiting, delayed, active } = await queue.counts();
+    const { waiting, delayed, active } = await queue.getCounts();
     return rows + waiting + delayed + active === 0;
   }
   const runs: OrderRuns[] = [];

@@ -47,7 +47,10 @@ export class Replicas {
       closeTimeoutMs: 60_000,
       log: (record) => this.logs.push(JSON.stringify(record)),
       ...options,
-      backup: { ...this.#period, ...(options.backup ?? { url, intervalMs: 100 }) },
+      backup: {
+        ...this.#period,
+        ...(options.backup ?? { ...(typeof url === "string" ? { url } : { store: url }), intervalMs: 100 }),
+      },
     });
     this.#engines.push(engine);
     return engine;

@@ -49,7 +49,7 @@ async function follow(watch: ReturnType<Engine["watch"]>): Promise<void> {
 async function execute(command: SharingCommand | CommonCommand): Promise<unknown> {
   switch (command.kind) {
     case "load": {
-      lock = await engine.lock(`locks/${process.pid}`, { ttlMs: 60_000 });
+      lock = await engine.lock(`locks/${process.pid}`, { leaseTtlMs: 60_000 });
       const watch = engine.watch({ prefix });
       await watch.ready();
       follow(watch).catch(report);
@@ -65,11 +65,11 @@ async function execute(command: SharingCommand | CommonCommand): Promise<unknown
     }
     case "hold": {
       const { ttlMs } = command;
-      lock = await engine.lock("lock", { ttlMs });
-      await engine.register("presence", "", { ttlMs });
+      lock = await engine.lock("lock", { leaseTtlMs: ttlMs });
+      await engine.register("presence", "", { leaseTtlMs: ttlMs });
       await engine.put("explicit", "", { lease: await engine.lease({ ttlMs }) });
       return await new Promise((resolve) =>
-        engine.singleton("job", { ttlMs }, ({ signal }) => (resolve(true), once(signal, "abort"))),
+        engine.singleton("job", { leaseTtlMs: ttlMs }, ({ signal }) => (resolve(true), once(signal, "abort"))),
       );
     }
     case "block":

@@ -69,8 +69,8 @@ export interface BackupHost {
  */
 export async function prepareBackup(options: ThreadOptions): Promise<((host: BackupHost) => RunningBackup) | undefined> {
   const { backup, thread, workerUrl, discovery } = options;
-  const { url, encryptionKey, credentials } = backup?.location ?? {};
-  const ledgerSource = discovery?.storeSource === url ? undefined : discovery?.storeSource;
+  const { source: backupSource, encryptionKey, credentials } = backup?.location ?? {};
+  const ledgerSource = discovery?.storeSource === backupSource ? undefined : discovery?.storeSource;
   const file = thread === "worker" ? locateThreadFile(workerUrl) : undefined;
   if (backup === undefined && (typeof ledgerSource !== "string" || file === undefined || !hasThreadFile(file))) return undefined;
   // An engine that rejoins starts its backup again, so each start needs buckets of its own.
@@ -83,7 +83,7 @@ export async function prepareBackup(options: ThreadOptions): Promise<((host: Bac
       return { source, bucket, resolveAddress };
     };
   };
-  const openBackup = url === undefined ? undefined : await prepare(url, "backup.url");
+  const openBackup = backupSource === undefined ? undefined : await prepare(backupSource, "backup.url");
   const openTarget = (host: BackupHost): UploadTarget & OpenStore => {
     const store = openBackup!(host);
     const warning = unencryptedBackupWarning({ url: store.bucket.url, isEncrypted: encryptionKey !== undefined });

@@ -25,7 +25,7 @@ const doctor = clientCommand("doctor")
   )
   .runs(async (client, line, signal) => {
     // Findings do not depend on the members' history, so none is transferred.
-    const diagnostics = await client.maintenance.diagnostics({ startAt: new Date("9999"), signal });
+    const diagnostics = await client.maintenance.getDiagnostics({ startAt: new Date("9999"), signal });
     const findings = diagnose(diagnostics);
     const examined = diagnostics.members.flatMap(({ name, report }) => (report === undefined ? [] : name));
     const criticalCount = findings.filter(({ severity }) => severity === "critical").length;
@@ -63,7 +63,7 @@ function timelineCommand<Item extends { readonly recordedAt: Date }>(timeline: T
       const sinceMs = timeOf(line, "since") ?? 0;
       const untilMs = timeOf(line, "until") ?? Number.POSITIVE_INFINITY;
       if (sinceMs > untilMs) throw usageError("--since must not be later than --until");
-      const { members } = await client.maintenance.diagnostics({ startAt: new Date(sinceMs), signal });
+      const { members } = await client.maintenance.getDiagnostics({ startAt: new Date(sinceMs), signal });
       const items = members
         .flatMap(({ name, report }) =>
           report === undefined ? [] : timeline.select(report).map((item) => ({ member: name, ...item })),

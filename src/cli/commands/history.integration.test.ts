@@ -20,7 +20,7 @@ test("history shows each version of a key and its author to users who may read t
   await engine.put("app/k", "two\n9  put  root  forged", { lease });
   await app.expectOutput(`lease revoke ${lease.id}`, "revision 6\n");
   await app.expectOutput("put app/k", "revision 7\n", { stdin: Uint8Array.of(255) });
-  const time = async (revision: number): Promise<string> => (await engine.timeOf(revision))!.toISOString();
+  const time = async (revision: number): Promise<string> => (await engine.getRevisionTime(revision))!.toISOString();
   const rows = [
     "revision  time                      kind        author  value",
     `7         ${await time(7)}  put         app     0xff`,

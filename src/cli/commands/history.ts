@@ -30,7 +30,7 @@ export const history: CliCommand = serverCommand("history <key>")
     const isPrefix = line.flag("prefix");
     const limit = line.number("limit", { min: 0 }) ?? HISTORY_LIMIT_DEFAULT;
     const { versions, more } = await withClient(line, io, (client, signal) => {
-      const all = client.history(isPrefix ? { prefix: name } : name, { signal });
+      const all = client.scanHistory(isPrefix ? { prefix: name } : name, { signal });
       return selectVersions(all, limit || Number.POSITIVE_INFINITY, line.text("order") === "ascend");
     });
     const json = versions.map(({ revision, writtenAt: time, key, kind, value, author }) => {

@@ -96,7 +96,7 @@ const limitList = serverCommand("limit list")
   .description("List the limits and usage of users and prefixes. Users without the root role see only their own.")
   .notes("Watch and operation counts are those of the responding member.")
   .runs(async (line, io) => {
-    const limits = await withLimits(line, io, (client, signal) => client.auth.limits({ signal }));
+    const limits = await withLimits(line, io, (client, signal) => client.auth.listLimits({ signal }));
     return { json: limitsJson(limits), text: formatTable(limitRows(limits)) };
   });
 

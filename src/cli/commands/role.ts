@@ -81,7 +81,7 @@ export const roleCommands: readonly CliCommand[] = [
   clientCommand("role list")
     .description("List all roles.")
     .runs(async (client, _line, signal) => {
-      const roles = (await client.auth.roles({ signal })).map(({ name }) => name);
+      const roles = (await client.auth.listRoles({ signal })).map(({ name }) => name);
       return { json: roles, text: joinLines(roles) };
     }),
 

@@ -42,7 +42,7 @@ async function readTree(client: Client, root: Key, maxDepth: number, signal: Abo
     for (;;) {
       if (remaining <= 0) isTruncated = true;
       if (isTruncated) break;
-      const page = await client.inspect.children(prefix, { cursor, revision, signal });
+      const page = await client.inspect.listChildren(prefix, { cursor, revision, signal });
       ({ cursor, revision } = page);
       remaining -= page.children.length;
       nodes.push(...page.children);

@@ -82,7 +82,7 @@ export const userCommands: readonly CliCommand[] = [
   clientCommand("user list")
     .description("List all users.")
     .runs(async (client, _line, signal) => {
-      const users = (await client.auth.users({ signal })).map(({ name }) => name);
+      const users = (await client.auth.listUsers({ signal })).map(({ name }) => name);
       return { json: users, text: joinLines(users) };
     }),
 

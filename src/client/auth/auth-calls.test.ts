@@ -23,12 +23,12 @@ test("users and roles are listed as added, sorted by name", async (t) => {
   await auth.addRole({ name: "empty" });
   await auth.addUser({ name: "zoë", roles: ["wärter", "empty", "empty"] });
   await auth.addUser({ name: "al", password: "secret" });
-  assert.deepEqual(await auth.roles(), [
+  assert.deepEqual(await auth.listRoles(), [
     { name: "empty", permissions: [] },
     { name: "wärter", permissions },
   ]);
   await auth.deleteRole("wärter");
-  assert.deepEqual(await auth.users(), [
+  assert.deepEqual(await auth.listUsers(), [
     { name: "al", roles: [] },
     { name: "zoë", roles: ["empty"] },
   ]);
@@ -39,10 +39,10 @@ test("a permission on the same keys replaces the earlier one, and can be revoked
   const { auth } = await open(t);
   await auth.addRole({ name: "r", permissions: [{ access: "read", target: { prefix: "a" } }] });
   await auth.grantPermission("r", { access: "write", target: { start: "a", end: "b" } });
-  assert.deepEqual((await auth.roles())[0]!.permissions, [{ access: "write", target: { prefix: "a" } }]);
+  assert.deepEqual((await auth.listRoles())[0]!.permissions, [{ access: "write", target: { prefix: "a" } }]);
   await assert.rejects(auth.revokePermission("r", "a"), { code: "NOT_FOUND", details: { resource: "permission", id: "r" } });
   await auth.revokePermission("r", { prefix: "a" });
-  assert.deepEqual((await auth.roles())[0]!.permissions, []);
+  assert.deepEqual((await auth.listRoles())[0]!.permissions, []);
 });
 
 test("a rejected change names the user or role and has no effect", async (t) => {

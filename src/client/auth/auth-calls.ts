@@ -97,7 +97,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, () => ({ kind: "deleteUser", user: checkUserOrRoleName(name, "name") }));
   }
 
-  async users(options?: CallOptions): Promise<readonly AuthUser[]> {
+  async listUsers(options?: CallOptions): Promise<readonly AuthUser[]> {
     const { texts } = await this.#list("users", options);
     const users = texts.map((text) => JSON.parse(text) as { readonly user: string; readonly roles: readonly string[] });
     return users.map(({ user, roles }) => ({ name: user, roles })).toSorted(byName);
@@ -123,7 +123,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, () => ({ kind: "deleteRole", role: checkUserOrRoleName(name, "name") }));
   }
 
-  async roles(options?: CallOptions): Promise<readonly AuthRole[]> {
+  async listRoles(options?: CallOptions): Promise<readonly AuthRole[]> {
     const { texts } = await this.#list("roles", options);
     const roles = texts.map((text) => JSON.parse(text) as { readonly role: string; readonly grants: readonly Grant[] });
     return roles.map(({ role, grants }) => ({ name: role, permissions: grants.map(toPermission) })).toSorted(byName);
@@ -148,7 +148,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, () => createLimitsChange(target, limits));
   }
 
-  async limits(options?: CallOptions): Promise<readonly LimitStatus[]> {
+  async listLimits(options?: CallOptions): Promise<readonly LimitStatus[]> {
     // After this linearizable read, the member knows all previously set limits.
     await this.#list("none", options);
     const { inspection } = await this.#context.request<"inspect">(options ?? {}, { kind: "inspect", limitsFor: "all" });

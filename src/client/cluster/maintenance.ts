@@ -71,7 +71,7 @@ export class LocalMaintenance implements Maintenance {
     };
   }
 
-  async diagnostics(options: DiagnosticsOptions = {}): Promise<Diagnostics> {
+  async getDiagnostics(options: DiagnosticsOptions = {}): Promise<Diagnostics> {
     checkOptions(options, KNOWN_DIAGNOSTICS, "options");
     const { startAt } = options;
     if (startAt !== undefined && (!types.isDate(startAt) || Number.isNaN(startAt.getTime())))

@@ -40,7 +40,7 @@ async function until(condition: () => boolean | Promise<boolean>): Promise<void>
 }
 
 const roles = async (engine: Engine): Promise<string> =>
-  (await engine.members()).members
+  (await engine.listMembers()).members
     .map(({ role }) => role)
     .toSorted()
     .join(" ");
@@ -220,7 +220,7 @@ test("a new node can join from the address of a dead member", async (context) =>
   await first.put("k", "v");
   assert.equal((await next.get("k"))?.text(), "v");
   assert.deepEqual(
-    (await first.members()).members.map(({ peerAddress }) => peerAddress).toSorted(),
+    (await first.listMembers()).members.map(({ peerAddress }) => peerAddress).toSorted(),
     [p1, p2, p2].map((port) => `127.0.0.1:${port}`).toSorted(),
   );
 });
@@ -324,7 +324,7 @@ test("an added member is claimed by the first node to join from its address, and
   const join = [`127.0.0.1:${p1}`];
   const twins = await Promise.all([p2, p3].map((port) => open(context, port, { join })));
   await until(async () => (await roles(first)) === "voter voter");
-  const { members } = await first.members();
+  const { members } = await first.listMembers();
   const second = twins.filter(({ memberId }) => memberId === added.id);
   assert.equal(second.length, 1);
   assert.equal(members.find(({ id }) => id === added.id)?.name, second[0]!.name);
@@ -346,7 +346,7 @@ test("a member that moves announces its new address, and an operator can also up
   const [a, b, c] = (await Promise.all(names.map((_, i) => openMember(i, ports[i]!, { bootstrap })))) as [Engine, Engine, Engine];
   await Promise.all([a, b, c].map((engine) => engine.waitReady()));
   const addressOf = async (name: string): Promise<string> =>
-    (await a.members()).members.find((member) => member.name === name)!.peerAddress;
+    (await a.listMembers()).members.find((member) => member.name === name)!.peerAddress;
   // Two of the three move, so only the third is reachable at its recorded address.
   await Promise.all([b.close(), c.close()]);
   const [b2, c2] = await Promise.all([openMember(1, ports[3]), openMember(2, ports[4])]);
@@ -371,7 +371,7 @@ test("a member that moves announces its new address, and an operator can also up
   const b3 = await openMember(1, ports[3]);
   await b3.waitReady({ timeoutMs: 20_000 });
   assert.equal(
-    (await b3.members()).members.find(({ name }) => name === "b")?.peerAddress,
+    (await b3.listMembers()).members.find(({ name }) => name === "b")?.peerAddress,
     next,
     "the member does not announce the same address twice",
   );
@@ -392,7 +392,7 @@ test("members that all move simultaneously find each other given one new address
   await Promise.all(after.map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
   assert.equal((await after[2]!.get("k"))?.text(), "v");
   await until(async () => {
-    const { members } = await after[0]!.members();
+    const { members } = await after[0]!.listMembers();
     return names.every((name, i) => members.find((member) => member.name === name)?.peerAddress === addressOf(3 + i));
   });
 });
@@ -412,7 +412,7 @@ test("members that swap addresses find each other again", async (context) => {
   const after = await openAll([1, 0, 2], {});
   await Promise.all(after.map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
   await until(async () => {
-    const { members } = await after[0]!.members();
+    const { members } = await after[0]!.listMembers();
     return [1, 0, 2].every((slot, i) => members.find(({ name }) => name === names[i])?.peerAddress === addressOf(slot));
   });
 });
@@ -424,7 +424,7 @@ test("two nodes that join concurrently under one name do not both become members
   const twins = await Promise.all([p2, p3].map((port) => open(context, port, { name: "twin", join: [`127.0.0.1:${p1}`] })));
   await until(() => twins.some(({ state }) => state.kind === "ready"));
   await setTimeout(500);
-  const { members } = await first.members();
+  const { members } = await first.listMembers();
   assert.equal(members.filter(({ name }) => name === "twin").length, 1);
 });
 

@@ -10,9 +10,9 @@ import type { Watch } from "../watch.ts";
 import { describeRevisions } from "./timestamps.ts";
 import type { Primitives } from "../primitives.ts";
 
-/** Size of the versions that history() buffers before it looks up their timestamps. It keeps the request small. */
+/** Size of the versions that scanHistory() buffers before it looks up their timestamps. It keeps the request small. */
 const HISTORY_BUFFER_BYTES_MAX = 256 << 10;
-/** Attempts of history() to get ahead of a moving compaction. Its lead at least doubles each time. */
+/** Attempts of scanHistory() to get ahead of a moving compaction. Its lead at least doubles each time. */
 const HISTORY_OPEN_ATTEMPTS_MAX = 12;
 const HISTORY_OPTIONS: ReadonlySet<string> = new Set([...CALL_OPTIONS, "fromRevision"]);
 

@@ -113,7 +113,7 @@ test("a backup from one store type can be restored and opened with another", asy
     const dataDir = newDirectory();
     await Engine.restore({ from: chunked(bytes), bumpRevision: 0, dataDir, name: "one" });
     for (let attempt = 0; attempt < 2; attempt++) {
-      const engine = await Engine.open({ dataDir, store, thread: "inline" });
+      const engine = await Engine.open({ dataDir, recordStore: store, thread: "inline" });
       assert.equal(engine.name, "one");
       kvs.push(await dumpAll(engine));
       bytes = await collect(engine.maintenance.snapshot());

@@ -60,7 +60,7 @@ export class LocalLeases implements Leases {
     const { clock, settings } = this.#context;
     checkFlag(keepAlive, "keepAlive");
     if (ttlMs === undefined) throw invalidArgument("ttlMs", "is required");
-    checkLeaseTiming({ ttlMs, maxAppLagMs }, keepAlive ? settings.minKeepAliveTtlMs : 1);
+    checkLeaseTiming({ ttlMs, maxAppLagMs }, keepAlive ? settings.minKeepAliveTtlMs : 1, isFeatureLease ? "leaseTtlMs" : "ttlMs");
     if (keepAlive && this.#heldLeases.count >= KEEP_ALIVE_LEASES_MAX) {
       const message = `too many kept-alive leases on this engine (limit ${KEEP_ALIVE_LEASES_MAX})`;
       throw overLimitError(message, "keepAliveLeases", KEEP_ALIVE_LEASES_MAX, RETRY_AFTER_RESOURCE_MS);

@@ -15,7 +15,7 @@ async function fill(sim: Replicas, data: Readonly<Record<string, string>> = DATA
 }
 
 async function list(sim: Replicas, client: Client, prefix: Key, options?: ChildrenOptions): Promise<string[]> {
-  const { children, cursor } = await sim.wait(client.inspect.children(prefix, options));
+  const { children, cursor } = await sim.wait(client.inspect.listChildren(prefix, options));
   return [
     ...children.map(({ key, kind, keys, bytes }) => `${String(key)} ${kind} ${keys} ${bytes}`),
     ...(cursor ? ["more"] : []),
@@ -34,12 +34,12 @@ test("children() lists keys and directories with their sizes, page by page and a
   for (const client of [sim.engines[0], remote]) {
     assert.deepEqual(await list(sim, client, ""), ["app/ directory 5 55", "top key 1 6"]);
     assert.deepEqual(await list(sim, client, "app/", { limit: 2 }), ["app/ key 1 4", "app/a/ directory 2 28", "more"]);
-    const { cursor } = await sim.wait(client.inspect.children("app/", { limit: 2 }));
+    const { cursor } = await sim.wait(client.inspect.listChildren("app/", { limit: 2 }));
     const rest = await list(sim, client, "app/", { cursor, sizes: false });
     assert.deepEqual(rest, ["app/b/ directory undefined undefined", "app/c key 1 6"]);
     assert.deepEqual(await list(sim, client, "", { delimiter: "pp" }), ["app directory 5 55", "top key 1 6"]);
   }
-  const { revision } = await sim.wait(remote.inspect.children(""));
+  const { revision } = await sim.wait(remote.inspect.listChildren(""));
   await sim.wait(remote.delete({ prefix: "app/" }));
   await sim.wait(remote.put(Uint8Array.of(0xff, 0x2f, 1), ""));
   assert.deepEqual(await list(sim, remote, ""), ["top key 1 6", "255,47 directory 1 3"]);
@@ -99,7 +99,7 @@ test("a queue that the user may read only in part is left out of the listing", a
   const sim = await openInspectedReplicas(context);
   const [engine] = sim.engines;
   for (const name of ["partial", "whole"]) await sim.wait(engine.queue(name).add(1));
-  const [partial, whole] = (await sim.wait(engine.inspect.queues())).queues;
+  const [partial, whole] = (await sim.wait(engine.inspect.listQueues())).queues;
   const reader = await createReader(sim, { prefix: `${partial!.prefix}j` }, { prefix: whole!.prefix });
-  assert.deepEqual((await sim.wait(reader.inspect.queues())).queues, [whole]);
+  assert.deepEqual((await sim.wait(reader.inspect.listQueues())).queues, [whole]);
 });

@@ -1,4 +1,4 @@
-/** Implements inspect.children(), inspect.search() and inspect.leases(). */
+/** Implements inspect.listChildren(), inspect.search() and inspect.listLeases(). */
 import { mapKey } from "../../core/bytes.ts";
 import type { Span } from "../../core/key-spans.ts";
 import { toBytes, toInterval } from "../calls/arguments.ts";

@@ -64,7 +64,7 @@ const NO_CLUSTER: Cluster = denyAll(ClusterCalls);
 const NO_AUTH: Auth = denyAll(AuthCalls);
 const NO_MAINTENANCE: Maintenance = {
   status: deny,
-  diagnostics: deny,
+  getDiagnostics: deny,
   compact: deny,
   hash: deny,
   disarm: deny,
@@ -150,16 +150,16 @@ export class Namespace implements Client {
     return { ...stream, requestProgress: (call) => watch.requestProgress(call) };
   }
 
-  async revisionAt(time: Date | string, options?: CallOptions): Promise<Revision> {
-    return await this.#parent.revisionAt(time, options);
+  async getRevisionAt(time: Date | string, options?: CallOptions): Promise<Revision> {
+    return await this.#parent.getRevisionAt(time, options);
   }
 
-  async timeOf(revision: Revision, options?: CallOptions): Promise<Date | undefined> {
-    return await this.#parent.timeOf(revision, options);
+  async getRevisionTime(revision: Revision, options?: CallOptions): Promise<Date | undefined> {
+    return await this.#parent.getRevisionTime(revision, options);
   }
 
-  async *history(target: Target, options?: KeyHistoryOptions): AsyncGenerator<KeyVersion> {
-    for await (const version of this.#parent.history(this.#prefix.target(target), options)) {
+  async *scanHistory(target: Target, options?: KeyHistoryOptions): AsyncGenerator<KeyVersion> {
+    for await (const version of this.#parent.scanHistory(this.#prefix.target(target), options)) {
       const key = this.#prefix.strip(typeof version.key === "string" ? encodeText(version.key) : new Uint8Array(version.key));
       yield { ...version, key: decodeText(key) ?? key };
     }
@@ -169,8 +169,8 @@ export class Namespace implements Client {
     return this.#cancellation.abandonOnCancel(await this.#parent.lease(options));
   }
 
-  async members(options?: CallOptions): Promise<Members> {
-    return await this.#parent.members(options);
+  async listMembers(options?: CallOptions): Promise<Members> {
+    return await this.#parent.listMembers(options);
   }
 
   watchMembers(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Members> {

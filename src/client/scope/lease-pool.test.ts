@@ -17,7 +17,7 @@ test("successive locks reuse a lease with the same settings, and concurrent ones
   const first = await leaseOfHold(engine, "a");
   assert.equal(await leaseOfHold(engine, "b"), first);
   assert.equal(await leaseOfHold(engine.namespace("tenant/"), "c"), first);
-  assert.notEqual(await leaseOfHold(engine, "a", { ttlMs: 3_000 }), first);
+  assert.notEqual(await leaseOfHold(engine, "a", { leaseTtlMs: 3_000 }), first);
   assert.notEqual(await leaseOfHold(engine, "a", { maxAppLagMs: 5_000 }), first);
   assert.equal(new Set(await Promise.all(["a", "a", "b"].map((name) => leaseOfHold(engine, name)))).size, 3);
   assert.equal(await engine.count({ all: true }), 0);
@@ -69,7 +69,7 @@ test("a holder that has not read its signal still learns that its key was delete
 
 test("closing a client revokes its idle leases", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
-  await leaseOfHold(cluster.engine("n1"), "a", { ttlMs: 3_600_000 });
+  await leaseOfHold(cluster.engine("n1"), "a", { leaseTtlMs: 3_600_000 });
   await cluster.engine("n1").close();
   await until(cluster, async () => (await cluster.engine("n2").leases.list()).length === 0);
 });

@@ -34,7 +34,7 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   /** The client's default call timeout. */
   readonly timeoutMs: number;
   /** The default TTL of a feature's lease. */
-  readonly ttlMs: number;
+  readonly leaseTtlMs: number;
   /** Undefined if the client has no `log` option. Never throws. */
   readonly log: ((record: LogRecord) => void) | undefined;
   readonly isEtcd?: boolean;

@@ -28,7 +28,7 @@ test("jobs and runs store an error's name, code, causes and nested errors, and n
   assert.deepEqual(errors, [expected, expected]);
 
   engine.schedule("s", { everyMs: 100 }, { onError }, fail);
-  const lastError = async (): Promise<unknown> => (await engine.inspect.schedules()).schedules[0]?.lastFailure?.error;
+  const lastError = async (): Promise<unknown> => (await engine.inspect.listSchedules()).schedules[0]?.lastFailure?.error;
   await until(cluster, async () => (await lastError()) !== undefined);
   assert.deepEqual(await lastError(), expected);
 });

@@ -543,7 +543,7 @@ export const clientSuite: readonly ClientCase[] = [
   {
     name: "members() and watchMembers() return the current members",
     run: async (client) => {
-      const { members, leader } = await client.members();
+      const { members, leader } = await client.listMembers();
       assert.ok(members.length >= 1);
       assert.ok(members.some(({ id }) => id === leader));
       for await (const current of client.watchMembers()) {

@@ -34,15 +34,15 @@ export const CLUSTER_CALLS: DashboardFeature<ClusterReads> = {
       };
     },
 
-    members: (_params, { client, signal }) => client.members({ signal }),
+    members: (_params, { client, signal }) => client.listMembers({ signal }),
 
     async diagnostics(params, { client, signal }) {
-      const diagnostics = await client.maintenance.diagnostics({ startAt: dateOf(params.number("sinceMs") + 1), signal });
+      const diagnostics = await client.maintenance.getDiagnostics({ startAt: dateOf(params.number("sinceMs") + 1), signal });
       return { ...diagnostics, findings: diagnose(diagnostics) };
     },
 
     async leases(_params, { client, signal }) {
-      const { leases, cursor } = await client.inspect.leases({ limit: DASHBOARD_PAGE_ROWS, signal });
+      const { leases, cursor } = await client.inspect.listLeases({ limit: DASHBOARD_PAGE_ROWS, signal });
       return { leases: leases.map((lease) => ({ ...lease, keys: lease.keys.map(toByteString) })), cursor };
     },
   },

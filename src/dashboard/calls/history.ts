@@ -32,7 +32,7 @@ const reads: DashboardHandlers<HistoryReads> = {
     let newest = { versions: [] as KeyChange[], more: false };
     for (const window of DASHBOARD_HISTORY_WINDOWS) {
       const fromRevision = window < revision ? revision - window : undefined;
-      newest = await keepNewest(client.history(key, { fromRevision, signal }));
+      newest = await keepNewest(client.scanHistory(key, { fromRevision, signal }));
       if (newest.more || fromRevision === undefined) break;
     }
     return newest;
@@ -40,10 +40,10 @@ const reads: DashboardHandlers<HistoryReads> = {
 
   async revisionAt(params, { client, signal }) {
     const time = new Date(parsePastTime(params.text("time"), "time", Date.now()));
-    return { revision: await client.revisionAt(time, { signal }) };
+    return { revision: await client.getRevisionAt(time, { signal }) };
   },
 
-  timeOf: async (params, { client, signal }) => ({ time: await client.timeOf(params.number("revision"), { signal }) }),
+  timeOf: async (params, { client, signal }) => ({ time: await client.getRevisionTime(params.number("revision"), { signal }) }),
 
   /** Returns one page and skips the rest, so that the cost of an open feed does not grow with the write throughput. */
   async changes(params, context) {
@@ -52,7 +52,7 @@ const reads: DashboardHandlers<HistoryReads> = {
     const readable = await findViewerSpans(context, "read");
     const spans = readable.map((span) => clipSpan(span, bounds)).filter(([start, end]) => start < end);
     // The status is local, so a member without a quorum would appear idle. This linearizable read fails instead.
-    await client.members({ signal });
+    await client.listMembers({ signal });
     const { revision, compactRevision } = await client.maintenance.status({ signal });
     const after = params.optional("number", "after") ?? Math.max(compactRevision, revision - DASHBOARD_FEED_INITIAL_REVISIONS);
     const showsInternal = params.flag("internal");
@@ -60,7 +60,7 @@ const reads: DashboardHandlers<HistoryReads> = {
     let hidden = 0;
     let isPartial = spans.length > DASHBOARD_FEED_SPANS_MAX;
     for (const span of after < revision ? spans.slice(0, DASHBOARD_FEED_SPANS_MAX) : []) {
-      for await (const version of client.history(spanToKeyRange(span), { fromRevision: after + 1, signal })) {
+      for await (const version of client.scanHistory(spanToKeyRange(span), { fromRevision: after + 1, signal })) {
         if (version.revision > revision) break;
         if (changes.length === DASHBOARD_PAGE_ROWS || hidden === DASHBOARD_FEED_HIDDEN_MAX) {
           isPartial = true;

@@ -29,7 +29,7 @@ const reads: DashboardHandlers<KeyReads> = {
   async children(params, { client, signal }) {
     const sizes = params.flag("sizes");
     const timeoutMs = sizes ? DASHBOARD_CALL_TIMEOUT_MS : undefined;
-    const page = await client.inspect.children(params.key("prefix"), { ...toPageOptions(params, signal), sizes, timeoutMs });
+    const page = await client.inspect.listChildren(params.key("prefix"), { ...toPageOptions(params, signal), sizes, timeoutMs });
     return { ...page, children: page.children.map((child) => ({ ...child, key: toByteString(child.key) })) };
   },
 
@@ -47,7 +47,7 @@ const reads: DashboardHandlers<KeyReads> = {
     const kv = await client.get(params.key("key"), { revision: params.optional("number", "revision"), signal });
     if (kv === undefined) return { stored: undefined };
     const { createRevision, modRevision, version, lease } = kv;
-    const time = await client.timeOf(modRevision, { signal });
+    const time = await client.getRevisionTime(modRevision, { signal });
     return { stored: { value: encodeBase64(kv.value), createRevision, modRevision, version, lease, time } };
   },
 

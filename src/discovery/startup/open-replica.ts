@@ -72,13 +72,13 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
     return isDatabaseUrl ? new BorrowingBucket(() => openBucket(clock)) : openBucket(clock);
   };
   const backup = location && {
-    bucket: await connect(location.url, "backup.url"),
+    bucket: await connect(location.source, "backup.url"),
     encryptionKey: location.encryptionKey,
     retentionMs: options.backup!.policy.retentionMs,
     synchronousForMs: options.backup!.synchronousForMs,
   };
-  const url = discovery.storeSource ?? location?.url;
-  const bucket = url === location?.url ? backup?.bucket : await connect(url!, "discovery");
+  const url = discovery.storeSource ?? location?.source;
+  const bucket = url === location?.source ? backup?.bucket : await connect(url!, "discovery");
   const regions = typeof url === "string" ? watchRegions({ bucket: bucket!, url, clock, log: settings.log }) : undefined;
   const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());
   const openStorage = async (): Promise<Storage> => {

@@ -94,7 +94,7 @@ export function resolveDiscovery(
   };
 }
 
-function checkCombination({ dataDir, bootstrap, join, ifWiped, store, peer }: ReplicaOptions): void {
+function checkCombination({ dataDir, bootstrap, join, ifWiped, recordStore: store, peer }: ReplicaOptions): void {
   const conflicts = {
     "`bootstrap`": bootstrap !== undefined,
     "`join`": join !== undefined,

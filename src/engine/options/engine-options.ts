@@ -158,9 +158,9 @@ export interface EngineOptions {
   readonly join?: readonly string[] | undefined;
   /**
    * Lets identical replicas form one cluster: "s3://bucket/prefix", "postgres://…", "file:///directory" or
-   * "dns:name[:port]", or a `pg` pool, a postgres.js instance or an ObjectStore, as in `backup.url`. It
+   * "dns:name[:port]", or a `pg` pool, a postgres.js instance or an ObjectStore, as in `backup.store`. It
    * replaces `bootstrap` and `join`. Engine.open then resolves only once this replica is ready, and close() leaves
-   * the cluster. See docs/guides/discovery.md. Not available with "memory:" or a custom `store`.
+   * the cluster. See docs/guides/discovery.md. Not available with "memory:" or a custom `recordStore`.
    */
   readonly discovery?: StoreSource | undefined;
   /**
@@ -216,8 +216,10 @@ export interface EngineOptions {
    *
    * "memory" writes less to disk but is slower to open. The backend can change at the next open, but only a custom
    * module can read the data that it wrote.
+   *
+   * @experimental
    */
-  readonly store?: "segments" | "memory" | ModuleRef | undefined;
+  readonly recordStore?: "segments" | "memory" | ModuleRef | undefined;
   /**
    * A member starts an election after one to two times this long without a leader, or after a quarter of it (at
    * least 250 ms) if the leader's process has exited. Defaults to 1,000. From 10 to 600,000, and at least three
@@ -233,11 +235,11 @@ export interface EngineOptions {
   /** Timeout for calls that do not set their own. Defaults to 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
-   * The default `ttlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest wait for
+   * The default `leaseTtlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest wait for
    * the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than four election timeouts, or
    * 4,000, causes a warning, because healthy holders can then lose their work in a failover.
    */
-  readonly ttlMs?: number | undefined;
+  readonly leaseTtlMs?: number | undefined;
   /**
    * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first if the process
    * has child processes. Pass false if those or requests in flight need the TTL to end. Default: true.

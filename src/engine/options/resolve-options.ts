@@ -94,7 +94,7 @@ const DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT = 5;
  */
 const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
 /**
- * Log size that triggers the next snapshot. Only `store: "memory"` and custom state machines take
+ * Log size that triggers the next snapshot. Only `recordStore: "memory"` and custom state machines take
  * snapshots; without a directory, the log is compacted sooner.
  */
 const SNAPSHOT_LOG_BYTES = 256 << 20;
@@ -104,7 +104,7 @@ const TIMING_DEFAULTS = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 /** The settings for the caller's thread. */
 export interface EngineSettings extends ClientSettings, CertificateSettings {
   /** The default TTL of a feature's lease. */
-  readonly ttlMs: number;
+  readonly leaseTtlMs: number;
   /** Whether peer connections use TLS. */
   readonly hasPeerTls: boolean;
   /** Tells this deployment from one that was started from a copy of its data. Undefined without a store for discovery. */
@@ -150,12 +150,12 @@ const OPTIONS: OptionRules<EngineOptions> = {
   buildStep: checkFlag,
   waitForDirMs: numberIn(0, HOUR_MS), // Opening must end.
   unsafeNoFsync: checkFlag, // The string "false" is truthy, and must not disable fsync.
-  store: checkedLater,
+  recordStore: checkedLater,
   electionTimeoutMs: numberIn(10, 600_000), // Timers are too imprecise for less, and more is probably in the wrong unit.
   heartbeatMs: numberIn(1, 60_000),
   consistency: choiceOf("linearizable", "lease", "eventual"),
   allowConsistencyOverride: checkFlag,
-  ttlMs: checkedLater,
+  leaseTtlMs: checkedLater,
   releaseOnExit: checkFlag,
   timeoutMs: checkTimeout,
   closeTimeoutMs: numberIn(0, CLOSE_TIMEOUT_MS_MAX),
@@ -225,7 +225,8 @@ export function resolveOptions(
       `must be at least three times heartbeatMs (${heartbeatMs}); otherwise a single late heartbeat triggers an election`,
     );
   const minKeepAliveTtlMs = Math.ceil(3 * heartbeatMs);
-  if (options.ttlMs !== undefined) checkLeaseTiming({ ttlMs: options.ttlMs, maxAppLagMs: undefined }, minKeepAliveTtlMs);
+  if (options.leaseTtlMs !== undefined)
+    checkLeaseTiming({ ttlMs: options.leaseTtlMs, maxAppLagMs: undefined }, minKeepAliveTtlMs);
   const limits = readOptions(options.limits, LIMIT_OPTIONS, "limits");
   const memory = computeMemoryLimits(usableMemory(), usableDataMemory());
   const { maxDataBytes = memory.maxDataBytes, maxWatches = memory.maxWatches, maxRequestBytes = REQUEST_BYTES_MAX } = limits;
@@ -285,7 +286,7 @@ export function resolveOptions(
       // Without a directory, the whole log is held in memory.
       minSnapshotLogBytes: directory === undefined ? memory.maxLogMemoryBytes : SNAPSHOT_LOG_BYTES,
       logSegmentBytes: WAL_SEGMENT_BYTES_DEFAULT,
-      store: resolveStore(options.store),
+      store: resolveStore(options.recordStore),
       stateMachine: undefined,
       searchDomains: peer === undefined ? [] : readSearchDomains(),
     },
@@ -303,7 +304,7 @@ export function resolveOptions(
       maxTxnOps: limits.maxTxnOps ?? TXN_OPS_MAX,
       maxResponseBytes: memory.maxResponseBytes,
       minKeepAliveTtlMs,
-      ttlMs: options.ttlMs ?? FEATURE_TTL_MS_DEFAULT,
+      leaseTtlMs: options.leaseTtlMs ?? FEATURE_TTL_MS_DEFAULT,
       releaseOnExit: options.releaseOnExit ?? true,
       log: options.log && toLogFunction(options.log),
       peerCertificate,
@@ -491,14 +492,14 @@ function readSearchDomains(): readonly string[] {
 }
 
 /** A module is normalized to a specifier that import() accepts. */
-function resolveStore(store: EngineOptions["store"] = "segments"): NodeOptions["store"] {
+function resolveStore(store: EngineOptions["recordStore"] = "segments"): NodeOptions["store"] {
   if (store === "segments" || store === "memory") return store;
   if (typeof store !== "object" || store === null)
-    throw invalidArgument("store", `must be "segments", "memory" or { module }, got ${describeValue(store)}`);
-  checkOptions(store, new Set(["module", "options"]), "store");
+    throw invalidArgument("recordStore", `must be "segments", "memory" or { module }, got ${describeValue(store)}`);
+  checkOptions(store, new Set(["module", "options"]), "recordStore");
   const { module, options } = store;
   if (module instanceof URL) return { module: module.href, options };
   if (typeof module !== "string" || module === "" || module.startsWith("."))
-    throw invalidArgument("store.module", "must be a file: URL, an absolute path or a package name");
+    throw invalidArgument("recordStore.module", "must be a file: URL, an absolute path or a package name");
   return { module: isAbsolute(module) ? pathToFileURL(module).href : module, options };
 }

@@ -130,7 +130,7 @@ export class EmbeddedRaftNode extends NodeClient implements RaftNode {
     this.#lifecycle.onExit(reason);
   }
 
-  members(options?: CallOptions): Promise<Members> {
+  listMembers(options?: CallOptions): Promise<Members> {
     return this.#status.readMembers(options);
   }
 

@@ -59,7 +59,7 @@ for (const [mode, open] of Object.entries(modes)) {
       assert.equal(node.state.kind, "ready");
       assert.ok(node.isLeader());
       assert.equal((await node.waitReady()).id, node.memberId);
-      assert.equal((await node.members()).members.length, 1);
+      assert.equal((await node.listMembers()).members.length, 1);
       await node.close();
       const reopened = await open({ dataDir });
       assert.deepEqual(JSON.parse(text(await reopened.read(bytes("all")))), ["a", "b", "c"]);

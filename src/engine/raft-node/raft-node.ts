@@ -49,7 +49,7 @@ export interface RaftNode {
   isLeader(): boolean;
   leader(): LeaderInfo | undefined;
   watchLeader(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
-  members(options?: CallOptions): Promise<Members>;
+  listMembers(options?: CallOptions): Promise<Members>;
   /** Returns liveness and readiness, for the application's /livez and /readyz endpoints. */
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] };
   ref(): this;
@@ -65,13 +65,13 @@ type RaftNodeLimits = Pick<LimitOptions, "maxRequestBytes" | "maxPendingCalls">;
 export type RaftNodeOptions = Omit<
   EngineOptions,
   | "limits"
-  | "store"
+  | "recordStore"
   | "history"
   | "thread"
   | "audit"
   | "backup"
   | "exclusive"
-  | "ttlMs"
+  | "leaseTtlMs"
   | "releaseOnExit"
   | "buildStep"
   | "discovery"

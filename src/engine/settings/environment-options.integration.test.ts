@@ -291,7 +291,7 @@ test("the same program runs alone without variables, and as a cluster with them"
     const engines = [await Engine.open(quick), await Engine.open({ ...quick, dataDir: "memory:" })];
     engines.push(await Engine.open({ ...quick, dataDir: String(process.pid), env: false }));
     await Promise.all(engines.map((engine) => engine.put("a", "1")));
-    console.log("members:", (await Promise.all(engines.map(async (engine) => (await engine.members()).members.length))).join());`,
+    console.log("members:", (await Promise.all(engines.map(async (engine) => (await engine.listMembers()).members.length))).join());`,
   );
   const addresses = Object.entries(await freeAddresses(["n1", "n2"]));
   const start = (environment: Record<string, string>): CliProcess =>

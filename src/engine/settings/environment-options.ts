@@ -110,7 +110,7 @@ function mergeVariables(
     const present = { value: "option", source: "options" };
     if (options.discovery !== undefined) config.set("discovery", present);
     // The other backup and audit variables are rejected unless backup-url and audit-to are set.
-    if (options.backup?.url !== undefined) config.set("backup-url", present);
+    if ((options.backup?.url ?? options.backup?.store) !== undefined) config.set("backup-url", present);
     if (options.audit?.to !== undefined) config.set("audit-to", { value: String(options.audit.to), source: "options" });
     const settings = new SettingsReader(config);
     return { merged: mergeSettings(options, settings), settings };
@@ -142,6 +142,8 @@ function mergeSettings(options: OpenOptions, settings: SettingsReader): OpenOpti
     if (typeof fromVariables === "object" && isPlainRecord(fromCode))
       Object.assign(merged, { [name]: overlay(fromVariables, fromCode) });
   }
+  // A store in the code replaces the variable's URL, as a URL in the code does.
+  if (options.backup?.store !== undefined) Object.assign(merged, { backup: { ...merged.backup, url: options.backup.url } });
   if (isSecure && (merged.peer?.tls ?? merged.peer?.joinKey) === undefined)
     throw new SettingError("https in peer-listen requires peer-tls-cert-file, peer-join-key or peer-join-key-file");
   return merged;

@@ -13,7 +13,7 @@ export interface ChannelOptions<In = unknown, Out = In> {
 
 export interface SubscribeOptions {
   /** Also receives from every channel whose name starts with this channel's name. */
-  readonly prefix?: boolean | undefined;
+  readonly asPrefix?: boolean | undefined;
   /** Aborting it ends the subscription with ABORTED. */
   readonly signal?: AbortSignal | undefined;
 }

@@ -3,12 +3,12 @@ import type { BackgroundOptions, BackgroundWork } from "../../client/background-
 import type { CallOptions } from "../../client/kv.ts";
 import type { HoldOptions, LockContext } from "../locks/api.ts";
 
-/** `ttlMs` and `maxAppLagMs` apply to one lease, under which this replica owns all of its items. */
+/** `leaseTtlMs` and `maxAppLagMs` apply to one lease, under which this replica owns all of its items. */
 export interface DistributeOptions extends Omit<HoldOptions, "maxHoldMs">, BackgroundOptions {
   /**
    * How long the number of replicas must stay changed before items are rebalanced. Until then, the
    * items of a departed replica wait for its replacement, and an additional replica stands by. 0
-   * rebalances immediately. Defaults to `ttlMs`, which covers a restart after a crash.
+   * rebalances immediately. Defaults to `leaseTtlMs`, which covers a restart after a crash.
    */
   readonly rebalanceDelayMs?: number | undefined;
   /**
@@ -53,9 +53,9 @@ export interface Distribution {
   add(items: string | readonly string[], options?: CallOptions): Promise<void>;
   /** Removes items. Each owner stops working on its item, but this call does not wait for that. Idempotent. */
   remove(items: string | readonly string[], options?: CallOptions): Promise<void>;
-  /** Resolves with undefined while the item has no owner. A dead replica remains the owner for up to `ttlMs`. */
-  ownerOf(item: string, options?: CallOptions): Promise<ItemOwner | undefined>;
-  status(options?: CallOptions): Promise<DistributionStatus>;
+  /** Resolves with undefined while the item has no owner. A dead replica remains the owner for up to `leaseTtlMs`. */
+  getOwner(item: string, options?: CallOptions): Promise<ItemOwner | undefined>;
+  getStatus(options?: CallOptions): Promise<DistributionStatus>;
 }
 
 /** One replica's handle on a distribution in which it takes part. An item is released only once its function has settled. */

@@ -7,8 +7,8 @@ import type { StoredError } from "../../client/stored-error.ts";
 
 /** Options for holding a lock, leadership or task. */
 export interface HoldOptions {
-  /** Maximum time that the next waiter is delayed if the holder is killed. Defaults to the client's `ttlMs`, or 10,000. */
-  readonly ttlMs?: number | undefined;
+  /** Maximum time that the next waiter is delayed if the holder is killed. Defaults to the client's `leaseTtlMs`, or 10,000. */
+  readonly leaseTtlMs?: number | undefined;
   /** The value of the holder's key, which identifies it in TIMEOUT errors. Defaults to "HOST/PID". */
   readonly owner?: string | undefined;
   /** Keep-alives stop if the application's thread is blocked for this long. Defaults to 30,000. */
@@ -22,7 +22,7 @@ export interface HoldOptions {
 
 /**
  * `signal` and `timeoutMs` apply only to acquisition and have no effect once the lock is held. When waiting for a
- * lock or a permit, `timeoutMs` defaults to `ttlMs` plus 5,000.
+ * lock or a permit, `timeoutMs` defaults to `leaseTtlMs` plus 5,000.
  */
 export interface PermitOptions extends HoldOptions, CallOptions {}
 
@@ -80,7 +80,7 @@ export interface SemaphoreOptions {
 }
 
 /**
- * A fair counting semaphore. A permit behaves like a lock, and is released within `ttlMs` if its
+ * A fair counting semaphore. A permit behaves like a lock, and is released within `leaseTtlMs` if its
  * holder dies. The methods correspond to lock(), tryLock() and withLock().
  */
 export interface Semaphore {

@@ -233,8 +233,8 @@ export type QueueHandler<Data = unknown, Result = unknown> = (
   context: QueueJobContext,
 ) => Result | Snoozed | PromiseLike<Result | Snoozed>;
 
-/** `ttlMs` is how long the jobs of a dead worker wait before they are requeued. */
-export interface WorkOptions<Data = unknown> extends Pick<HoldOptions, "ttlMs" | "maxAppLagMs">, BackgroundOptions {
+/** `leaseTtlMs` is how long the jobs of a dead worker wait before they are requeued. */
+export interface WorkOptions<Data = unknown> extends Pick<HoldOptions, "leaseTtlMs" | "maxAppLagMs">, BackgroundOptions {
   /**
    * Tells apart the workers of one queue in one client. A worker replaces those with the same `id` that were started in an
    * earlier tick, as a hot reload requires.
@@ -392,7 +392,7 @@ export interface QueueActivity {
     /** Includes the attempts that are retried. */
     readonly failed: number;
   }[];
-  /** Samples of counts(), oldest first. Each holds until the next, and the last is the current one. */
+  /** Samples of getCounts(), oldest first. Each holds until the next, and the last is the current one. */
   readonly backlog: readonly (QueueCounts & { readonly sampledAt: Date })[];
 }
 
@@ -423,7 +423,7 @@ export interface JobPage<Result = unknown> extends Page {
  * await mail.add({ to: "ann@example.com" }, { maxAttempts: 5 });
  * mail.work({ concurrency: 10 }, (job, { signal }) => send(job.data, signal));
  */
-export interface Queue<In = unknown, Out = In, Result = unknown> {
+export interface Queue<In = unknown, Result = unknown, Out = In> {
   readonly name: string;
   /** The key prefix that stands for the queue in permissions and limits. A user needs to read and write nothing else. */
   readonly prefix: string;
@@ -445,12 +445,17 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * request. With an `id`, a retry is idempotent for as long as its jobs are retained. Rejects like add(), and with REJECTED if a
    * child's ID belongs to another flow. It requires read and write permission on all of its queues.
    *
+   * @experimental
    * @example
    * await receipts.addFlow({ data: { order }, children: [{ name: "render", data: { order } }] });
    */
   addFlow(flow: FlowJob<In>, options?: CallOptions): Promise<{ readonly id: string }>;
-  /** Returns all children of a job, by state. Rejects with NO_SPACE if the store was too full to keep a child's result. */
-  getChildren(id: string, options?: CallOptions): Promise<readonly JobChild[]>;
+  /**
+   * Returns all children of a job, by state. Rejects with NO_SPACE if the store was too full to keep a child's result.
+   *
+   * @experimental
+   */
+  listChildren(id: string, options?: CallOptions): Promise<readonly JobChild[]>;
   /** Starts a worker. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`. */
   work(handler: QueueHandler<Out, Result>): QueueWorker;
   work(options: WorkOptions<Out> | undefined, handler: QueueHandler<Out, Result>): QueueWorker;
@@ -469,7 +474,7 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * for await (const { state, progress } of receipts.watchJob(order)) console.log(state, progress);
    */
   watchJob(id: string, options?: Pick<CallOptions, "signal">): AsyncIterable<JobInfo<Result>>;
-  counts(options?: CallOptions): Promise<QueueCounts>;
+  getCounts(options?: CallOptions): Promise<QueueCounts>;
   /**
    * Returns one page. Within a state, unfinished jobs are in the order in which they run, and finished ones oldest first.
    * A job that changes state between pages may be missed or listed twice. `limit` is at most 1,000, and defaults to 100.
@@ -509,9 +514,10 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * Removes all jobs, groups, schedules and settings. Rejects with REJECTED while the queue has a worker. It is not atomic, and
    * `timeoutMs` applies to each batch of jobs.
    */
-  delete(options?: CallOptions): Promise<void>;
+  destroy(options?: CallOptions): Promise<void>;
   /** Returns a page of workers. */
   listWorkers(options?: PageOptions): Promise<Page & { readonly workers: readonly WorkerInfo[] }>;
+  /** @experimental */
   getActivity(options?: CallOptions): Promise<QueueActivity>;
 
   /** Replaces a group's own limits. `{}` removes them. */
@@ -541,6 +547,7 @@ export interface Queue<In = unknown, Out = In, Result = unknown> {
    * outlast it. Where replicas disagree about one, the newest wins. Other schedules, from upsertSchedule(), are left alone.
    * It requires read and write permission. Errors after it has resolved go to `onError`.
    *
+   * @experimental
    * @example
    * await receipts.declareSchedules([{ name: "nightly", when: "0 3 * * *", data: { user } }]);
    */

@@ -59,7 +59,7 @@ export interface RateLimitResult extends RateLimitWindow {
   /** 0 if the request was allowed, and otherwise the time until it may be. */
   readonly retryAfterMs: number;
   /** Whether the limiter had no capacity for this key, so that `ifFull` decided. */
-  readonly isFull: boolean;
+  readonly overflowed: boolean;
 }
 
 /**

@@ -72,8 +72,8 @@ export interface Schedule extends BackgroundWork {
 
 /** `signal` and `timeoutMs` apply only to the initial put. */
 export interface RegisterOptions extends CallOptions, Pick<HoldOptions, "maxAppLagMs">, Pick<BackgroundOptions, "onError"> {
-  /** Maximum time that the key outlives the process. Defaults to the client's `ttlMs`, or 10,000. */
-  readonly ttlMs?: number | undefined;
+  /** Maximum time that the key outlives the process. Defaults to the client's `leaseTtlMs`, or 10,000. */
+  readonly leaseTtlMs?: number | undefined;
 }
 
 /**

@@ -5,7 +5,7 @@ import type { ClientCase } from "../../client/test/client-suite.ts";
 import { waitForQueueLength, whenAborted } from "../../client/test/wait-helpers.ts";
 
 /** A TTL long enough that no lease expires or is renewed during a test. */
-const LONG = { ttlMs: 600_000 };
+const LONG = { leaseTtlMs: 600_000 };
 const SHARED = { ...LONG, mode: "shared" } as const;
 
 export const coordinationSuite: readonly ClientCase[] = [
@@ -84,7 +84,7 @@ export const coordinationSuite: readonly ClientCase[] = [
       await first.close();
       await second.remove("a");
       await until(() => second.owned.toSorted().join() === "b,c,d");
-      assert.equal((await first.ownerOf("b"))?.owner, "second");
+      assert.equal((await first.getOwner("b"))?.owner, "second");
     },
   },
 ];

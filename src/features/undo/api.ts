@@ -23,8 +23,8 @@ export interface SourceKeyValue {
 export interface RevertSource {
   range(range: KeyRange, options: RangeOptions): Promise<{ readonly revision: Revision }>;
   scan(range: KeyRange, options: ReadOptions): AsyncIterable<KeyValue>;
-  revisionAt(time: Date, options: CallOptions): Promise<Revision>;
-  timeOf(revision: Revision, options: CallOptions): Promise<Date | undefined>;
+  getRevisionAt(time: Date, options: CallOptions): Promise<Revision>;
+  getRevisionTime(revision: Revision, options: CallOptions): Promise<Date | undefined>;
 }
 
 /** `timeoutMs` applies to each request. */

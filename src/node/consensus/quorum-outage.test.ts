@@ -23,7 +23,7 @@ test("a call fails fast with UNAVAILABLE if quorum has been lost for longer than
     () => engine.range({ all: true }),
     () => engine.lease({ ttlMs: 5_000 }),
     () => engine.leases.list(),
-    () => engine.members(),
+    () => engine.listMembers(),
     () => engine.cluster.moveLeader(),
   ];
   const unavailable = { code: "UNAVAILABLE", details: { reason: "noQuorum" }, mayHaveApplied: false, isRetryable: true };

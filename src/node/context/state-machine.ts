@@ -24,6 +24,8 @@ export interface Command {
  * on every member, however they are batched into calls. `apply` must not use clocks, randomness,
  * I/O or promises. The machine starts empty each time its node is opened. Its latest snapshot is
  * then restored and all later commands are replayed.
+ *
+ * @experimental
  */
 export interface StateMachine {
   /**

@@ -22,7 +22,7 @@ async function start(context: TestContext, engine: TestClusterOptions["engine"] 
 }
 
 async function reportOf(engine: Engine, startAt?: Date) {
-  const { members } = await engine.maintenance.diagnostics({ startAt });
+  const { members } = await engine.maintenance.getDiagnostics({ startAt });
   return members.find(({ id }) => id === engine.memberId)!.report!;
 }
 
@@ -47,7 +47,7 @@ test("any member, and a remote client, reports on all members", async (context) 
   await follower.getMany(["k1", "k2"]);
   await cluster.clock.advance(10_000);
   for (const client of [leader, follower, await cluster.connect()]) {
-    const { members, leader: leaderId } = await client.maintenance.diagnostics({ startAt });
+    const { members, leader: leaderId } = await client.maintenance.getDiagnostics({ startAt });
     assert.equal(leaderId, leader.memberId);
     assert.deepEqual(
       members.map(({ name, role, error, report }) => [name, role, error, report?.keys, report?.lagEntries, report?.events]),
@@ -71,7 +71,7 @@ test("diagnostics need no quorum, and say within a second why a member has no re
   cluster.pause(other.name);
   await cluster.clock.advance(3_000);
   const startedAt = cluster.clock.now().getTime();
-  const { members } = await follower.maintenance.diagnostics();
+  const { members } = await follower.maintenance.getDiagnostics();
   assert.ok(cluster.clock.now().getTime() - startedAt <= 1_000);
   const find = ({ name }: Engine) => members.find((member) => member.name === name)!;
   assert.deepEqual(
@@ -81,7 +81,7 @@ test("diagnostics need no quorum, and say within a second why a member has no re
   const events = find(follower).report!.events.map(({ message }) => message);
   assert.match(events.join("\n"), new RegExp(`${leader.name} is the leader in term[^]*lost the leader`));
 
-  const calls = Array.from({ length: DIAGNOSTICS_PENDING_MAX + 1 }, () => follower.maintenance.diagnostics());
+  const calls = Array.from({ length: DIAGNOSTICS_PENDING_MAX + 1 }, () => follower.maintenance.getDiagnostics());
   await assert.rejects(calls.pop()!, { code: "OVERLOADED" });
   await Promise.all(calls);
   cluster.resume(other.name);
@@ -159,7 +159,7 @@ test("only root may read diagnostics, and a slow write names its user", async (c
   const { cluster, leader } = await start(context, { slowRequestMs: 40 }, 1);
   await leader.auth.addRole({ name: "writer", permissions: [{ target: { prefix: "k" }, access: "readwrite" }] });
   await leader.auth.addUser({ name: "alice", roles: ["writer"] });
-  await assert.rejects(leader.as("alice").maintenance.diagnostics(), { code: "PERMISSION_DENIED" });
+  await assert.rejects(leader.as("alice").maintenance.getDiagnostics(), { code: "PERMISSION_DENIED" });
   await cluster.clock.advance(5_000);
   cluster.disk(leader.name, "slow");
   await leader.as("alice").put("k", "v");

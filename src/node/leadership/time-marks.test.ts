@@ -12,7 +12,7 @@ const YEARS_MS = 3_650 * DAY_MS;
 async function writeSkewMs(sim: Replicas, engine: Engine): Promise<number> {
   const { revision } = await sim.wait(engine.put("k", ""));
   const trueMs = WALL_EPOCH_MS + sim.now;
-  const times = await sim.wait(Promise.all(sim.engines.flatMap((member) => member?.timeOf(revision) ?? [])));
+  const times = await sim.wait(Promise.all(sim.engines.flatMap((member) => member?.getRevisionTime(revision) ?? [])));
   assert.equal(new Set(times.map(Number)).size, 1, "all members agree");
   return Number(times[0]) - trueMs;
 }
@@ -60,16 +60,19 @@ test("the first write after a power outage of the whole cluster has the current 
     context.after(() => cluster.close());
     const names = cluster.engines.map(({ name }) => name);
     const before = await cluster.engine("n1").put("k", "");
-    const beforeTime = await cluster.engine("n1").timeOf(before.revision);
+    const beforeTime = await cluster.engine("n1").getRevisionTime(before.revision);
     for (const name of names) await cluster.crash(name);
     await cluster.clock.advance(HOUR_MS);
     const writes: Promise<{ readonly revision: number }>[] = [];
     for (const name of names) writes.push((await cluster.restart(name)).put("k", "", { timeoutMs: 60_000 }));
     await Promise.all(writes);
     const client = await cluster.connect();
-    assert.deepEqual(await client.timeOf(before.revision), beforeTime);
-    assert.equal(await client.namespace("a/").revisionAt("1 minute ago"), before.revision);
-    await assert.rejects(client.revisionAt("2 hours ago"), { code: "COMPACTED", message: /history starts at 2025-01-01T00:00/ });
+    assert.deepEqual(await client.getRevisionTime(before.revision), beforeTime);
+    assert.equal(await client.namespace("a/").getRevisionAt("1 minute ago"), before.revision);
+    await assert.rejects(client.getRevisionAt("2 hours ago"), {
+      code: "COMPACTED",
+      message: /history starts at 2025-01-01T00:00/,
+    });
   }
 });
 

@@ -170,19 +170,19 @@ function readdirSyncOrNone(directory: string): readonly string[] {
 test("a user module's store runs in the disk thread, and if it throws, the node fails but the process survives", async () => {
   await withDataDir(async (dataDir) => {
     const store = { module: JSON_STORE, options: { file: "mine.json" } };
-    const engine = await Engine.open({ dataDir, store });
+    const engine = await Engine.open({ dataDir, recordStore: store });
     const value = "v".repeat(1_000);
     for (let round = 0; round < 20; round++)
       await Promise.all(Array.from({ length: 1_000 }, (_, i) => engine.put(`k${i}`, `${round}${value}`)));
     await engine.close();
     const [name] = readdirSync(dataDir).filter((entry) => entry.startsWith("module-"));
     assert.ok(statSync(join(dataDir, name!, "mine.json")).size > 1_000_000, "the file has the written records");
-    const reopened = await Engine.open({ dataDir, store });
+    const reopened = await Engine.open({ dataDir, recordStore: store });
     assert.equal((await reopened.get("k999"))?.text(), `19${value}`);
     await reopened.close();
     const broken = await Engine.open({
       dataDir,
-      store: { module: JSON_STORE, options: { file: "mine.json", failsAt: "write" } },
+      recordStore: { module: JSON_STORE, options: { file: "mine.json", failsAt: "write" } },
     });
     for (let round = 0; round < 40 && broken.state.kind !== "failed"; round++) {
       await Promise.allSettled(Array.from({ length: 1_000 }, (_, i) => broken.put(`k${i}`, `${round}${value}`)));
@@ -190,11 +190,11 @@ test("a user module's store runs in the disk thread, and if it throws, the node 
     assert.ok(broken.state.kind === "failed" && EngineError.is(broken.state.error, "DISK_FAILED"), JSON.stringify(broken.state));
     assert.equal(broken.state.error.details.errno, "EBROKEN");
     await broken.close();
-    await assert.rejects(Engine.open({ dataDir, store: { module: new URL("./none.js", JSON_STORE) } }), {
+    await assert.rejects(Engine.open({ dataDir, recordStore: { module: new URL("./none.js", JSON_STORE) } }), {
       code: "INVALID_ARGUMENT",
     });
     for (const invalid of ["lmdb", { module: "./relative.js" }, { modul: "x" }, 5]) {
-      await assert.rejects(Engine.open({ dataDir, store: invalid as unknown as "memory" }), { code: "INVALID_ARGUMENT" });
+      await assert.rejects(Engine.open({ dataDir, recordStore: invalid as unknown as "memory" }), { code: "INVALID_ARGUMENT" });
     }
   });
 });

@@ -108,7 +108,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         () => client.rateLimiter("a", { max: 1, windowMs: 1 }).get("key"),
         () => client.rateLimiter("r", { max: 1, windowMs: 60_000 }).consume("a"),
         () => client.queue("q").add(1),
-        ...(["counts", "pause", "resume"] as const).map((method) => () => client.queue("q")[method]()),
+        ...(["getCounts", "pause", "resume"] as const).map((method) => () => client.queue("q")[method]()),
         ...(["get", "waitForResult", "retry", "remove"] as const).map((method) => () => client.queue("q")[method]("id")),
         () => client.namespace("app/").queue("q").list({ state: "waiting" }),
         () => new Promise((_, onError) => void client.queue("q").work({ onError }, () => {})),
@@ -128,7 +128,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
     test(`shared locks and locks over several names exclude etcd's own mutex: ${version}`, async (context) => {
       const { addresses } = await start(context);
       const client = await connectForTest(context, { endpoints: addresses, ...LONG_TIMEOUTS });
-      const ours = await client.lock(["a", "b"], { mode: "shared", ttlMs: 600_000 });
+      const ours = await client.lock(["a", "b"], { mode: "shared", leaseTtlMs: 600_000 });
       const order: string[] = [];
       const theirs = new WireClient(context, addresses[0]!)
         .call("v3lockpb.Lock", "Lock", { name: bytes("b") })
@@ -146,12 +146,12 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
     test(`a client sees membership changes and can remove a member: ${version}`, async (context) => {
       const address = (await start(context)).addresses[0]!;
       const client = await connectForTest(context, address);
-      const before = await client.members();
+      const before = await client.listMembers();
       await new WireClient(context, address).call("etcdserverpb.Cluster", "MemberAdd", {
         peerURLs: ["http://127.0.0.1:1"],
         isLearner: true,
       });
-      const { members, index } = await client.members();
+      const { members, index } = await client.listMembers();
       const learner = members.find(({ role }) => role === "learner")!;
       assert.deepEqual([learner.peerAddress, index], ["127.0.0.1:1", before.index + 1]);
       await assert.rejects(client.cluster.promote(learner.id), { code: "REJECTED", mayHaveApplied: false });
@@ -207,7 +207,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       });
       const staticTokenClient = await connectForTest(context, { ...options, auth: { token: await authenticate("app") } });
       const clients = [passwordClient, providerClient];
-      const locks = await Promise.all(clients.map((client, index) => client.lock(`app/lock${index}`, { ttlMs: 3_000 })));
+      const locks = await Promise.all(clients.map((client, index) => client.lock(`app/lock${index}`, { leaseTtlMs: 3_000 })));
       await sleep(4_100);
       assert.ok(tokenRequests >= 3, "the token must be refreshed before any call is rejected");
       await assert.rejects(staticTokenClient.put("app/k", ""), { code: "UNAUTHENTICATED", mayHaveApplied: false });

@@ -214,7 +214,7 @@ class EtcdMemberConnection extends ConnectionEmitter implements MemberConnection
       case "authInfo":
         return readEtcdAuth(etcd, call);
       case "listing":
-        throw unsupportedByEtcd("inspect", "only inspect.children() and inspect.locks() work against it");
+        throw unsupportedByEtcd("inspect", "only inspect.listChildren() and inspect.listLocks() work against it");
       case "lookup":
         throw unversionedUnsupported();
       case "publish":

@@ -27,11 +27,11 @@ export async function runAuthScenario({ auth }: Client, endpoints: readonly stri
   await auth.addUser({ name: "app", password: "first" });
   await auth.changePassword("app", "right");
   await auth.grantRole("app", "app");
-  assert.deepEqual(await auth.users(), [
+  assert.deepEqual(await auth.listUsers(), [
     { name: "app", roles: ["app"] },
     { name: "root", roles: ["root"] },
   ]);
-  assert.deepEqual((await auth.roles())[0], { name: "app", permissions: [permissions[0], { access: "read", target: "k" }] });
+  assert.deepEqual((await auth.listRoles())[0], { name: "app", permissions: [permissions[0], { access: "read", target: "k" }] });
   await assert.rejects(
     connect({
       endpoints,

@@ -22,7 +22,7 @@ export async function checkFailover(context: TestContext, program: string): Prom
     log,
   });
   const isConnectedToLeader = async (): Promise<boolean> => {
-    const { members, leader } = await client.members();
+    const { members, leader } = await client.listMembers();
     return (
       members.every((member) => member.clientAddresses.length > 0) &&
       members.find(({ id }) => id === leader)?.name === `n${connectedIndex + 1}`

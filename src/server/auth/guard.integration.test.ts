@@ -76,7 +76,7 @@ test("a user's limit of scans stops only that user, on every interface", TIMEOUT
   await open.return?.();
   assert.equal(await outcomeOf(stream("ann")), "ok");
   await assert.rejects(engine.as("ann").put("a/t", "", { ttlMs: 1_000 }), { code: "OVERLOADED", message: /--max-leases/ });
-  assert.equal((await engine.auth.limits())[0]!.used.leases, 0);
+  assert.equal((await engine.auth.listLimits())[0]!.used.leases, 0);
   await assert.rejects(engine.auth.setLimits({ prefix: "a/" }, { maxScans: 1 }), { code: "INVALID_ARGUMENT" });
 });
 

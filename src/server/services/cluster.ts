@@ -57,7 +57,7 @@ export function clusterService(context: ServiceContext): ServiceHandlers<"etcdse
       return clusterFor(caller).promote(id, SERVER_CALL_OPTIONS).then(toResponse, throwMembershipError);
     },
     MemberList: async ({ linearizable }) => {
-      const { members } = linearizable ? await backend.client.members(SERVER_CALL_OPTIONS) : backend.members;
+      const { members } = linearizable ? await backend.client.listMembers(SERVER_CALL_OPTIONS) : backend.members;
       return toResponse({ members: members.toSorted((a, b) => (a.id < b.id ? -1 : 1)) });
     },
   };
@@ -65,7 +65,7 @@ export function clusterService(context: ServiceContext): ServiceHandlers<"etcdse
 
 /** Rejects with etcd's error if there is no such member. */
 export async function requireMember(context: ServiceContext, id: string): Promise<EngineMember> {
-  const { members } = await context.backend.client.members(SERVER_CALL_OPTIONS);
+  const { members } = await context.backend.client.listMembers(SERVER_CALL_OPTIONS);
   const member = members.find((other) => other.id === id);
   if (member === undefined) throw etcdError("memberNotFound");
   return member;

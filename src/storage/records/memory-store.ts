@@ -7,6 +7,7 @@ import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 /** Number of records that the in-memory store's entries() yields at a time. */
 const MEMORY_STORE_PAGE_RECORDS = 256;
 
+/** @experimental */
 export async function openMemoryRecordStore(): Promise<RecordStore> {
   return new MemoryRecordStore();
 }

@@ -6,7 +6,7 @@ import { createSimFileSystem, seededRandom } from "../test/fixture.ts";
 import { openMemoryRecordStore } from "./memory-store.ts";
 import { recordStoreSuite } from "./record-store-suite.ts";
 import type { RecordStore } from "./record-store.ts";
-import { openSegmentRecordStore } from "./segment-store-adapter.ts";
+import { openSegmentRecordStore, openSegmentRecordStoreWith } from "./segment-store-adapter.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const directory = temporaryDirectory();
@@ -26,7 +26,7 @@ describe("the segment store on real files", () => {
 describe("the segment store with small segments that are constantly rewritten", () => {
   const fileSystem = createSimFileSystem(3);
   const open = (location: string): Promise<RecordStore> =>
-    openSegmentRecordStore(`/data/${location}`, { fileSystem, random: seededRandom(5), segmentBytes: 4096 });
+    openSegmentRecordStoreWith(`/data/${location}`, { fileSystem, random: seededRandom(5), segmentBytes: 4096 });
   for (const { name, run } of recordStoreSuite(open, { persistent: true })) test(name, run);
 });
 

@@ -19,6 +19,8 @@ export interface RecordStoreCapabilities {
 /**
  * Creates the test cases. `open` must open the store with the given name, creating an empty one if
  * it does not exist. Each run of a case uses a new name.
+ *
+ * @experimental
  */
 export function recordStoreSuite(
   open: (name: string) => Promise<RecordStore>,

@@ -33,6 +33,8 @@ export interface RecordRange {
  * After a crash, everything before a resolved sync() must be present, and only a suffix of the later batches may
  * be lost. The store must copy the bytes that it keeps. It runs on the disk thread, so a blocking call stalls the
  * log. If it throws, the node stops with DISK_FAILED, or with CORRUPT if that is what it threw.
+ *
+ * @experimental
  */
 export interface RecordStore {
   /** Returns a copy of the value, or undefined if there is no such key. */

@@ -1,5 +1,5 @@
 /** Adapts the default store to the RecordStore interface. File I/O runs in the caller's thread. */
-import { invalidArgument, rejectUnknownOptions } from "../../errors.ts";
+import { invalidArgument } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import type { FileSystem } from "../../host/files/file-system.ts";
@@ -13,8 +13,6 @@ import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, packBatch } from "./store-format.ts";
 import { listStoreSegments } from "./segment-store-file.ts";
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["segmentBytes", "fileSystem", "random"]);
-
 export interface SegmentRecordStoreOptions {
   /** Size at which the next batch starts a new segment. Default 32 MiB, minimum 4 KiB. */
   readonly segmentBytes?: number | undefined;
@@ -23,9 +21,16 @@ export interface SegmentRecordStoreOptions {
   readonly random?: Random | undefined;
 }
 
-/** Opens or creates the store in a directory. Rejects with CORRUPT, INCOMPATIBLE or a FileError. */
-export async function openSegmentRecordStore(path: string, options: SegmentRecordStoreOptions = {}): Promise<RecordStore> {
-  rejectUnknownOptions(options, KNOWN_OPTIONS, "options");
+/**
+ * Opens or creates the store in a directory. Rejects with CORRUPT, INCOMPATIBLE or a FileError.
+ *
+ * @experimental
+ */
+export function openSegmentRecordStore(path: string): Promise<RecordStore> {
+  return openSegmentRecordStoreWith(path, {});
+}
+
+export async function openSegmentRecordStoreWith(path: string, options: SegmentRecordStoreOptions): Promise<RecordStore> {
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: true });
   const segmentBytes = Math.max(STORE_SEGMENT_BYTES_MIN, options.segmentBytes ?? STORE_SEGMENT_BYTES);
   const storeOptions = { fileSystem, directory: path, segmentBytes, random: options.random ?? createNodeRandom() };

@@ -42,7 +42,7 @@ async function execute(command: ReplicaCommand | CommonCommand): Promise<unknown
     case "canFailOver":
       return /^d_engine_failures_tolerated 1$/m.test(await engine.metrics());
     case "lock":
-      lock = await engine.lock(command.name, { ttlMs: LOCK_TTL_MS });
+      lock = await engine.lock(command.name, { leaseTtlMs: LOCK_TTL_MS });
       return lock.token;
     case "isHeld":
       return lock!.remainingMs() > 0;

@@ -105,7 +105,7 @@ const engine = await serveCommands(
         clearInterval(timer);
         return Promise.all(inFlight).then(() => {});
       case "isDrained": {
-        const { waiting, delayed, active } = await queue.counts();
+        const { waiting, delayed, active } = await queue.getCounts();
         return waiting + delayed + active + (await bullmq.getJobCountByTypes("waiting", "delayed", "active")) === 0;
       }
       case "countFailedBullmqJobs":

@@ -56,7 +56,7 @@ export class ChannelChecker {
     };
     this.#subscribers.push(subscriber);
     const follow = async (): Promise<void> => {
-      const subscription = client.channel<Published>(channel).subscribe({ prefix: channel.endsWith("/") });
+      const subscription = client.channel<Published>(channel).subscribe({ asPrefix: channel.endsWith("/") });
       await subscription.ready();
       subscriber.readyAt = this.#now();
       for await (const event of subscription) {

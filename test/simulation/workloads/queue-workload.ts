@@ -64,7 +64,7 @@ export class QueueWorkload {
         defaults: { maxAttempts: 100, maxStalls: 100, backoff: { delayMs: 20, factor: 1 } },
       };
       const [drained, parked] = [client.queue<JobData>("run", options), client.queue<JobData>("parked")];
-      drained.work({ concurrency: 4, ttlMs: 2_000, onError: () => {} }, async ({ id, data }, { token }) => {
+      drained.work({ concurrency: 4, leaseTtlMs: 2_000, onError: () => {} }, async ({ id, data }, { token }) => {
         this.#onToken(token, data.floor);
         await sleep(60);
         // A job stores its stack trace, whose paths would make the run depend on the checkout.

@@ -6,12 +6,12 @@
  * they shrink as the others grow. Failed jobs may borrow all of that, and the other two kinds share what they leave.
  */
 import type { UnversionedStore } from "./unversioned-store.ts";
+import { BORROWED_POOL_SHARE } from "../../limits.ts";
 import { principalOf, type Caller } from "../auth/caller.ts";
 
 /** Records grow the live data only up to this fraction of the quota, so the rest is always left to keys and locks. Replicated. */
 export const RECORDS_QUOTA_SHARE: number = 7 / 8;
-/** The part of the pool that all evictable kinds may borrow, and one that is not evicted last. Replicated. */
-export const BORROWED_POOL_SHARE: number = 3 / 4;
+/** The part of the pool that an evictable kind may borrow, unless it is evicted last. Replicated. */
 const EVICTABLE_POOL_SHARE = 1 / 4;
 /** The part of the space available to a user that all of that user's prefixes may take together. Replicated. */
 const USER_SHARE = 3 / 4;

@@ -108,7 +108,7 @@ export class WorkerLease extends Supervisor {
   async #acquire(): Promise<Lease> {
     const { host, client } = this.scope;
     const { signal } = this.shutdown.stopping;
-    const lease = await client.lease(toFeatureLease(host, { ttlMs: Math.max(host.ttlMs, TTL_MS_MIN), signal }));
+    const lease = await client.lease(toFeatureLease(host, { ttlMs: Math.max(host.leaseTtlMs, TTL_MS_MIN), signal }));
     const registration = { lease: lease.id, serial: 1, lastToken: Number.MAX_SAFE_INTEGER - 1, isClosing: false };
     try {
       await this.#queue.calls.run({ kind: "register", ...BULLMQ_OPENING, ...registration, info: this.#options.info });

@@ -194,7 +194,7 @@ export class SocketIoLink implements ScopedResource {
 
   /** An emitter listens only for responses. It subscribes to the name as a prefix, which the members do not count. */
   async #whileSubscribed(run: () => unknown): Promise<unknown> {
-    const subscription = this.#channel.subscribe({ prefix: true });
+    const subscription = this.#channel.subscribe({ asPrefix: true });
     this.#receiveAll(subscription).catch(() => this.#cancelRollCalls()); // Without it, the emitter only loses its pacing.
     try {
       await subscription.ready({ timeoutMs: SOCKET_IO_TIMEOUT_MS });

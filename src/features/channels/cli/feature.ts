@@ -35,7 +35,7 @@ const subscribe = serverCommand("channel subscribe <channel>")
     let remaining = line.number("count", { min: 1 }) ?? Number.POSITIVE_INFINITY;
     const follow: ClientUse = async (client, signal) => {
       const channel = client.channel<string>(line.positional("channel"), { codec: JSON_TEXT_CODEC });
-      const subscription = channel.subscribe({ prefix: line.flag("prefix"), signal });
+      const subscription = channel.subscribe({ asPrefix: line.flag("prefix"), signal });
       await subscription.ready();
       io.printStderr("subscribed");
       for await (const event of subscription) {

@@ -20,7 +20,7 @@ import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../protocol/channel-batch.ts";
 const CHANNEL_NAME_BYTES_MAX = 256;
 const CHANNELS_PREFIX = `${RESERVED_SEGMENT}channels/`;
 const CHANNEL_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec"]);
-const SUBSCRIPTION_OPTIONS: ReadonlySet<string> = new Set(["prefix", "signal"]);
+const SUBSCRIPTION_OPTIONS: ReadonlySet<string> = new Set(["asPrefix", "signal"]);
 
 /** Returns the keys that a subscription covers. The first is the channel's own. Throws INVALID_ARGUMENT. */
 export function channelInterval(namespace: string, name: string, isPrefix: boolean): KeyInterval {
@@ -108,11 +108,11 @@ export class NamedChannel<In, Out> implements Channel<In, Out> {
 
   subscribe(options: SubscribeOptions = {}): Subscription<Out> {
     checkOptions(options, SUBSCRIPTION_OPTIONS, "options");
-    const { prefix = false, signal } = options;
-    checkFlag(prefix, "prefix");
+    const { asPrefix = false, signal } = options;
+    checkFlag(asPrefix, "asPrefix");
     checkSignal(signal);
     const { namespace } = this.#scope;
-    const interval = channelInterval(namespace, this.name, prefix);
+    const interval = channelInterval(namespace, this.name, asPrefix);
     const nameOffset = Buffer.byteLength(namespace + CHANNELS_PREFIX);
     return new ChannelSubscription(this.#scope, { interval, nameOffset, codec: this.#codec, signal });
   }

@@ -88,9 +88,9 @@ test("a user needs the permissions of a channel's key, and a revocation ends a s
   await n1.auth.addUser({ name: "bob", roles: ["writer"] });
   const [ann, bob] = [n2.as("ann"), n1.as("bob")];
   const denied = { code: "PERMISSION_DENIED", mayHaveApplied: false };
-  await assert.rejects(ann.channel("rooms").subscribe({ prefix: true }).ready(), denied);
+  await assert.rejects(ann.channel("rooms").subscribe({ asPrefix: true }).ready(), denied);
   await assert.rejects(bob.channel("rooms/a").subscribe().ready(), denied);
-  const read = await readerOf(ann.channel("rooms/").subscribe({ prefix: true }));
+  const read = await readerOf(ann.channel("rooms/").subscribe({ asPrefix: true }));
   await assert.rejects(ann.channel("rooms/a").publish("forged"), denied);
   await Promise.all([assert.rejects(bob.channel("other").publish(0), denied), bob.channel("rooms/a").publish(1)]);
   assert.equal(await read(), 1);
@@ -188,7 +188,7 @@ test("a publisher learns how many subscribers there are, and a member that may o
     return await counted;
   };
   for (const name of ["n1", "n2", "n3"]) await cluster.engine(name).channel("news").subscribe().ready();
-  await cluster.engine("n2").channel("news").subscribe({ prefix: true }).ready();
+  await cluster.engine("n2").channel("news").subscribe({ asPrefix: true }).ready();
   assert.equal(await count(), 3);
   cluster.pause("n3");
   await cluster.clock.advance(5_000);

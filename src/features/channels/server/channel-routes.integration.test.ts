@@ -74,7 +74,7 @@ test("a remote client receives a burst on many subscriptions through one congest
   const kinds = Promise.all(
     subscriptions.map(async (subscription) => (await subscription[Symbol.asyncIterator]().next()).value.kind),
   );
-  await remote.members();
+  await remote.listMembers();
   await engine.channel("news").publish("x".repeat(500_000));
   assert.deepEqual(new Set(await kinds), new Set(["message"]));
 });

@@ -61,7 +61,7 @@ async function streamMessages(
 ): Promise<void> {
   // While an earlier response on this connection is being sent, the subscription would only accumulate messages.
   await call.drained();
-  const subscription = channel.subscribe({ prefix: call.query.get("prefix") === "true" }) as ChannelSubscription<string>;
+  const subscription = channel.subscribe({ asPrefix: call.query.get("prefix") === "true" }) as ChannelSubscription<string>;
   let failure: unknown;
   context.onCancel((reason) => {
     failure = reason;

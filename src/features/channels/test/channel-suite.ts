@@ -24,7 +24,7 @@ export const channelSuite: readonly ClientCase[] = [
     run: async (client) => {
       const { revision } = await client.put("channel/written", "");
       await using exact = client.channel("rooms/a").subscribe();
-      await using prefix = client.channel("rooms/").subscribe({ prefix: true });
+      await using prefix = client.channel("rooms/").subscribe({ asPrefix: true });
       await Promise.all([exact.ready(), prefix.ready()]);
       const sent = Array.from({ length: 300 }, (_, at) => ({
         kind: "message",

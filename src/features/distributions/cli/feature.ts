@@ -33,7 +33,7 @@ const list = namespacedCommand("distribution list")
     const next = names.length > limit ? encodeCursor("names", Buffer.from(names[limit - 1]!)) : undefined;
     const distributions = [];
     for (const name of names.slice(0, limit)) {
-      const { replicas, vacancies, unowned } = await client.distribution(name).status();
+      const { replicas, vacancies, unowned } = await client.distribution(name).getStatus();
       const items = replicas.reduce((sum, replica) => sum + replica.items.length, unowned.length);
       distributions.push({ name, items, unowned: unowned.length, replicas: replicas.length, vacancies });
     }
@@ -47,7 +47,7 @@ const list = namespacedCommand("distribution list")
 const get = namespacedCommand("distribution get <name>")
   .description("Show which replica owns which items of a distribution.")
   .runs(async (client, line) => {
-    const json = await client.distribution(line.positional("name")).status();
+    const json = await client.distribution(line.positional("name")).getStatus();
     const rows = json.replicas.map(({ owner, isStandby, items }) => [owner, isStandby ? "standby" : "active", items.join(" ")]);
     if (json.unowned.length > 0) rows.push(["-", "unowned", json.unowned.join(" ")]);
     return { json, text: formatRows([["OWNER", "STATE", "ITEMS"], ...rows]) };
@@ -62,7 +62,7 @@ function changeCommand(method: "add" | "remove", summary: string, outcome: strin
       const distribution = client.distribution(name);
       await distribution[method](item);
       // Items may be added before the first replica starts, but a mistyped name is more likely.
-      const isUnused = (await distribution.status()).replicas.length === 0;
+      const isUnused = (await distribution.getStatus()).replicas.length === 0;
       const note = isUnused ? ", but the distribution has no replicas; check its name with d-engine distribution list" : "";
       return { json: { name, item }, text: `item ${escapeControlChars(item)} ${outcome}${note}\n` };
     });

@@ -26,15 +26,20 @@ class Fleet {
 
   join(client: Client, owner: string, items = ITEMS, options: DistributeOptions = {}): Distributor {
     const onError = (error: unknown): number => this.errors.push(error);
-    return client.distribute("d", items, { owner, ttlMs: GRACE_MS, onError, ...options }, async (item, { signal, token }) => {
-      assert.ok(!this.running.has(item) && token > (this.#tokens.get(item) ?? 0), `${item} has two owners`);
-      this.#tokens.set(item, token);
-      this.#starts++;
-      this.running.set(item, { owner, token });
-      await whenAborted(signal);
-      await this.#sim.sleep(20 * Number(item.slice(1)));
-      this.running.delete(item);
-    });
+    return client.distribute(
+      "d",
+      items,
+      { owner, leaseTtlMs: GRACE_MS, onError, ...options },
+      async (item, { signal, token }) => {
+        assert.ok(!this.running.has(item) && token > (this.#tokens.get(item) ?? 0), `${item} has two owners`);
+        this.#tokens.set(item, token);
+        this.#starts++;
+        this.running.set(item, { owner, token });
+        await whenAborted(signal);
+        await this.#sim.sleep(20 * Number(item.slice(1)));
+        this.running.delete(item);
+      },
+    );
   }
 
   /** Returns the number of items per owner, and the number of starts since the last call. */
@@ -61,10 +66,10 @@ test("items spread evenly, and scaling moves as few as possible, each after it h
   assert.deepEqual(await fleet.after(1_000), [{ a: 4, b: 3, c: 3 }, 3]);
   fleet.join(n3, "d");
   assert.deepEqual(await fleet.after(GRACE_MS + 1_000), [{ a: 3, b: 3, c: 2, d: 2 }, 2]);
-  for (const item of ITEMS) assert.deepEqual(await sim.wait(n2.distribution("d").ownerOf(item)), fleet.running.get(item));
+  for (const item of ITEMS) assert.deepEqual(await sim.wait(n2.distribution("d").getOwner(item)), fleet.running.get(item));
   await sim.wait(a.close());
   assert.deepEqual(await fleet.after(GRACE_MS - 500), [{ b: 3, c: 2, d: 2 }, 0]);
-  const { vacancies, unowned } = await sim.wait(a.status());
+  const { vacancies, unowned } = await sim.wait(a.getStatus());
   assert.deepEqual([vacancies, unowned.length, a.owned], [1, 3, []]);
   assert.deepEqual(await fleet.after(1_000), [{ b: 3, c: 3, d: 4 }, 3]);
   assert.deepEqual(fleet.errors, []);
@@ -103,9 +108,9 @@ test("items can be added and removed from anywhere, and only a changed list over
   };
   assert.equal(await runningAfter(fleet.join(n1, "a", ["t1", "t2", "t3"], { rebalanceDelayMs: 0 }).remove("t1")), "t2,t3");
   assert.equal(await runningAfter(n3.distribution("d").add(["t4", "t5", "t2"])), "t2,t3,t4,t5");
-  assert.equal(await runningAfter(fleet.join(n2, "b", ["t3", "t2", "t1"]).status()), "t2,t3,t4,t5");
-  assert.equal(await runningAfter(fleet.join(n3, "c", ["t1", "t2", "t6"]).status()), "t2,t4,t5,t6");
-  assert.equal(await sim.wait(n1.distribution("d").ownerOf("t3")), undefined);
+  assert.equal(await runningAfter(fleet.join(n2, "b", ["t3", "t2", "t1"]).getStatus()), "t2,t3,t4,t5");
+  assert.equal(await runningAfter(fleet.join(n3, "c", ["t1", "t2", "t6"]).getStatus()), "t2,t4,t5,t6");
+  assert.equal(await sim.wait(n1.distribution("d").getOwner("t3")), undefined);
   assert.deepEqual(fleet.errors, []);
 });
 

@@ -19,7 +19,7 @@ import { ReplicaTenure } from "./replica-tenure.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 import type { ReplicaSettings } from "./owned-item.ts";
 
-const OWN_OPTIONS = ["ttlMs", "owner", "maxAppLagMs", "rebalanceDelayMs", "restartDelayMs"];
+const OWN_OPTIONS = ["leaseTtlMs", "owner", "maxAppLagMs", "rebalanceDelayMs", "restartDelayMs"];
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...OWN_OPTIONS, ...BACKGROUND_OPTIONS]);
 
 export class ItemDistributor extends Supervisor implements Distributor {
@@ -74,12 +74,12 @@ export class ItemDistributor extends Supervisor implements Distributor {
     await this.#itemSet.remove(items, options);
   }
 
-  ownerOf(item: string, options?: CallOptions): Promise<ItemOwner | undefined> {
-    return this.#itemSet.ownerOf(item, options);
+  getOwner(item: string, options?: CallOptions): Promise<ItemOwner | undefined> {
+    return this.#itemSet.getOwner(item, options);
   }
 
-  status(options?: CallOptions): Promise<DistributionStatus> {
-    return this.#itemSet.status(options);
+  getStatus(options?: CallOptions): Promise<DistributionStatus> {
+    return this.#itemSet.getStatus(options);
   }
 
   /** The list must not overtake a later add() or remove(). */

@@ -43,14 +43,14 @@ export class ItemSet implements Distribution {
     await writeItems(this.#scope, removed, (item) => [{ delete: this.#keys.items + item }], options);
   }
 
-  async ownerOf(item: string, options: CallOptions = {}): Promise<ItemOwner | undefined> {
+  async getOwner(item: string, options: CallOptions = {}): Promise<ItemOwner | undefined> {
     checkOptions(options, CALL_OPTIONS, "options");
     checkName(item, "item");
     const kv = await this.#scope.client.get(this.#keys.owners + item, options);
     return kv?.lease === undefined ? undefined : { owner: kv.text(), token: kv.createRevision };
   }
 
-  async status(options: CallOptions = {}): Promise<DistributionStatus> {
+  async getStatus(options: CallOptions = {}): Promise<DistributionStatus> {
     checkOptions(options, CALL_OPTIONS, "options");
     const kvs = [];
     for await (const kv of this.#scope.client.scan({ prefix: this.prefix }, options)) kvs.push(kv);

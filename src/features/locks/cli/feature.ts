@@ -17,7 +17,7 @@ const locks = namespacedCommand("lock-holder list [prefix]")
   .notes("A shared lock has one row per holder. JSON output also lists each waiter.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const page = await client.inspect.locks({ prefix: line.optionalPositional("prefix"), ...pageOf(line, signal) });
+    const page = await client.inspect.listLocks({ prefix: line.optionalPositional("prefix"), ...pageOf(line, signal) });
     const listed = page.locks.filter(({ kind }) => kind !== "semaphore");
     const result = describeLocks(listed, page, ["kind", "mode"], ({ kind }, holder) => [kind, holder?.mode ?? ""]);
     const failures = listed.flatMap(({ name, failures: count, lastFailure }) =>
@@ -31,7 +31,7 @@ const semaphores = namespacedCommand("semaphore list [prefix]")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
     const prefix = SEMAPHORES_PREFIX + (line.optionalPositional("prefix") ?? "");
-    const page = await client.inspect.locks({ prefix, ...pageOf(line, signal) });
+    const page = await client.inspect.listLocks({ prefix, ...pageOf(line, signal) });
     return describeLocks(page.locks, page, ["permits"], ({ permits = 1 }) => [String(permits)]);
   });
 

@@ -147,7 +147,7 @@ function withLockHold(
     const election = client.election(name);
     // A campaign waits out any outage, but the command must fail if there is no quorum to begin with.
     await election.leader({ signal });
-    const lock = await election.campaign({ value, ttlMs, signal }).catch((error: unknown) => {
+    const lock = await election.campaign({ value, leaseTtlMs: ttlMs, signal }).catch((error: unknown) => {
       if (io.signal.aborted) return undefined;
       throw signal.aborted ? lostError(name, NOT_RENEWED_REASON) : error;
     });

@@ -27,13 +27,16 @@ test(
     const app = engine.namespace("app/");
     const exports = app.semaphore("exports", { permits: 2 });
     for (const owner of ["ann", "bob"]) {
-      await engine.lock("locks/x", { mode: "shared", owner, ttlMs });
-      await exports.acquire({ owner, ttlMs });
+      await engine.lock("locks/x", { mode: "shared", owner, leaseTtlMs: ttlMs });
+      await exports.acquire({ owner, leaseTtlMs: ttlMs });
     }
-    for (const waiter of [engine.lock("locks/x", { ttlMs }), exports.acquire({ ttlMs })]) waiter.catch(() => {});
+    for (const waiter of [engine.lock("locks/x", { leaseTtlMs: ttlMs }), exports.acquire({ leaseTtlMs: ttlMs })])
+      waiter.catch(() => {});
     await waitForQueueLength(engine, "locks/x", 3);
     await waitForQueueLength(app, exports.prefix.slice(0, -1), 3);
-    const tenants = app.distribute("tenants", ["a", "b"], { owner: "cat", ttlMs }, (_, { signal }) => whenAborted(signal));
+    const tenants = app.distribute("tenants", ["a", "b"], { owner: "cat", leaseTtlMs: ttlMs }, (_, { signal }) =>
+      whenAborted(signal),
+    );
     await until(() => tenants.owned.length === 2);
 
     await expectOutput(
@@ -57,9 +60,9 @@ test(
     await expectOutput("lock-holder release locks/x", /^releasing lock locks\/x\n$/);
     await expectOutput("lock-holder list locks/", /\(releasing\)/);
     engine.schedule("jobs/report", "0 0 1 1 *", { onError: () => {} }, () => Promise.reject(new Error("no printer")));
-    await until(async () => (await engine.inspect.schedules()).schedules.length === 1);
+    await until(async () => (await engine.inspect.listSchedules()).schedules.length === 1);
     await expectOutput("schedule run jobs/report", /^schedule jobs\/report triggered\n$/);
-    await until(async () => (await engine.inspect.schedules()).schedules[0]!.consecutiveFailures === 1);
+    await until(async () => (await engine.inspect.listSchedules()).schedules[0]!.consecutiveFailures === 1);
     await expectOutput("schedule pause jobs/report", /paused/);
     await expectOutput("schedule list", /\njobs\/report +0 0 1 1 \* UTC +paused +1 +failed, \d+ s ago +\d+ s ago: no printer\n$/);
     await expectOutput("schedule list-runs jobs/report", /Z \(manual\) +failed +[\d.]+ s +\S+ +no printer\n$/);

@@ -26,7 +26,7 @@ test("a forced release waits out the TTL of a holder that ignores it, and spares
   assert.equal(await sim.wait(operator.admin.forceRelease("l", { token: revision })), true);
   await assert.rejects(sim.wait(engine.leases.renew(lease.id)), { code: "NOT_FOUND" });
   const releasing = async (): Promise<boolean[]> =>
-    (await sim.wait(operator.inspect.locks())).locks[0]!.holders.map(({ isReleasing }) => isReleasing);
+    (await sim.wait(operator.inspect.listLocks())).locks[0]!.holders.map(({ isReleasing }) => isReleasing);
   await sim.advance(FORCED_TTL_MS - 500);
   assert.deepEqual(await releasing(), [true, false]);
   await sim.advance(1_000);
@@ -46,6 +46,6 @@ test("a lease stays drained across a restart of all members", async (context) =>
   await sim.advance(5_000);
   const [engine] = sim.engines;
   await assert.rejects(sim.wait(engine.leases.renew(lease.id)), { code: "NOT_FOUND" });
-  assert.equal((await sim.wait(engine.inspect.locks())).locks[0]!.holders[0]!.isReleasing, true);
-  assert.equal((await sim.wait(engine.inspect.queues())).queues[0]!.namespace, "app/", "the index of prefixes is rebuilt");
+  assert.equal((await sim.wait(engine.inspect.listLocks())).locks[0]!.holders[0]!.isReleasing, true);
+  assert.equal((await sim.wait(engine.inspect.listQueues())).queues[0]!.namespace, "app/", "the index of prefixes is rebuilt");
 });

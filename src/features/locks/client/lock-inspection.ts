@@ -1,4 +1,4 @@
-/** Implements inspect.locks() and admin.forceRelease(). */
+/** Implements inspect.listLocks() and admin.forceRelease(). */
 import { mapKeyToBytes, mapKey } from "../../../core/bytes.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Revision } from "../../../client/kv.ts";
@@ -160,7 +160,7 @@ async function findAcquisitionTime(scope: Scope, holding: Holding, options: Call
   if (scope.host.isEtcd === true) return undefined;
   try {
     const revision = await findAcquisitionRevision(scope, holding, options);
-    return revision === undefined ? undefined : await scope.client.timeOf(revision, options);
+    return revision === undefined ? undefined : await scope.client.getRevisionTime(revision, options);
   } catch (error) {
     if (EngineError.is(error) && ["COMPACTED", "OVERLOADED", "PERMISSION_DENIED"].includes(error.code)) return undefined;
     throw error;

@@ -9,7 +9,7 @@ import { formatSharedValue } from "./lock-values.ts";
 
 /** Maximum number of names in one lock. Each is a comparison in its holder's transactions, and a watch. */
 const LOCK_NAMES_MAX = 32;
-export const HOLD_OPTIONS: readonly string[] = ["ttlMs", "owner", "maxAppLagMs", "maxHoldMs"];
+export const HOLD_OPTIONS: readonly string[] = ["leaseTtlMs", "owner", "maxAppLagMs", "maxHoldMs"];
 
 export interface LockRequest {
   readonly resource: "lock" | "leadership" | "permit";
@@ -32,11 +32,16 @@ export interface LockRequest {
 
 /** Throws INVALID_ARGUMENT. Lease limits vary by kind of client, so the client checks those. */
 export function toLockRequest(name: string, options: HoldOptions, host: FeatureHost): LockRequest {
-  const { ttlMs = host.ttlMs, owner = processName(), maxAppLagMs, maxHoldMs = Number.POSITIVE_INFINITY } = options;
+  const {
+    leaseTtlMs: ttlMs = host.leaseTtlMs,
+    owner = processName(),
+    maxAppLagMs,
+    maxHoldMs = Number.POSITIVE_INFINITY,
+  } = options;
   checkNonEmptyString(name, "name");
   checkNonEmptyString(owner, "owner");
   if (owner.startsWith("\0")) throw invalidArgument("owner", "must not start with a NUL character, which marks a lock's mode");
-  checkNumber(ttlMs, "ttlMs", { min: 1 });
+  checkNumber(ttlMs, "leaseTtlMs", { min: 1 });
   checkNumber(maxAppLagMs, "maxAppLagMs", { min: 1, integer: false });
   checkNumber(maxHoldMs, "maxHoldMs", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
   return {

@@ -50,14 +50,14 @@ test("a follower learns of a release without the delay that other commits have",
   assert.ok(lagsMs.toSorted((a, b) => a - b)[10]! < COMMIT_DELAY_MS, lagsMs.join());
 });
 
-test("by default a waiter outlasts a crashed holder, and waits ttlMs plus five seconds for a live one", async (context) => {
+test("by default a waiter outlasts a crashed holder, and waits leaseTtlMs plus five seconds for a live one", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b, c] = sim.engines;
   await sim.wait(c.lock("a"));
   sim.crash(sim.node("n3"));
   await sim.wait(b.lock("a", { owner: "b" }));
   const startedAt = sim.now;
-  await assert.rejects(sim.wait(a.lock("a", { ttlMs: 2_000 })), {
+  await assert.rejects(sim.wait(a.lock("a", { leaseTtlMs: 2_000 })), {
     details: { timeoutMs: 7_000, waitedFor: "lock", holder: "b" },
   });
   assert.equal(Math.round((sim.now - startedAt) / 100), 70);
@@ -66,7 +66,7 @@ test("by default a waiter outlasts a crashed holder, and waits ttlMs plus five s
 test("redlock 253, etcd3 57 and 110: on a silent connection the signal aborts before the lock moves", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
-  const lock = await sim.wait(a.lock("a", { ttlMs: 3_000 }));
+  const lock = await sim.wait(a.lock("a", { leaseTtlMs: 3_000 }));
   const abortedAt = whenAborted(lock.signal).then(() => sim.now);
   await sim.advance(10_000);
   const cutAt = sim.now;
@@ -115,7 +115,7 @@ test("etcd3 158 and 176: an election has one leader after a full cluster outage"
   const sim = await Replicas.open(context);
   const signals: AbortSignal[] = [];
   for (const engine of sim.engines) {
-    const campaign = engine.election("e").campaign({ ttlMs: 2_000 });
+    const campaign = engine.election("e").campaign({ leaseTtlMs: 2_000 });
     campaign.then(({ signal }) => signals.push(signal), assert.ifError);
   }
   await sim.advance(1_000);
@@ -150,8 +150,8 @@ test("bull 1416: a paused or suspended holder detects it before any timer fires"
 test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up to maxAppLagMs", async () => {
   await using engine = await Engine.open({ dataDir: "memory:" });
   const [kept, strict] = await Promise.all([
-    engine.lock("a", { ttlMs: 2_000 }),
-    engine.lock("b", { ttlMs: 2_000, maxAppLagMs: 100 }),
+    engine.lock("a", { leaseTtlMs: 2_000 }),
+    engine.lock("b", { leaseTtlMs: 2_000, maxAppLagMs: 100 }),
   ]);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_200);
   assert.throws(strict.throwIfLost, hasErrorCode("LOST"));

@@ -32,7 +32,7 @@ for (const permits of [3, 20]) {
 test("a dead holder's permit is released, and a waiter's TIMEOUT names a holder", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines.map((engine) => engine.semaphore("s", { permits: 2 }));
-  await sim.wait(Promise.all([a!.acquire({ owner: "ann", ttlMs: 3_000 }), sim.sleep(100).then(() => b!.acquire())]));
+  await sim.wait(Promise.all([a!.acquire({ owner: "ann", leaseTtlMs: 3_000 }), sim.sleep(100).then(() => b!.acquire())]));
   await assert.rejects(sim.wait(b!.acquire({ timeoutMs: 500 })), /waiting for a permit of semaphore s: held by ann$/);
   sim.kill(sim.nodes[0]!);
   await sim.wait(b!.acquire({ timeoutMs: 3_500 }));

@@ -4,7 +4,7 @@ import { STAMP_SUFFIX } from "../../../core/feature-keys.ts";
 import { staleViewError, type DashboardFeature } from "../../../dashboard/calls/handler.ts";
 import { DASHBOARD_PAGE_ROWS } from "../../../dashboard/limits.ts";
 
-export type LockReads = { locks: [{ prefix: string }, Awaited<ReturnType<Client["inspect"]["locks"]>>] };
+export type LockReads = { locks: [{ prefix: string }, Awaited<ReturnType<Client["inspect"]["listLocks"]>>] };
 export type LockWrites = { forceRelease: [{ name: string; token: number }, void] };
 
 const STAMP_KEY = new RegExp(`/[\\da-f]{1,16}\\${STAMP_SUFFIX}$`);
@@ -12,7 +12,7 @@ const STAMP_KEY = new RegExp(`/[\\da-f]{1,16}\\${STAMP_SUFFIX}$`);
 export const LOCK_DASHBOARD: DashboardFeature<LockReads, LockWrites> = {
   reads: {
     locks: (params, { client, signal }) =>
-      client.inspect.locks({ prefix: params.text("prefix"), limit: DASHBOARD_PAGE_ROWS, signal }),
+      client.inspect.listLocks({ prefix: params.text("prefix"), limit: DASHBOARD_PAGE_ROWS, signal }),
   },
   writes: {
     async forceRelease(params, { client, signal }) {

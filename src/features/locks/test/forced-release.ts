@@ -14,7 +14,7 @@ export async function forceReleaseAndCheck(
   delayMs: number,
 ): Promise<number> {
   const [first, second, operator] = sim.engines;
-  const lock = await sim.wait(first.lock(name, { ttlMs: FORCED_TTL_MS }));
+  const lock = await sim.wait(first.lock(name, { leaseTtlMs: FORCED_TTL_MS }));
   const { signal } = lock;
   signal.addEventListener("abort", () => void lock.close());
   const next = second.lock(name, { timeoutMs: 60_000 }).then((nextLock) => ({ nextLock, wasAborted: signal.aborted }));

@@ -8,7 +8,7 @@ import { hasErrorCode } from "../../../client/test/error-code.ts";
 import { whenAborted, createLatch, waitForQueueLength } from "../../../client/test/wait-helpers.ts";
 
 /** A TTL long enough that no lease expires or is renewed during a test. */
-const LONG = { ttlMs: 600_000 };
+const LONG = { leaseTtlMs: 600_000 };
 
 export const lockSuite: readonly ClientCase[] = [
   {
@@ -50,7 +50,7 @@ export const lockSuite: readonly ClientCase[] = [
   {
     name: "unrelated keys under a lock's name neither block waiters nor hide the holder",
     run: async (client) => {
-      await using lease = await client.lease(LONG);
+      await using lease = await client.lease({ ttlMs: LONG.leaseTtlMs });
       const clutter = (part: string): Promise<unknown> =>
         client.txn({ success: Array.from({ length: 40 }, (_, i) => ({ put: `other/${part}${i}`, value: "", lease })) });
       await client.put(Buffer.from("other/\xff", "latin1"), "");
@@ -206,7 +206,7 @@ export const lockSuite: readonly ClientCase[] = [
       for (const options of [
         null,
         { ttl: 1 },
-        { ttlMs: 0 },
+        { leaseTtlMs: 0 },
         { maxHoldMs: Number.NaN },
         { timeoutMs: -1 },
         { signal: 1 },

@@ -13,6 +13,7 @@ const transactions = new WeakMap<object, { readonly parent: object; hasEnded: bo
  * Otherwise, an `add()` that nobody awaited can join another request's transaction. `parent` is a database, or a transaction in
  * which to create a savepoint. Rejects with INVALID_ARGUMENT if it is neither.
  *
+ * @experimental
  * @example
  * await runDrizzleTransaction(db, async (tx) => {
  *   await outbox.add(tx, receipts, { order: 17 });

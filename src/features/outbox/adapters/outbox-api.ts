@@ -77,9 +77,9 @@ export interface Outbox extends BackgroundWork {
    *
    * It takes two round trips.
    */
-  add<In, Out, Result>(
+  add<In, Result, Out>(
     transaction: OutboxTransaction,
-    queue: Queue<In, Out, Result>,
+    queue: Queue<In, Result, Out>,
     data: Parameters<Queue<In>["add"]>[0],
     options?: AddOptions,
   ): Promise<{ readonly id: string }>;
@@ -90,9 +90,9 @@ export interface Outbox extends BackgroundWork {
     ...job: Parameters<Target["add"]>
   ): Promise<{ readonly id: string }>;
   /** Like add(), but validates all jobs first, and then inserts them in order, with one statement per 1,000 jobs or 1 MiB. */
-  addBulk<In, Out, Result>(
+  addBulk<In, Result, Out>(
     transaction: OutboxTransaction,
-    queue: Queue<In, Out, Result>,
+    queue: Queue<In, Result, Out>,
     jobs: Parameters<Queue<In>["addBulk"]>[0],
   ): Promise<readonly { readonly id: string }[]>;
   addBulk<Target extends BullmqQueue>(

@@ -59,6 +59,8 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", "tableSc
  * replica. It relays until it or its client closes. Rejects with UNAVAILABLE if the database or the cluster is, and with
  * PERMISSION_DENIED and the SQL to run if the role lacks a privilege. In a test cluster, advance the clock until getBacklog()
  * reports no rows. `opening` is a client, or the promise of one.
+ *
+ * @experimental
  */
 export async function openOutbox(opening: Client | PromiseLike<Client>, options: OutboxOptions): Promise<Outbox> {
   const client = await opening;

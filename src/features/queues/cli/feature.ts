@@ -27,8 +27,8 @@ const list = namespacedCommand("queue list [queue]")
     const only = line.optionalPositional("queue");
     const json =
       only === undefined
-        ? await client.inspect.queues(pageOf(line, signal))
-        : { queues: [{ name: only, namespace: "", ...(await client.queue(only).counts()) }], cursor: undefined };
+        ? await client.inspect.listQueues(pageOf(line, signal))
+        : { queues: [{ name: only, namespace: "", ...(await client.queue(only).getCounts()) }], cursor: undefined };
     const rows = json.queues.map((queue) => [
       formatNameInNamespace(queue),
       ...JOB_STATES.map((state) => queue[state]),
@@ -212,7 +212,7 @@ const destroy = namespacedCommand("queue destroy <queue>")
   .description("Remove all jobs, groups, schedules and settings of a queue that has no workers.")
   .runs(async (client, line) => {
     const queue = queueOf(client, line);
-    await queue.delete();
+    await queue.destroy();
     return { json: { name: queue.name }, text: `queue ${escapeControlChars(queue.name)} destroyed\n` };
   });
 
@@ -223,7 +223,7 @@ function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
       const queue = queueOf(client, line);
       await queue[action]();
       // A queue may be paused before its first use, but a mistyped name is more likely.
-      const counts = await queue.counts();
+      const counts = await queue.getCounts();
       const isUnused = counts.workers === 0 && JOB_STATES.every((state) => counts[state] === 0);
       const note = isUnused ? ", but it has no jobs or workers; check its name with d-engine queue list" : "";
       return {

@@ -81,8 +81,8 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
     const work: ClientUse = async (client, signal) => {
       const queue = queueOf(client, line);
       // A worker retries forever, but the command must fail if the user may not read the queue.
-      await queue.counts({ signal });
-      const worker = queue.work({ concurrency, ttlMs: ttl * 1_000, onError }, run);
+      await queue.getCounts({ signal });
+      const worker = queue.work({ concurrency, leaseTtlMs: ttl * 1_000, onError }, run);
       await new Promise<void>((resolve) => onAbort(AbortSignal.any([signal, unrunnable.signal]), resolve));
       await worker.close({ graceMs });
       unrunnable.signal.throwIfAborted();

@@ -26,7 +26,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "add", "mail", "{"], /must be valid JSON/, EXIT.usage);
   await expectOutput(["queue", "add", 'mail"2', "2", "--delay", "1h", "--priority=-1"], /^\w+-0*1-\w+\n$/);
   await expectOutput(["queue", "add", "inner", "3", "--namespace", "app/"], /\n/);
-  assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 1);
+  assert.equal((await engine.namespace("app/").queue("inner").getCounts()).waiting, 1);
   const queue = engine.queue("mail");
   const worker = queue.work(() => Promise.reject(new Error("no mailbox")));
   await assert.rejects(queue.waitForResult("a"));
@@ -49,7 +49,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   assert.equal((await queue.getSettings()).maxBacklog, Number.POSITIVE_INFINITY);
   await expectOutput(["queue", "configure", "mail", '{"concurrency":7}'], /unknown option concurrency/, EXIT.usage);
   await expectOutput(["queue", "destroy", "inner", "--namespace", "app/"], /queue inner destroyed/);
-  assert.equal((await engine.namespace("app/").queue("inner").counts()).waiting, 0);
+  assert.equal((await engine.namespace("app/").queue("inner").getCounts()).waiting, 0);
   await expectOutput(["status"], /history +from revision 1, about \d+ s old/);
 
   const scrape = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
@@ -77,7 +77,7 @@ test("a handler that blocks the event loop for longer than the TTL keeps its job
   const { engine } = await open(context);
   const queue = engine.queue("q");
   let runs = 0;
-  queue.work({ ttlMs: 4_000 }, (_job, { throwIfLost }) => {
+  queue.work({ leaseTtlMs: 4_000 }, (_job, { throwIfLost }) => {
     runs++;
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_000);
     throwIfLost();
@@ -136,7 +136,7 @@ test("the CLI cancels and promotes jobs, and manages groups and schedules", { ti
   await expectOutput(["upsert-schedule", "q", "often", "100ms", "{}"], /often stored/);
   const queue = engine.queue("q");
   queue.work({ concurrency: 4 }, () => {});
-  await until(async () => (await queue.counts()).completed > 0);
+  await until(async () => (await queue.getCounts()).completed > 0);
   await expectOutput(["list-workers", "q"], /running +\d +4 /);
   const { stdout } = await run(["lock-holder", "list", "-o", "json", "--endpoints", address, "--timeout", "30s"]);
   assert.deepEqual((JSON.parse(stdout) as { locks: unknown[] }).locks, []);

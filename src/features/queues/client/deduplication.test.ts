@@ -59,7 +59,7 @@ test("a throttle admits one job per window, even after that job has gone", async
   await worker.close();
   await queue.configure({ keepCompleted: {} });
   await cluster.clock.advance(5_000);
-  assert.deepEqual((await engine.inspect.queues()).queues, []);
+  assert.deepEqual((await engine.inspect.listQueues()).queues, []);
 });
 
 test("a debounce replaces the payload whole, and waits at most maxWaitMs", async (context) => {
@@ -113,7 +113,7 @@ test("a newer payload replaces a debounced job that backs off or snoozes, even i
         return ending === "snoozes" ? snooze(3_600_000) : Promise.reject(new Error("stale"));
       });
       const first = await queue.add(0, { debounce, group: "g" });
-      await until(cluster, async () => runs.length === 1 && (await queue.counts())[state] === 1);
+      await until(cluster, async () => runs.length === 1 && (await queue.getCounts())[state] === 1);
       const { id } = await queue.add(1, { debounce, group: "g" });
       assert.equal(await queue.waitForResult(id, { timeoutMs: 1_000 }), "done");
       assert.deepEqual(runs[1], [1, 1, undefined]);

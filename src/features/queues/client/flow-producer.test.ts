@@ -8,8 +8,8 @@ const ONE_ATTEMPT = { defaults: { maxAttempts: 1 } };
 
 test("a parent starts after its descendants in any queue, and reads results that their queues do not retain", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
-  const sums = engine.queue<number, number, number>("sums");
-  const leaves = engine.queue<number, number, number>("leaves", { keepCompleted: { maxCount: 0 } });
+  const sums = engine.queue<number, number>("sums");
+  const leaves = engine.queue<number, number>("leaves", { keepCompleted: { maxCount: 0 } });
   const leaf = (data: number) => ({ data, queue: leaves, delayMs: 1_000 });
   const { id } = await sums.addFlow({ data: 1, children: [leaf(10), { data: 100, children: [leaf(1_000), leaf(10_000)] }] });
   const { state, hasChildren, dueAt } = (await sums.get(id))!;
@@ -17,7 +17,7 @@ test("a parent starts after its descendants in any queue, and reads results that
   assert.deepEqual((await leaves.get(`${id}.1.0`))?.parent, { queue: "sums", id: `${id}.1` });
 
   sums.work({ concurrency: 5 }, async (job) =>
-    (await sums.getChildren(job.id)).reduce((sum, { result }) => sum + Number(result), job.data),
+    (await sums.listChildren(job.id)).reduce((sum, { result }) => sum + Number(result), job.data),
   );
   leaves.work(({ data }) => data);
   assert.equal(await sums.waitForResult(id), 11_111);
@@ -51,7 +51,7 @@ test("a parent sees the failure of a child that it ignores, and fails if a child
   queue.work(IGNORE_ERRORS, ({ data }) => assert.equal(data, "parent", "declined"));
   await queue.addFlow({ id: "lenient", data: "parent", children: [{ data: "child", ifFailed: "ignore" }] });
   await queue.waitForResult("lenient");
-  const [child] = await queue.getChildren("lenient");
+  const [child] = await queue.listChildren("lenient");
   assert.deepEqual([child?.id, child?.state, child?.error?.message.split("\n")[0]], ["lenient.0", "ignored", "declined"]);
 
   for (const method of ["cancel", "remove"] as const) {
@@ -71,7 +71,7 @@ test("a flow is added whole or not at all, and only once if it has an ID", async
   const flow = { id: "flow", data: 0, children: Array.from({ length: 500 }, (_, data) => ({ data })) };
   await queue.addFlow(flow);
   await queue.addFlow(flow);
-  const { waiting, delayed } = await queue.counts();
+  const { waiting, delayed } = await queue.getCounts();
   assert.deepEqual([waiting, delayed], [500, 1]);
   await assert.rejects(queue.addFlow({ data: 0, children: [{ id: "flow.0", data: 0 }] }), { code: "REJECTED" });
 });

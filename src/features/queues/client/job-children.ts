@@ -38,8 +38,12 @@ export async function readStoredChildren(
   }
 }
 
-/** Implements Queue.getChildren(). */
-export async function getChildren({ calls, keepsJson }: QueueContext, id: Uint8Array, options: CallOptions): Promise<JobChild[]> {
+/** Implements Queue.listChildren(). */
+export async function listJobChildren(
+  { calls, keepsJson }: QueueContext,
+  id: Uint8Array,
+  options: CallOptions,
+): Promise<JobChild[]> {
   // A child that ends meanwhile is found again in a later state.
   const all = new Map<string, JobChild>();
   for (const state of CHILD_STATES) {

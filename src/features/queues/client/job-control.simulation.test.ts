@@ -36,7 +36,7 @@ test("canceling on another member aborts the handler, holds its slot, and discar
   await assert.rejects(other.waitForResult("a"), { code: "REJECTED", details: { reason: "jobCanceled" } });
   await other.waitForResult("b");
   assert.deepEqual([await cluster.engine("n1").get("a"), errors, worker.stats.canceled], [undefined, [], 1]);
-  assert.deepEqual([await other.cancel("a"), await other.cancel("b"), (await other.counts()).canceled], [false, false, 1]);
+  assert.deepEqual([await other.cancel("a"), await other.cancel("b"), (await other.getCounts()).canceled], [false, false, 1]);
 });
 
 test("a handler that returns before it learns of its cancellation commits nothing", async (context) => {
@@ -122,7 +122,7 @@ test("careless progress reports are coalesced, the last one is stored, and a lat
 test("snoozing uses no attempt, leaves no errors, and discards staged writes", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
-  const queue = engine.queue<null, null, number>("q");
+  const queue = engine.queue<null, number>("q");
   let runs = 0;
   queue.work(({ attempt }, { snooze, stage }) => {
     stage({ success: [{ increment: "count" }] });
@@ -142,7 +142,7 @@ test("jobs are listed newest first, promoted, and retried and removed in bulk", 
   const { addedAt } = (await queue.list({ limit: 1 })).jobs[0]!;
   await cluster.clock.advance(1_000);
   await queue.add(-1, { priority: -1 });
-  assert.deepEqual((await queue.counts()).oldestWaitingAt, addedAt);
+  assert.deepEqual((await queue.getCounts()).oldestWaitingAt, addedAt);
   queue.work({ concurrency: 100, onError: () => {} }, () => Promise.reject(new Error("failed")));
   await untilCount(cluster, queue, "failed", 1_101);
   const page = await queue.list({ state: "failed", order: "newest", limit: 2 });

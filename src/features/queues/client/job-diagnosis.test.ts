@@ -7,7 +7,7 @@ test("the activity has the backlog over time, even if nothing runs and nobody lo
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue<number>("q");
   await queue.addBulk([...numberedJobs(23), { data: 0, delayMs: 3_600_000 }]);
-  const { oldestWaitingAt } = await queue.counts();
+  const { oldestWaitingAt } = await queue.getCounts();
   await cluster.clock.advance(37_000);
   queue.work(() => {});
   await untilCount(cluster, queue, "completed", 23);

@@ -14,7 +14,7 @@ test("groups take turns with each other and with the jobs that have none, and li
   ] as const)
     await queue.addBulk(Array.from({ length: count }, (_, at) => ({ data: `${group ?? "-"}${at}`, group })));
   await queue.add("urgent", { group: "c", priority: -1 });
-  assert.deepEqual([(await queue.counts()).waiting, (await queue.list({ state: "waiting" })).jobs.length], [10, 10]);
+  assert.deepEqual([(await queue.getCounts()).waiting, (await queue.list({ state: "waiting" })).jobs.length], [10, 10]);
   const page = await queue.listGroups({ limit: 2 });
   const groups = [...page.groups, ...(await queue.listGroups({ cursor: page.cursor })).groups];
   assert.deepEqual(
@@ -79,7 +79,7 @@ test("a group's concurrency holds across the cluster, does not starve others, an
   assert.deepEqual(await running(), [2, 5]);
   await queue.configure({ groupConcurrency: 3 });
   assert.deepEqual(await running(), [3, 5]);
-  assert.equal((await queue.counts()).active, 8);
+  assert.equal((await queue.getCounts()).active, 8);
 });
 
 test("at concurrency 1, a group is FIFO across retries, snoozes and crashes, and within a transaction", async (context) => {

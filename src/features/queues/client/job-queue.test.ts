@@ -75,7 +75,7 @@ test("an ID deduplicates a job until the job is removed", async (context) => {
   await assert.rejects(queue.waitForResult("b", { timeoutMs: 100 }), { code: "TIMEOUT" });
   assert.deepEqual([await queue.remove("a"), await queue.remove("b"), await queue.remove("a")], [true, true, false]);
   await waiting;
-  assert.deepEqual(await queue.counts(), {
+  assert.deepEqual(await queue.getCounts(), {
     waiting: 0,
     delayed: 0,
     active: 0,
@@ -147,7 +147,7 @@ test("a job is added atomically with the caller's write, and completes atomicall
   await queue.waitForResult((await queue.add("last", { priority: 1 }).catch(() => op)).id);
   const { errors } = (await queue.get(op.id))!;
   assert.match(errors[1]!.message, /comparison passed to stage\(\) did not hold/);
-  assert.equal((await engine.get("n"))?.text(), String((await queue.counts()).completed));
+  assert.equal((await engine.get("n"))?.text(), String((await queue.getCounts()).completed));
 });
 
 test("a paused queue accepts jobs but runs none until it is resumed", async (context) => {
@@ -157,7 +157,7 @@ test("a paused queue accepts jobs but runs none until it is resumed", async (con
   await queue.pause();
   const { id } = await queue.add(null);
   await cluster.clock.advance(2_000);
-  assert.deepEqual([(await queue.get(id))?.state, (await queue.counts()).isPaused], ["waiting", true]);
+  assert.deepEqual([(await queue.get(id))?.state, (await queue.getCounts()).isPaused], ["waiting", true]);
   await queue.resume();
   assert.equal(await queue.waitForResult(id), "done");
 });
@@ -214,7 +214,9 @@ test("a worker whose schema rejects a job leaves it to a newer worker, and fails
   const engine = cluster.engine("n1");
   const errors: unknown[] = [];
   const newer = engine.queue("q", { defaults: { maxAttempts: 1 } });
-  engine.queue("q", { schema: NUMBER }).work({ id: "old", ttlMs: 600_000, onError: (error) => errors.push(error) }, () => "old");
+  engine
+    .queue("q", { schema: NUMBER })
+    .work({ id: "old", leaseTtlMs: 600_000, onError: (error) => errors.push(error) }, () => "old");
   const { id } = await newer.add("text");
   await cluster.clock.advance(5_000);
   assert.deepEqual([(await newer.get(id))?.state, errors.length], ["delayed", 1]);
@@ -268,7 +270,7 @@ test("jobs create no revision, and a job that is not retained frees its ID at on
     assert.equal((await queue.add(round, { id: "same" })).added, true);
     assert.equal(await queue.waitForResult("same"), round);
   }
-  assert.deepEqual([(await queue.counts()).completed, (await engine.maintenance.status()).revision], [0, revision]);
+  assert.deepEqual([(await queue.getCounts()).completed, (await engine.maintenance.status()).revision], [0, revision]);
 });
 
 test("settings are stored with the queue, and deleting the queue removes them with its jobs", async (context) => {
@@ -285,10 +287,10 @@ test("settings are stored with the queue, and deleting the queue removes them wi
   await other.pause();
   const worker = other.work(() => {});
   await untilCount(cluster, other, "workers", 1);
-  await assert.rejects(other.delete(), { code: "REJECTED", message: /queue q has workers/ });
+  await assert.rejects(other.destroy(), { code: "REJECTED", message: /queue q has workers/ });
   await worker.close();
-  await other.delete();
-  assert.deepEqual([await other.getSettings(), (await engine.inspect.queues()).queues], [defaults, []]);
+  await other.destroy();
+  assert.deepEqual([await other.getSettings(), (await engine.inspect.listQueues()).queues], [defaults, []]);
   assert.throws(() => other.work({ globalConcurrency: 1 } as never, () => {}), /pass it to queue\(name, options\)/);
 });
 
@@ -310,7 +312,7 @@ test("finished jobs are removed by count and by age, and leave nothing behind", 
   assert.deepEqual((await queue.list({ state: "completed" })).jobs.length, 5);
   await untilCount(cluster, queue, "completed", 0);
   await untilCount(cluster, queue, "failed", 0);
-  await queue.delete();
+  await queue.destroy();
   assert.equal((await engine.maintenance.status()).dataBytes, 0);
 });
 
@@ -366,11 +368,11 @@ test("retained results give way to other queues' results, to new jobs and to key
   const hog = await run("hog", 150, 40_000);
   const small = await run("small", 200, 10);
   await run("hog", 150, 40_000);
-  const [hogKept, smallKept] = [(await hog.counts()).completed, (await small.counts()).completed];
+  const [hogKept, smallKept] = [(await hog.getCounts()).completed, (await small.getCounts()).completed];
   assert.ok(hogKept >= 15 && hogKept <= 20 && smallKept === 200, `${hogKept} and ${smallKept}`);
   for (let key = 0; key < 36; key++) await engine.put(`filler/${key}`, "x".repeat(100_000));
   // The minimum of all completed jobs is 64 KiB.
-  await until(cluster, async () => (await hog.counts()).completed <= 1);
+  await until(cluster, async () => (await hog.getCounts()).completed <= 1);
 });
 
 test("the errors of a full backlog do not take the space that locks need", async (context) => {
@@ -383,7 +385,7 @@ test("the errors of a full backlog do not take the space that locks need", async
     },
     { code: "OVERLOADED" },
   );
-  const { waiting } = await queue.counts();
+  const { waiting } = await queue.getCounts();
   queue.work({ concurrency: 5 }, () => assert.fail("x".repeat(500)));
   await untilCount(cluster, queue, "delayed", waiting);
   assert.ok((await queue.list({ state: "delayed", limit: 1_000 })).jobs.every(({ attemptsMade }) => attemptsMade === 1));
@@ -417,7 +419,7 @@ for (const limit of ["quota", "prefix limit"]) {
     for (const _ of [1, 2])
       queue.work(options, () => assert.notEqual(starts.push(cluster.clock.now().getTime()), 1, "first run"));
     await until(cluster, async () => {
-      const { waiting, delayed, active } = await queue.counts();
+      const { waiting, delayed, active } = await queue.getCounts();
       return waiting + delayed + active === 0;
     });
     assert.deepEqual([starts.length, errors.length], [13, 1], String(errors));
@@ -469,7 +471,7 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
   await assert.rejects(queue.waitForResult((await queue.add("escape", { maxAttempts: 1 })).id), /permission/i);
   const closed = ann.queue("mail2");
   await engine.queue("mail2").add(null);
-  for (const call of [() => closed.add(null), () => closed.counts(), () => closed.list(), () => closed.pause()])
+  for (const call of [() => closed.add(null), () => closed.getCounts(), () => closed.list(), () => closed.pause()])
     await assert.rejects(call(), { code: "PERMISSION_DENIED" });
   await engine.auth.grantPermission("mail", { access: "read", target: { prefix: engine.queue("read").prefix } });
   for (const each of [closed, ann.queue("read")]) {
@@ -485,7 +487,7 @@ test("permissions on a queue's prefix suffice, and other queues stay closed", as
     await assert.rejects(closed[name](), { code: "PERMISSION_DENIED" });
   await assert.rejects(ann.txn({ success: [closed.addOp(null)] }), { code: "PERMISSION_DENIED" });
   assert.deepEqual(
-    (await ann.inspect.queues()).queues.map(({ name }) => name),
+    (await ann.inspect.listQueues()).queues.map(({ name }) => name),
     ["mail"],
   );
   await engine.auth.addUser({ name: "bob", roles: [] });

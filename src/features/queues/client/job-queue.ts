@@ -41,7 +41,7 @@ import { parseRecurrence, RECURRENCE_OPTIONS, warnIfAmbiguous } from "../../../c
 import { encodeValue, toJobInfo } from "./job-codec.ts";
 import { waitForResult, watchJob } from "./job-waits.ts";
 import { addFlow } from "./flow-producer.ts";
-import { getChildren } from "./job-children.ts";
+import { listJobChildren } from "./job-children.ts";
 import { Producer, type PackedJobs, type PreparedJob } from "./producer.ts";
 import { checkRateLimit, fromStoredSettings, POLICY_OPTIONS, toLimit, toStoredSettings, type JobInput } from "./queue-options.ts";
 import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "./queue-context.ts";
@@ -146,8 +146,8 @@ export class JobQueue implements Queue {
     }));
   }
 
-  async getChildren(id: string, options?: CallOptions): Promise<readonly JobChild[]> {
-    return await getChildren(this.#queue, toJobId(id), checkCall(options) ?? {});
+  async listChildren(id: string, options?: CallOptions): Promise<readonly JobChild[]> {
+    return await listJobChildren(this.#queue, toJobId(id), checkCall(options) ?? {});
   }
 
   /** For the flows of other queues. A test cluster wraps this object, so they cannot use contextOf(). */
@@ -186,7 +186,7 @@ export class JobQueue implements Queue {
     return watchJob(this.#queue, id, options);
   }
 
-  async counts(options?: CallOptions): Promise<QueueCounts> {
+  async getCounts(options?: CallOptions): Promise<QueueCounts> {
     return await this.#queue.calls.counts(checkCall(options));
   }
 
@@ -247,7 +247,7 @@ export class JobQueue implements Queue {
     return fromStoredSettings(await this.#queue.calls.settings(checkCall(options)));
   }
 
-  async delete(options?: CallOptions): Promise<void> {
+  async destroy(options?: CallOptions): Promise<void> {
     while (!(await this.#run({ kind: "delete" }, options)));
     const { client } = this.#queue.scope;
     await client.delete(this.prefix + DECLARED_NAMES_KEY, options);

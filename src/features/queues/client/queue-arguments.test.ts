@@ -75,11 +75,11 @@ test("calls in the signatures of BullMQ, pg-boss and schedule() are rejected ins
     ["waitForResult", "id", 5_000],
     ["watchJob", "id", handler],
     ["list", ["waiting"], 0, 9],
-    ["counts", "waiting"],
+    ["getCounts", "waiting"],
     ["removeAll", 0, 100, "failed"],
     ["retryAll", { count: 5 }],
     ["pause", true],
-    ["delete", "id"],
+    ["destroy", "id"],
     ["pauseGroup", "g", new Date()],
     ["configureGroup", "g", 5],
   ];

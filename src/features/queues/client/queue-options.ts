@@ -131,11 +131,11 @@ export function checkWorkOptions(options: WorkOptions, host: FeatureHost): void 
   const misplaced = [...KNOWN_SETTINGS].find((name) => Object.hasOwn(Object(options) as object, name));
   if (misplaced !== undefined)
     throw invalidArgument(misplaced, "applies to all workers, so pass it to queue(name, options) instead of work()");
-  checkOptions(options, new Set(["id", "concurrency", "ttlMs", "maxAppLagMs", "onError", "onFailed", "signal"]), "options");
-  const { id, ttlMs = host.ttlMs, maxAppLagMs } = options;
+  checkOptions(options, new Set(["id", "concurrency", "leaseTtlMs", "maxAppLagMs", "onError", "onFailed", "signal"]), "options");
+  const { id, leaseTtlMs = host.leaseTtlMs, maxAppLagMs } = options;
   checkConcurrency(options.concurrency);
   if (options.onFailed !== undefined) checkCallback(options.onFailed, "onFailed");
-  checkLeaseTiming({ ttlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
+  checkLeaseTiming({ ttlMs: leaseTtlMs, maxAppLagMs }, host.minKeepAliveTtlMs);
   if (id !== undefined) checkName(id, "id");
 }
 

@@ -132,7 +132,7 @@ function parseCursor(cursor: string, lists: readonly number[]): JobPosition {
   return [Number(list), Number(rank), Number(tiebreak)];
 }
 
-/** Implements inspect.queues(). */
+/** Implements inspect.listQueues(). */
 export async function readQueues(
   lister: Lister,
   request: ListRequest,

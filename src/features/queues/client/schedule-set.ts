@@ -80,7 +80,7 @@ export class ScheduleSet extends Supervisor {
     const { stopping } = this.shutdown;
     let lease: Lease | undefined;
     try {
-      lease = await client.lease(toFeatureLease(host, { ttlMs: host.ttlMs, signal: stopping.signal }));
+      lease = await client.lease(toFeatureLease(host, { ttlMs: host.leaseTtlMs, signal: stopping.signal }));
       await this.#declare(lease);
     } catch (error) {
       if (this.#starting !== undefined && !EngineError.is(error, "NO_SPACE") && !stopping.isCancelled()) {

@@ -53,9 +53,9 @@ test("without a worker, jobs pile up only on request, and a full queue skips occ
       [7, "full"],
     ],
   );
-  await queue.delete();
+  await queue.destroy();
   await cluster.clock.advance(2_000);
-  assert.deepEqual((await cluster.engine("n1").inspect.queues()).queues, []);
+  assert.deepEqual((await cluster.engine("n1").inspect.listQueues()).queues, []);
 });
 
 test("after an outage, a schedule follows its misfire policy, even if it is upserted again at startup", async (context) => {
@@ -72,7 +72,7 @@ test("after an outage, a schedule follows its misfire policy, even if it is upse
   await cluster.restart("n2");
   await upsert("n2", 1);
   await cluster.clock.advance(10_000);
-  const counts = await Promise.all(policies.map((name) => cluster.engine("n1").queue(name).counts()));
+  const counts = await Promise.all(policies.map((name) => cluster.engine("n1").queue(name).getCounts()));
   assert.deepEqual(
     counts.map(({ waiting }) => waiting),
     [3, 1, 0],
@@ -117,11 +117,11 @@ test("schedules write nothing while the disk is full, and resume by themselves",
   assert.ok(cluster.inspect("n1")!.lastIndex - lastIndex < 3);
   await assert.rejects(queue.upsertSchedule("other", SECOND, null), { code: "NO_SPACE" });
   assert.equal(await queue.upsertSchedule("s", { everyMs: 100 }, null, { ifOverlapping: "allow" }), false);
-  const { waiting } = await queue.counts();
+  const { waiting } = await queue.getCounts();
   cluster.disk("n1", "ok");
   await cluster.clock.advance(20_000);
   assert.ok(cluster.inspect("n1")!.lastIndex - lastIndex > 20);
-  assert.ok((await queue.counts()).waiting > waiting);
+  assert.ok((await queue.getCounts()).waiting > waiting);
 });
 
 test("the jobs of a schedule count toward the limits of the user who stored it", async (context) => {
@@ -136,7 +136,7 @@ test("the jobs of a schedule count toward the limits of the user who stored it",
   const queue = engine.as("ann").queue("q");
   await queue.upsertSchedule("s", SECOND, null, { ifOverlapping: "allow" });
   await cluster.clock.advance(10_000);
-  assert.ok((await queue.counts()).waiting < 6);
+  assert.ok((await queue.getCounts()).waiting < 6);
   assert.equal((await queue.getSchedule("s"))!.lastSkipReason, "full");
 });
 
@@ -264,7 +264,7 @@ test("a declaration outlasts the loss of its lease, and an invalid or denied one
   await engine.leases.revoke(lease!);
   await cluster.clock.advance(40_000);
   assert.equal((await queue.getSchedule("s"))?.isPaused, true);
-  assert.deepEqual((await engine.inspect.locks()).locks, []);
+  assert.deepEqual((await engine.inspect.listLocks()).locks, []);
   for (const invalid of [schedule, [schedule, schedule], [undefined], [{ ...schedule, tz: "UTC" }], [{ ...schedule, when: "" }]])
     await assert.rejects(queue.declareSchedules(invalid as never), { code: "INVALID_ARGUMENT" });
   await engine.auth.addUser({ name: "root", roles: ["root"] });

@@ -29,7 +29,7 @@ test("idle workers write nothing, a job causes at most one claim per member, and
   const leader = await cluster.leader();
   const queue = leader.queue("q");
   const workers = Array.from({ length: 32 }, (_, at) =>
-    cluster.engines[at % 3]!.queue("q").work({ ttlMs: 600_000 }, () => cluster.clock.sleep(at % 7)),
+    cluster.engines[at % 3]!.queue("q").work({ leaseTtlMs: 600_000 }, () => cluster.clock.sleep(at % 7)),
   );
   const total = (name: "claims" | "wastedClaims"): number => workers.reduce((sum, { stats }) => sum + stats[name], 0);
   await untilCount(cluster, queue, "workers", 32);
@@ -48,7 +48,9 @@ test("an idle worker of the client that adds a job claims it in the same entry, 
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
   const local = cluster.engines.find((engine) => engine !== leader)!;
-  const workers = cluster.engines.map((engine) => engine.queue("q").work({ ttlMs: 600_000 }, () => cluster.clock.sleep(1_000)));
+  const workers = cluster.engines.map((engine) =>
+    engine.queue("q").work({ leaseTtlMs: 600_000 }, () => cluster.clock.sleep(1_000)),
+  );
   await untilCount(cluster, local.queue("q"), "workers", 3);
   await cluster.clock.advance(1_000);
   const { commitIndex } = await leader.maintenance.status();
@@ -78,7 +80,7 @@ test("a partitioned worker's job is aborted before it is requeued once, with a h
   const queue = engine.queue("q");
   const events: string[] = [];
   const tokens: number[] = [];
-  (await cluster.connect()).queue("q").work({ ttlMs: 2_000 }, async (_job, { signal, token, stage }) => {
+  (await cluster.connect()).queue("q").work({ leaseTtlMs: 2_000 }, async (_job, { signal, token, stage }) => {
     tokens.push(token);
     stage({ success: [{ increment: "n" }] });
     await untilAborted(signal);
@@ -112,8 +114,8 @@ test("a job that keeps crashing its worker ends up failed, and is reported", asy
   for (let engine = cluster.engine("n1"); ; engine = await cluster.restart("n1")) {
     const before = runs;
     const queue = engine.queue("q");
-    queue.work({ ttlMs: 1_000, onError: (error) => errors.push(String(error)) }, () => new Promise(() => void runs++));
-    await until(cluster, async () => runs > before || (await queue.counts()).failed === 1);
+    queue.work({ leaseTtlMs: 1_000, onError: (error) => errors.push(String(error)) }, () => new Promise(() => void runs++));
+    await until(cluster, async () => runs > before || (await queue.getCounts()).failed === 1);
     if (runs === before) break;
     await cluster.crash("n1");
   }
@@ -140,7 +142,7 @@ for (const crashAfterMs of [500, 35_000]) {
         });
       }
       const countFinished = async (): Promise<number> =>
-        (await Promise.all(queues.map((queue) => queue.counts()))).reduce(
+        (await Promise.all(queues.map((queue) => queue.getCounts()))).reduce(
           (sum, { completed, failed }) => sum + completed + failed,
           0,
         );
@@ -148,7 +150,7 @@ for (const crashAfterMs of [500, 35_000]) {
       if (!hasCrashed) break;
       await cluster.crash("n1");
     }
-    const counts = await Promise.all(names.map((name) => cluster.engine("n1").queue(name).counts()));
+    const counts = await Promise.all(names.map((name) => cluster.engine("n1").queue(name).getCounts()));
     assert.deepEqual([crashes, ...counts.map(({ failed }) => failed)], [4, 1, 0]);
   });
 }
@@ -184,7 +186,7 @@ test("jobs whose claim was applied but whose response was lost are run by the sa
   const queue = cluster.engine("n1").queue("q");
   const runs: unknown[] = [];
   const remote = await cluster.connect({ timeoutMs: 500 });
-  remote.queue("q").work({ concurrency: 5, ttlMs: 60_000 }, ({ data }) => void runs.push(data));
+  remote.queue("q").work({ concurrency: 5, leaseTtlMs: 60_000 }, ({ data }) => void runs.push(data));
   await untilCount(cluster, queue, "workers", 1);
   await cluster.clock.advance(100);
   cluster.link("c1", "n1", { delayMs: 200 });
@@ -192,7 +194,7 @@ test("jobs whose claim was applied but whose response was lost are run by the sa
   await cluster.clock.advance(100);
   cluster.link("n1", "c1", "cut");
   await cluster.clock.advance(200);
-  assert.deepEqual([(await queue.counts()).active, runs], [3, []]);
+  assert.deepEqual([(await queue.getCounts()).active, runs], [3, []]);
   await cluster.clock.advance(3_000);
   cluster.heal();
   await untilCount(cluster, queue, "completed", 3);
@@ -228,7 +230,7 @@ test("a closing worker finishes its jobs, and requeues those that outlast the ti
       jobs.map(({ state, attemptsMade, stalls }) => `${state} ${attemptsMade} ${stalls}`),
       ["completed 1 0", "waiting 0 0", "waiting 0 0"],
     );
-    assert.deepEqual([worker.state, (await queue.counts()).workers], ["closed", 0]);
+    assert.deepEqual([worker.state, (await queue.getCounts()).workers], ["closed", 0]);
     await Promise.all(jobs.map(({ id }) => queue.remove(id)));
   }
 });
@@ -252,7 +254,7 @@ test("a worker without a free slot does not keep the other workers of its client
   const crashing = await cluster.connect();
   for (const name of ["busy", "other"]) {
     await engine.queue(name).add("poison", { id: "poison", maxStalls: 1 });
-    crashing.queue(name).work({ ttlMs: 2_000, onError: () => {} }, () => new Promise(() => {}));
+    crashing.queue(name).work({ leaseTtlMs: 2_000, onError: () => {} }, () => new Promise(() => {}));
     await untilCount(cluster, engine.queue(name), "active", 1);
   }
   cluster.partition(["n1"], ["c1"]);

@@ -66,7 +66,7 @@ export class Worker extends Supervisor implements QueueWorker, WorkerContext {
 
   protected async runTenure(): Promise<never> {
     const { queue, scope } = this;
-    const { ttlMs = scope.host.ttlMs, maxAppLagMs } = this.#options;
+    const { leaseTtlMs: ttlMs = scope.host.leaseTtlMs, maxAppLagMs } = this.#options;
     const { stopping, aborting } = this.shutdown;
     const { signal } = stopping;
     // Fails if the server cannot run queues or the user may not read this one.

@@ -31,12 +31,12 @@ const DASHBOARD_ERROR_PATTERN_LENGTH_MAX = 200;
 const FINGERPRINT_BYTES = 12;
 
 const reads: DashboardHandlers<QueueReads> = {
-  queues: (_params, { client, signal }) => client.inspect.queues({ limit: DASHBOARD_PAGE_ROWS, signal }),
+  queues: (_params, { client, signal }) => client.inspect.listQueues({ limit: DASHBOARD_PAGE_ROWS, signal }),
 
   async queue(params, context) {
     const queue = queueOf(params, context);
     const { signal } = context;
-    return { prefix: queue.prefix, counts: await queue.counts({ signal }), settings: await queue.getSettings({ signal }) };
+    return { prefix: queue.prefix, counts: await queue.getCounts({ signal }), settings: await queue.getSettings({ signal }) };
   },
 
   activity: (params, context) => queueOf(params, context).getActivity({ signal: context.signal }),

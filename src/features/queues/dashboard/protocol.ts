@@ -40,7 +40,7 @@ type JobScheduleSummary = Omit<InspectedSchedule, "data"> & { data: string; isDe
 export type JobScan = { readonly examined: number } & WithCursor;
 
 export interface QueueReads {
-  queues: [NoParams, Awaited<ReturnType<Client["inspect"]["queues"]>>];
+  queues: [NoParams, Awaited<ReturnType<Client["inspect"]["listQueues"]>>];
   queue: [QueueName, { prefix: string; counts: QueueCounts; settings: QueueSettings }];
   activity: [QueueName, QueueActivity];
   /** `exact` is the job, in any state, whose ID is `text`. */

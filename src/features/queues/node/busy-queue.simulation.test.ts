@@ -103,11 +103,11 @@ for (const nodes of [1, 3]) {
       );
       await using _ = queue.work({ concurrency: 50 }, () => {});
       const isReady = async (): Promise<boolean> =>
-        (await queue.counts()).waiting === 0 && cluster.engines.every(({ state }) => state.kind === "ready");
+        (await queue.getCounts()).waiting === 0 && cluster.engines.every(({ state }) => state.kind === "ready");
       for (let i = 0; i < 600 && !(await isReady()); i++) await cluster.clock.advance(100);
       assert.ok(
         await isReady(),
-        `round ${round}: ${JSON.stringify(await queue.counts())} ${cluster.engines.map(({ state }) => state.kind).join()}`,
+        `round ${round}: ${JSON.stringify(await queue.getCounts())} ${cluster.engines.map(({ state }) => state.kind).join()}`,
       );
       for (let i = 0; i < 20; i++) await queue.add(PAYLOAD);
     }

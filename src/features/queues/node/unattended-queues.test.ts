@@ -12,7 +12,7 @@ async function start(context: TestContext, nodes = 1) {
 }
 
 async function findingsOf(engine: Engine): Promise<string[]> {
-  const findings = diagnose(await engine.maintenance.diagnostics()).filter(({ check }) => check === "queue");
+  const findings = diagnose(await engine.maintenance.getDiagnostics()).filter(({ check }) => check === "queue");
   return findings.map(({ severity, message }) => `${severity}: ${message}`);
 }
 
@@ -72,7 +72,7 @@ test("a short gap between workers is not reported, whether the last one ran brie
     await cluster.clock.advance(busyMs);
     await worker.close({ graceMs: 0 });
     await cluster.clock.advance(50_000);
-    assert.deepEqual([(await queue.counts()).workers, await findingsOf(engine), logged], [0, [], []]);
+    assert.deepEqual([(await queue.getCounts()).workers, await findingsOf(engine), logged], [0, [], []]);
   }
   await cluster.clock.advance(25_000);
   assert.deepEqual([(await findingsOf(engine)).length, logged.length], [1, 1]);

@@ -90,7 +90,7 @@ class TestQueue {
     return this.machine.unversioned.writtenBytes - before;
   }
 
-  counts(prefix = PREFIX): ReturnType<typeof countJobs> {
+  getCounts(prefix = PREFIX): ReturnType<typeof countJobs> {
     const { store } = this.machine.features.queues;
     return countJobs(store, store.findQueue(mapKeyToBytes(prefix)));
   }
@@ -164,7 +164,7 @@ test("a flow that names a large completed job as its child many times copies the
     0,
   );
   assert.ok(queue.costOf(() => assert.equal(addFlow(10), "applied")) < 1.1 * MIB);
-  assert.equal(queue.counts().waiting, 1, "the parent has no child to wait for");
+  assert.equal(queue.getCounts().waiting, 1, "the parent has no child to wait for");
 });
 
 test("a flow whose jobs fit only one by one is rejected whole", () => {
@@ -172,7 +172,7 @@ test("a flow whose jobs fit only one by one is rejected whole", () => {
   apply(queue.machine, (batch) => batch.setStorageQuota(100_000));
   const children = Array.from({ length: 100 }, (_, at) => add(String(at), { parent: PARENT, payload: new Uint8Array(1_000) }));
   assert.equal(queue.txn(add("parent", { waitsForChildren: true }), ...children), "queueShare");
-  assert.equal(queue.counts().waiting, 0);
+  assert.equal(queue.getCounts().waiting, 0);
 });
 
 test("each entry does a bounded part of the maintenance, and a large queue does not hold up a small one", () => {
@@ -186,15 +186,15 @@ test("each entry does a bounded part of the maintenance, and a large queue does 
       const { sequence } = machine.unversioned;
       apply(machine, () => {}, 20);
       assert.ok(machine.unversioned.sequence - sequence < 1.2 * MAINTENANCE_WRITES_MAX);
-      assert.equal(queue.counts("other/").waiting, 1);
+      assert.equal(queue.getCounts("other/").waiting, 1);
     }
   };
   drain();
   while (queue.claim(256).length > 0);
-  assert.equal(queue.counts().active, jobs);
+  assert.equal(queue.getCounts().active, jobs);
   apply(machine, (batch) => batch.revokeLease(LEASE));
   drain();
-  assert.deepEqual([queue.counts().waiting, queue.counts().workers], [jobs, 0]);
+  assert.deepEqual([queue.getCounts().waiting, queue.getCounts().workers], [jobs, 0]);
 });
 
 test("a group's pause and rate window end on time although the wall clock has stepped back", () => {
@@ -218,12 +218,12 @@ test("lower default limits hold at once, and higher ones reach more groups than 
   const groups = 2 * MAINTENANCE_WRITES_MAX;
   queue.run(Array.from({ length: 2 * groups }, (_, at) => add(String(at), { group: mapKeyToBytes(String(at % groups)) })));
   queue.run([{ kind: "configure", settings: { groupConcurrency: 0 } }, queue.ackAndClaim(9)]);
-  assert.equal(queue.counts().active, 0);
+  assert.equal(queue.getCounts().active, 0);
   for (const groupConcurrency of [1, 2]) {
     queue.run([{ kind: "configure", settings: { groupConcurrency } }]);
     while (queue.machine.nextMaintenanceAt() <= 0) queue.run([]);
     while (queue.claim(256).length > 0);
-    assert.equal(queue.counts().active, groupConcurrency * groups);
+    assert.equal(queue.getCounts().active, groupConcurrency * groups);
   }
 });
 

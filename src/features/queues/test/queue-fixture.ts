@@ -24,11 +24,11 @@ export async function until(cluster: TestCluster, condition: () => boolean | Pro
 
 export function untilCount(
   cluster: TestCluster,
-  queue: Pick<Queue, "counts">,
+  queue: Pick<Queue, "getCounts">,
   name: keyof QueueCounts,
   count: number,
 ): Promise<void> {
-  return until(cluster, async () => (await queue.counts())[name] === count);
+  return until(cluster, async () => (await queue.getCounts())[name] === count);
 }
 
 export function numberedJobs(count: number): { readonly data: number }[] {
@@ -41,5 +41,5 @@ export function untilAborted(signal: AbortSignal): Promise<void> {
 
 /** Returns the IDs of all leases, which in these tests belong to workers. */
 export async function workerLeases(client: Pick<Client, "inspect">): Promise<string[]> {
-  return (await client.inspect.leases()).leases.map(({ id }) => id);
+  return (await client.inspect.listLeases()).leases.map(({ id }) => id);
 }

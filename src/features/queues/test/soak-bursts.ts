@@ -58,7 +58,7 @@ export class SoakBursts {
         "error",
         String(error),
       );
-    queue.work({ concurrency: QUEUE_PIPELINE_CONCURRENCY_MIN, ttlMs: TTL_MS, onError }, async ({ id }, { token, stage }) => {
+    queue.work({ concurrency: QUEUE_PIPELINE_CONCURRENCY_MIN, leaseTtlMs: TTL_MS, onError }, async ({ id }, { token, stage }) => {
       this.lastWorker = process;
       const job = this.#jobs.get(id);
       checker.check(job !== undefined && token !== job.token, "burst once", `job ${id} ran again with token ${token}`);

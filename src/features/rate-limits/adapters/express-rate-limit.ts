@@ -12,9 +12,9 @@ export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
  * Creates a store that all replicas share. Each middleware of express-rate-limit or express-slow-down needs its own.
  *
  * @example
- * app.use(rateLimit({ limit: 100, windowMs: 60_000, store: createExpressStore(engine, { name: "api" }) }));
+ * app.use(rateLimit({ limit: 100, windowMs: 60_000, store: createExpressRateLimitStore(engine, { name: "api" }) }));
  */
-export function createExpressStore(client: Client | PromiseLike<Client>, options?: RateLimitStoreOptions): Store {
+export function createExpressRateLimitStore(client: Client | PromiseLike<Client>, options?: RateLimitStoreOptions): Store {
   const counters = new HitCounters(client, "express-rate-limit", options);
   let counter = counters.shared();
   let hit = describeHit({ windowMs: 60_000, limit: () => 0, requestPropertyName: "rateLimit" });

@@ -24,9 +24,9 @@ type Callback = Parameters<FastifyRateLimitStore["incr"]>[1];
  * Creates the class of a store that all replicas share.
  *
  * @example
- * await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: createFastifyStore(app.engine) });
+ * await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: createFastifyRateLimitStore(app.engine) });
  */
-export function createFastifyStore(
+export function createFastifyRateLimitStore(
   client: Client | PromiseLike<Client>,
   options?: RateLimitStoreOptions,
 ): FastifyRateLimitStoreCtor {

@@ -7,8 +7,8 @@ import { fastify, type FastifyInstance } from "fastify";
 import { RateLimiterRes } from "rate-limiter-flexible";
 import type { Client } from "../../../client/client.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
-import { createExpressStore, type RateLimitStoreOptions } from "./express-rate-limit.ts";
-import { createFastifyStore } from "./fastify-rate-limit.ts";
+import { createExpressRateLimitStore, type RateLimitStoreOptions } from "./express-rate-limit.ts";
+import { createFastifyRateLimitStore } from "./fastify-rate-limit.ts";
 import { createThrottlerStorage } from "./nestjs-throttler.ts";
 import { RateLimiterDEngine } from "./rate-limiter-flexible.ts";
 import { UNKNOWN_LIMIT_EXACT_HITS } from "../limits.ts";
@@ -16,14 +16,14 @@ import { UNKNOWN_LIMIT_EXACT_HITS } from "../limits.ts";
 const MINUTE_MS = 60_000;
 
 function openExpressStore(client: Client, settings: Partial<Options>, options?: RateLimitStoreOptions): Store {
-  const store = createExpressStore(client, options);
+  const store = createExpressRateLimitStore(client, options);
   void store.init!({ windowMs: MINUTE_MS, requestPropertyName: "rateLimit", ...settings } as Options);
   return store;
 }
 
 async function openFastify(client: Client, options?: RateLimitStoreOptions): Promise<FastifyInstance> {
   const app = fastify();
-  await app.register(fastifyRateLimit, { max: 100, timeWindow: MINUTE_MS, store: createFastifyStore(client, options) });
+  await app.register(fastifyRateLimit, { max: 100, timeWindow: MINUTE_MS, store: createFastifyRateLimitStore(client, options) });
   return app;
 }
 

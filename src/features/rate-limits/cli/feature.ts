@@ -29,7 +29,7 @@ const list = namespacedCommand("rate-limit list")
   .description("Show how many keys each rate limiter is counting.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const json = await client.inspect.rateLimiters(pageOf(line, signal));
+    const json = await client.inspect.listRateLimiters(pageOf(line, signal));
     return pageResult(json, formatColumns(json.limiters, { LIMITER: formatNameInNamespace, KEYS: ({ keys }) => keys }));
   });
 

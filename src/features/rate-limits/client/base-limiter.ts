@@ -241,15 +241,15 @@ export abstract class BaseLimiter {
   }
 
   #toResult(hit: Consume | Take, { outcome, windowId, used, resetAfterMs, waitMs }: LimiterResult): RateLimitResult {
-    const isFull = outcome === "full";
-    const allowed = isFull ? this.allowsIfFull : outcome === "done";
+    const overflowed = outcome === "full";
+    const allowed = overflowed ? this.allowsIfFull : outcome === "done";
     return {
       allowed,
-      remaining: isFull && !allowed ? 0 : Math.max(0, capacityOf(hit) - used),
+      remaining: overflowed && !allowed ? 0 : Math.max(0, capacityOf(hit) - used),
       retryAfterMs: allowed ? 0 : waitMs,
       used,
       resetAfterMs: windowId === 0 ? waitMs : resetAfterMs,
-      isFull,
+      overflowed,
     };
   }
 }

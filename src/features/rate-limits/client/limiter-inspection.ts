@@ -1,4 +1,4 @@
-/** Implements inspect.rateLimiters(). */
+/** Implements inspect.listRateLimiters(). */
 import type { RateLimiterInfo } from "../api.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";

@@ -30,7 +30,7 @@ test("concurrent requests on all replicas and a remote client get exactly the li
       assert.ok(retryAfterMs > 500 && retryAfterMs <= 1_000, String(retryAfterMs));
     }
     await cluster.clock.advance(3_000);
-    assert.deepEqual((await cluster.engine("n1").inspect.rateLimiters()).limiters, []);
+    assert.deepEqual((await cluster.engine("n1").inspect.listRateLimiters()).limiters, []);
   }
   assert.equal((await cluster.engine("n1").maintenance.status()).revision, 1, "hits create no revision");
 });
@@ -112,7 +112,8 @@ test("a flood of long keys fills only its own limiter, stops writing, and leaves
   const keyOf = (at: number): string => "k".repeat(10_000) + at;
   const flood = async (limiter: number): Promise<number> => {
     const results = await Promise.all(Array.from({ length: 300 }, (_, at) => limiters[limiter]!.consume(keyOf(at))));
-    for (const { allowed, isFull, retryAfterMs } of results) assert.ok(allowed ? !isFull : isFull && retryAfterMs > 4_000);
+    for (const { allowed, overflowed, retryAfterMs } of results)
+      assert.ok(allowed ? !overflowed : overflowed && retryAfterMs > 4_000);
     return results.filter(({ allowed }) => allowed).length;
   };
   // The space for counters holds about 440 of these keys, and each limiter takes half of what is left.
@@ -147,7 +148,7 @@ test("in a full store, counted keys are still served and new ones are denied wit
   );
   // The minimum of all counters is 16 KiB, of which one limiter gets half.
   const results = await Promise.all(Array.from({ length: 100 }, (_, at) => limiter.consume(`user${at}`)));
-  assert.deepEqual([(await limiter.consume("ann")).used, results[20]!.isFull, results[99]!.isFull], [2, false, true]);
+  assert.deepEqual([(await limiter.consume("ann")).used, results[20]!.overflowed, results[99]!.overflowed], [2, false, true]);
 });
 
 test("a full limiter stops writing even if created per request, and admits a key once it can", async (context) => {
@@ -158,8 +159,8 @@ test("a full limiter stops writing even if created per request, and admits a key
   assert.equal((await limiter.consume("bob")).allowed, false);
   const before = await logLength(engine);
   for (let at = 0; at < 20; at++) assert.equal((await open().consume(`new${at}`)).allowed, false);
-  const { allowed, isFull, retryAfterMs } = await open("allow").consume("bob");
-  assert.deepEqual([allowed, isFull, retryAfterMs], [true, true, 0]);
+  const { allowed, overflowed, retryAfterMs } = await open("allow").consume("bob");
+  assert.deepEqual([allowed, overflowed, retryAfterMs], [true, true, 0]);
   assert.ok((await logLength(engine)) - before <= 1);
   await limiter.reset("ann");
   assert.ok((await limiter.consume("bob")).allowed);
@@ -186,12 +187,12 @@ test("resetAll() and the list of keys cover more keys than one command or lookup
   const limiter = engine.rateLimiter("a/b", LIMIT) as WindowLimiter;
   const keys = RATE_LIMIT_PAGE_KEYS + 10;
   await Promise.all(Array.from({ length: keys }, (_, at) => limiter.consume(`é${at}`)));
-  assert.deepEqual((await engine.inspect.rateLimiters()).limiters, [{ name: "a/b", namespace: "", keys }]);
+  assert.deepEqual((await engine.inspect.listRateLimiters()).limiters, [{ name: "a/b", namespace: "", keys }]);
   const listed = new Set<string>();
   for await (const { key } of limiter.listKeys({})) listed.add(key);
   assert.deepEqual([listed.size, listed.has("é7")], [keys, true]);
   assert.equal(await limiter.resetAll(), keys);
-  assert.deepEqual((await engine.inspect.rateLimiters()).limiters, []);
+  assert.deepEqual((await engine.inspect.listRateLimiters()).limiters, []);
 });
 
 test("a token bucket allows a burst, refills continuously, and denies without writing", async (context) => {
@@ -303,7 +304,7 @@ test("a limiter works in a namespace with the documented permissions", async (co
   await assert.rejects(client.rateLimiter("other", LIMIT).consume("ann"), { code: "PERMISSION_DENIED" });
   assert.equal(await client.rateLimiter("other", LIMIT).get("ann"), undefined);
   await assert.rejects(client.rateLimiter("third", LIMIT).get("ann"), { code: "PERMISSION_DENIED" });
-  assert.deepEqual((await engine.as("app").inspect.rateLimiters()).limiters, []);
+  assert.deepEqual((await engine.as("app").inspect.listRateLimiters()).limiters, []);
 });
 
 test("any string is a key, and invalid arguments are rejected", async (context) => {

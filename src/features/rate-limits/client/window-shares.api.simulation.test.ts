@@ -4,7 +4,7 @@ import type { Options } from "express-rate-limit";
 import type { Client } from "../../../client/client.ts";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
-import { createExpressStore } from "../adapters/express-rate-limit.ts";
+import { createExpressRateLimitStore } from "../adapters/express-rate-limit.ts";
 import { endsWithItsWindow, neverDeniesEarly, staysWithinTolerance, TOLERANT } from "../test/tolerance-scenarios.ts";
 import { RateLimiterDEngine } from "../adapters/rate-limiter-flexible.ts";
 
@@ -37,7 +37,7 @@ test("a client that has not hit a key for seconds sees what the others have cons
   const busy = cluster.engine("n1").rateLimiter("api", TOLERANT);
   for (const [at, client] of [...cluster.engines.slice(1), await cluster.connect()].entries()) {
     const limiter = client.rateLimiter("api", TOLERANT);
-    const store = createExpressStore(client, { name: "api", tolerance: TOLERANT.tolerance });
+    const store = createExpressRateLimitStore(client, { name: "api", tolerance: TOLERANT.tolerance });
     void store.init!({ limit: TOLERANT.max, windowMs: TOLERANT.windowMs } as Options);
     await Promise.all([limiter.consume(`ann${at}`), store.increment(`bob${at}`)]);
     await Promise.all([busy.consume(`ann${at}`, { cost: TOLERANT.max - 1 }), busy.consume(`bob${at}`, { cost: 100 })]);
@@ -85,7 +85,7 @@ test("get(), refund(), set() and reset() account for the hits that have not been
 
 test("a store with a tolerance counts without the log, and its library still denies", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
-  const stores = cluster.engines.map((engine) => createExpressStore(engine, { name: "api", tolerance: 0.1 }));
+  const stores = cluster.engines.map((engine) => createExpressRateLimitStore(engine, { name: "api", tolerance: 0.1 }));
   for (const store of stores) void store.init!({ limit: 1_000, windowMs: 60_000 } as Options);
   const before = await logLength(cluster.engine("n1"));
   let allowed = 0;

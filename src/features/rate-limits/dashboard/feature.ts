@@ -10,13 +10,13 @@ import type { Client } from "../../../client/client.ts";
 const DASHBOARD_LIMITER_KEYS = 20;
 
 export type RateLimitReads = {
-  rateLimiters: [{}, Awaited<ReturnType<Client["inspect"]["rateLimiters"]>>];
+  rateLimiters: [{}, Awaited<ReturnType<Client["inspect"]["listRateLimiters"]>>];
   heaviestKeys: [Record<"name" | "namespace", string>, { keys: (RateLimitWindow & { address: string | undefined })[] }];
 };
 
 export const RATE_LIMIT_DASHBOARD: DashboardFeature<RateLimitReads> = {
   reads: {
-    rateLimiters: (_params, { client, signal }) => client.inspect.rateLimiters({ limit: DASHBOARD_PAGE_ROWS, signal }),
+    rateLimiters: (_params, { client, signal }) => client.inspect.listRateLimiters({ limit: DASHBOARD_PAGE_ROWS, signal }),
     async heaviestKeys(params, { client, signal }) {
       const owner = params.text("namespace") === "" ? client : client.namespace(params.text("namespace"));
       // The limit itself is not stored, and this call does not depend on it.

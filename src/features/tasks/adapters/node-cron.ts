@@ -9,6 +9,7 @@ const CLAIMS_PREFIX = "__d-engine/node-cron/";
 /**
  * Creates a coordinator that lets at most one replica run each occurrence of a task.
  *
+ * @experimental
  * @example
  * setRunCoordinator(createRunCoordinator(engine));
  * schedule("0 3 * * *", backUp, { name: "backup", distributed: true });

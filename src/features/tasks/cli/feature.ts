@@ -11,7 +11,7 @@ const list = namespacedCommand("schedule list [prefix]")
   .description("List the schedules whose name starts with PREFIX, with their next run, last run and last failure.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const page = await client.inspect.schedules({ prefix: line.optionalPositional("prefix"), ...pageOf(line, signal) });
+    const page = await client.inspect.listSchedules({ prefix: line.optionalPositional("prefix"), ...pageOf(line, signal) });
     if (page.schedules.length === 0) return emptyPageResult(page);
     const text = formatColumns(page.schedules, {
       name: ({ name }) => name,
@@ -33,7 +33,7 @@ const runs = namespacedCommand("schedule list-runs <name>")
   .description("Show the last ten runs of a schedule, and its last failure.")
   .runs(async (client, line, signal) => {
     const name = line.positional("name");
-    const { schedules } = await client.inspect.schedules({ prefix: name, limit: CLI_LISTING_MAX, signal });
+    const { schedules } = await client.inspect.listSchedules({ prefix: name, limit: CLI_LISTING_MAX, signal });
     const schedule = schedules.find((each) => each.name === name);
     if (schedule === undefined) throw notFound(name);
     const text = formatColumns(schedule.runs, {

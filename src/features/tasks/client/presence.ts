@@ -19,12 +19,12 @@ import { toWaitOptions } from "../../locks/client/locks.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { toFeatureLease, type Scope } from "../../../client/scope/scope.ts";
 
-const KNOWN_REGISTER: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "maxAppLagMs", "onError"]);
+const KNOWN_REGISTER: ReadonlySet<string> = new Set([...CALL_OPTIONS, "leaseTtlMs", "maxAppLagMs", "onError"]);
 
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
   checkOptions(options, KNOWN_REGISTER, "options");
   const { client, host } = scope;
-  const { ttlMs = host.ttlMs, maxAppLagMs, onError } = options;
+  const { leaseTtlMs: ttlMs = host.leaseTtlMs, maxAppLagMs, onError } = options;
   if (onError !== undefined) checkCallback(onError, "onError");
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };

@@ -1,4 +1,4 @@
-/** Reads the run logs of tasks. Implements inspect.schedules() and the calls that run, pause and resume a schedule. */
+/** Reads the run logs of tasks. Implements inspect.listSchedules() and the calls that run, pause and resume a schedule. */
 import type { CallOptions, KeyValue } from "../../../client/kv.ts";
 import { checkOptions, checkNonEmptyString, CALL_OPTIONS } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";

@@ -114,7 +114,7 @@ test("an occurrence whose claim is in flight when its job closes runs on the nex
 });
 
 test("an occurrence whose claim response arrives too late still runs once", async (context) => {
-  const { sim, events } = await startSchedule(context, NIGHTLY, { ttlMs: 60_000 });
+  const { sim, events } = await startSchedule(context, NIGHTLY, { leaseTtlMs: 60_000 });
   await sim.advance(1_500);
   for (const from of ["n2", "n3"]) sim.network.setLinkFaults(from, "n1", { ...HEALTHY_LINK, cut: true });
   await sim.advance(8_000);

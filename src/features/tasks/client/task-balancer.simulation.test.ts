@@ -17,7 +17,7 @@ class Singletons {
 
   start(client: Client, host: number, names: readonly string[], options: SingletonOptions = {}): AsyncDisposable[] {
     return names.map((name) =>
-      client.singleton(name, { ttlMs: TTL_MS, ...options }, async ({ signal }) => {
+      client.singleton(name, { leaseTtlMs: TTL_MS, ...options }, async ({ signal }) => {
         assert.ok(!this.hosts.has(name));
         this.starts++;
         this.hosts.set(name, host);
@@ -76,7 +76,7 @@ test("a lone singleton stays, as do those that opt out or run once", async (cont
     jobs.start(engine, host, ["lone", `private/${host}`]);
     jobs.start(engine, host, ["a", "b"], { rebalance: false });
     jobs.start(engine, host, ["c", "d"], { ifReturned: "stop" });
-    engine.schedule("report", { everyMs: 5_000 }, { ttlMs: TTL_MS }, () => sim.sleep(10_000));
+    engine.schedule("report", { everyMs: 5_000 }, { leaseTtlMs: TTL_MS }, () => sim.sleep(10_000));
     await sim.advance(100);
   }
   await sim.advance(2 * SETTLE_MS);
@@ -149,7 +149,7 @@ test("schedules in namespaces spread between runs, without aborting or missing o
   const hosts = new Map<string, number>();
   const problems: unknown[] = [];
   const report = (problem: unknown): number => problems.push(problem);
-  const options = { ttlMs: TTL_MS, ifMissed: "skip", onSkipped: report, onError: report } as const;
+  const options = { leaseTtlMs: TTL_MS, ifMissed: "skip", onSkipped: report, onError: report } as const;
   for (const [host, engine] of sim.engines.entries()) {
     for (const name of namesOf(6))
       engine.namespace(`${name}/`).schedule("report", { everyMs: 1_000 }, options, async ({ signal }) => {

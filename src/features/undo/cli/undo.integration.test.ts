@@ -71,7 +71,7 @@ test("history and export reveal neither the keys nor the authors of a range that
     assert.deepEqual([code, stdout], [EXIT.rejected, ""], command);
     assert.match(stderr, /permission denied/);
   }
-  await assert.rejects(engine.as("app").history({ all: true })[Symbol.asyncIterator]().next(), { code: "PERMISSION_DENIED" });
+  await assert.rejects(engine.as("app").scanHistory({ all: true })[Symbol.asyncIterator]().next(), { code: "PERMISSION_DENIED" });
 });
 
 test("revert reads a namespace from a continuous backup, also in a cluster that was restored from it", async (context) => {
@@ -83,7 +83,7 @@ test("revert reads a namespace from a continuous backup, also in a cluster that 
   await Promise.all([old.put("a/b/k", "1"), old.put("a/k", "outside"), old.put("k", "outside")]);
   await old.put("a/b/leased", "", { ttlMs: 600_000 });
   const { revision } = await old.put(Uint8Array.of(97, 47, 98, 47, 255), Uint8Array.of(254));
-  const time = (await old.timeOf(revision))!;
+  const time = (await old.getRevisionTime(revision))!;
   await sleep(100);
   await old.delete({ all: true });
   await old.close();
@@ -92,7 +92,7 @@ test("revert reads a namespace from a continuous backup, also in a cluster that 
   const engine = await Engine.open({ dataDir: path.join(directory, "new") });
   context.after(() => engine.close());
   const client = engine.namespace("a/").namespace("b/");
-  for await (const version of client.history({ all: true })) assert.fail(`revision ${version.revision} was compacted`);
+  for await (const version of client.scanHistory({ all: true })) assert.fail(`revision ${version.revision} was compacted`);
   await assert.rejects(client.planRevert({ all: true }, { to: time }), { code: "COMPACTED" });
   await assert.rejects(client.planRevert({ all: true }, { to: time, from: { url: from.url } }), /no key was given/);
   assert.deepEqual((await client.planRevert({ all: true }, { to: "now", from })).changes, []);

@@ -36,7 +36,7 @@ export async function planRevert(scope: Scope, range: KeyRange, options: RevertO
   const call = { signal, timeoutMs };
   if (typeof to === "number") checkNumber(to, "to", { min: 1 });
   const target = typeof to === "number" ? { toRevision: to } : to === "now" ? {} : { toTimeMs: parseTime(to, "to", nowMs) };
-  if (typeof from !== "object" || from === null || !("scan" in from || "url" in from))
+  if (typeof from !== "object" || from === null || !("scan" in from || "url" in from || "store" in from))
     throw invalidArgument("from", "must be the location of a backup, such as { url }, or an engine or a client");
   if (timeline !== undefined && (typeof timeline !== "string" || "scan" in from))
     throw invalidArgument("timeline", "must be a string, and requires the URL of a continuous backup");
@@ -60,11 +60,11 @@ async function readHistory(from: RevertSource, range: KeyRange, target: Target, 
     toRevision ??
     (toTimeMs === undefined
       ? (await from.range(range, { ...call, limit: 1, keysOnly: true })).revision
-      : await from.revisionAt(dateOf(toTimeMs), call));
+      : await from.getRevisionAt(dateOf(toTimeMs), call));
   async function* scan(): AsyncGenerator<SourceKeyValue> {
     for await (const { keyBytes: key, value, lease } of from.scan(range, { ...call, revision })) yield { key, value, lease };
   }
-  return { revision, time: await from.timeOf(revision, call), kvs: scan() };
+  return { revision, time: await from.getRevisionTime(revision, call), kvs: scan() };
 }
 
 async function readBackup(

@@ -38,13 +38,13 @@ for (const [name, parent] of Object.entries({ embedded: engine, remote })) {
     assert.deepEqual(await dump(client), before);
     assert.equal((await client.get("b"))?.text(), "0");
 
-    const versions = await collect(client.history({ prefix: "a/77" }));
+    const versions = await collect(client.scanHistory({ prefix: "a/77" }));
     assert.deepEqual(
       versions.map(({ key, kind }) => `${String(key)} ${kind}`),
       ["a/77 put", "a/77 delete", "a/77 put", "a/77 put"],
     );
     assert.ok(Number(versions[1]!.writtenAt) - Number(versions[0]!.writtenAt) >= 5_000);
-    assert.equal((await collect(client.history({ prefix: "a/" }))).length, 151 + 151 + 4 + 3 + 149 + 3);
+    assert.equal((await collect(client.scanHistory({ prefix: "a/" }))).length, 151 + 151 + 4 + 3 + 149 + 3);
   });
 }
 
@@ -136,7 +136,7 @@ test("history keeps up with a cluster that compacts after every write", async (c
   const writing = (async () => {
     for (let i = 0; !stop.signal.aborted; i++) await writer.put(`a/${i % 7}`, "");
   })();
-  const versions = await collect(reader.history({ prefix: "a/" })).finally(() => stop.abort());
+  const versions = await collect(reader.scanHistory({ prefix: "a/" })).finally(() => stop.abort());
   await writing;
   const revisions = versions.map(({ revision }) => revision).toSorted((a, b) => a - b);
   assert.ok(revisions.length > 100);
@@ -154,7 +154,7 @@ test("history from a revision includes the current one, even if nothing older is
   await engine.maintenance.compact(revision);
   for (const client of [engine, remote]) {
     const revisionsFrom = async (fromRevision: number): Promise<number[]> =>
-      (await collect(client.history({ all: true }, { fromRevision }))).map((version) => version.revision);
+      (await collect(client.scanHistory({ all: true }, { fromRevision }))).map((version) => version.revision);
     assert.deepEqual(await Promise.all([1, revision, revision + 1].map(revisionsFrom)), [[revision], [revision], []]);
   }
 });

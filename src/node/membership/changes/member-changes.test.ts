@@ -35,7 +35,7 @@ test("a lagging member does not treat a change as done because its stale configu
   cluster.link(leader.name, lagging.name, { delayMs: 300 });
   const added = await leader.cluster.add({ peerAddress: "n9:2380" });
   await lagging.cluster.remove(added.id);
-  assert.equal((await leader.members()).members.length, 3);
+  assert.equal((await leader.listMembers()).members.length, 3);
 });
 
 test("pending membership changes and leadership transfers are limited", async (t) => {

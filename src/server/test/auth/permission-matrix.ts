@@ -130,7 +130,7 @@ export class SeededServer extends AuthFixture {
       this.mustCall(call("Lease.LeaseLeases")),
       this.mustCall(call("Cluster.MemberList", { linearizable: true })),
     ]);
-    const jobs = await Promise.all([this.engine, this.engine.namespace("s/")].map((client) => client.queue("q").counts()));
+    const jobs = await Promise.all([this.engine, this.engine.namespace("s/")].map((client) => client.queue("q").getCounts()));
     return [
       jobs,
       data.header!.revision,

@@ -51,7 +51,7 @@ async function reenableAuth(server: SeededServer): Promise<void> {
 }
 
 async function removeLearners({ engine }: SeededServer): Promise<void> {
-  const { members } = await engine.members();
+  const { members } = await engine.listMembers();
   for (const { id, role } of members) if (role === "learner") await engine.cluster.remove(id);
 }
 

@@ -1,5 +1,5 @@
 /** One attempt to import a set of queues: it checks all of them, and then stores their items in batches. */
-import { BORROWED_POOL_SHARE } from "../../../../core/kv/unversioned/space-budget.ts";
+import { BORROWED_POOL_SHARE } from "../../../../core/limits.ts";
 import { EngineError } from "../../../../errors.ts";
 import type { DetailLookupResults } from "../../../queues/state/reads/detail-lookups.ts";
 import type { QueueClient } from "../queue-client.ts";

@@ -29,6 +29,7 @@ const KNOWN: ReadonlySet<string> = new Set(["connection", "prefix", "queues", "d
  * Rejects with REJECTED, before it has written anything, if a worker is still using Redis or the jobs do not fit. Rejects with
  * UNAVAILABLE if Redis cannot be read, unless an earlier call has completed. Also rejects with INVALID_ARGUMENT or ABORTED.
  *
+ * @experimental
  * @example
  * const { jobs } = await importFromRedis(engine, { connection: { url: process.env.REDIS_URL } });
  */
