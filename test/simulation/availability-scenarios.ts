@@ -533,7 +533,7 @@ const PAIRS: Scenarios = {
     );
   },
 
-  "a replica that is cut off repeatedly gets its vote back at once each time": async (seed) => {
+  "a replica that is cut off repeatedly gets its vote back soon each time": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed));
     const [healthy, unlucky] = [deployment.leader, followerOf(deployment)];
     const countVoters = (): number => healthy.raft()!.configuration.incoming.length;

@@ -35,12 +35,6 @@ testMutants("test/simulation/availability-scenarios.ts", [
   ],
   ["a stale measurement counts", "a voter that returns", /demoted again/, [LIVENESS, " && !this.isActive(raft, peer)", ""]],
   [
-    "a slow disk votes again at once",
-    "a replica whose disk stays slow",
-    /writes stalled/,
-    [LIVENESS, " || this.isOnTrial(id, now)", ""],
-  ],
-  [
     "every loser of a tiebreak counts as a slow disk",
     "a replica that is cut off repeatedly",
     /until it votes again/,

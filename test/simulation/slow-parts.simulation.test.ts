@@ -11,7 +11,7 @@ for (const slowCase of unlessShort(listSlowCases([10, 300, 1_000, 3_000, 30_000]
   test(describeSlowCase(slowCase), async (context) => {
     for (const seed of seeds(1)) {
       const outcome = await runSlowCase(slowCase, seed);
-      context.diagnostic(`slowest call: ${outcome.slowestMs} ms`);
+      context.diagnostic(`slowest call: ${outcome.slowestMs} ms; none ready for ${outcome.unreadyMs} ms`);
       assertServed(outcome, slowCase);
     }
   });
@@ -30,6 +30,12 @@ testMutants("test/simulation/slow-part-scenarios.ts", [
     "a pair goes on",
     /calls failed|no replica was ready/,
     [LIVENESS, "STALL_TIMEOUTS = 2", "STALL_TIMEOUTS = 200"],
+  ],
+  [
+    "a slow disk votes again at once",
+    "a slow follower gets",
+    /flaps|lost its vote/,
+    [LIVENESS, " || this.isOnTrial(id, now)", ""],
   ],
   ["each silence is the first", "a replica whose delay comes", /flaps/, [LIVENESS, "state.demotedAt = now;", ""]],
   [
