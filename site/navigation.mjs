@@ -8,7 +8,18 @@ import path from "node:path";
 const SECTIONS = [
   {
     label: "Start here",
-    items: ["tutorial", ["guides/web-and-worker", "Web and worker"], "guides/deploy", "comparison", "server"],
+    items: [
+      "comparison",
+      "tutorial",
+      ["guides/replacing-redis", "1. Replace Redis"],
+      ["guides/web-and-worker", "2. Web and worker"],
+      ["guides/deploy", "3. Two replicas"],
+      "troubleshooting",
+    ],
+  },
+  {
+    label: "BullMQ and Keyv",
+    items: [["guides/bullmq", "BullMQ"], ["guides/importing-jobs", "Importing jobs"], ["guides/keyv", "Keyv"], "guides/stopping"],
   },
   {
     label: "How-to guides",
@@ -18,7 +29,6 @@ const SECTIONS = [
       "guides/watches",
       "guides/channels",
       ["guides/cache", "Cache"],
-      ["guides/keyv", "Keyv"],
       "guides/locks",
       "guides/tasks",
       "queues",
@@ -28,7 +38,6 @@ const SECTIONS = [
       ["guides/other-languages", "Other languages"],
       ["guides/distribution", "Distributing work"],
       ["guides/background-work", "Closing and errors"],
-      "guides/stopping",
       "guides/rate-limiting",
       "guides/sessions",
       "guides/counters",
@@ -47,9 +56,6 @@ const SECTIONS = [
     items: [
       ["migration", "etcd"],
       ["guides/from-etcd3", "The etcd3 client"],
-      ["guides/replacing-redis", "Redis"],
-      ["guides/bullmq", "BullMQ"],
-      ["guides/importing-jobs", "Importing jobs"],
       ["guides/from-redlock", "redlock"],
       ["guides/from-postgres-advisory-locks", "Postgres advisory locks"],
     ],
@@ -58,6 +64,7 @@ const SECTIONS = [
     label: "Operations",
     directory: "operations",
     items: [
+      "server",
       "production",
       "operations/capacity",
       "operations/tls",
@@ -102,6 +109,7 @@ const SECTIONS = [
       "configuration",
       ["guides/your-process", "Your process"],
       "errors",
+      "stability",
       "compatibility",
       "platforms",
       "slow-parts",

@@ -180,6 +180,7 @@ test("the documents in the package link only to files in the package", () => {
   assert.ok(links.length > 100);
   assert.deepEqual(
     links.filter(({ target }) => !isPacked(target)),
-    [],
+    // The picture is for those who browse the repository, and would enlarge every install.
+    [{ document: "README.md", target: "docs/dashboard.webp" }],
   );
 });
