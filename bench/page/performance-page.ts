@@ -83,14 +83,16 @@ function renderReplicas(figures: Figures): string {
   const idle = (side: string): string => figure(figures.median("application, idle CPU time", side));
   return `## Replicas
 
-Two Express replicas serve 100 requests per second. Each has a session and a rate limit, and every tenth adds a job. Redis has its defaults, and CPU time
+Two Express replicas serve 100 requests per second. Each request has a session and a rate limit, and every tenth adds a job.
+Redis has its default settings, and CPU time
 counts all processes. Without a [\`tolerance\`](guides/rate-limiting.md#cost), every request is a replicated write.
 
 ${figures.compare("application", "An application relative to Redis", application, { "with tolerance": "tolerance", without: "defaults" }, { Redis: "Redis" })}
 
-When idle, they use ${idle("defaults")} ms of CPU time per second, against ${idle("Redis")}.
+When idle, the application uses ${idle("defaults")} ms of CPU time per second on d-engine, against ${idle("Redis")} ms on Redis.
 
-Here one caller runs on a follower of three, with round trips of 1 ms and syncs of 2 ms. Redis has \`everysec\`, so it waits for no disk:
+The next table imitates a cloud, with network round trips of 1 ms and syncs of 2 ms. One caller makes one call at a time, on a follower in a cluster of three.
+Redis has \`everysec\`, so it waits for no disk:
 
 ${figures.tabulate(calls, { "d-engine": "d-engine", Redis: "Redis" })}`;
 }
@@ -155,7 +157,8 @@ function renderQueues(figures: Figures): string {
   return `## Queues and rate limits
 
 One node is compared with BullMQ and rate-limiter-flexible. Payloads are 200 bytes, handlers are empty, and both keep the last 1,000 completed jobs.
-The rows of jobs drain a backlog that was added beforehand. The hits are on 10,000 keys, and none is denied.
+In the rows named "jobs", workers process a backlog that was added beforehand. A "hit" is one call to a rate limiter.
+The hits are spread over 10,000 keys, and none is denied.
 
 ${figures.compare("queues", "Throughput of queues and rate limits relative to Redis", workloads, ours, { "Redis, always": "Redis", "Redis, everysec": "Redis, everysec" })}
 
@@ -225,13 +228,14 @@ function renderFailover(figures: Figures): string {
   ];
   return `## Failover
 
-This is the time from \`kill -9\` to the next acknowledged write, with default settings. [Two replicas](guides/discovery.md#two-replicas) use a bucket that takes
+When a node dies, writes can pause until the others agree on how to continue.
+The table shows the time from \`kill -9\` to the next acknowledged write, with default settings. [Two replicas](guides/discovery.md#two-replicas) use a bucket that takes
 30 ms per request. etcd cannot fail over with two members, so its figure is always for the leader of three, measured again beside the pairs.
 
 ${figures.tabulate(workloads, { ...OURS_AND_ETCD[0], ...OURS_AND_ETCD[1] })}
 
 A killed process refuses connections, so its peers need no timeout. One that hangs, or whose machine is gone, takes one or two election timeouts
-to detect, as with etcd.`;
+(of one second each) to detect, as with etcd.`;
 }
 
 function renderTakeover(figures: Figures): string {
@@ -249,7 +253,8 @@ function renderTakeover(figures: Figures): string {
   });
   return `## Takeover
 
-This is how long the work of a pair's crashed leader waits for its next holder. redlock has our TTL of ten seconds, and BullMQ its defaults.
+A process that crashes may hold locks, run jobs, or run a [singleton](guides/tasks.md), a task that only one replica runs. The table shows how long that work
+waits for another process after a pair's leader crashes. redlock is set to d-engine's default TTL of ten seconds, and BullMQ has its default settings.
 
 ${table(["after", "lock", "singleton", "job", "redlock", "BullMQ"], rows)}`;
 }
@@ -284,6 +289,7 @@ function renderEtcd(figures: Figures): string {
   const addedMs = figure(figures.median("time until the first put", "ms"));
   return `## Compared with etcd
 
+etcd is the replicated store behind Kubernetes, and a [d-engine server](server.md) offers the same API.
 Both run as servers, with one member unless noted, and get the same gRPC requests. The Kubernetes workload replays recorded calls, in which 16 clients
 create, list, update and delete 6,000 objects of 2 KiB under one watch.
 
@@ -315,12 +321,20 @@ export function renderPage(recording: Recording): Page {
   const markdown = `# Performance
 
 **A web application on two replicas responds about as fast as on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU
-time either way.** Sessions are read from memory, whereas every write is synced on a quorum. Concurrent writes share that cost.
+time either way.** A \`tolerance\` lets the limit admit a few extra requests, so that most need no write.
+
+One difference explains most of these results. d-engine reads sessions from memory in your own process, which saves a trip to Redis. But a write waits until
+a majority of the *nodes*, the processes that hold a copy of the data, has *synced* it, or flushed it to disk. Concurrent writes share one sync, so d-engine does
+better with many callers than with one.
+
+## How to read the results
 
 In the charts, a bar to the right means that d-engine is that many times as fast, or as frugal. A bar to the left is a comparison that it loses.
 
 * **Embedded** callers run in the node's process. Those that use **\`connect()\`** reach a server over loopback, as the callers of Redis do.
 * With **\`appendfsync always\`**, Redis also syncs before it acknowledges. With **\`everysec\`**, a crash can lose its last second of writes.
+* The **leader** is the node that puts all writes in order. A **follower** is another node, which forwards its writes to the leader. A **pair** is two nodes.
+* **p50** is the median time of a call, and **p99** is the time within which 99% of calls finish.
 * All servers and clients share one small virtual machine, so three nodes compete for its cores.
 * The products alternate in short runs, which can differ from their median by half. Tables have the medians, and charts the median ratio of adjacent runs,
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.

@@ -15,7 +15,11 @@ import { until } from "../../src/host/test/until.ts";
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const page = ["production", "operations/tls", "operations/snapshots"].map((name) => readText(`docs/${name}.md`)).join("");
+const page = ["production", "operations/tls", "operations/snapshots"]
+  .map((name) => readText(`docs/${name}.md`))
+  .join("")
+  // Blocks in numbered steps are indented.
+  .replaceAll(/^ {3}/gm, "");
 const skip = process.platform === "linux" ? false : "only Linux routes 127.0.0.2 by default";
 
 /** Returns the first code block in the given language under a heading. */
