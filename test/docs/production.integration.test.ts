@@ -123,7 +123,7 @@ test(
       machines.copyCertificates(`n${member}`, "/etc/d-engine/certs", member);
       const memberSettings = settings
         .replace("name: n1", `name: n${member}`)
-        .replace(/^(listen-.*)10\.0\.0\.1/gm, `$110.0.0.${member}`);
+        .replace(/^((?:listen-|peer-listen).*)10\.0\.0\.1/gm, `$110.0.0.${member}`);
       writeFileSync(machines.localize(file, member), machines.localize(memberSettings, member));
       assert.match(await machines.run(args.replace("serve", "config check"), member), /^ok$/m);
     }
