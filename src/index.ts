@@ -55,43 +55,222 @@ export const Engine: {
   recover: recoverLazily,
 });
 
-export type { Page, PageOptions } from "./client/common-types.ts";
 export { connect } from "./remote/connect.ts";
-export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";
-
-export type * from "./client/transaction.ts";
-export type * from "./client/auth.ts";
-export type * from "./client/background-work.ts";
-export type { StoredError } from "./client/stored-error.ts";
-export type { EngineCloseOptions } from "./engine/engine.ts";
-export type * from "./client/cluster.ts";
-export type * from "./engine/restore-options.ts";
-export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/options.ts";
-export type { StoreSource, ListedObject, ObjectStore } from "./client/backup-access.ts";
-export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
-export type { AuditOptions, AuditOutcome, AuditRule } from "./engine/audit/audit-options.ts";
-export type { EngineOptions, HistoryOptions, OpenOptions, PeerOptions } from "./engine/options/engine-options.ts";
-export type { Logger, LogOption, LogRecord } from "./client/logger.ts";
-export type { ModuleRef } from "./storage/records/record-store.ts";
-export type * from "./client/kv.ts";
-export type { MemberId } from "./core/raft/configuration.ts";
-export { type Client } from "./client/client.ts";
-export type * from "./client/diagnostics.ts";
-export type * from "./client/lease.ts";
-export type * from "./features/locks/api.ts";
-export type * from "./features/tasks/api.ts";
-export type { Recurrence, RecurrenceOptions } from "./client/recurrence.ts";
-export type * from "./features/queues/api.ts";
-export type * from "./features/undo/api.ts";
-export type * from "./features/rate-limits/api.ts";
-export type * from "./features/cache/api.ts";
-export type * from "./features/channels/api.ts";
-export type * from "./client/watch.ts";
-export type * from "./features/distributions/api.ts";
-export type { Admin, Inspection } from "./features/api.ts";
-export type * from "./client/inspection.ts";
-export type * from "./client/view.ts";
-export type * from "./features/collections/api.ts";
-export type { DocumentSchema } from "./client/schema.ts";
 export { EngineError } from "./errors.ts";
+
+// Each name is a promise (docs/stability.md), so none is exported by a wildcard.
+export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/options.ts";
+export type {
+  Auth,
+  AuthRole,
+  AuthStatus,
+  AuthUser,
+  LimitStatus,
+  LimitTarget,
+  NewUser,
+  Permission,
+  UsageLimits,
+} from "./client/auth.ts";
+export type {
+  BackgroundOptions,
+  BackgroundWork,
+  CloseOptions,
+  ErrorContext,
+  ShutdownHandler,
+  ShutdownServer,
+} from "./client/background-work.ts";
+export type { ListedObject, ObjectStore, StoreSource } from "./client/backup-access.ts";
+export type { Client } from "./client/client.ts";
+export type {
+  BackupStatus,
+  CertificateStatus,
+  Cluster,
+  EngineState,
+  FeatureLevelState,
+  HashResult,
+  LeaderInfo,
+  Maintenance,
+  Member,
+  Members,
+  NewMember,
+  Status,
+} from "./client/cluster.ts";
+export type { Page, PageOptions } from "./client/common-types.ts";
+export type { Diagnostics, DiagnosticsOptions, MemberDiagnostics, MemberReport } from "./client/diagnostics.ts";
+export type {
+  Child,
+  ChildrenOptions,
+  ChildrenResult,
+  InspectionPage,
+  LeaseSummary,
+  ListingOptions,
+  SearchMatch,
+  SearchOptions,
+  SearchResult,
+} from "./client/inspection.ts";
+export type {
+  Bytes,
+  CallOptions,
+  ClusterId,
+  Consistency,
+  DeleteOptions,
+  DeleteResult,
+  IncrementOptions,
+  Key,
+  KeyHistoryOptions,
+  KeyMeta,
+  KeyRange,
+  KeyValue,
+  KeyVersion,
+  LeaseId,
+  PutOptions,
+  PutResult,
+  RangeOptions,
+  RangeResult,
+  ReadOptions,
+  Revision,
+  Scan,
+  Target,
+  Value,
+} from "./client/kv.ts";
+export type { HeldResource, Lease, LeaseInfo, LeaseOptions, Leases } from "./client/lease.ts";
+export type { LogOption, LogRecord, Logger } from "./client/logger.ts";
+export type { Recurrence } from "./client/recurrence.ts";
+export type { DocumentSchema } from "./client/schema.ts";
+export type { StoredError } from "./client/stored-error.ts";
+export type {
+  AddResult,
+  Comparison,
+  DeleteOp,
+  GetOp,
+  IncrementOp,
+  JobOp,
+  Op,
+  OpResult,
+  OpResults,
+  PutOp,
+  RangeOp,
+  Txn,
+  TxnOp,
+  TxnResult,
+} from "./client/transaction.ts";
+export type { View, ViewChange } from "./client/view.ts";
+export type { Watch, WatchBatch, WatchEvent, WatchOptions } from "./client/watch.ts";
+export type { MemberId } from "./core/raft/configuration.ts";
+export type { AuditOptions } from "./engine/audit/audit-options.ts";
+export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
+export type { EngineCloseOptions } from "./engine/engine.ts";
+export type { EngineOptions, OpenOptions, PeerOptions } from "./engine/options/engine-options.ts";
+export type {
+  BucketRestoreOptions,
+  BucketRestoreResult,
+  RecoverOptions,
+  RecoverResult,
+  RestoreOptions,
+  RestoreResult,
+} from "./engine/restore-options.ts";
 export type { AnyEngineError, ErrorCode, ErrorDetails, ValueIssue } from "./errors.ts";
+export type { Admin, Inspection } from "./features/api.ts";
+export type {
+  Cache,
+  CacheEntry,
+  CacheListOptions,
+  CacheLoadOptions,
+  CacheLoader,
+  CacheOptions,
+  CachePage,
+  CacheSetOptions,
+  CacheWriteOptions,
+} from "./features/cache/api.ts";
+export type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "./features/channels/api.ts";
+export type {
+  Collection,
+  CollectionOptions,
+  CollectionView,
+  Item,
+  ItemEvent,
+  ItemPage,
+  ItemWatch,
+} from "./features/collections/api.ts";
+export type {
+  DistributeOptions,
+  Distribution,
+  DistributionStatus,
+  Distributor,
+  ItemHandler,
+  ItemOwner,
+} from "./features/distributions/api.ts";
+export type {
+  CampaignOptions,
+  Election,
+  ForceReleaseOptions,
+  Leadership,
+  Lock,
+  LockContext,
+  LockHolder,
+  LockInfo,
+  LockKind,
+  LockOptions,
+  LockWaiter,
+  PermitOptions,
+  Semaphore,
+  SemaphoreOptions,
+  TaskRun,
+} from "./features/locks/api.ts";
+export type {
+  AddOptions,
+  BulkOptions,
+  DeclaredSchedule,
+  FlowJob,
+  GroupInfo,
+  GroupSettings,
+  JobChild,
+  JobError,
+  JobInfo,
+  JobPage,
+  JobPolicy,
+  JobRateLimit,
+  JobScheduleInfo,
+  JobScheduleOptions,
+  JobState,
+  ListJobsOptions,
+  Queue,
+  QueueActivity,
+  QueueCounts,
+  QueueHandler,
+  QueueInfo,
+  QueueJob,
+  QueueJobContext,
+  QueueOptions,
+  QueueSettings,
+  QueueWorker,
+  Retention,
+  Snoozed,
+  WorkOptions,
+  WorkerInfo,
+  WorkerStats,
+} from "./features/queues/api.ts";
+export type {
+  ConsumeOptions,
+  RateLimitResult,
+  RateLimitWindow,
+  RateLimiter,
+  RateLimiterInfo,
+  RateLimiterOptions,
+  TokenBucketLimiter,
+  TokenBucketOptions,
+} from "./features/rate-limits/api.ts";
+export type {
+  Presence,
+  RegisterOptions,
+  Schedule,
+  ScheduleContext,
+  ScheduleInfo,
+  ScheduleOptions,
+  Singleton,
+  SingletonOptions,
+  SkippedRun,
+} from "./features/tasks/api.ts";
+export type { ExportOptions, ImportOptions, ImportResult, RevertChange, RevertOptions, RevertPlan } from "./features/undo/api.ts";
+export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";
+export type { ModuleRef } from "./storage/records/record-store.ts";

@@ -5,16 +5,14 @@ import { checkOptions } from "./client/validation.ts";
 import type { PostgresConnection } from "./postgres/connection.ts";
 
 export type { PostgresStoreOptions };
-export type { PgConnection, PostgresConnection, PostgresJsConnection } from "./postgres/connection.ts";
+export type { PostgresConnection } from "./postgres/connection.ts";
 export { runDrizzleTransaction } from "./features/outbox/adapters/drizzle-transactions.ts";
 export { openOutbox } from "./features/outbox/adapters/outbox.ts";
 export type {
-  BullmqQueue,
   Outbox,
   OutboxBacklog,
   OutboxOptions,
   OutboxTransaction,
-  PgliteInstance,
   SqlExecutor,
 } from "./features/outbox/adapters/outbox-api.ts";
 

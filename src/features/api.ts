@@ -292,8 +292,8 @@ export interface Inspection {
 /** Against etcd, only pausing and resuming work. In a namespace, names are relative to it. */
 export interface Admin {
   /**
-   * Takes the lock `name`, as listed by inspect.listLocks(), away from its holders. Their leases can no longer be renewed, so their
-   * signals abort at the next keep-alive. The next waiter enters once a holder has released the lock or its TTL has
+   * Takes the lock `name`, as listed by inspect.listLocks(), away from its holders. Their leases can no longer be renewed,
+   * so their signals abort at the next keep-alive. The next waiter enters once a holder has released the lock or its TTL has
    * run out. Resolves without waiting for that, with false if there was no such holder.
    *
    * Requires write permission on all keys of the holder's lease.

@@ -103,9 +103,9 @@ export interface ConnectOptions {
   /** Timeout for calls that do not specify one. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
-   * The default `leaseTtlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest wait for
-   * the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than 4,000 causes a warning,
-   * because healthy holders can then lose their work in a failover.
+   * The default `leaseTtlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest
+   * wait for the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than 4,000 causes a
+   * warning, because healthy holders can then lose their work in a failover.
    */
   readonly leaseTtlMs?: number | undefined;
   /**

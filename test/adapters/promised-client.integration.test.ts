@@ -2,9 +2,11 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import { promisify } from "node:util";
 import { Engine } from "d-engine";
+import { createDashboardHandler } from "d-engine/dashboard";
 import { createExpressRateLimitStore } from "d-engine/express-rate-limit";
 import { createExpressSessionStore } from "d-engine/express-session";
 import { createFastifyRateLimitStore } from "d-engine/fastify-rate-limit";
@@ -67,4 +69,16 @@ test("if that promise rejects, the process warns, and every call fails with its 
   await Promise.all([...callAdapters(opening), server.fetchSockets()].map((call) => assert.rejects(call, /no engine/)));
   await server.of("/").adapter.close();
   assert.match(String(await warned), /could not be opened.*no engine/);
+});
+
+test("the dashboard waits for a promised engine, and responds with 503 if there is none", async () => {
+  const statusWith = async (opening: Promise<Engine>): Promise<number> => {
+    await using server = createServer(createDashboardHandler(opening)).listen(0, "127.0.0.1");
+    await once(server, "listening");
+    return (await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}/`, { method: "HEAD" })).status;
+  };
+  const opening = Engine.open({ dataDir: "memory:" });
+  assert.equal(await statusWith(opening), 200);
+  await (await opening).close();
+  assert.equal(await statusWith(Promise.reject(new Error("no engine"))), 503);
 });

@@ -15,7 +15,6 @@ import {
   type BackupOptions,
   type BucketRestoreOptions,
   type AuditOptions,
-  type AuditRule,
   type CallOptions,
   type CampaignOptions,
   type BackgroundOptions,
@@ -26,10 +25,8 @@ import {
   type DiagnosticsOptions,
   type DistributeOptions,
   type EngineOptions,
-  type HistoryOptions,
   type IncrementOptions,
   type AddOptions,
-  type Backoff,
   type JobPolicy,
   type QueueOptions,
   type Retention,
@@ -47,7 +44,6 @@ import {
   type RevertOptions,
   type BulkOptions,
   type JobScheduleOptions,
-  type RecurrenceOptions,
   type RateLimiterOptions,
   type TokenBucketOptions,
   type CacheListOptions,
@@ -57,7 +53,6 @@ import {
   type CacheWriteOptions,
   type ChannelOptions,
   type SubscribeOptions,
-  type HoldOptions,
   type LeaseOptions,
   type LockOptions,
   type OpenOptions,
@@ -72,7 +67,6 @@ import {
   type ScheduleOptions,
   type SemaphoreOptions,
   type SingletonOptions,
-  type TaskOptions,
   type PeerTlsOptions,
   type WatchOptions,
 } from "d-engine";
@@ -99,6 +93,12 @@ import {
   type ServerTlsOptions,
 } from "d-engine/server";
 import { createTestCluster, type TestClusterOptions } from "d-engine/testing";
+import type { AuditRule } from "../../src/engine/audit/audit-options.ts";
+import type { Backoff } from "../../src/features/queues/api.ts";
+import type { HistoryOptions } from "../../src/engine/options/engine-options.ts";
+import type { HoldOptions } from "../../src/features/locks/api.ts";
+import type { RecurrenceOptions } from "../../src/client/recurrence.ts";
+import type { TaskOptions } from "../../src/features/tasks/api.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 /** The optional properties of T, all set to undefined. */

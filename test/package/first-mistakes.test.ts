@@ -29,3 +29,11 @@ test("a queue rejects a handler that is passed to anything but work()", async ()
   await assert.rejects(engine.queue("q").upsertSchedule("s", "* * * * *", handler), expected);
   await assert.rejects(engine.queue("q").add(handler), expected);
 });
+
+test("a backup's URL and store are not interchangeable, and no error reveals a password", async () => {
+  const [url, pool] = ["postgres://app:hunter2@db/app", { query(): void {} }];
+  const open = (backup: object): Promise<Engine> => Engine.open({ dataDir: "memory:", backup });
+  await assert.rejects(open({ url: pool }), /a pool or an ObjectStore goes in backup\.store$/);
+  await assert.rejects(open({ store: url }), /^(?!.*hunter2).*a URL goes in backup\.url$/);
+  await assert.rejects(open({ url, store: pool }), /cannot be combined with backup\.url$/);
+});
