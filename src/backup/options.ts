@@ -51,6 +51,8 @@ export interface BackupPolicy {
 
 export interface ResolvedLocation extends Pick<BackupLocation, "encryptionKey" | "credentials"> {
   readonly source: StoreSource;
+  /** The option that gave the source, for errors. */
+  readonly argument: string;
 }
 
 export interface ResolvedBackup {
@@ -106,7 +108,7 @@ export function checkBackupLocation(
   }
   if (credentials !== undefined && typeof credentials !== "function")
     throw invalidArgument(`${argument}.credentials`, "must be a function that returns { accessKeyId, secretAccessKey }");
-  return { source, encryptionKey: key, credentials };
+  return { source, argument: `${argument}.${typeof source === "string" ? "url" : "store"}`, encryptionKey: key, credentials };
 }
 
 function checkSource({ url, store }: BackupLocation, argument: string): StoreSource {

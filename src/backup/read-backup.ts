@@ -22,9 +22,9 @@ export async function withBackupReader<T>(
   { signal, onProgress }: BackupReadOptions,
   use: (reader: BackupReader) => Promise<T>,
 ): Promise<T> {
-  const { source, encryptionKey, credentials } = checkBackupLocation(from, "from");
+  const { source, argument, encryptionKey, credentials } = checkBackupLocation(from, "from");
   const clock = createNodeClock();
-  const bucket = (await prepareBucket(source, "from.url", credentials))(clock);
+  const bucket = (await prepareBucket(source, argument, credentials))(clock);
   const close = (): void => bucket.close();
   signal?.addEventListener("abort", close);
   try {

@@ -60,7 +60,7 @@ export function serveStaticFile(exchange: DashboardExchange): void {
     ...SECURITY_HEADERS,
     "content-type": contentType,
     "cache-control": "private, no-cache",
-    vary: "accept-encoding",
+    vary: "accept-encoding, origin",
     etag,
   };
   if (exchange.header("if-none-match") === etag) exchange.respond(304, headers, "");

@@ -44,7 +44,7 @@ test("a holder's time is when it acquired the lock, not when it queued, and surv
   }
 });
 
-test("locks(), leases() and queues() list each kind, and only what the caller may read", async (context) => {
+test("listLocks(), listLeases() and listQueues() list each kind, and only what the caller may read", async (context) => {
   const sim = await openInspectedReplicas(context);
   const [a, b] = sim.engines;
   await sim.wait(Promise.all([a, b].map((engine) => engine.lock("team/shared", { mode: "shared" }))));

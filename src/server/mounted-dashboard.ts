@@ -55,7 +55,8 @@ const GRANT_FIELDS: ReadonlySet<string> = new Set(["user", "access", "roles"]);
 
 /**
  * Returns a handler for Express or `node:http`. It ignores the path, so it can be mounted anywhere. Put it behind
- * your application's login. Throws INVALID_ARGUMENT unless `engine` was opened by Engine.open.
+ * your application's login. Throws INVALID_ARGUMENT unless `engine` was opened by Engine.open. Requests wait for a promised
+ * engine, and get status 503 if it fails to open.
  *
  *   app.use("/admin", requireLogin, createDashboardHandler(engine));
  */
@@ -97,6 +98,12 @@ type Exchange = DashboardExchange & Pick<HttpCall, "host" | "isSecure" | "end">;
 
 /** Requests wait for a promised engine, and fail if it could not be opened. */
 function mountWhenOpen<Request>(engine: Client | PromiseLike<Client>, options: DashboardOptions<Request>) {
+  checkOptions(options, KNOWN_OPTIONS, "options");
+  const { authorize, allowedHosts = [] } = options;
+  if (authorize !== undefined && typeof authorize !== "function")
+    throw invalidArgument("authorize", `must be a function, got ${describeValue(authorize)}`);
+  if (!Array.isArray(allowedHosts) || allowedHosts.some((host) => typeof host !== "string"))
+    throw invalidArgument("allowedHosts", "must be an array of host names");
   const mounted = whenOpen(engine, (opened) => mount(opened as Engine, options));
   return (request: Request, raw: IncomingMessage, response: ServerResponse): Promise<void> =>
     mounted
@@ -110,12 +117,7 @@ function mount<Request>(engine: Engine, options: DashboardOptions<Request>) {
   const internals = internalsOf(engine);
   const advice = "with connect(), open the server's own dashboard instead";
   if (internals === undefined) throw invalidArgument("engine", `must be the result of await Engine.open(); ${advice}`);
-  checkOptions(options, KNOWN_OPTIONS, "options");
   const { authorize, allowedHosts = [] } = options;
-  if (authorize !== undefined && typeof authorize !== "function")
-    throw invalidArgument("authorize", `must be a function, got ${describeValue(authorize)}`);
-  if (!Array.isArray(allowedHosts) || allowedHosts.some((host) => typeof host !== "string"))
-    throw invalidArgument("allowedHosts", "must be an array of host names");
   const service = new DashboardService(engine);
   const logLimiter = new LogRateLimiter();
 

@@ -55,7 +55,7 @@ test(
     const url = await startPostgres(context);
     const driver = pathToFileURL(createRequire(import.meta.url).resolve("pg")).href;
     const pool = `new (await import("${driver}")).default.Pool({ connectionString: "${url}" })`;
-    const options = `...((url) => ({ discovery: url, backup: { url, synchronousForMs: 1 } }))(${pool})`;
+    const options = `...((store) => ({ discovery: store, backup: { store, synchronousForMs: 1 } }))(${pool})`;
     const [leader, follower] = [await startReplica(context, url, {}, options), await startReplica(context, url, {}, options)];
     await blockForGood(leader);
     await expectBackedUp(follower);

@@ -83,7 +83,7 @@ export async function prepareBackup(options: ThreadOptions): Promise<((host: Bac
       return { source, bucket, resolveAddress };
     };
   };
-  const openBackup = backupSource === undefined ? undefined : await prepare(backupSource, "backup.url");
+  const openBackup = backup && (await prepare(backup.location.source, backup.location.argument));
   const openTarget = (host: BackupHost): UploadTarget & OpenStore => {
     const store = openBackup!(host);
     const warning = unencryptedBackupWarning({ url: store.bucket.url, isEncrypted: encryptionKey !== undefined });

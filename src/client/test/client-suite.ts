@@ -541,7 +541,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "members() and watchMembers() return the current members",
+    name: "listMembers() and watchMembers() return the current members",
     run: async (client) => {
       const { members, leader } = await client.listMembers();
       assert.ok(members.length >= 1);

@@ -72,7 +72,7 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
     return isDatabaseUrl ? new BorrowingBucket(() => openBucket(clock)) : openBucket(clock);
   };
   const backup = location && {
-    bucket: await connect(location.source, "backup.url"),
+    bucket: await connect(location.source, location.argument),
     encryptionKey: location.encryptionKey,
     retentionMs: options.backup!.policy.retentionMs,
     synchronousForMs: options.backup!.synchronousForMs,

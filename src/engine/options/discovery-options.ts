@@ -100,7 +100,7 @@ function checkCombination({ dataDir, bootstrap, join, ifWiped, recordStore: stor
     "`join`": join !== undefined,
     'an ifWiped other than "replace"': ifWiped !== undefined && ifWiped !== "replace",
     'dataDir "memory:"': dataDir === "memory:",
-    "a custom store": typeof store === "object",
+    "a custom recordStore": typeof store === "object",
   };
   for (const [what, isSet] of Object.entries(conflicts))
     if (isSet) throw invalidArgument("discovery", `cannot be combined with ${what}`);

@@ -29,7 +29,7 @@ export interface RevertSource {
 
 /** `timeoutMs` applies to each request. */
 export interface RevertOptions extends CallOptions {
-  /** A revision, or a time in any form that revisionAt() accepts. */
+  /** A revision, or a time in any form that getRevisionAt() accepts. */
   readonly to: Revision | Date | string;
   /**
    * Where to read that state: a continuous backup, which is replayed in this process's memory, or another

@@ -350,10 +350,10 @@ export async function loadRecordStoreOpener(store: ModuleRef & { readonly module
     // The inline comments are for bundlers. See node/user-machine/load-state-machine.ts.
     loaded = (await import(/* webpackIgnore: true */ /* @vite-ignore */ module)) as { readonly default?: unknown };
   } catch (error) {
-    const details = { argument: "store", reason: String(error) };
-    throw new EngineError("INVALID_ARGUMENT", `store: failed to load ${module}: ${details.reason}`, details, { cause: error });
+    const details = { argument: "recordStore", reason: String(error) };
+    throw new EngineError("INVALID_ARGUMENT", `recordStore: failed to load ${module}: ${details.reason}`, details, { cause: error });
   }
-  if (typeof loaded.default !== "function") throw invalidArgument("store", `default export of ${module} is not a function`);
+  if (typeof loaded.default !== "function") throw invalidArgument("recordStore", `default export of ${module} is not a function`);
   const open = loaded.default as OpenRecordStore;
   return (path) => open(path, options);
 }
