@@ -20,7 +20,7 @@ export function whenOpen<T extends object>(client: Client | PromiseLike<Client>,
   // The rejection now counts as handled, and some libraries take a failed call for a miss.
   created.catch((cause: unknown) => {
     const message = `an adapter of d-engine could not be opened, so all of its calls fail: ${messageOf(cause)}`;
-    emitProcessWarning(Object.assign(new Error(message, { cause }), { name: "DEngineWarning" }));
+    emitProcessWarning(new Error(message, { cause }));
   });
   return new WhenOpen(created);
 }

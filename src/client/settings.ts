@@ -61,3 +61,9 @@ export interface ClientSettings {
   /** False if another client logs the changes of the same node. */
   readonly logsStatus?: boolean | undefined;
 }
+
+/** Reports what the application must not miss. Without a logger, it becomes a process warning. */
+export function warnApplication(log: LogOption | undefined, message: string, fields: LogRecord["fields"] = {}): void {
+  if (log === undefined) emitProcessWarning(new Error(message));
+  else callLogger(log, { level: "warn", message, fields });
+}

@@ -141,7 +141,7 @@ function* checkCorruption({ alarms }: MemberReport): Findings {
     check: "corruption",
     severity: "critical",
     message: "its data differs from the majority's, so it serves no requests",
-    advice: "It repairs itself from the leader. Check its disk and memory, and replace the machine if this recurs.",
+    advice: "Check its disk and memory, and run `d-engine member repair` to copy the leader's data. Replace it if this recurs.",
   };
 }
 

@@ -10,7 +10,7 @@ const UNLOGGED_ERRORS_MAX = 32;
 /** Without a logger, emits `warning` as a process warning, if there is one. */
 export function logOrWarn(log: LogOption | undefined, record: LogRecord, warning: string | undefined): void {
   if (log !== undefined) callLogger(log, record);
-  else if (warning !== undefined) emitProcessWarning(Object.assign(new Error(warning), { name: "DEngineWarning" }));
+  else if (warning !== undefined) emitProcessWarning(new Error(warning));
 }
 
 /** Without a logger, emits each kind of error once as a process warning, such as that the node has failed or was superseded. */

@@ -6,7 +6,7 @@ import { test, type TestContext } from "node:test";
 import type { Client } from "d-engine";
 import { createExpressRateLimitStore } from "d-engine/express-rate-limit";
 import { createRunCoordinator } from "d-engine/node-cron";
-import { RateLimiterDEngine, type RateLimiterDEngineOptions } from "d-engine/rate-limiter-flexible";
+import { RateLimiterDEngine, type FlexibleLimiterSettings } from "d-engine/rate-limiter-flexible";
 import express, { type Express } from "express";
 import { rateLimit, type Options } from "express-rate-limit";
 import { schedule } from "node-cron";
@@ -122,7 +122,7 @@ test("two replicas share the limits of rate-limiter-flexible", TEST_TIMEOUT, asy
   await assertDeniedByReads(engine, urls, "/");
   assertRetryAfter((await request(urls[1]!)).headers, 2 * HOUR_MS);
 
-  const pair = (settings: Partial<RateLimiterDEngineOptions>): RateLimiterDEngine[] =>
+  const pair = (settings: Partial<FlexibleLimiterSettings>): RateLimiterDEngine[] =>
     clients.map((storeClient) => new RateLimiterDEngine({ storeClient, points: 5, duration: 3_600, ...settings }));
   const outcome = (result: Promise<RateLimiterRes | boolean | null>): Promise<unknown> =>
     result.then(

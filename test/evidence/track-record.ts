@@ -71,7 +71,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Storage and replication",
     bug: "Lost forwarded writes were treated as received.",
     foundBy: "Simulator seed 30",
-    file: "src/node/consensus/proposals.test.ts",
+    file: "src/node/consensus/proposals.simulation.test.ts",
     test: "the result of a batch forwarded twice does not imply",
   },
   {
@@ -92,7 +92,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Storage and replication",
     bug: "Forwarded writes could be applied twice across a restart.",
     foundBy: "Adversarial testing",
-    file: "src/node/consensus/proposals.test.ts",
+    file: "src/node/consensus/proposals.simulation.test.ts",
     test: "a leader does not re-accept a batch from an earlier boot",
   },
   {
@@ -105,7 +105,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Storage and replication",
     bug: "On a slow link, forwarded writes were resent until all timed out.",
     foundBy: "A benchmark over slow links",
-    file: "src/node/consensus/proposals.test.ts",
+    file: "src/node/consensus/proposals.simulation.test.ts",
     test: "batches are resent once the leader reports them lost",
   },
   {
@@ -470,7 +470,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Locks and tasks",
     bug: "Changing a cron expression ran the job immediately.",
     foundBy: BLACK_BOX,
-    file: "src/features/tasks/client/schedule.test.ts",
+    file: "src/features/tasks/client/schedule.simulation.test.ts",
     test: "a changed expression or time zone takes effect from its deployment",
   },
   {
@@ -484,7 +484,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Locks and tasks",
     bug: "After a hot reload, the old workers kept running jobs with stale code.",
     foundBy: BLACK_BOX,
-    file: "src/client/supervision/supervisor.test.ts",
+    file: "src/client/supervision/supervisor.simulation.test.ts",
     test: "declaring a feature again aborts the old function at once",
   },
   {
@@ -516,14 +516,14 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Locks and tasks",
     bug: "A task that threw an unusual value after `maxHoldMs` crashed the process.",
-    file: "src/features/tasks/client/singleton.test.ts",
+    file: "src/features/tasks/client/singleton.simulation.test.ts",
     test: "an unreadable name that is thrown after maxHoldMs",
   },
   {
     area: "Queues and rate limits",
     bug: "A job whose handler succeeded with a result that could not be stored ran three times, and then failed.",
     foundBy: BLACK_BOX,
-    file: "src/features/queues/client/job-queue.test.ts",
+    file: "src/features/queues/client/job-queue.simulation.test.ts",
     test: "a handler whose result cannot be stored runs once",
   },
   {
@@ -544,21 +544,21 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Queues and rate limits",
     bug: "During a rolling deployment, a worker with an older schema failed new jobs without a retry.",
     foundBy: BLACK_BOX,
-    file: "src/features/queues/client/job-queue.test.ts",
+    file: "src/features/queues/client/job-queue.simulation.test.ts",
     test: "a worker whose schema rejects a job leaves it to a newer worker",
   },
   {
     area: "Queues and rate limits",
     bug: "Retained job results could fill the store, which blocked all locks and puts.",
     foundBy: BLACK_BOX,
-    file: "src/features/queues/client/job-queue.test.ts",
+    file: "src/features/queues/client/job-queue.simulation.test.ts",
     test: "retained results give way to other queues' results, to new jobs and to keys",
   },
   {
     area: "Queues and rate limits",
     bug: "A new job was dropped as a duplicate of a completed job that should not have been retained.",
     foundBy: BLACK_BOX,
-    file: "src/features/queues/client/job-queue.test.ts",
+    file: "src/features/queues/client/job-queue.simulation.test.ts",
     test: "a job that is not retained frees its ID at once",
   },
   {
@@ -713,7 +713,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Security and resources",
     bug: "A permission on a single key allowed a queue there, whose jobs escaped the user's limits.",
-    file: "src/features/queues/client/job-queue.test.ts",
+    file: "src/features/queues/client/job-queue.simulation.test.ts",
     test: "a permission on a single key does not allow a queue there",
   },
   {

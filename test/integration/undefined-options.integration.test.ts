@@ -70,6 +70,7 @@ import {
   type PeerTlsOptions,
   type WatchOptions,
 } from "d-engine";
+import { importFromRedis, type RedisImportOptions } from "d-engine/bullmq";
 import { createDashboardHandler, type DashboardOptions } from "d-engine/dashboard";
 import { createExpressRateLimitStore, type RateLimitStoreOptions } from "d-engine/express-rate-limit";
 import { createExpressSessionStore, type ExpressSessionStoreOptions, type SessionStoreOptions } from "d-engine/express-session";
@@ -560,6 +561,15 @@ test("the adapters ignore undefined options", async () => {
     timeoutMs: undefined,
   };
   assert.equal((await createExpressRateLimitStore(engine, store).increment("a")).totalHits, 1);
+  const importing: Undefined<RedisImportOptions> = {
+    ...call,
+    prefix: undefined,
+    queues: undefined,
+    dryRun: undefined,
+    onProgress: undefined,
+  };
+  // The options are checked before the client is awaited.
+  await assert.rejects(importFromRedis(Promise.reject(new Error("no engine")), { ...importing, connection: {} }), /no engine/);
   const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined, graceMs: undefined, backgroundWork: undefined };
   const app = fastify();
   await app.register(dEnginePlugin, { ...plugin, open });

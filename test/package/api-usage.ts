@@ -370,7 +370,9 @@ export async function coordination(client: Client): Promise<number> {
 
 // d-engine/storage.
 
-export const recordStores: readonly OpenRecordStore[] = [openMemoryRecordStore, openSegmentRecordStore];
+export function recordStores(): readonly OpenRecordStore[] {
+  return [openMemoryRecordStore, openSegmentRecordStore];
+}
 
 export async function remoteClient(): Promise<Client> {
   await using client = await connect({

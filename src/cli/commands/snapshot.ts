@@ -109,7 +109,7 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
   .notes(
     "FILE is a backup of d-engine or a snapshot of etcd 3.4 to 3.7. All flags of etcdutl snapshot restore are accepted.",
     "FILE can also be the URL of a continuous backup. The new cluster then starts above every revision in the bucket.",
-    "To restore a cluster, restore the same file on every member with the same --bootstrap, " + "then start all members with it.",
+    "To restore a cluster, restore the same file on every member with the same --bootstrap, then start all members with it.",
     "All leases restart with their full TTL. --bump-revision 0 preserves the history, but fencing tokens may then repeat.",
   )
   .requiredOption("--data-dir <directory>", "Data directory to create. Must be empty or not exist")

@@ -2,7 +2,6 @@
 import type { ReadBackupAt } from "../backup-access.ts";
 import { invalidArgument, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/time/clock.ts";
-import { emitProcessWarning } from "../../host/process/node-process.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
 import type { LeaseId } from "../kv.ts";
@@ -10,7 +9,7 @@ import { LeasePool } from "./lease-pool.ts";
 import { IS_FEATURE_LEASE, type InternalCalls } from "../internal-calls.ts";
 import type { CloseOptions, ShutdownHandler, ShutdownServer } from "../background-work.ts";
 import type { CloseDeadline } from "../close-deadline.ts";
-import type { LogRecord, ClientSettings } from "../settings.ts";
+import { warnApplication, type LogRecord, type ClientSettings } from "../settings.ts";
 import { closedError } from "./feature-errors.ts";
 import { declare, type Declarations, type Declared } from "./declarations.ts";
 import { Shutdown } from "../shutdown.ts";
@@ -274,8 +273,7 @@ export class Scope implements WorkControl {
     if (deadline.startedAt === undefined && this.#work.size > 0 && deadline.isExceededBy(options.graceMs)) {
       const remedy = "raise closeTimeoutMs if the platform allows more";
       const message = `graceMs is limited to ${deadline.graceMs} to close in time; ${remedy}`;
-      if (this.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
-      else this.host.log({ level: "warn", message, fields: {} });
+      warnApplication(this.host.log, message);
     }
     return deadline.limitGrace(options);
   }

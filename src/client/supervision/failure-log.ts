@@ -1,6 +1,6 @@
 /** Logs the errors of one feature that has no onError. */
 import type { ErrorContext } from "../background-work.ts";
-import type { LogRecord } from "../settings.ts";
+import { warnApplication, type LogRecord } from "../settings.ts";
 import { describeStoredError } from "../stored-error.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
@@ -30,7 +30,7 @@ export class FailureLog {
     // Omit the stack if a worker has lost a job. That is routine after a crash, and the stack would show only the worker's code.
     const stack = EngineError.is(error, "LOST") && error.details.resource === "job" ? undefined : stackOf(error);
     if (this.#log !== undefined) this.#log({ level: "error", message, fields: { ...context, count, ...(stack && { stack }) } });
-    else emitProcessWarning(Object.assign(new Error(message, { cause: error }), { name: "DEngineWarning", detail: stack }));
+    else emitProcessWarning(Object.assign(new Error(message, { cause: error }), { detail: stack }));
   }
 
   /** `event` is appended to the name of the work that `context` describes, so it must start with a verb. */
@@ -38,8 +38,7 @@ export class FailureLog {
     const count = this.#limiter.record(event, this.#clock.now());
     if (count === 0) return;
     const message = `${describeSubject(context)} ${event}${count > 1 ? ` (${count} times since the last report)` : ""}`;
-    if (this.#log !== undefined) this.#log({ level: "warn", message, fields: { ...context, count } });
-    else emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
+    warnApplication(this.#log, message, { ...context, count });
   }
 }
 

@@ -37,7 +37,7 @@ export function printNotice(line: string): void {
 
 /** Node.js prints the warning and emits it as the process's "warning" event. */
 export function emitProcessWarning(warning: Error): void {
-  process.emitWarning(warning);
+  process.emitWarning(Object.assign(warning, { name: "DEngineWarning" }));
 }
 
 /** Returns whether a framework's build step is evaluating the application, unless the option says otherwise. */

@@ -30,7 +30,7 @@ export function findTracing(): Tracing | undefined {
     const warning = new Error(
       "an OpenTelemetry SDK is registered, but d-engine creates no spans: install @opentelemetry/api next to it",
     );
-    emitProcessWarning(Object.assign(warning, { name: "DEngineWarning" }));
+    emitProcessWarning(warning);
   }
   hasWarned = true;
   return undefined;

@@ -351,7 +351,9 @@ export async function loadRecordStoreOpener(store: ModuleRef & { readonly module
     loaded = (await import(/* webpackIgnore: true */ /* @vite-ignore */ module)) as { readonly default?: unknown };
   } catch (error) {
     const details = { argument: "recordStore", reason: String(error) };
-    throw new EngineError("INVALID_ARGUMENT", `recordStore: failed to load ${module}: ${details.reason}`, details, { cause: error });
+    throw new EngineError("INVALID_ARGUMENT", `recordStore: failed to load ${module}: ${details.reason}`, details, {
+      cause: error,
+    });
   }
   if (typeof loaded.default !== "function") throw invalidArgument("recordStore", `default export of ${module} is not a function`);
   const open = loaded.default as OpenRecordStore;

@@ -353,10 +353,10 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     const puller = this.#puller();
     if (!(puller instanceof JobPuller)) return puller.then(() => this.#end(jobId, token, ending, wantsNext));
     let isStarted = false;
-    let stopRenewing: (() => void) | undefined;
+    let stopRenewing = (): void => {};
     const ended = this.#order.run("write", jobId, weightOf(ending.value?.length ?? 0), () => {
       isStarted = true;
-      stopRenewing?.();
+      stopRenewing();
       return puller.end(jobId, token, ending, wantsNext);
     });
     if (isStarted) return ended;

@@ -1,4 +1,5 @@
 /** Sends the commands and lookups of one of BullMQ's queues. */
+import { warnApplication } from "../../../client/settings.ts";
 import { EngineError } from "../../../errors.ts";
 import type { Client } from "../../../client/client.ts";
 import type { CallOptions } from "../../../client/common-types.ts";
@@ -8,7 +9,6 @@ import type { Cancellation } from "../../../host/async/cancellation.ts";
 import type { Clock } from "../../../host/time/clock.ts";
 import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import { createNodeClock } from "../../../host/time/node-clock.ts";
-import { emitProcessWarning } from "../../../host/process/node-process.ts";
 import { QueueCalls } from "../../queues/client/queue-calls.ts";
 import { BULLMQ_KEYS, createQueueContext, type QueueContext } from "../../queues/client/queue-context.ts";
 import { JOB_TEXT_BYTES_MAX, QUEUE_WAIT_MS } from "../../queues/limits.ts";
@@ -149,6 +149,5 @@ export function warn(client: Client, message: string): void {
   const { log } = scopeOf(client).host;
   const count = warnings.record(message, processClock.now());
   if (count === 0) return;
-  if (log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
-  else log({ level: "warn", message, fields: { count } });
+  warnApplication(log, message, { count });
 }

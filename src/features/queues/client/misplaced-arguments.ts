@@ -1,9 +1,9 @@
 /** Catches calls that pass their arguments in the order of BullMQ or pg-boss, which would silently store the wrong payload. */
+import { warnApplication } from "../../../client/settings.ts";
 import { invalidArgument } from "../../../errors.ts";
 import type { AddOptions } from "../api.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import { RECURRENCE_OPTIONS } from "../../../client/supervision/recurrence-parser.ts";
-import { emitProcessWarning } from "../../../host/process/node-process.ts";
 import { KNOWN_ADD } from "./queue-options.ts";
 import type { QueueContext } from "./queue-context.ts";
 
@@ -29,8 +29,7 @@ export function checkNotNamed({ scope, name, schema }: QueueContext, data: unkno
   warnedOfNames.add(scope.host);
   const problem = `queue ${name} stores a string as the payload, and takes { ${keys.join(", ")} } as options`;
   const message = `${problem}. ${ADD_ADVICE}. If this is intended, give the queue a schema or use addBulk()`;
-  if (scope.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
-  else scope.host.log({ level: "warn", message, fields: {} });
+  warnApplication(scope.host.log, message);
 }
 
 /** Our options, and those that BullMQ and pg-boss have in their place. */

@@ -2,6 +2,7 @@
  * Keeps a queue's declared schedules equal to the union of what its live replicas declare (decision 159). Each replica lists
  * its names under a lease, and periodically repairs any difference, so no race between replicas has a lasting effect.
  */
+import { warnApplication } from "../../../client/settings.ts";
 import type { BackgroundOptions } from "../../../client/background-work.ts";
 import { toFeatureLease } from "../../../client/scope/scope.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
@@ -11,7 +12,6 @@ import type { QueueContext } from "./queue-context.ts";
 import { toNameBytes, findSchedule } from "./queue-pages.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/common-types.ts";
-import { emitProcessWarning } from "../../../host/process/node-process.ts";
 
 /** A schedule is removed once two rounds in a row have found it undeclared. That outlasts a replica's change of lease. */
 const SCHEDULE_SET_ROUND_MS = 10_000;
@@ -39,8 +39,7 @@ export async function takeOverIfDeclared(
     // Replicas must still start in a full store, and a producer may have only the permission to write.
     if (!EngineError.is(error, "NO_SPACE") && !EngineError.is(error, "PERMISSION_DENIED")) throw error;
     const message = `if schedule ${name} is also declared, its declaration may replace or remove this upsert: ${error.message}`;
-    if (scope.host.log === undefined) emitProcessWarning(Object.assign(new Error(message), { name: "DEngineWarning" }));
-    else scope.host.log({ level: "warn", message, fields: { queue, name } });
+    warnApplication(scope.host.log, message, { queue, name });
   }
 }
 

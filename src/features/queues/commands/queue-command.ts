@@ -120,8 +120,8 @@ const QUEUE_REJECTIONS: Readonly<Record<QueueRejectionCode, RejectionDeclaration
     number: 54,
     limit: "queueBytes",
     describe: (queue, max) =>
-      `the backlog of ${queue} is full: its jobs may take ${max} bytes, its share of the space for all queues, and one ` +
-      "group a part of that; add workers, retry later or raise limits.maxDataBytes",
+      `the backlog of ${queue} is full: its jobs may take ${max} bytes, its share of the space for all queues; ` +
+      "add workers, retry later or raise limits.maxDataBytes",
   },
   storeCrowded: {
     number: 55,

@@ -11,7 +11,7 @@ import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
 export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 
 /** The library's options, with a d-engine client or its promise as `storeClient`. */
-export type RateLimiterDEngineOptions = Omit<IRateLimiterStoreOptions, "storeClient"> &
+export type FlexibleLimiterSettings = Omit<IRateLimiterStoreOptions, "storeClient"> &
   RateLimitStoreOptions & { readonly storeClient: Client | PromiseLike<Client> };
 
 const StoreBase: typeof RateLimiterStoreAbstract = untypedStoreBase as typeof RateLimiterStoreAbstract;
@@ -26,7 +26,7 @@ export class RateLimiterDEngine extends StoreBase {
   readonly #counter: HitCounter;
   readonly #memoryBlockThreshold: number;
 
-  constructor(settings: RateLimiterDEngineOptions) {
+  constructor(settings: FlexibleLimiterSettings) {
     super(settings);
     const { storeClient, name, maxKeys, ifFull, tolerance, timeoutMs, keyPrefix, inMemoryBlockOnConsumed = 0 } = settings;
     const counters = new HitCounters(storeClient, "rate-limiter-flexible", { name, maxKeys, ifFull, tolerance, timeoutMs });

@@ -1,4 +1,5 @@
 /** What fixed windows and token buckets share. The state machine decides each request. */
+import { warnApplication } from "../../../client/settings.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { ConsumeOptions, RateLimiterOptions, RateLimitResult, RateLimitWindow } from "../api.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, describeValue, checkName } from "../../../client/validation.ts";
@@ -220,11 +221,11 @@ export abstract class BaseLimiter {
     const now = clock.now();
     this.countRequest("full");
     this.memory.fullUntil.set(this.prefix, "", now + RATE_LIMIT_RECHECK_MS);
-    const requests = log === undefined ? 0 : this.memory.warnings.record(this.prefix, now);
+    const requests = this.memory.warnings.record(this.prefix, now);
     if (requests === 0) return;
     const consequence = this.allowsIfFull ? "allows new keys without counting them" : "denies new keys";
     const message = `${this.#describeFull()}, so it ${consequence}`;
-    log!({ level: "warn", message, fields: { limiter: this.name, requests } });
+    warnApplication(log, message, { limiter: this.name, requests });
   }
 
   protected fullError({ waitMs }: LimiterResult): EngineError {

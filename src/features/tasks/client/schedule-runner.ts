@@ -38,6 +38,7 @@ export interface SchedulePlan extends ScheduleOrigin, MisfirePolicy {
   readonly nextOccurrence: NextOccurrence;
   readonly maxRuns: number;
   readonly onSkipped: ScheduleOptions["onSkipped"];
+  readonly warn: (event: string) => void;
   readonly work: (context: ScheduleContext) => unknown;
 }
 
@@ -172,8 +173,8 @@ export class ScheduleRunner {
   #skip(occurrence: number, reason: SkippedRun["reason"], extra: Pick<SkippedRun, "lastScheduledAt"> = {}): void {
     const { onSkipped } = this.#plan;
     this.#record.runLog.skip(occurrence, reason);
-    if (onSkipped !== undefined)
-      invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#tenure.report);
+    if (onSkipped === undefined) this.#plan.warn(`skipped an occurrence (${reason}); if that is expected, pass onSkipped`);
+    else invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#tenure.report);
   }
 
   #skipAll(

@@ -1,4 +1,5 @@
 /** A task whose function runs on a schedule. See the Features and Schedule interfaces. */
+import { FailureLog } from "../../../client/supervision/failure-log.ts";
 import { dateOf } from "../../../host/time/clock.ts";
 import { checkOptions, checkCallback } from "../../../client/validation.ts";
 import type { Schedule, ScheduleOptions } from "../api.ts";
@@ -23,7 +24,7 @@ export class ScheduledTask extends ExclusiveTask implements Schedule {
 
   constructor(scope: Scope, name: string, when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"]) {
     const { clock } = scope.host;
-    const plan = { ...createPlan(when, options, work, scope.host), work: traceRuns(scope.host, "schedule", name, work) };
+    const plan = { ...createPlan(name, when, options, work, scope.host), work: traceRuns(scope.host, "schedule", name, work) };
     super(scope, name, options, {
       kind: "schedule",
       rebalancesByDefault: true,
@@ -46,12 +47,19 @@ function isImminent(nextOccurrence: NextOccurrence, now: number): boolean {
   return next - now < SCHEDULE_MOVE_LEAD_MS && next - now < (nextOccurrence(next) - next) / 2;
 }
 
-function createPlan(when: Recurrence, options: ScheduleOptions, work: SchedulePlan["work"], host: FeatureHost): SchedulePlan {
+function createPlan(
+  name: string,
+  when: Recurrence,
+  options: ScheduleOptions,
+  work: SchedulePlan["work"],
+  host: FeatureHost,
+): SchedulePlan {
   checkOptions(options, SCHEDULE_OPTIONS, "options");
   const { onSkipped } = options;
   if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
   checkCallback(work, "fn");
   const { timetable, misfires, nextOccurrence, allowsOverlap } = parseRecurrence(when, options);
+  const log = new FailureLog(host.clock, host.log);
   return {
     nextOccurrence,
     timetable,
@@ -60,6 +68,7 @@ function createPlan(when: Recurrence, options: ScheduleOptions, work: SchedulePl
     ...toMisfirePolicy(misfires),
     maxRuns: allowsOverlap ? SCHEDULE_CONCURRENT_RUNS_MAX : 1,
     onSkipped,
+    warn: (event) => log.warn(event, { kind: "schedule", name }),
     work,
   };
 }

@@ -1,5 +1,6 @@
 /** Adapts a WebSessionStore to the conventions that express-session and @fastify/session share. */
 import { isDeepStrictEqual } from "node:util";
+import { warnApplication } from "../../../client/settings.ts";
 import type { Client } from "../../../client/client.ts";
 import { checkOptions, checkTimeout, checkFlag, checkCallback, describeValue } from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
@@ -81,7 +82,7 @@ export class SessionBackend extends WebSessionStore {
     this.onUnreportedError = (error) => {
       const times = warnings.record(EngineError.is(error) ? error.code : "other", scope.host.clock.now());
       const message = `a call to the session store failed: ${String(error)}`;
-      if (times > 0) scope.host.log?.({ level: "warn", message, fields: { store: name, times } });
+      if (times > 0) warnApplication(scope.host.log, message, { store: name, times });
     };
   }
 
