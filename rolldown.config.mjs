@@ -73,7 +73,7 @@ const X509_MODULE = "src/host/tls/node-x509.ts";
 const CHUNKS = {
   // What Engine.open needs of the client before it starts its threads. The rest loads while they start.
   "client-base": [
-    ...["calls/client-context", "close-deadline", "logger", "option-rules", "scope/signal-handler", "settings"].map(
+    ...["calls/client-context", "close-deadline", "logger", "validation", "scope/signal-handler", "settings"].map(
       (name) => `client/${name}`,
     ),
     ...["latency-histogram", "raft/configuration-codec", "raft/entry"].map((name) => `core/${name}`),

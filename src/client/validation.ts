@@ -5,6 +5,7 @@ import { invalidArgument, rejectUnknownOptions, EngineError, type ErrorDetails }
 import { maskPostgresPasswords } from "../postgres/connection.ts";
 import type { Key, Target } from "./kv.ts";
 import { NAME_LENGTH_MAX } from "./limits.ts";
+import { isLogOption } from "./logger.ts";
 import type { CallOptions } from "./common-types.ts";
 
 /** Smallest allowed maxAppLagMs. The application's thread must pulse four times within that interval. */
@@ -88,6 +89,11 @@ export function checkTimeout(timeoutMs: number | undefined): void {
 export function checkChoice(value: string | undefined, argument: string, choices: readonly string[]): void {
   if (value !== undefined && !choices.includes(value))
     throw invalidArgument(argument, `must be one of ${choices.join(", ")}, got ${describeValue(value)}`);
+}
+
+export function checkLog(log: unknown): void {
+  if (log !== undefined && !isLogOption(log))
+    throw invalidArgument("log", `must be a function, or a logger with warn, error, and info or log, got ${describeValue(log)}`);
 }
 
 export function describeValue(value: unknown): string {

@@ -18,7 +18,7 @@ import { chooseRevisionBump } from "../node/membership/identity/start-revision.t
 import { LOCK_FILE } from "../storage/data-directory-lock.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import { diskThreadFile, hasThreadFile } from "../thread-files.ts";
-import { checkSignal, checkFlag } from "../client/validation.ts";
+import { checkFlag, checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
 import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { resolveDirectory, defaultMemberName } from "./options/resolve-options.ts";
@@ -27,7 +27,6 @@ import type { SnapshotInput } from "../snapshot-file/snapshot-input.ts";
 import type { Revision } from "../client/kv.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { rmSync } from "../host/files/node-files.ts";
-import { checkedLater, integerIn, readOptions, type OptionRules } from "../client/option-rules.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { withGitignore, GITIGNORE_FILE } from "./gitignore.ts";
 
@@ -35,15 +34,7 @@ import { withGitignore, GITIGNORE_FILE } from "./gitignore.ts";
 const DISK_THREAD_BYTES_MIN = 32 << 20;
 
 const clock: Clock = createNodeClock();
-const OPTIONS: OptionRules<RestoreOptions> = {
-  from: checkedLater,
-  dataDir: checkedLater,
-  bootstrap: checkedLater,
-  name: checkMemberName,
-  bumpRevision: integerIn(0),
-  skipHashCheck: checkFlag,
-  signal: checkSignal,
-};
+const OPTIONS: ReadonlySet<string> = new Set(["from", "dataDir", "bootstrap", "name", "bumpRevision", "skipHashCheck", "signal"]);
 
 /**
  * Rejects with CORRUPT (including the offset) or INCOMPATIBLE for a bad backup, and with
@@ -111,7 +102,12 @@ interface RestoredMember {
 export function checkRestore(options: RestoreOptions): RestoredMember & { readonly directory: string } {
   if (typeof options !== "object" || options === null)
     throw invalidArgument("options", "must be an object with from and dataDir");
-  const { name, signal } = readOptions(options, OPTIONS);
+  checkOptions(options, OPTIONS, "options");
+  const { name, signal } = options;
+  if (name !== undefined) checkMemberName(name, "name");
+  checkNumber(options.bumpRevision, "bumpRevision", { min: 0 });
+  checkFlag(options.skipHashCheck, "skipHashCheck");
+  checkSignal(signal);
   throwIfCallAborted(signal);
   const directory = resolveDirectory(options.dataDir);
   if (directory === undefined) throw invalidArgument("dataDir", 'cannot restore into "memory:", which persists nothing');

@@ -1,6 +1,17 @@
 /** The options of connect(), with their validation and defaults, and the type of the client that it returns. */
 import { TOKEN_LENGTH_MAX } from "../wire/limits.ts";
-import { checkFlag, checkLeaseTiming, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/validation.ts";
+import {
+  checkChoice,
+  checkFlag,
+  checkLeaseTiming,
+  checkLog,
+  checkNonEmptyString,
+  checkNumber,
+  checkOptions,
+  checkSignal,
+  checkTimeout,
+  describeValue,
+} from "../client/validation.ts";
 import type { ShutdownHandler, ShutdownServer } from "../client/background-work.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
@@ -10,18 +21,11 @@ import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, FEATURE_TTL_MS_DEFAULT }
 import { invalidArgument, blameArgument } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/time/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
-import {
-  checkedLater,
-  choiceOf,
-  integerIn,
-  numberIn,
-  LOG_RULE,
-  HOST_NAME_RULE,
-  readOptions,
-  type DefinedOptions,
-  type OptionRules,
-} from "../client/option-rules.ts";
 
+/** Short enough to try another member within the deadline of a call. */
+const CONNECT_TIMEOUT_MS_DEFAULT = 2_000;
+/** An idle connection that is silent for this long is replaced. */
+const PING_TIMEOUT_MS_DEFAULT = 5_000;
 /** Maximum number of endpoints passed to connect(). One that responds is enough, because the rest are discovered. */
 const CONNECT_ENDPOINTS_MAX = 64;
 /** The election timeout that connect() assumes when it checks its `leaseTtlMs`. It is the default of both d-engine and etcd. */
@@ -125,8 +129,7 @@ export interface ConnectOptions {
 }
 
 /** Validated options with defaults applied. */
-export interface ConnectSettings
-  extends Required<Omit<DefinedOptions<ConnectOptions>, OptionalSetting | "tls">>, Pick<ConnectOptions, OptionalSetting> {
+export interface ConnectSettings extends DefaultedSettings, Pick<ConnectOptions, OptionalSetting> {
   /** Each has a scheme, which determines whether it uses TLS. */
   readonly endpoints: readonly string[];
   readonly tls: ConnectTlsOptions;
@@ -136,46 +139,31 @@ export interface ConnectSettings
   readonly log: (record: LogRecord) => void;
 }
 
+type DefaultedSettings = {
+  readonly [Name in Exclude<keyof ConnectOptions, OptionalSetting | "tls">]: NonNullable<ConnectOptions[Name]>;
+};
 type OptionalSetting = "auth" | "signal" | "handleSignals" | "closeTimeoutMs";
 
-const OPTIONS: OptionRules<ConnectOptions> = {
-  endpoints: checkedLater,
-  discoverMembers: checkFlag,
-  tls: checkedLater,
-  auth: checkedLater,
-  protocol: choiceOf("auto", "etcd"),
-  consistency: choiceOf("linearizable", "lease", "eventual"),
-  connectTimeoutMs: integerIn(10, TIMER_MS_MAX),
-  waitForServerMs: numberIn(0, Number.POSITIVE_INFINITY),
-  timeoutMs: checkTimeout,
-  pingTimeoutMs: integerIn(10, TIMER_MS_MAX),
-  leaseTtlMs: (leaseTtlMs) => checkLeaseTiming({ ttlMs: leaseTtlMs, maxAppLagMs: undefined }, 1),
-  releaseOnExit: checkFlag,
-  thread: choiceOf("worker", "inline"),
-  log: LOG_RULE,
-  signal: checkSignal,
-  handleSignals: checkFlag,
-  closeTimeoutMs: numberIn(0, CLOSE_TIMEOUT_MS_MAX),
-};
-const DEFAULTS = {
-  discoverMembers: true,
-  protocol: "auto",
-  consistency: "linearizable",
-  connectTimeoutMs: 2_000, // Short enough to try another member within the deadline of a call.
-  waitForServerMs: 0,
-  timeoutMs: CALL_TIMEOUT_MS_DEFAULT,
-  pingTimeoutMs: 5_000,
-  leaseTtlMs: FEATURE_TTL_MS_DEFAULT,
-  releaseOnExit: true,
-  thread: "worker",
-} as const;
-const TLS_OPTIONS: OptionRules<ConnectTlsOptions> = {
-  ca: checkedLater,
-  cert: checkedLater,
-  key: checkedLater,
-  serverName: HOST_NAME_RULE,
-  rejectUnauthorized: checkFlag,
-};
+const OPTIONS: ReadonlySet<string> = new Set([
+  "endpoints",
+  "discoverMembers",
+  "tls",
+  "auth",
+  "protocol",
+  "consistency",
+  "connectTimeoutMs",
+  "waitForServerMs",
+  "timeoutMs",
+  "pingTimeoutMs",
+  "leaseTtlMs",
+  "releaseOnExit",
+  "thread",
+  "log",
+  "signal",
+  "handleSignals",
+  "closeTimeoutMs",
+]);
+const TLS_OPTIONS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName", "rejectUnauthorized"]);
 const KNOWN_AUTH: ReadonlySet<string> = new Set(["username", "password", "token"]);
 
 /** Throws INVALID_ARGUMENT. */
@@ -184,21 +172,58 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     throw invalidArgument("options", "must not be an array; use { endpoints: [...] } for multiple addresses");
   const given: Partial<ConnectOptions> = typeof input === "string" ? { endpoints: [input] } : (input ?? {});
   // Missing endpoints are reported before invalid options, such as the `protocol` of a URL object.
-  checkOptions(given, new Set(Object.keys(OPTIONS)), "options");
+  checkOptions(given, OPTIONS, "options");
   const { endpoints } = given;
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > CONNECT_ENDPOINTS_MAX)
     throw invalidArgument(
       "endpoints",
       `must be an array of 1 to ${CONNECT_ENDPOINTS_MAX} addresses, got ${describeValue(endpoints)}`,
     );
-  const { tls, auth, log, ...options } = { ...DEFAULTS, ...readOptions(given, OPTIONS) };
-  warnIfTtlIsShort(options.leaseTtlMs, REMOTE_ELECTION_TIMEOUT_MS, log);
+  const { tls, auth, log, signal, handleSignals, closeTimeoutMs } = given;
+  const {
+    discoverMembers = true,
+    protocol = "auto",
+    consistency = "linearizable",
+    connectTimeoutMs = CONNECT_TIMEOUT_MS_DEFAULT,
+    waitForServerMs = 0,
+    timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
+    pingTimeoutMs = PING_TIMEOUT_MS_DEFAULT,
+    leaseTtlMs = FEATURE_TTL_MS_DEFAULT,
+    releaseOnExit = true,
+    thread = "worker",
+  } = given;
+  checkFlag(discoverMembers, "discoverMembers");
+  checkChoice(protocol, "protocol", ["auto", "etcd"]);
+  checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
+  checkNumber(connectTimeoutMs, "connectTimeoutMs", { min: 10, max: TIMER_MS_MAX });
+  checkNumber(waitForServerMs, "waitForServerMs", { min: 0, max: Infinity, integer: false });
+  checkTimeout(timeoutMs);
+  checkNumber(pingTimeoutMs, "pingTimeoutMs", { min: 10, max: TIMER_MS_MAX });
+  checkLeaseTiming({ ttlMs: leaseTtlMs, maxAppLagMs: undefined }, 1);
+  checkFlag(releaseOnExit, "releaseOnExit");
+  checkChoice(thread, "thread", ["worker", "inline"]);
+  checkLog(log);
+  checkSignal(signal);
+  checkFlag(handleSignals, "handleSignals");
+  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: CLOSE_TIMEOUT_MS_MAX, integer: false });
+  warnIfTtlIsShort(leaseTtlMs, REMOTE_ELECTION_TIMEOUT_MS, log);
   return {
-    ...options,
+    discoverMembers,
+    protocol,
+    consistency,
+    connectTimeoutMs,
+    waitForServerMs,
+    pingTimeoutMs,
+    leaseTtlMs,
+    releaseOnExit,
+    thread,
+    signal,
+    handleSignals,
+    closeTimeoutMs,
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
     tls: tls === undefined || tls === true ? {} : checkTls(tls),
     auth: auth === undefined ? undefined : checkAuth(auth),
-    timeoutMs: Math.min(options.timeoutMs, Number.MAX_SAFE_INTEGER),
+    timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER),
     hasLog: log !== undefined,
     log: (record) => callLogger(log, record),
   };
@@ -214,10 +239,12 @@ function withScheme(endpoint: unknown, hasTls: boolean): string {
 }
 
 function checkTls(options: ConnectTlsOptions): ConnectTlsOptions {
-  const tls = readOptions(options, TLS_OPTIONS, "tls");
-  if ((tls.cert === undefined) !== (tls.key === undefined))
-    throw invalidArgument("tls", "cert and key must be specified together");
-  return tls;
+  checkOptions(options, TLS_OPTIONS, "tls");
+  const { ca, cert, key, serverName, rejectUnauthorized = true } = options;
+  if (serverName !== undefined) checkNonEmptyString(serverName, "tls.serverName");
+  checkFlag(rejectUnauthorized, "tls.rejectUnauthorized");
+  if ((cert === undefined) !== (key === undefined)) throw invalidArgument("tls", "cert and key must be specified together");
+  return { ca, cert, key, serverName, rejectUnauthorized };
 }
 
 /** The error never includes the value, which is secret. */

@@ -3,7 +3,7 @@
  * and time passes as fast as possible. Many clusters may run concurrently.
  */
 import { randomInt } from "node:crypto";
-import { checkChoice, checkNumber, checkOptions, describeValue } from "../client/validation.ts";
+import { checkCallback, checkChoice, checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import type { Client } from "../client/client.ts";
 import type { Engine } from "../engine/engine.ts";
 import type { EngineOptions } from "../engine/options/engine-options.ts";
@@ -18,7 +18,6 @@ import { WALL_EPOCH_MS } from "./simulated/sim-process.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
 import { TimeDriver } from "./simulated/time-driver.ts";
 import { preloadInspection } from "../engine/feature-metrics.ts";
-import { FUNCTION_RULE } from "../client/option-rules.ts";
 
 const TEST_CLUSTER_LOG_TERMS_MAX = 64;
 /** Their names have one digit. */
@@ -160,7 +159,7 @@ export async function createTestCluster(options: TestClusterOptions = {}): Promi
     throw invalidArgument("nodes", `must be an integer from 1 to ${TEST_CLUSTER_NODES_MAX}, got ${String(nodes)}`);
   if (!Number.isSafeInteger(seed)) throw invalidArgument("seed", `must be an integer, got ${String(seed)}`);
   checkChoice(time, "time", ["virtual", "real", "manual"]);
-  if (onMessage !== undefined) FUNCTION_RULE(onMessage, "onMessage");
+  if (onMessage !== undefined) checkCallback(onMessage, "onMessage");
   for (const name of RESERVED_ENGINE_OPTIONS)
     if (Object.hasOwn(options.engine ?? {}, name))
       throw invalidArgument(`engine.${name}`, "must not be set, because the test cluster sets it for each engine");

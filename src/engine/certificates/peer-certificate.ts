@@ -5,23 +5,22 @@
 import { invalidArgument } from "../../errors.ts";
 import { certificateRules } from "../../host/tls/certificate-rules.ts";
 import type { TlsConfig } from "../../transport/peer-tls.ts";
-import { checkFlag, checkOptions, describeValue } from "../../client/validation.ts";
+import { checkFlag, checkNonEmptyString, checkOptions, describeValue } from "../../client/validation.ts";
 import { readCertificate, type CertificateSource, type LoadedCertificate, type CertificatePems } from "./certificate.ts";
-import { checkedLater, HOST_NAME_RULE, readOptions, type OptionRules } from "../../client/option-rules.ts";
 
-const OPTIONS: OptionRules<PeerTlsOptions> = {
-  cert: checkedLater,
-  key: checkedLater,
-  ca: checkedLater,
-  crl: checkedLater,
-  client: checkedLater,
-  certNames: checkCertNames,
-  certHosts: checkCertNames,
-  certUris: checkCertUris,
-  optional: checkFlag,
-  serverName: HOST_NAME_RULE,
-  rejectUnauthorized: checkFlag,
-};
+const OPTIONS: ReadonlySet<string> = new Set([
+  "cert",
+  "key",
+  "ca",
+  "crl",
+  "client",
+  "certNames",
+  "certHosts",
+  "certUris",
+  "optional",
+  "serverName",
+  "rejectUnauthorized",
+]);
 const KNOWN_CLIENT_OPTIONS: ReadonlySet<string> = new Set(["cert", "key"]);
 
 /** The `peer.tls` option. */
@@ -86,8 +85,15 @@ export interface PeerCertificateConfig extends LoadedCertificate, Omit<PeerTlsOp
 
 /** `host` is the host at which peers reach this member, if they do. Throws INVALID_ARGUMENT. */
 export function readPeerCertificate(tls: PeerTlsOptions, host: string | undefined): PeerCertificateConfig {
-  const { cert, key, ca, crl, client, ...rest } = readOptions(tls, OPTIONS, "peer.tls") as PeerTlsOptions;
-  const { certNames, certHosts, certUris, serverName, rejectUnauthorized = true, optional = false } = rest;
+  checkOptions(tls, OPTIONS, "peer.tls");
+  const { cert, key, ca, crl, client } = tls;
+  const { certNames, certHosts, certUris, serverName, rejectUnauthorized = true, optional = false } = tls;
+  checkCertNames(certNames, "peer.tls.certNames");
+  checkCertNames(certHosts, "peer.tls.certHosts");
+  checkCertUris(certUris, "peer.tls.certUris");
+  checkFlag(optional, "peer.tls.optional");
+  checkFlag(rejectUnauthorized, "peer.tls.rejectUnauthorized");
+  if (serverName !== undefined) checkNonEmptyString(serverName, "peer.tls.serverName");
   if ((optional || !rejectUnauthorized) && (crl ?? certNames ?? certHosts ?? certUris) !== undefined)
     throw invalidArgument(
       optional ? "peer.tls.optional" : "peer.tls.rejectUnauthorized",
@@ -104,7 +110,19 @@ export function readPeerCertificate(tls: PeerTlsOptions, host: string | undefine
     host: rejectUnauthorized ? (serverName ?? (certUris === undefined ? host : undefined)) : undefined,
   };
   const current = readCertificate(source);
-  return { ...rest, optional, rejectUnauthorized, source, current, client: readClientCertificate(client, source) };
+  return {
+    certNames,
+    certHosts,
+    certUris,
+    serverName,
+    rejectUnauthorized,
+    optional,
+    optional,
+    rejectUnauthorized,
+    source,
+    current,
+    client: readClientCertificate(client, source),
+  };
 }
 
 function readClientCertificate(client: PeerTlsOptions["client"], server: CertificateSource): LoadedCertificate | undefined {

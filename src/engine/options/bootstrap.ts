@@ -9,14 +9,13 @@ import { invalidArgument } from "../../errors.ts";
 import type { PeerListener } from "../../node/context/node-options.ts";
 import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/network/address.ts";
 import { describeValue, isPlainRecord } from "../../client/validation.ts";
-import { mustBe } from "../../client/option-rules.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 
 /** Throws INVALID_ARGUMENT. */
-export const checkMemberName: (name: unknown, argument: string) => void = mustBe(
-  'a string of 1 to 255 characters without control characters, "=" or ","',
-  isMemberName,
-);
+export function checkMemberName(name: unknown, argument: string): void {
+  const expected = 'a string of 1 to 255 characters without control characters, "=" or ","';
+  if (!isMemberName(name)) throw invalidArgument(argument, `must be ${expected}, got ${describeValue(name)}`);
+}
 
 function isPeerAddress(text: unknown): boolean {
   return (

@@ -8,7 +8,6 @@ import { invalidArgument } from "../../errors.ts";
 import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/network/address.ts";
 import type { HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
 import { DISCOVERY_PEER_PORT } from "../../discovery/limits.ts";
-import type { DefinedOptions } from "../../client/option-rules.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { isPostgresUrl } from "../../postgres/connection.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
@@ -45,13 +44,11 @@ export interface ResolvedDiscovery {
   readonly platform: HostingPlatform | undefined;
 }
 
-type ReplicaOptions = DefinedOptions<EngineOptions>;
-
 /** Throws INVALID_ARGUMENT. Without `discovery`, the options are returned as they are. */
 export function resolveDiscovery(
-  options: ReplicaOptions,
+  options: EngineOptions,
   platform: HostingPlatform | undefined,
-): { readonly options: ReplicaOptions; readonly discovery: ResolvedDiscovery | undefined } {
+): { readonly options: EngineOptions; readonly discovery: ResolvedDiscovery | undefined } {
   const { discovery: url, abandonCluster, restoreTo, ifQuorumLost = "wait", signal, peer = {} } = options;
   if (abandonCluster !== undefined && (url === undefined || !isMemberId(abandonCluster)))
     throw invalidArgument("abandonCluster", "requires `discovery`, and must be a cluster ID of 16 hexadecimal digits");
@@ -94,7 +91,7 @@ export function resolveDiscovery(
   };
 }
 
-function checkCombination({ dataDir, bootstrap, join, ifWiped, recordStore: store, peer }: ReplicaOptions): void {
+function checkCombination({ dataDir, bootstrap, join, ifWiped, recordStore: store, peer }: EngineOptions): void {
   const conflicts = {
     "`bootstrap`": bootstrap !== undefined,
     "`join`": join !== undefined,

@@ -26,14 +26,16 @@ import type { ThreadAuditSettings } from "../audit/audit-writer.ts";
 import { toPeerTlsConfig, readPeerCertificate, type PeerCertificateConfig } from "../certificates/peer-certificate.ts";
 import type { PeerAdmission } from "../certificates/peer-port-warning.ts";
 import {
+  checkChoice,
   checkFlag,
   checkLeaseTiming,
+  checkLog,
+  checkNonEmptyString,
   checkNumber,
   checkOptions,
+  checkSignal,
   checkTimeout,
   describeValue,
-  checkSignal,
-  checkChoice,
   isPlainRecord,
 } from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
@@ -57,17 +59,6 @@ import {
 } from "../../client/limits.ts";
 import { readFileSync } from "../../host/files/node-files.ts";
 import type { EngineOptions, HistoryOptions, PeerOptions, LimitOptions } from "./engine-options.ts";
-import {
-  checkedLater,
-  mustBe,
-  choiceOf,
-  numberIn,
-  orInfinity,
-  LOG_RULE,
-  integerIn,
-  readOptions,
-  type OptionRules,
-} from "../../client/option-rules.ts";
 import { toLogFunction } from "../../client/logger.ts";
 import type { CertificateSettings } from "../certificates/certificate-manager.ts";
 import { bestEffort } from "../../host/best-effort.ts";
@@ -130,69 +121,63 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   };
 }
 
-const OPTIONS: OptionRules<EngineOptions> = {
-  dataDir: checkedLater,
-  name: checkMemberName,
-  peer: checkedLater,
-  bootstrap: checkedLater,
-  bootstrapToken: mustBe("a non-empty string", (token) => typeof token === "string" && token !== ""),
-  join: checkedLater,
-  discovery: checkedLater,
-  abandonCluster: checkedLater,
-  restoreTo: checkedLater,
-  ifQuorumLost: checkedLater,
-  signal: checkSignal,
-  role: choiceOf("voter", "learner"),
-  ifWiped: checkedLater,
-  thread: choiceOf("worker", "inline"),
-  workerUrl: checkedLater,
-  exclusive: checkFlag,
-  buildStep: checkFlag,
-  waitForDirMs: numberIn(0, HOUR_MS), // Opening must end.
-  unsafeNoFsync: checkFlag, // The string "false" is truthy, and must not disable fsync.
-  recordStore: checkedLater,
-  electionTimeoutMs: numberIn(10, 600_000), // Timers are too imprecise for less, and more is probably in the wrong unit.
-  heartbeatMs: numberIn(1, 60_000),
-  consistency: choiceOf("linearizable", "lease", "eventual"),
-  allowConsistencyOverride: checkFlag,
-  leaseTtlMs: checkedLater,
-  releaseOnExit: checkFlag,
-  timeoutMs: checkTimeout,
-  closeTimeoutMs: numberIn(0, CLOSE_TIMEOUT_MS_MAX),
-  finishUpgradeAfterMs: orInfinity(numberIn(0)),
-  slowRequestMs: orInfinity(numberIn(1)),
-  history: checkedLater,
-  limits: checkedLater,
-  log: LOG_RULE,
-  audit: checkedLater,
-  backup: checkedLater,
-};
-export const OPTION_NAMES: readonly string[] = Object.keys(OPTIONS);
-const HISTORY_OPTIONS: OptionRules<HistoryOptions> = {
-  maxAgeMs: orInfinity(numberIn(0)),
-  minRevisions: checkedLater,
-  maxRevisions: integerIn(1),
-  maxBytes: integerIn(0),
-};
-const PEER_OPTIONS: OptionRules<PeerOptions> = {
-  listen: checkedLater,
-  advertise: checkedLater,
-  tls: checkedLater,
-  joinKey: checkedLater,
-  insecure: checkFlag,
-  replaceAfterMs: checkedLater,
-  removeAfterMs: checkedLater,
-  priority: integerIn(0, LEADER_PRIORITY_MAX),
-  zone: checkMemberName,
-};
-const LIMIT_OPTIONS: OptionRules<LimitOptions> = {
-  maxDataBytes: integerIn(1, DATA_BYTES_MAX),
-  maxKeys: integerIn(1, KEYS_MAX),
-  maxRequestBytes: integerIn(1_024, COMMAND_BYTES_MAX), // Ordinary requests would not fit in less.
-  maxPendingCalls: integerIn(1, 10_000_000), // Each holds memory.
-  maxWatches: integerIn(0, WATCHERS_CEILING),
-  maxTxnOps: integerIn(1, TXN_OPS_CEILING),
-};
+export const OPTION_NAMES: ReadonlySet<string> = new Set([
+  "dataDir",
+  "name",
+  "peer",
+  "bootstrap",
+  "bootstrapToken",
+  "join",
+  "discovery",
+  "abandonCluster",
+  "restoreTo",
+  "ifQuorumLost",
+  "signal",
+  "role",
+  "ifWiped",
+  "thread",
+  "workerUrl",
+  "exclusive",
+  "buildStep",
+  "waitForDirMs",
+  "unsafeNoFsync",
+  "recordStore",
+  "electionTimeoutMs",
+  "heartbeatMs",
+  "consistency",
+  "allowConsistencyOverride",
+  "leaseTtlMs",
+  "releaseOnExit",
+  "timeoutMs",
+  "closeTimeoutMs",
+  "finishUpgradeAfterMs",
+  "slowRequestMs",
+  "history",
+  "limits",
+  "log",
+  "audit",
+  "backup",
+]);
+const HISTORY_OPTIONS: ReadonlySet<string> = new Set(["maxAgeMs", "minRevisions", "maxRevisions", "maxBytes"]);
+const PEER_OPTIONS: ReadonlySet<string> = new Set([
+  "listen",
+  "advertise",
+  "tls",
+  "joinKey",
+  "insecure",
+  "replaceAfterMs",
+  "removeAfterMs",
+  "priority",
+  "zone",
+]);
+const LIMIT_OPTIONS: ReadonlySet<string> = new Set([
+  "maxDataBytes",
+  "maxKeys",
+  "maxRequestBytes",
+  "maxPendingCalls",
+  "maxWatches",
+  "maxTxnOps",
+]);
 
 export interface ResolvedOptions {
   readonly node: NodeOptions;
@@ -217,8 +202,9 @@ export function resolveOptions(
   platform: HostingPlatform | undefined = detectHostingPlatform(process.env),
 ): ResolvedOptions {
   if (typeof input !== "object" || input === null) throw invalidArgument("options", "must be an object with at least dataDir");
-  const { options, discovery } = resolveDiscovery(readOptions({ ...input }, OPTIONS), platform);
-  const { name, consistency = "linearizable", electionTimeoutMs, heartbeatMs } = { ...TIMING_DEFAULTS, ...options };
+  const { options, discovery } = resolveDiscovery(checkEngineOptions({ ...input }), platform);
+  const { name, consistency = "linearizable" } = options;
+  const { electionTimeoutMs = TIMING_DEFAULTS.electionTimeoutMs, heartbeatMs = TIMING_DEFAULTS.heartbeatMs } = options;
   if (electionTimeoutMs < 3 * heartbeatMs)
     throw invalidArgument(
       "electionTimeoutMs",
@@ -227,10 +213,10 @@ export function resolveOptions(
   const minKeepAliveTtlMs = Math.ceil(3 * heartbeatMs);
   if (options.leaseTtlMs !== undefined)
     checkLeaseTiming({ ttlMs: options.leaseTtlMs, maxAppLagMs: undefined }, minKeepAliveTtlMs);
-  const limits = readOptions(options.limits, LIMIT_OPTIONS, "limits");
+  const limits = checkLimits(options.limits);
   const memory = computeMemoryLimits(usableMemory(), usableDataMemory());
   const { maxDataBytes = memory.maxDataBytes, maxWatches = memory.maxWatches, maxRequestBytes = REQUEST_BYTES_MAX } = limits;
-  const directory = resolveDirectory(options.dataDir!);
+  const directory = resolveDirectory(options.dataDir);
   const { listener: peer, certificate: peerCertificate } = options.peer === undefined ? {} : resolvePeer(options.peer);
   const bootstrap = isPlainRecord(options.bootstrap) ? { ...options.bootstrap } : options.bootstrap;
   const join = options.join === undefined ? [] : checkJoin(options.join, peer, bootstrap);
@@ -320,6 +306,44 @@ export function resolveOptions(
   };
 }
 
+/** The options that are missing here are checked where they are resolved. */
+function checkEngineOptions(options: EngineOptions): EngineOptions {
+  checkOptions(options, OPTION_NAMES, "options");
+  const { name, bootstrapToken, finishUpgradeAfterMs, slowRequestMs } = options;
+  if (name !== undefined) checkMemberName(name, "name");
+  if (bootstrapToken !== undefined) checkNonEmptyString(bootstrapToken, "bootstrapToken");
+  checkSignal(options.signal);
+  checkChoice(options.role, "role", ["voter", "learner"]);
+  checkChoice(options.thread, "thread", ["worker", "inline"]);
+  checkChoice(options.consistency, "consistency", ["linearizable", "lease", "eventual"]);
+  // The string "false" is truthy, and must not disable fsync.
+  for (const flag of ["exclusive", "buildStep", "unsafeNoFsync", "allowConsistencyOverride", "releaseOnExit"] as const)
+    checkFlag(options[flag], flag);
+  checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: HOUR_MS, integer: false });
+  // Timers are too imprecise for less, and more is probably in the wrong unit.
+  checkNumber(options.electionTimeoutMs, "electionTimeoutMs", { min: 10, max: 600_000, integer: false });
+  checkNumber(options.heartbeatMs, "heartbeatMs", { min: 1, max: 60_000, integer: false });
+  checkTimeout(options.timeoutMs);
+  checkNumber(options.closeTimeoutMs, "closeTimeoutMs", { min: 0, max: CLOSE_TIMEOUT_MS_MAX, integer: false });
+  if (finishUpgradeAfterMs !== Infinity) checkNumber(finishUpgradeAfterMs, "finishUpgradeAfterMs", { min: 0, integer: false });
+  if (slowRequestMs !== Infinity) checkNumber(slowRequestMs, "slowRequestMs", { min: 1, integer: false });
+  checkLog(options.log);
+  return options;
+}
+
+function checkLimits(limits: LimitOptions = {}): LimitOptions {
+  checkOptions(limits, LIMIT_OPTIONS, "limits");
+  checkNumber(limits.maxDataBytes, "limits.maxDataBytes", { min: 1, max: DATA_BYTES_MAX });
+  checkNumber(limits.maxKeys, "limits.maxKeys", { min: 1, max: KEYS_MAX });
+  // Ordinary requests would not fit in less.
+  checkNumber(limits.maxRequestBytes, "limits.maxRequestBytes", { min: 1_024, max: COMMAND_BYTES_MAX });
+  // Each call holds memory.
+  checkNumber(limits.maxPendingCalls, "limits.maxPendingCalls", { min: 1, max: 10_000_000 });
+  checkNumber(limits.maxWatches, "limits.maxWatches", { min: 0, max: WATCHERS_CEILING });
+  checkNumber(limits.maxTxnOps, "limits.maxTxnOps", { min: 1, max: TXN_OPS_CEILING });
+  return limits;
+}
+
 export function defaultMemberName(): string {
   return hostname().slice(0, MEMBER_NAME_LENGTH_MAX) || "node";
 }
@@ -340,12 +364,16 @@ function resolveHistory(history: HistoryOptions | "forever" | undefined, maxData
       "history",
       `must be { maxAgeMs, minRevisions, maxRevisions, maxBytes } or "forever", got ${describeValue(history)}`,
     );
+  checkOptions(history, HISTORY_OPTIONS, "history");
+  checkNumber(history?.maxRevisions, "history.maxRevisions", { min: 1 });
   const {
     maxAgeMs = HISTORY_MS_DEFAULT,
     maxRevisions = HISTORY_REVISIONS_MAX_DEFAULT,
     minRevisions = Math.min(HISTORY_REVISIONS_MIN_DEFAULT, maxRevisions),
     maxBytes = Math.floor(maxDataBytes / 2),
-  } = readOptions(history, HISTORY_OPTIONS, "history");
+  } = history ?? {};
+  if (maxAgeMs !== Infinity) checkNumber(maxAgeMs, "history.maxAgeMs", { min: 0, integer: false });
+  checkNumber(maxBytes, "history.maxBytes", { min: 0 });
   checkNumber(minRevisions, "history.minRevisions", { min: 0, max: maxRevisions });
   return { historyMs: maxAgeMs, minHistoryRevisions: minRevisions, maxHistoryRevisions: maxRevisions, maxHistoryBytes: maxBytes };
 }
@@ -409,8 +437,11 @@ interface ResolvedPeer {
   readonly certificate: PeerCertificateConfig | undefined;
 }
 
-function resolvePeer(options: PeerOptions): ResolvedPeer {
-  const peer = readOptions(options, PEER_OPTIONS, "peer");
+function resolvePeer(peer: PeerOptions): ResolvedPeer {
+  checkOptions(peer, PEER_OPTIONS, "peer");
+  checkFlag(peer.insecure, "peer.insecure");
+  checkNumber(peer.priority, "peer.priority", { min: 0, max: LEADER_PRIORITY_MAX });
+  if (peer.zone !== undefined) checkMemberName(peer.zone, "peer.zone");
   if (peer.listen === false) return resolveDialOnlyPeer(peer);
   if (peer.listen === undefined)
     throw invalidArgument(

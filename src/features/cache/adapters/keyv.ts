@@ -1,9 +1,8 @@
 /** d-engine/keyv: a store for Keyv 5 and 6, and thus for cache-manager and @nestjs/cache-manager. */
 import { whenOpen, type WhenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
-import { checkedLater, readOptions } from "../../../client/option-rules.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
-import { checkTimeout, describeValue } from "../../../client/validation.ts";
+import { checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import type { NamedCache } from "../client/named-cache.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_TTL_MS_MAX } from "../limits.ts";
@@ -45,7 +44,9 @@ export interface KeyvStore {
  * Pass it to Keyv as `new Keyv({ store: createKeyvStore(engine) })`, and give each Keyv its own.
  */
 export function createKeyvStore(client: Client | PromiseLike<Client>, options?: KeyvStoreOptions): KeyvStore {
-  const { name = "keyv", timeoutMs } = readOptions(options, { name: checkedLater, timeoutMs: checkTimeout });
+  checkOptions(options, new Set(["name", "timeoutMs"]), "options");
+  const { name = "keyv", timeoutMs } = options ?? {};
+  checkTimeout(timeoutMs);
   const cache = whenOpen(client, (opened) => opened.cache(name) as Cache);
   return new CacheStore(cache, timeoutMs);
 }

@@ -4,9 +4,15 @@ import type { Session } from "fastify";
 import { whenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
 import type { WebSession } from "../client/web-session-store.ts";
-import { SessionBackend, CREATED, originOfLoaded, settle, SESSION_STORE_RULES, type SessionOrigin } from "./session-backend.ts";
+import {
+  SessionBackend,
+  CREATED,
+  originOfLoaded,
+  settle,
+  checkSessionStoreOptions,
+  type SessionOrigin,
+} from "./session-backend.ts";
 import type { SessionStoreOptions, UserSessions } from "../api.ts";
-import { readOptions } from "../../../client/option-rules.ts";
 import { createPrivateSlot } from "../../../host/memory/private-slot.ts";
 
 export type { SessionStoreOptions, UserSessions } from "../api.ts";
@@ -28,7 +34,8 @@ export function createFastifySessionStore(
   client: Client | PromiseLike<Client>,
   options?: SessionStoreOptions<Session>,
 ): SessionStore & UserSessions<Session> {
-  const settings = readOptions(options as SessionStoreOptions<WebSession>, SESSION_STORE_RULES);
+  checkSessionStoreOptions(options);
+  const settings = { ...options } as SessionStoreOptions<WebSession>;
   const opening = whenOpen(client, (opened) => new SessionBackend(opened, settings));
   /** Those of the sessions that the plugin has passed to set(), which it does until a save has succeeded. */
   const origins = createPrivateSlot<SessionOrigin>();

@@ -2,7 +2,15 @@
 import { isDeepStrictEqual } from "node:util";
 import { warnApplication } from "../../../client/settings.ts";
 import type { Client } from "../../../client/client.ts";
-import { checkOptions, checkTimeout, checkFlag, checkCallback, describeValue } from "../../../client/validation.ts";
+import {
+  checkCallback,
+  checkChoice,
+  checkFlag,
+  checkNumber,
+  checkOptions,
+  checkTimeout,
+  describeValue,
+} from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import {
@@ -21,7 +29,6 @@ import { equalBytes } from "../../../core/bytes.ts";
 import type { WebSessionBody } from "../commands/web-session-command.ts";
 import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import { decodeJson } from "../../../host/text.ts";
-import { checkedLater, integerIn, choiceOf, readOptions, type OptionRules } from "../../../client/option-rules.ts";
 
 /** The TTL of a session whose cookie has no expiry. It is that of connect-redis. */
 const SESSION_TTL_MS_DEFAULT = 86_400_000;
@@ -47,16 +54,29 @@ export interface SessionOrigin {
 /** The creation of a session that is known to have been in the store. */
 export const CREATED: Promise<unknown> = Promise.resolve();
 
-export const SESSION_STORE_RULES: OptionRules<SessionStoreOptions<never>> = {
-  name: checkedLater,
-  defaultTtlMs: integerIn(1),
-  disableTouch: checkFlag,
-  userOf: checkCallback,
-  consistency: choiceOf("lease", "linearizable"),
-  timeoutMs: checkTimeout,
-};
-const EXPRESS_RULES = { ...SESSION_STORE_RULES, ttlMs: checkCallback, disableTTL: checkFlag, serializer: checkedLater };
+const STORE_OPTIONS: ReadonlySet<string> = new Set([
+  "name",
+  "defaultTtlMs",
+  "disableTouch",
+  "userOf",
+  "consistency",
+  "timeoutMs",
+]);
+const EXPRESS_OPTIONS: ReadonlySet<string> = new Set([...STORE_OPTIONS, "ttlMs", "disableTTL", "serializer"]);
 const DESTROY_OPTIONS: ReadonlySet<string> = new Set(["except"]);
+
+/** Checks the options that both libraries have. Throws INVALID_ARGUMENT. */
+export function checkSessionStoreOptions(
+  options: SessionStoreOptions<never> = {},
+  known: ReadonlySet<string> = STORE_OPTIONS,
+): void {
+  checkOptions(options, known, "options");
+  checkNumber(options.defaultTtlMs, "defaultTtlMs", { min: 1 });
+  checkFlag(options.disableTouch, "disableTouch");
+  if (options.userOf !== undefined) checkCallback(options.userOf, "userOf");
+  checkChoice(options.consistency, "consistency", ["lease", "linearizable"]);
+  checkTimeout(options.timeoutMs);
+}
 
 export function originOfLoaded(id: string, { session, original, body, deadline }: StoredWebSession): SessionOrigin {
   return { id, creation: CREATED, body, original, isEmpty: isEmptySession(session), deadline };
@@ -69,14 +89,16 @@ export class SessionBackend extends WebSessionStore {
   readonly onUnreportedError: (error: unknown) => void;
 
   constructor(client: Client, options: ExpressSessionStoreOptions<WebSession> = {}) {
-    const defined = readOptions(options, EXPRESS_RULES);
-    const { name = "default", disableTouch, disableTTL, userOf, serializer, consistency = "lease", timeoutMs } = defined;
+    checkSessionStoreOptions(options, EXPRESS_OPTIONS);
+    const { name = "default", disableTouch, disableTTL, userOf, serializer, consistency = "lease", timeoutMs } = options;
+    if (options.ttlMs !== undefined) checkCallback(options.ttlMs, "ttlMs");
+    checkFlag(disableTTL, "disableTTL");
     if (serializer !== undefined && (typeof serializer?.parse !== "function" || typeof serializer.stringify !== "function"))
       throw invalidArgument("serializer", "must have the methods parse and stringify");
     const scope = scopeOf(client);
     super(scope, name, { timeoutMs }, { userOf, serializer, consistency });
     this.touches = !disableTouch && !disableTTL;
-    this.#options = defined;
+    this.#options = { ...options };
     // While the store is full or unavailable, every request fails in the same way.
     const warnings = new LogRateLimiter();
     this.onUnreportedError = (error) => {
