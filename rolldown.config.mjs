@@ -106,7 +106,7 @@ const CHUNKS = {
   "engine-limits": [
     "engine/lazy-imports",
     "engine/limits",
-    "discovery/limits",
+    ...["backup", "discovery", "node", "sharing", "storage"].map((name) => `${name}/limits`),
     "postgres/connection",
     "protocol/processes/process-messages",
   ],
@@ -126,9 +126,10 @@ const CHUNKS = {
   engine: ["engine/embedded-engine", "host/network/node-proxy"],
   "data-directory": ["engine/directory-lock", "engine/member-identity"],
   // Small modules that a starting replica shares with the backup.
-  "backup-base": ["backup/log-tail", "backup/upload/forwarded-bucket", "node/consensus/failed-entry"],
+  "backup-base": ["backup/hedge", "backup/log-tail", "backup/upload/forwarded-bucket", "node/consensus/failed-entry"],
   "server-core": ["server/serve"],
   "cli-core": [
+    "cli/limits",
     "cli/process-io",
     "cli/run-command",
     "cli/commands/serve-command",

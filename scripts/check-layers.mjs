@@ -1,6 +1,7 @@
 // Checks the structure of src/ (see ARCHITECTURE.md): the imports between layers, features and their roles, the
 // absence of import cycles between files and between directories, that exported names are unique,
-// and that comments name only files that exist. Type-only imports count like any other.
+// that defaults and intervals are in a limits.ts, and that comments name only files that exist.
+// Type-only imports count like any other.
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { ENTRY_POINTS as BUNDLES } from "../rolldown.config.mjs";
@@ -19,6 +20,7 @@ const LAYERS = {
   postgres: "errors.ts host",
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
+  "discovery/limits.ts": "",
   "discovery/ledger-messages.ts": "core/raft",
   protocol: "errors.ts core core/raft core/kv host storage transport discovery/ledger-messages.ts",
   "discovery/platform": "protocol",
@@ -26,15 +28,15 @@ const LAYERS = {
     "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts discovery/platform",
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
   // The part of discovery that runs on the node's thread. Membership calls it, and it uses membership's lower directories.
-  "discovery/node": "errors.ts core core/raft host transport protocol node discovery/ledger-messages.ts",
+  "discovery/node": "errors.ts core core/raft host transport protocol node discovery/limits.ts discovery/ledger-messages.ts",
   node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts discovery/ledger-messages.ts discovery/node",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol node client",
   doctor: "protocol client",
   // The rest runs on the application's thread. Engine.open loads it, and it opens engines in turn.
   discovery:
-    "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup engine discovery/ledger-messages.ts discovery/platform discovery/node",
+    "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup engine discovery/limits.ts discovery/ledger-messages.ts discovery/platform discovery/node",
   engine:
-    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup features/client.ts features/lazy-modules.ts features/metrics.ts discovery discovery/platform discovery/ledger-messages.ts",
+    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup features/client.ts features/lazy-modules.ts features/metrics.ts discovery discovery/limits.ts discovery/platform discovery/ledger-messages.ts",
   wire: "errors.ts core core/kv host rpc protocol",
   remote:
     "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
@@ -48,7 +50,7 @@ const LAYERS = {
   "raft.ts": "storage node engine",
   "postgres.ts": "host postgres client backup",
   adapters: "errors.ts host client engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts discovery",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts discovery discovery/limits.ts",
   testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery",
 };
 
@@ -86,6 +88,15 @@ const ENTRY_POINTS = new Set(Object.values(BUNDLES.library).map((source) => sour
 
 const IMPORT = /^\s*(?:import|export)\s[^;'"]*?from\s*["'](\.[^"']+)["']|\bimport\s*\(?\s*["'](\.[^"']+)["']/gm;
 const EXPORT = /^export (?:declare )?(?:abstract )?(?:async )?(?:interface|type|class|const|function\*?) (\w+)/gm;
+/** A numeric constant whose name says that it is a default, or the time after which something is repeated. */
+const TUNABLE = new RegExp(
+  String.raw`^(?:export )?const (\w*DEFAULTS?(?:_\w+)?|(?:\w+_)?` +
+    "(?:INTERVAL|POLL|RETRY|RETRY_DELAY|BACKOFF|REFRESH|CHECK|RECHECK|RECONNECT|RELOAD|RENEWAL|SWEEP|TICK|PING|PERIOD)_MS" +
+    String.raw`(?:_MIN|_MAX)?)(?:: \w+)? = (?:\{ \w+: )?\d`,
+  "gm",
+);
+/** The other two describe the simulated world and RFC 9113, which nobody tunes. */
+const HOMES_OF_TUNABLES = /\/limits\.ts$|^testing\/|^rpc\/http2\/protocol\.ts$/;
 
 const listFiles = (top) =>
   [...filesUnder(path.join(root, top))]
@@ -179,6 +190,8 @@ for (const source of listFiles("src")) {
         problems.push(`${source}: a comment names ${name}, which does not exist`);
     }
   }
+  for (const [, name] of isTest(file) || HOMES_OF_TUNABLES.test(file) ? [] : text.matchAll(TUNABLE))
+    problems.push(`${source}: move ${name} to the limits.ts of its subsystem`);
   // CLI commands are named as users type them, such as "get" and "put", and so may clash.
   // The dashboard's page is a separate program.
   if (

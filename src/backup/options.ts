@@ -2,19 +2,15 @@
 import type { BackupLocation, ObjectStore, S3Credentials, StoreSource } from "../client/backup-access.ts";
 import { checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
-import { DAY_MS } from "../host/time/time-units.ts";
 import { isPostgresConnection, isPostgresUrl, POSTGRES_URL_PROBLEM, redactPostgresUrl } from "../postgres/connection.ts";
+import {
+  BACKUP_INTERVAL_MS_DEFAULT,
+  BACKUP_INTERVAL_MS_MIN,
+  BACKUP_BASE_INTERVAL_MS_DEFAULT,
+  BACKUP_RETENTION_MS_DEFAULT,
+  BACKUP_SYNCHRONOUS_MS_DEFAULT,
+} from "./limits.ts";
 
-/** Default time between increments. With up to three seconds for the upload, a disaster loses at most five. */
-const BACKUP_INTERVAL_MS_DEFAULT = 2_000;
-/** Shorter intervals would only multiply the number of objects. */
-const BACKUP_INTERVAL_MS_MIN = 10;
-/** Default time between bases. It limits a restore to about 43,000 increments. */
-const BACKUP_BASE_INTERVAL_MS_DEFAULT = DAY_MS;
-/** Default period in which every revision stays restorable. A week covers a mistake that is noticed after a holiday. */
-const BACKUP_RETENTION_MS_DEFAULT = 7 * DAY_MS;
-/** Default period in which a new cluster's backup is synchronous. It covers an application's startup and its migrations. */
-const BACKUP_SYNCHRONOUS_MS_DEFAULT = 60_000;
 /** Each group of writes in that period is an object, and a successor lists them all. */
 const BACKUP_SYNCHRONOUS_MS_MAX = 600_000;
 /** The key is not stretched, so it must be random and too long to guess. */

@@ -11,6 +11,7 @@ import { parseInteger, CliCommand, type CommandLine, type ProcessIo, type Comman
 import { EXIT, usageError, blameUsage } from "./exit.ts";
 import { connectionOf, REQUEST_OPTIONS } from "./connection.ts";
 import { ON_CONNECTION_EVENT, type ConnectionEvent, type ConnectionEventOptions } from "../remote/connection-events.ts";
+import { FEATURE_TTL_MS_DEFAULT } from "../client/limits.ts";
 
 /**
  * How long a command that runs until interrupted waits for a server after losing its connection,
@@ -20,7 +21,7 @@ const CLI_OUTAGE_MS_MAX = 30_000;
 /** The range of `connectTimeoutMs`, which also limits how long a hung server delays a failover. */
 const CONNECT_TIMEOUT_RANGE_MS = { min: 10, max: 5_000 };
 /** Default of --ttl: how long after the process dies another can take over. */
-export const TTL_SECONDS_DEFAULT = 10;
+export const TTL_SECONDS_DEFAULT: number = FEATURE_TTL_MS_DEFAULT / 1_000;
 
 export const NAMESPACE_OPTION: Option = new Option("--namespace <prefix>", "Namespace that the application uses");
 export const TTL_OPTION: Option = new Option(

@@ -5,12 +5,12 @@ import { Option } from "commander";
 import { OUTPUT_OPTION, defineCommand, type CommandLine, type ProcessIo, type CliCommand, type Run } from "./command.ts";
 import { usageError, errnoOf, blameUsage } from "./exit.ts";
 import { readPassword } from "./input.ts";
+import { CLI_TIMEOUT_MS_DEFAULT } from "./limits.ts";
+import { CLIENT_ADDRESS_DEFAULT } from "../server/limits.ts";
+import { toDurationText } from "../engine/settings/setting.ts";
 
-/** Default of --timeout, the same as etcdctl's command timeout. */
-const CLI_TIMEOUT_MS_DEFAULT = 5_000;
 /** Largest accepted --timeout: 24 hours, well within the range of a Node.js timer. */
 const CLI_TIMEOUT_MS_MAX = 86_400_000;
-const DEFAULT_ENDPOINT = "127.0.0.1:2379";
 
 export const CREDENTIAL_OPTIONS: readonly Option[] = [
   new Option("--user <name:password>", "User to authenticate as. Default: D_ENGINE_USER, ETCDCTL_USER"),
@@ -34,7 +34,10 @@ export const DATA_DIR_OPTION: Option = new Option(
 const REMOTE_OPTIONS: readonly Option[] = [
   new Option("--endpoints <list>", "Server endpoints. Default: D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS, 127.0.0.1:2379"),
   DATA_DIR_OPTION,
-  new Option("--timeout <time>", "Timeout for each request, such as 300ms or 1m. Default: 5s"),
+  new Option(
+    "--timeout <time>",
+    `Timeout for each request, such as 300ms or 1m. Default: ${toDurationText(CLI_TIMEOUT_MS_DEFAULT)}`,
+  ),
   new Option("--cacert <file>", "CA used to verify server certificates. Default: ETCDCTL_CACERT"),
   new Option("--cert <file>", "TLS client certificate. Default: ETCDCTL_CERT"),
   new Option("--key <file>", "Private key for --cert. Default: ETCDCTL_KEY"),
@@ -64,7 +67,7 @@ export function connectionOf(
   endpoints?: readonly string[],
 ): Connection {
   const list = line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"];
-  const selected = endpoints ?? splitEndpoints(list ?? DEFAULT_ENDPOINT);
+  const selected = endpoints ?? splitEndpoints(list ?? CLIENT_ADDRESS_DEFAULT);
   if (selected.length === 0) throw usageError("--endpoints must not be empty");
   return {
     endpoints: selected,

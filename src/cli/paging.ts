@@ -2,11 +2,10 @@
 import { Option } from "commander";
 import type { Page } from "../client/common-types.ts";
 import { parseInteger, type CommandLine, type CommandResult } from "./command.ts";
+import { CLI_PAGE_ENTRIES_DEFAULT } from "./limits.ts";
 
 /** Maximum number of entries that a command lists. It is the most that one call returns. */
 export const CLI_LISTING_MAX = 10_000;
-/** Default number of entries in a page. Each distribution or rate limiter takes a round trip. */
-const CLI_PAGE_ENTRIES_DEFAULT = 100;
 export const PAGE_OPTIONS: readonly Option[] = [
   new Option("--limit <n>", `Maximum number of entries. Default: ${CLI_PAGE_ENTRIES_DEFAULT}`).argParser(parseInteger),
   new Option("--cursor <cursor>", "Continue after the page that printed this cursor"),

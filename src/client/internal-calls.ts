@@ -19,9 +19,7 @@ import { ANY_STALENESS } from "../protocol/messages.ts";
 import { decodeLeasedResult, type LeasedLookup, type LeasedResult } from "../protocol/leased-lookup.ts";
 import type { RecordCopies } from "./record-copies.ts";
 import type { LocalReads } from "./data/reads.ts";
-
-/** Interval at which a caller polls for a change while its member has no capacity for another long poll. */
-const LOOKUP_POLL_INTERVAL_MS = 1_000;
+import { LOOKUP_POLL_INTERVAL_MS } from "./limits.ts";
 
 /** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
 export const IS_FEATURE_LEASE: unique symbol = Symbol.for("d-engine.isFeatureLease");

@@ -1,4 +1,4 @@
-/** The limits and timeouts that several files of src/client share. */
+/** The defaults, intervals and shared limits of src/client. */
 
 /**
  * A batch is sealed once it exceeds this size. A larger log entry would stall a peer connection or
@@ -57,3 +57,68 @@ export const NAME_LENGTH_MAX = 256;
 
 /** Reads that one listing has in flight. Some pin a revision, of which a member has a limited number. */
 export const INSPECT_CONCURRENT_READS = 32;
+
+// calls/calls.ts
+/**
+ * Interval between checks for overdue calls. One timer serves all calls, and it fires several times
+ * within CALL_TIMEOUT_GRACE_MS.
+ */
+export const CALL_SWEEP_INTERVAL_MS = 500;
+
+// calls/value-fetcher.ts
+/** Interval at which a congested consumer is polled before the values of its result are read. */
+export const VALUE_FETCH_CONGESTION_POLL_MS = 10;
+/** How long a read that times out or is throttled is retried. The node retains the values for a minute. */
+export const VALUE_FETCH_RETRY_MS_MAX = 30_000;
+/** Delay before retrying a read of omitted values that timed out or was throttled. */
+export const VALUE_FETCH_RETRY_DELAY_MS = 100;
+
+// data/reads.ts
+/** Interval at which one read of a leased record is sent to the node, which renews its read lease only while it sees reads. */
+export const READ_LEASE_REPORT_INTERVAL_MS = 10_000;
+
+// internal-calls.ts
+/** Interval at which a caller polls for a change while its member has no capacity for another long poll. */
+export const LOOKUP_POLL_INTERVAL_MS = 1_000;
+
+// leases/held-leases.ts
+/**
+ * Maximum interval between the application thread's liveness pulses. It is shortened to a quarter
+ * of the smallest maxAppLagMs of any held lease.
+ */
+export const APP_PULSE_INTERVAL_MS_MAX = 1_000;
+
+// leases/leases.ts
+/**
+ * Default for maxAppLagMs: keep-alives stop once the application's thread has been blocked for this
+ * long, since it is presumed hung.
+ */
+export const APP_LAG_MS_DEFAULT = 30_000;
+
+// listings/key-inspection.ts
+/** Default page sizes of `inspect`: about what fits on a few screens. */
+export const INSPECT_CHILDREN_DEFAULT = 1_000;
+export const INSPECT_MATCHES_DEFAULT = 100;
+
+// listings/lister.ts
+/** Default page size: about what fits on a few screens. */
+export const INSPECT_LISTING_DEFAULT = 500;
+
+// views/range-cache.ts
+/**
+ * Interval between a view's linearizable reads of the cluster's revision. In a healthy cluster,
+ * stalenessMs() stays near or below this value.
+ */
+export const VIEW_STALENESS_CHECK_MS = 1_000;
+/**
+ * Interval between progress requests while a caller waits for a view to reach a revision. It is
+ * short because a revision that touches only other keys produces no event.
+ */
+export const VIEW_PROGRESS_INTERVAL_MS = 20;
+
+// watches/watches.ts
+/**
+ * Default interval of progress notifications, which keep the resume revision of an idle watch ahead
+ * of compaction.
+ */
+export const WATCH_PROGRESS_INTERVAL_MS_DEFAULT = 10_000;

@@ -333,3 +333,11 @@ export const SEARCH_TEXT_BYTES_MAX = 250;
 
 /** The part of the free space that all evictable records together may borrow (decision 185). Replicated. */
 export const BORROWED_POOL_SHARE: number = 3 / 4;
+
+/** Raft's timing, as in etcd. connect() assumes it too. */
+export const ELECTION_TIMEOUT_MS_DEFAULT = 1_000;
+export const HEARTBEAT_MS_DEFAULT = 100;
+
+// kv/machine/machine.ts
+/** The history limits until a command sets others. Replicated. */
+export const DEFAULT_HISTORY_LIMITS: HistoryLimits = { maxRevisions: 100_000, maxBytes: 67_108_864 };

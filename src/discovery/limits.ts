@@ -1,4 +1,4 @@
-/** The defaults and intervals that several files of src/discovery share. */
+/** The defaults, intervals and shared limits of src/discovery. */
 
 /** The default peer port, which is also etcd's. */
 export const DISCOVERY_PEER_PORT = 2380;
@@ -13,3 +13,40 @@ export const DISCOVERY_LOG_INTERVAL_MS = 60_000;
 export const DISCOVERY_CHECK_MS = 10_000;
 /** A heartbeat or a tiebreak that has failed, or has not finished, is attempted again after this long. */
 export const LEDGER_RETRY_MS = 1_000;
+
+// ledger/region-watch.ts
+/** A replica marks its region in each period of this length, and a mark counts until the next has ended. */
+export const DISCOVERY_REGION_PERIOD_MS = 600_000;
+
+// ledger/store-verifier.ts
+/** How often a running replica probes again, at 32 requests, in case the server has been replaced behind its name. */
+export const DISCOVERY_PROBE_INTERVAL_MS = 3_600_000;
+/** How soon it repeats a probe whose requests failed. A stalled request fails sooner, so probes rarely overlap. */
+export const DISCOVERY_PROBE_RETRY_MS = 60_000;
+
+// node/commit-rule.ts
+/** The pause after the store has been too slow doubles, until the attempts hold up writes for a hundredth of the time. */
+export const CATCH_UP_RETRY_MS_MIN = 10_000;
+export const CATCH_UP_RETRY_MS_MAX = 300_000;
+
+// running/heartbeat-recorder.ts
+/** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
+export const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
+
+// running/replica.ts
+/** How often the leader looks for expired timelines of earlier clusters, at three requests for each that is retained. */
+export const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
+
+// startup/cluster-discovery.ts
+/** Minimum time between repairs of a sealed backup, each of which uploads a base, in case they do not help. */
+export const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
+
+// startup/node-starter.ts
+/** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
+export const ADMISSION_POLL_MS = 10;
+/** How often a replica that has been waiting for seconds checks whether its node is ready. */
+export const READY_POLL_MS = 50;
+
+// startup/wait-reporter.ts
+/** How often a starting replica examines its node's status, which costs no I/O. */
+export const DISCOVERY_DIAGNOSIS_INTERVAL_MS = 250;

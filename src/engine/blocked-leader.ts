@@ -6,8 +6,8 @@ import type { NodeAccess } from "../discovery/running/node-access.ts";
 import { Wakeup } from "../host/async/wakeup.ts";
 import { nextBackoff } from "../host/time/backoff.ts";
 import { raceTimer } from "../host/time/clock.ts";
+import { BLOCKED_LEADER_PING_INTERVAL_MS } from "./limits.ts";
 
-const PING_INTERVAL_MS = 500;
 /** With the two seconds between increments, the next leader still uploads a write within five. */
 const BLOCKED_MS_MIN = 1_500;
 /** The pause after a transfer. It grows while transfers follow each other, because the other applications may be blocked too. */
@@ -22,7 +22,7 @@ export async function watchBlockedLeader({ context, status }: NodeAccess, ping: 
     const { leader, memberId, members } = status.node;
     return members.members.flatMap(({ id, role }) => (leader === memberId && role === "voter" && id !== memberId ? [id] : []));
   };
-  for (let pauseMs = 0, transfers = 0; ; await wakeup.wait(PING_INTERVAL_MS)) {
+  for (let pauseMs = 0, transfers = 0; ; await wakeup.wait(BLOCKED_LEADER_PING_INTERVAL_MS)) {
     if (findSuccessors().length === 0) continue;
     const hasResponded = await raceTimer(
       clock,

@@ -49,11 +49,10 @@ import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-
 import type { Undo } from "../host/async/cancellation.ts";
 import { exitMember, SUCCESSOR_SKEW_MS, type PlannedDeparture } from "./member-exit.ts";
 import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
+import { SUCCESSOR_POLL_MS, THREAD_REPORT_INTERVAL_MS } from "./limits.ts";
 
 /** Time reserved for stopping the node after leaving or sealing the cluster. Capped at a tenth of `closeTimeoutMs`. */
 const NODE_STOP_MS_MAX = 1_000;
-/** Interval at which a closing host checks whether the attached processes have closed too. */
-const SUCCESSOR_POLL_MS = 10;
 const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 
 /** Waits for the node to open. Rejects like Engine.open. */
@@ -390,8 +389,7 @@ function share(reads: LocalReads, { keys, records, evictable }: SharedMemory): v
   };
 }
 
-/** A thread reports to the node at most once per interval, and only if it has served reads or was delayed this long. */
-const THREAD_REPORT_INTERVAL_MS = 1_000;
+/** A thread reports to the node only if it has served reads, or was delayed this long. */
 const THREAD_REPORT_DELAY_MS_MIN = 10;
 /** An idle thread still reports this often, so that the node knows that it exists. Must be less than a minute. */
 const THREAD_REPORT_IDLE_MS = 30_000;

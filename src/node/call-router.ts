@@ -21,11 +21,7 @@ import type { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
 import type { PendingWrite } from "./consensus/proposals.ts";
 import type { ReadLeases } from "./consensus/read-leases.ts";
 import type { Housekeeping } from "./housekeeping.ts";
-
-/**
- * The granularity of call deadlines, so that thousands of pending calls are scanned infrequently.
- */
-const CALL_EXPIRY_INTERVAL_MS = 20;
+import { CALL_EXPIRY_INTERVAL_MS } from "./limits.ts";
 
 export interface CallRouterOptions extends InspectionSources {
   readonly backupTail: BackupTailFeed;

@@ -12,6 +12,7 @@ import { randomUuid } from "../host/node-builtins.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { codeOf, isStatementError, SQL_STATES } from "./database-errors.ts";
 import { POSTGRES_CONNECT_TIMEOUT_MS, type Connector, type DriverConnection, type SqlRow, type SqlValue } from "./drivers.ts";
+import { POSTGRES_RECONNECT_MS_MIN } from "./limits.ts";
 
 /** Small plans allow about 20 connections in all, and a deployment runs four replicas. */
 const POSTGRES_CONNECTIONS_MAX = 2;
@@ -23,8 +24,6 @@ const POSTGRES_DISCONNECT_MS = 500;
 export const POSTGRES_STATEMENT_TIMEOUT_MS = 8_000;
 /** While an attempt to connect hangs, brief ones run beside it, because the address may lead to a new primary by now. */
 const POSTGRES_CONNECT_HEDGE_MS = 4_000;
-/** First delay after a failure to connect, while another connection works. Some providers block repeated failed logins. */
-const POSTGRES_RECONNECT_MS_MIN = 1_000;
 /** The backup waits this long for an outbox's statement, such as a scan of many rows, and then shares discovery's connection. */
 const POSTGRES_OUTBOX_TURN_MS = 4_000;
 /** Maximum number of statements that wait for a connection. */

@@ -11,11 +11,10 @@
 import { ADDRCONFIG, promises as dns } from "node:dns";
 import { isIP } from "node:net";
 import { raceTimer, type Clock } from "../host/time/clock.ts";
+import { DNS_LOOKUP_INTERVAL_MS_MIN } from "./limits.ts";
 
 /** With earlier addresses to fall back on, a connection attempt waits only this long for a lookup. */
 const DNS_FRESH_WAIT_MS = 100;
-/** Minimum pause between lookups of a name. After a slow lookup, the pause is as long as the lookup. */
-const DNS_LOOKUP_INTERVAL_MS_MIN = 250;
 /** Maximum number of cached host names: twice the number of configured and discovered endpoints. */
 const DNS_CACHE_NAMES_MAX = 256;
 /** Maximum number of IP addresses cached per host name. Further records are ignored. */

@@ -10,9 +10,7 @@ import type { InternalWrite } from "../protocol/internal-write.ts";
 import { revokeAtExit } from "../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager, type KeepAliveCall } from "../protocol/leases/lease-keep-alive.ts";
 import { assert } from "../core/assert.ts";
-
-/** The keep-alive loop runs at least this often, so that it detects a suspend of the machine, which timers do not. */
-const REMOTE_KEEP_ALIVE_POLL_MS = 1_000;
+import { REMOTE_KEEP_ALIVE_POLL_MS } from "./limits.ts";
 
 /** A thread that renews leases over its own connection. */
 export interface RenewalThread {

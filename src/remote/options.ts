@@ -21,15 +21,11 @@ import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, FEATURE_TTL_MS_DEFAULT }
 import { invalidArgument, blameArgument } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/time/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
+import { CONNECT_TIMEOUT_MS_DEFAULT, PING_TIMEOUT_MS_DEFAULT } from "./limits.ts";
+import { ELECTION_TIMEOUT_MS_DEFAULT } from "../core/limits.ts";
 
-/** Short enough to try another member within the deadline of a call. */
-const CONNECT_TIMEOUT_MS_DEFAULT = 2_000;
-/** An idle connection that is silent for this long is replaced. */
-const PING_TIMEOUT_MS_DEFAULT = 5_000;
 /** Maximum number of endpoints passed to connect(). One that responds is enough, because the rest are discovered. */
 const CONNECT_ENDPOINTS_MAX = 64;
-/** The election timeout that connect() assumes when it checks its `leaseTtlMs`. It is the default of both d-engine and etcd. */
-const REMOTE_ELECTION_TIMEOUT_MS = 1_000;
 
 /** The client that connect() returns. */
 export interface RemoteClient extends Client {
@@ -206,7 +202,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
   checkSignal(signal);
   checkFlag(handleSignals, "handleSignals");
   checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: CLOSE_TIMEOUT_MS_MAX, integer: false });
-  warnIfTtlIsShort(leaseTtlMs, REMOTE_ELECTION_TIMEOUT_MS, log);
+  warnIfTtlIsShort(leaseTtlMs, ELECTION_TIMEOUT_MS_DEFAULT, log);
   return {
     discoverMembers,
     protocol,

@@ -1,4 +1,4 @@
-/** Limits and timeouts of src/rpc. */
+/** The defaults, intervals and shared limits of src/rpc. */
 
 // Admission control
 
@@ -144,3 +144,15 @@ export const HTTP2_LIMITS = {
   /** How long to wait for the PING's acknowledgment, or any other byte, before destroying the connection. */
   keepAliveTimeoutMs: 20_000,
 };
+
+// grpc/client.ts
+/** Default receive budget of one client connection, so that one server cannot exhaust the client's. */
+export const GRPC_CLIENT_CONNECTION_BYTES_DEFAULT: number = 64 << 20;
+/** Default timeout for DNS lookup, the TLS handshake and the server's SETTINGS together. */
+export const GRPC_CONNECT_TIMEOUT_MS_DEFAULT = 10_000;
+
+// grpc/endpoint.ts
+/** Initial backoff after a failed connection attempt. Each subsequent one is GRPC_BACKOFF_FACTOR times as long. */
+export const GRPC_BACKOFF_MS_MIN = 100;
+/** Maximum backoff between connection attempts. A connection that lasted this long also resets the backoff. */
+export const GRPC_BACKOFF_MS_MAX = 10_000;

@@ -10,6 +10,7 @@ import { closeSync, openSync } from "node:fs";
 import type { Socket } from "node:net";
 import { maxOpenFiles } from "../host/files/node-open-files.ts";
 import { getSocketDescriptor } from "./node-internals.ts";
+import { DESCRIPTOR_WARNING_INTERVAL_MS } from "./limits.ts";
 
 /**
  * Minimum number of file descriptors reserved for the node, which gets an eighth of the open-file
@@ -18,8 +19,6 @@ import { getSocketDescriptor } from "./node-internals.ts";
 export const RESERVED_DESCRIPTORS_MIN = 32;
 /** Maximum number of file descriptors reserved for the node, so that a high open-file limit goes to clients. */
 const RESERVED_DESCRIPTORS_MAX = 256;
-/** Keeps a flood of refused connections from filling the log. */
-const DESCRIPTOR_WARNING_INTERVAL_MS = 60_000;
 
 /** Stands in for the descriptor of a socket that does not reveal it, at the cost of two system calls. */
 function lowestFreeDescriptor(): number {

@@ -13,13 +13,21 @@ import { usableMemory } from "../host/memory/node-memory.ts";
 import { HTTP2_LIMITS } from "../rpc/index.ts";
 import { validateAdvertisedUrls } from "./advertised-urls.ts";
 import { isLocalListenAddress, parseListenAddress, type ListenAddress } from "./listen-addresses.ts";
-import { CONCURRENT_STREAMS_CEILING, SERVER_THREADS_MAX } from "./limits.ts";
+import {
+  CONCURRENT_STREAMS_CEILING,
+  SERVER_THREADS_MAX,
+  SERVER_THREADS_DEFAULT_MAX,
+  CLIENT_ADDRESS_DEFAULT,
+  CONCURRENT_STREAMS_DEFAULT,
+  CONNECTIONS_DEFAULT,
+  GRPC_OVERHEAD_BYTES,
+  WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
+} from "./limits.ts";
 import { findTracing } from "../host/telemetry/node-tracing.ts";
+import { REQUEST_BYTES_MAX } from "../core/limits.ts";
 
 /** Maximum number of listen addresses, the same as the number of client URLs that a member can advertise. */
 const LISTEN_ADDRESSES_MAX = 16;
-/** Maximum number of server threads when `serverThreads` is not set, however many CPU cores there are. */
-const SERVER_THREADS_DEFAULT_MAX = 8;
 
 /** A server's TLS configuration. */
 export interface ServerTlsOptions {
@@ -196,14 +204,12 @@ type IntegerOption = Exclude<keyof ServeOptions, "listen" | "advertise" | "tls" 
 
 /** The default, minimum and maximum of each. The default of `serverThreads` depends on the machine. */
 const INTEGER_OPTIONS: Readonly<Record<IntegerOption, readonly [fallback: number | undefined, min: number, max: number]>> = {
-  // etcd's maximum request size of 1.5 MiB plus 512 KiB of overhead. A request is buffered completely before it is decoded.
-  maxRequestBytes: [2 << 20, 1, 64 << 20],
-  // Each holds a file descriptor and buffers. The maximum is about the most descriptors that Linux allows a process by default.
-  maxConnections: [20_000, 1, 1_000_000],
-  // A client multiplexes all its calls on one connection.
-  maxConcurrentStreams: [10_000, 1, CONCURRENT_STREAMS_CEILING],
-  // The same default as etcd's.
-  watchProgressNotifyMs: [600_000, 1, TIMER_MS_MAX],
+  // A request is buffered completely before it is decoded.
+  maxRequestBytes: [REQUEST_BYTES_MAX + GRPC_OVERHEAD_BYTES, 1, 64 << 20],
+  // The maximum is about the most descriptors that Linux allows a process by default.
+  maxConnections: [CONNECTIONS_DEFAULT, 1, 1_000_000],
+  maxConcurrentStreams: [CONCURRENT_STREAMS_DEFAULT, 1, CONCURRENT_STREAMS_CEILING],
+  watchProgressNotifyMs: [WATCH_PROGRESS_NOTIFY_MS_DEFAULT, 1, TIMER_MS_MAX],
   keepAliveMs: [HTTP2_LIMITS.keepaliveTimeMs, 0, TIMER_MS_MAX],
   keepAliveTimeoutMs: [HTTP2_LIMITS.keepAliveTimeoutMs, 1, TIMER_MS_MAX],
   serverThreads: [undefined, 1, SERVER_THREADS_MAX],
@@ -219,7 +225,7 @@ const KNOWN_HTTP_OPTIONS = new Set(["allowedHosts", "allowedOrigins", "gateway",
 /** Throws INVALID_ARGUMENT. */
 export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions {
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { listen = "127.0.0.1:2379", advertise, tls, insecure, http = true } = options;
+  const { listen = CLIENT_ADDRESS_DEFAULT, advertise, tls, insecure, http = true } = options;
   if (typeof listen !== "string" && !Array.isArray(listen))
     throw invalidArgument("listen", `must be an address or an array of addresses, got ${describeValue(listen)}`);
   const texts: readonly string[] = typeof listen === "string" ? [listen] : listen;

@@ -11,9 +11,7 @@
 import type { Socket } from "node:net";
 import { FairShare, type Share } from "../host/memory/fair-share.ts";
 import { getCallPeer, type CallPeer } from "../rpc/index.ts";
-
-/** Deadlines, measured from when a connection was opened. An idle HTTP/1.1 connection times out between the two. */
-const DEFAULT_TIMEOUTS = { drainAfterMs: 60_000, closeAfterMs: 150_000, checkIntervalMs: 5_000 };
+import { UNAUTHENTICATED_TIMEOUTS_DEFAULT } from "./limits.ts";
 
 interface TrackedConnection {
   readonly socket: Socket;
@@ -34,13 +32,16 @@ interface UnauthenticatedConnectionsOptions {
 export class UnauthenticatedConnections {
   readonly maxCount: number;
   readonly #options: UnauthenticatedConnectionsOptions;
-  readonly #timeouts: typeof DEFAULT_TIMEOUTS;
+  readonly #timeouts: typeof UNAUTHENTICATED_TIMEOUTS_DEFAULT;
   /** Oldest first. */
   readonly #connections = new Map<CallPeer, TrackedConnection>();
   readonly #budget: FairShare;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(options: UnauthenticatedConnectionsOptions, timeouts: typeof DEFAULT_TIMEOUTS = DEFAULT_TIMEOUTS) {
+  constructor(
+    options: UnauthenticatedConnectionsOptions,
+    timeouts: typeof UNAUTHENTICATED_TIMEOUTS_DEFAULT = UNAUTHENTICATED_TIMEOUTS_DEFAULT,
+  ) {
     this.maxCount = options.maxCount;
     this.#options = options;
     this.#timeouts = timeouts;

@@ -31,9 +31,8 @@ import { LeaseReaper } from "./process-leases.ts";
 import { bestEffort, ignoreSystemError } from "../host/best-effort.ts";
 import { findOtherOwner, GROUP_DIRECTORY_MODE, isGroupDirectory, mkdirForOwner } from "../host/files/node-file-owner.ts";
 import { physicalDataMemory } from "../host/memory/node-memory.ts";
+import { HOST_POLL_MS } from "./limits.ts";
 
-/** How often a process checks on another that is starting or stopping the node. */
-export const HOST_POLL_MS = 10;
 /** Attempts at an election on Windows, which denies access to a directory or file while another process deletes or scans it. */
 const ELECTION_ATTEMPTS_MAX = 100;
 /** The lock on the data directory outlasts a crash briefly, because the kernel closes sockets one at a time. */

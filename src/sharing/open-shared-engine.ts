@@ -23,7 +23,7 @@ import { scopeOf } from "../client/scope/scope.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
-import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost, HOST_POLL_MS } from "./hosting.ts";
+import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost } from "./hosting.ts";
 import { addExitHandler } from "../host/process/node-exit.ts";
 import { watchForServer } from "../host/process/node-server-watch.ts";
 import { AwaitedPromise } from "../host/async/awaited-promise.ts";
@@ -39,6 +39,7 @@ import { findMemoryShortage } from "../node/needed-quota-file.ts";
 import { announceNewStore } from "../engine/settings/default-data-dir.ts";
 import { isOnVolume } from "../discovery/platform/volume.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
+import { HOST_POLL_MS } from "./limits.ts";
 
 /**
  * How long Engine.open waits for a process that is starting or stopping the node, unless

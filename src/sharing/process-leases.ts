@@ -29,11 +29,8 @@ import { randomSecret, type Random } from "../host/random.ts";
 import { readFileSync, rmSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { writeForOwner } from "../host/files/node-file-owner.ts";
+import { EXIT_CHECK_MS_MIN, EXIT_CHECK_MS_MAX } from "./limits.ts";
 
-/** First interval between checks for dead processes after a connection has closed, which precedes the exit only slightly. */
-const EXIT_CHECK_MS_MIN = 5;
-/** The interval doubles up to this. It applies to a process that outlives its connection. */
-const EXIT_CHECK_MS_MAX = 1_000;
 /**
  * Counter values that a process encrypts under one secret. An unrelated lease ID decrypts to one of
  * them with probability 2^-40.

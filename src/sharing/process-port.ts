@@ -29,6 +29,7 @@ import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { AttachedData } from "./attached-data.ts";
 import { physicalDataMemory } from "../host/memory/node-memory.ts";
 import type { TakeoverWaits } from "./takeover-clock.ts";
+import { TAKEOVER_RETRY_MS } from "./limits.ts";
 
 /**
  * How long the other processes leave a takeover to the standby, which needs about 20 ms to win the
@@ -43,8 +44,6 @@ const TAKEOVER_WAIT_MS_MAX = 120_000;
 const TAKEOVER_WARNING_MS = 5_000;
 /** How long a process with less memory than the last host leaves the takeover to others, because it may lower the quota. */
 const LARGER_HEAD_START_MS = 500;
-/** Delay after a failed takeover, during which another process may succeed, for example one with a newer version. */
-const TAKEOVER_RETRY_MS = 1_000;
 /** An attached engine stops its lease renewal thread after this long without leases. */
 const LEASE_THREAD_IDLE_MS = 30_000;
 /** Time for the node's thread to notice that an exiting process has disconnected. */

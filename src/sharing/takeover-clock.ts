@@ -1,8 +1,6 @@
 /** Keeps a takeover out of the timeouts of calls that take several steps (docs/decisions/200-wait-out-a-takeover.md). */
 import type { Clock, Timer } from "../host/time/clock.ts";
-
-/** How often a timer that is due, but for a takeover, checks again at most. */
-const SUSPENDED_POLL_MS_MIN = 20;
+import { SUSPENDED_POLL_MS_MIN } from "./limits.ts";
 
 export interface TakeoverWaits {
   /** The total time for which calls have waited for a node. */

@@ -8,8 +8,9 @@ import { connectPrivately } from "../host/ipc/node-private-socket.ts";
 import { EXIT_WAIT_MS_MAX } from "../host/process/node-exit.ts";
 import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
 import type { TakeoverThreadStart } from "./exit-takeover.ts";
-import { HOST_POLL_MS, openHost, tryBecomeHost } from "./hosting.ts";
+import { openHost, tryBecomeHost } from "./hosting.ts";
 import { describeNodeOptions } from "./node-options.ts";
+import { HOST_POLL_MS } from "./limits.ts";
 
 const start = workerData as TakeoverThreadStart;
 void takeOverAndClose(start.directory, { ...start.options, closeTimeoutMs: EXIT_WAIT_MS_MAX })

@@ -14,14 +14,11 @@ import { EngineError } from "../errors.ts";
 import { HAS_EXCLUSIVE_OPEN, openExclusively, type ExclusiveFile } from "../host/files/node-exclusive-open.ts";
 import { checkProcess, ownProcessIdentity, type ProcessIdentity } from "../host/process/node-process-identity.ts";
 import type { Random } from "../host/random.ts";
-import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS } from "./limits.ts";
+import { DIRECTORY_LOCK_CANDIDATE_POLL_MS, DIRECTORY_LOCK_CANDIDATE_WAIT_MS, DIRECTORY_LOCK_HOLDER_POLL_MS } from "./limits.ts";
 import { findSocketHolder, inUseError, lockPipe, lockSocket, removeLockFile } from "./socket-lock.ts";
 import { readFileSync, writeFileSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { ACCESS_HINT } from "./storage-errors.ts";
-
-/** How often the holder is polled while waiting for the data directory to be released. */
-const DIRECTORY_LOCK_HOLDER_POLL_MS = 100;
 
 export interface DataDirectoryLock {
   /** Set if the platform's exclusive open does not work here, so that a weaker lock is in use. */

@@ -1,4 +1,4 @@
-/** The limits and timeouts that several files of src/storage share. */
+/** The defaults, intervals and shared limits of src/storage. */
 
 /** How long a lock candidate waits for a rival to abort or become the holder. Three times the probe timeout. */
 export const DIRECTORY_LOCK_CANDIDATE_WAIT_MS = 3000;
@@ -37,3 +37,22 @@ export const DISK_IDLE_CHECK_MS = 1_000;
 
 /** The disk thread has few live objects, and V8 would otherwise let its young generation grow to 48 MB. */
 export const DISK_THREAD_OPTIONS = { name: "disk", resourceLimits: { maxYoungGenerationSizeMb: 3 } } as const;
+
+// data-directory-lock.ts
+/** How often the holder is polled while waiting for the data directory to be released. */
+export const DIRECTORY_LOCK_HOLDER_POLL_MS = 100;
+
+// log/inline-appender.ts
+/** How long the disk thread performs all syncs after a stalled sync or a failed inline append. */
+export const INLINE_APPEND_BACKOFF_MS = 60_000;
+
+// thread/disk-server.ts
+/** Default for the largest size of a log segment, the unit in which the log is preallocated, recycled and removed. */
+export const WAL_SEGMENT_BYTES_DEFAULT: number = 64 * 1024 * 1024;
+
+// thread/disk-worker.ts
+/**
+ * Delay before checking for background work again, if there was none and only appends have arrived
+ * since. Otherwise each write on a quiet node would wake the thread twice.
+ */
+export const DISK_THREAD_IDLE_RECHECK_MS = 50;

@@ -69,3 +69,16 @@ export const PEER_TCP_KEEP_ALIVE_MS = 15_000;
 export const PEER_ADVERTISED_ENDPOINTS_MAX = 16;
 /** Maximum number of other addresses probed during a dial. That covers all those that a replica advertises by default. */
 export const ADDRESS_PROBES_MAX = 3;
+
+// peer-requester.ts
+/** How often a probe checks whether its host has been resolved. A starting node waits for it. */
+export const PROBE_RESOLVE_POLL_MS = 2;
+
+// peer-resolver.ts
+/** Interval at which a peer's name is resolved again. Also the maximum backoff after failed lookups. */
+export const PEER_DNS_REFRESH_MS = 30_000;
+/**
+ * Backoff after the first failed lookup, doubling with each further failure. Also the minimum
+ * interval between lookups after failed connections.
+ */
+export const PEER_DNS_RETRY_MS = 500;

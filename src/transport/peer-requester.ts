@@ -4,15 +4,12 @@ import { parseMemberEndpoints, hostsOf, type MemberEndpoint } from "../host/netw
 import type { Clock } from "../host/time/clock.ts";
 import { readHostsFile } from "../host/network/node-hosts-file.ts";
 import type { Random } from "../host/random.ts";
-import { TRANSPORT_LIMITS } from "./limits.ts";
+import { TRANSPORT_LIMITS, PROBE_RESOLVE_POLL_MS } from "./limits.ts";
 import { toDialTargets } from "./outbound-connection.ts";
 import { sendPeerRequest, sendToTarget, type RequestContext } from "./peer-request.ts";
 import { PeerResolver } from "./peer-resolver.ts";
 import { createDialTls, type DialTarget, type PeerSecurity } from "./peer-tls.ts";
 import type { AddressProbe, ProbeOutcome } from "./transport.ts";
-
-/** How often a probe checks whether its host has been resolved. A starting node waits for it. */
-const PROBE_RESOLVE_POLL_MS = 2;
 
 export class PeerRequester {
   readonly #context: RequestContext;

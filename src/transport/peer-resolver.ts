@@ -10,18 +10,12 @@
 import { createDnsResolver, isIP } from "../host/node-builtins.ts";
 import type { Clock, Timer } from "../host/time/clock.ts";
 import { nextBackoff } from "../host/time/backoff.ts";
+import { PEER_DNS_REFRESH_MS, PEER_DNS_RETRY_MS } from "./limits.ts";
 
 /** Timeout of one DNS query. A failed lookup is retried with backoff. */
 const PEER_DNS_TIMEOUT_MS = 2_000;
 /** Queries per name server, so that one lost packet does not fail a lookup. */
 const PEER_DNS_TRIES = 2;
-/** Interval at which a peer's name is resolved again. Also the maximum backoff after failed lookups. */
-const PEER_DNS_REFRESH_MS = 30_000;
-/**
- * Backoff after the first failed lookup, doubling with each further failure. Also the minimum
- * interval between lookups after failed connections.
- */
-const PEER_DNS_RETRY_MS = 500;
 /** Maximum number of search domains tried, each of which costs a query. */
 const PEER_SEARCH_DOMAINS_MAX = 8;
 /** Maximum number of IP addresses kept per host name. */

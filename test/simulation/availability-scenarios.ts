@@ -5,7 +5,7 @@ import { DISK_DIRECTORY } from "../../src/testing/simulated/sim-disk.ts";
 import type { DeploymentOptions, SimDeployment, SimReplica } from "./discovery-deployment.ts";
 import { deploy as deployAnywhere, expectRoles, expectWaiting, withBucket } from "./discovery-scenarios.ts";
 import type { Scenarios } from "./scenario-tests.ts";
-import { STALLED_VOTER_BACKOFF_MS_MAX } from "../../src/node/membership/liveness/peer-liveness.ts";
+import { STALLED_VOTER_BACKOFF_MS_MAX } from "../../src/node/limits.ts";
 
 /** A crash kills only the process, so its address refuses connections. */
 export async function deploy(count: number, options: DeploymentOptions): Promise<SimDeployment> {

@@ -101,7 +101,7 @@ const MUTANTS = [
     "sealing gives up after ten seconds",
     "a seal outlasts",
     /seal failed/,
-    "engine/options/resolve-options.ts",
+    "engine/limits.ts",
     "DEFAULT = 28_000",
     "DEFAULT = 10_000",
   ],

@@ -11,7 +11,7 @@ import { temporaryDirectory } from "../../../test/support/temporary-directory.ts
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import { createCredentialsLoader, resolveBucketAddress, type Variables } from "./bucket-environment.ts";
 import { openBucket } from "./open-bucket.ts";
-import { S3_CONDITIONS_RECHECK_MS } from "./s3-bucket.ts";
+import { S3_CONDITIONS_RECHECK_MS } from "../limits.ts";
 
 type Rejection = readonly [status: number, code?: string, headers?: OutgoingHttpHeaders];
 

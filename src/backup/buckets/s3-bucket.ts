@@ -11,7 +11,7 @@ import { AwsV4Signer } from "aws4fetch";
 import { EngineError, messageOf } from "../../errors.ts";
 import { raceTimer, dateOf, withUnrefTimers, type Clock } from "../../host/time/clock.ts";
 import type { ProxyVariables } from "../../host/network/node-proxy.ts";
-import { BACKUP_OBJECT_BYTES_MAX } from "../limits.ts";
+import { BACKUP_OBJECT_BYTES_MAX, S3_CONDITIONS_RECHECK_MS, S3_CREDENTIALS_REFRESH_MS } from "../limits.ts";
 import { isS3Region, type S3Credentials } from "../options.ts";
 import { checkListingSize, type Bucket, type ListedObject } from "./bucket.ts";
 import { S3Connections } from "./s3-connections.ts";
@@ -26,10 +26,6 @@ const S3_CHUNK_BYTES_MIN = 256;
 const S3_CORRECTIONS_MAX = 3;
 /** A rejection is blamed on a clock that is off by more than this. Servers tolerate 5 to 15 minutes, and report whole seconds. */
 const S3_CLOCK_SKEW_MS = 60_000;
-/** Time until a server that does not implement conditional writes is asked again, which costs two extra uploads. */
-export const S3_CONDITIONS_RECHECK_MS = 600_000;
-/** Credentials are requested again after this long, and this long before they expire. */
-const S3_CREDENTIALS_REFRESH_MS = 300_000;
 
 /** An S3 URL, with the defaults from the environment applied. */
 export interface S3Address {

@@ -9,13 +9,10 @@ import { Wakeup } from "../../host/async/wakeup.ts";
 import type { BackupTail, StoredTail } from "../../protocol/backup-messages.ts";
 import { VERSION } from "../../version.ts";
 import { hedge } from "../hedge.ts";
-import { BACKUP_HEDGE_MS, BACKUP_RETRY_MS_MIN } from "../limits.ts";
+import { BACKUP_HEDGE_MS, BACKUP_RETRY_MS_MIN, TAIL_PRUNE_INTERVAL_MS, TAIL_PRUNE_RETRY_MS } from "../limits.ts";
 import { isSupersededTail, tailPrefix, tailSegmentName } from "../log-tail.ts";
 import type { UploadContext } from "./upload-term.ts";
 
-/** How often the segments that increments have superseded are deleted, for as long as there are any. */
-const TAIL_PRUNE_INTERVAL_MS = 5_000;
-const TAIL_PRUNE_RETRY_MS = 600_000;
 const TAIL_PRUNE_NAMES_MAX = 10_000;
 
 export class TailUploader {

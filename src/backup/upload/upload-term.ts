@@ -21,7 +21,14 @@ import type { Random } from "../../host/random.ts";
 import type { BackupCursor, BackupPosition, BackupReport } from "../../protocol/backup-messages.ts";
 import { VERSION } from "../../version.ts";
 import type { Bucket } from "../buckets/bucket.ts";
-import { BACKUP_HEDGE_MS, BACKUP_PART_BYTES, BACKUP_RETRY_MS_MIN } from "../limits.ts";
+import {
+  BACKUP_HEDGE_MS,
+  BACKUP_PART_BYTES,
+  BACKUP_RETRY_MS_MIN,
+  BACKUP_RETRY_MS_MAX,
+  BACKUP_CHECK_INTERVAL_MS,
+  BACKUP_LOG_INTERVAL_MS,
+} from "../limits.ts";
 import { NO_KEY_ID, type ObjectCodec, type ObjectMetadata } from "../object-codec.ts";
 import type { BackupPolicy } from "../options.ts";
 import {
@@ -39,8 +46,6 @@ import { ChainChecker, type ChainObject } from "./chain-checker.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
 import { createHedgedBucket } from "../hedge.ts";
 
-/** The longest delay between attempts. It is short, because it adds to the exposure after an outage. */
-const BACKUP_RETRY_MS_MAX = 10_000;
 /**
  * Entries that a restore does not need, such as lease renewals, are uploaded on their own only beyond this
  * size. It is far below CHECKPOINT_LOG_BYTES_MAX, so that the log still has them.
@@ -62,12 +67,8 @@ const BACKUP_INCREMENTS_KEPT = 60_000;
  * Number of objects checked after each increment. It must exceed one, or the checks would never reach the end of a growing chain.
  */
 const BACKUP_CHECKS_PER_INCREMENT = 2;
-/** Time between checks that do not depend on writes. It costs an idle cluster with a single base 43,000 HEAD requests a month. */
-const BACKUP_CHECK_INTERVAL_MS = 60_000;
 /** If a flush has not verified the chain within this time, enough to list some 20,000 objects, it also starts a new base. */
 const BACKUP_FLUSH_LISTING_MS = 2_000;
-/** Minimum time between log messages about routine uploads, and about a persistent failure. */
-const BACKUP_LOG_INTERVAL_MS = 600_000;
 /** The documented bound on the lag is the interval plus this time for the upload. */
 const BACKUP_UPLOAD_MS_MAX = 3_000;
 /** Uploads that are compared with the log to detect another history. Each takes a read of one entry. */

@@ -9,9 +9,7 @@ import { NodeSource } from "./node-source.ts";
 import { Standby } from "./standby.ts";
 import { TailUploader } from "./tail-uploader.ts";
 import { UploadTerm, type FlushOptions, type UploadContext } from "./upload-term.ts";
-
-/** How often a member checks whether it leads, and the leader reports its progress to the others. */
-const BACKUP_POLL_MS = 1_000;
+import { BACKUP_POLL_MS } from "../limits.ts";
 
 export interface UploaderOptions extends Omit<UploadContext, "source"> {
   readonly calls: CallSender;

@@ -10,6 +10,8 @@ import { remoteCommand } from "../remote.ts";
 import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest } from "../root-recovery.ts";
 import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
 import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
+import { AUTH_RECOVER_TIMEOUT_MS_DEFAULT, AUTH_RECOVER_POLL_MS } from "../limits.ts";
+import { toDurationText } from "../../engine/settings/setting.ts";
 
 const hasMessage = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
 
@@ -50,14 +52,6 @@ export const authCommands: readonly CliCommand[] = [
     }),
 ];
 
-/** Default time that `auth recover` waits for a running member, which must notice the request and commit it. */
-const AUTH_RECOVER_TIMEOUT_MS = 20_000;
-/**
- * Interval at which `auth recover` checks for the member's response file. It is short because an
- * operator is waiting.
- */
-const AUTH_RECOVER_POLL_MS = 50;
-
 export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPTION])
   .description("Reset the root password without authenticating. Requires access to one member's data directory.")
   .notes(
@@ -66,10 +60,10 @@ export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPT
   )
   .requiredOption("--data-dir <directory>", "Data directory of a member run by d-engine serve")
   .addOptions(PASSWORD_OPTIONS)
-  .option("--timeout <time>", "Time to wait for a running member. Default: 20s")
+  .option("--timeout <time>", `Time to wait for a running member. Default: ${toDurationText(AUTH_RECOVER_TIMEOUT_MS_DEFAULT)}`)
   .runs(async (line, io) => {
     const directory = path.resolve(line.text("data-dir")!);
-    const timeoutMs = parseTimeoutMs(line, AUTH_RECOVER_TIMEOUT_MS);
+    const timeoutMs = parseTimeoutMs(line, AUTH_RECOVER_TIMEOUT_MS_DEFAULT);
     // Loaded lazily, so that other commands start faster.
     const [{ readMemberIdentity }, { checkDirectoryInUse }, { hashPassword }] = await Promise.all([
       import("../../engine/member-identity.ts"),

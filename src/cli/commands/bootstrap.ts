@@ -8,22 +8,17 @@ import { EXIT, ExitError } from "../exit.ts";
 import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
 import { rmSync, writeFileSync } from "../../host/files/node-files.ts";
 import { parseTimeoutMs } from "../connection.ts";
-
-/**
- * How long `bootstrap` waits for the replica, which looks for the request at least every DISCOVERY_POLL_MS_MAX,
- * and how often it checks.
- */
-const BOOTSTRAP_TIMEOUT_MS = 20_000;
-const BOOTSTRAP_POLL_MS = 50;
+import { BOOTSTRAP_TIMEOUT_MS_DEFAULT, BOOTSTRAP_POLL_MS } from "../limits.ts";
+import { toDurationText } from "../../engine/settings/setting.ts";
 
 export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
   .description("Start the first cluster on a replica that is waiting for one with DNS discovery.")
   .notes("Run it once, on one replica. Without a backup, a second run elsewhere can start a second cluster.")
   .requiredOption("--data-dir <directory>", "Data directory of the waiting replica")
-  .option("--timeout <time>", "Time to wait for the replica. Default: 20s")
+  .option("--timeout <time>", `Time to wait for the replica. Default: ${toDurationText(BOOTSTRAP_TIMEOUT_MS_DEFAULT)}`)
   .runs(async (line, io) => {
     const directory = path.resolve(line.text("data-dir")!);
-    const signal = withTimeoutSignal(io.signal, parseTimeoutMs(line, BOOTSTRAP_TIMEOUT_MS));
+    const signal = withTimeoutSignal(io.signal, parseTimeoutMs(line, BOOTSTRAP_TIMEOUT_MS_DEFAULT));
     // Loaded lazily, so that other commands start faster.
     const { readMemberIdentity } = await import("../../engine/member-identity.ts");
     const existing = readMemberIdentity(directory);

@@ -6,11 +6,10 @@ import { formatTable } from "../output.ts";
 import type { CertificateDirectory, IssuedCertificate, CertificateSubject } from "../certificates/certificate-directory.ts";
 import { parseAddress } from "../../host/network/address.ts";
 import { DAY_MS } from "../../host/time/time-units.ts";
+import { CERTIFICATE_VALIDITY_DAYS_DEFAULT } from "../limits.ts";
 
 /** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
 const CERTIFICATE_DAYS_MAX = 3_650;
-/** Default validity of a certificate issued by `d-engine cert`. It is due for renewal in its last third. */
-const CERTIFICATE_VALIDITY_DAYS_DEFAULT = 365;
 const DEFAULT_DIRECTORY = "certs";
 /** Hosts at which local clients reach a member. */
 const LOCAL_HOSTS: readonly string[] = ["localhost", "127.0.0.1", "::1"];

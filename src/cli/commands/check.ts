@@ -6,6 +6,7 @@ import { usageError, EXIT } from "../exit.ts";
 import { prefixRangeEnd } from "../key-range.ts";
 import { remoteCommand, withRemote } from "../remote.ts";
 import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
+import { CHECK_PERF_RETRY_MS, CHECK_PERF_SECONDS_DEFAULT, CHECK_PERF_CLIENTS_DEFAULT } from "../limits.ts";
 
 /** Maximum duration of a performance check, which keeps every latency sample in memory. */
 const CHECK_PERF_SECONDS_MAX = 3_600;
@@ -23,8 +24,6 @@ const CHECK_PERF_VALUE_BYTES = 256;
 const CHECK_PERF_P99_MS_MAX = 100;
 /** Maximum number of latency samples. They are stored in a preallocated array of 8 bytes each. */
 const CHECK_PERF_SAMPLES_MAX = 1_000_000;
-/** Delay after a failed write, so that clients do not spin against an unavailable cluster. */
-const CHECK_PERF_RETRY_MS = 50;
 const PROGRESS_BAR_WIDTH = 30;
 
 export const checkDeployment: CliCommand = defineCommand("check deployment")
@@ -41,12 +40,12 @@ export const checkDeployment: CliCommand = defineCommand("check deployment")
 
 export const checkPerf: CliCommand = remoteCommand("check perf")
   .description("Measure write performance with small values, then delete them. Exits with status 1 if the cluster is too slow.")
-  .option("--seconds <n>", "Duration of the test, in seconds. Default: 5", parseInteger)
-  .option("--clients <n>", "Number of concurrent writes. Default: 50", parseInteger)
+  .option("--seconds <n>", `Duration of the test, in seconds. Default: ${CHECK_PERF_SECONDS_DEFAULT}`, parseInteger)
+  .option("--clients <n>", `Number of concurrent writes. Default: ${CHECK_PERF_CLIENTS_DEFAULT}`, parseInteger)
   .option("--prefix <prefix>", "Prefix for the test keys, which are deleted afterward. Default: d-engine/check-perf/")
   .runs(async (remote, line, io) => {
-    const seconds = line.number("seconds", { min: 1, max: CHECK_PERF_SECONDS_MAX }) ?? 5;
-    const clients = line.number("clients", { min: 1, max: CHECK_PERF_CLIENTS_MAX }) ?? 50;
+    const seconds = line.number("seconds", { min: 1, max: CHECK_PERF_SECONDS_MAX }) ?? CHECK_PERF_SECONDS_DEFAULT;
+    const clients = line.number("clients", { min: 1, max: CHECK_PERF_CLIENTS_MAX }) ?? CHECK_PERF_CLIENTS_DEFAULT;
     const prefix = encodeText(line.text("prefix") ?? "d-engine/check-perf/");
     if (prefix.length === 0) throw usageError("--prefix must not be empty: all keys under it are deleted after the test");
     const range = { key: prefix, range_end: prefixRangeEnd(prefix) };

@@ -13,13 +13,13 @@ import type { Server } from "../../server/index.ts";
 import { rmSync } from "../../host/files/node-files.ts";
 import { promptCommands } from "./index.ts";
 import { joinLines } from "../output.ts";
+import { DEV_NODES_DEFAULT } from "../limits.ts";
+import { CLIENT_PORT_DEFAULT } from "../../server/limits.ts";
 
 /** Maximum number of members of a `dev` cluster, which all run in one process. */
 const DEV_NODES_MAX = 7;
 /** The slow-request threshold of `dev --demo`. It is low enough for a healthy cluster to log a few. */
 const DEMO_SLOW_REQUEST_MS = 50;
-/** The default client port, so that clients need no --endpoints. */
-const DEFAULT_PORT = 2379;
 const PORT_MAX = 65_535;
 
 /** A member, which the prompt can stop and start again. */
@@ -42,15 +42,15 @@ export const createDevCommand = (runProgram: RunProgram): CliCommand =>
       "The prompt accepts d-engine commands, plus nodes, stop NAME, start NAME and exit. Ctrl-D also exits.",
       "With --demo, the end of piped input does not stop the cluster.",
     )
-    .option("--nodes <n>", "Number of members. Default: 3", parseInteger)
+    .option("--nodes <n>", `Number of members. Default: ${DEV_NODES_DEFAULT}`, parseInteger)
     .option("--demo", "Fill the dashboard with sample keys, locks, schedules and queues, and keep them busy")
     .option(
       "--port <n>",
-      `First port to listen on, or 0 for random ports. Default: ${DEFAULT_PORT}, or random ports if one is in use`,
+      `First port to listen on, or 0 for random ports. Default: ${CLIENT_PORT_DEFAULT}, or random ports if one is in use`,
       parseInteger,
     )
     .runs(async (line, io) => {
-      const count = line.number("nodes") ?? 3;
+      const count = line.number("nodes") ?? DEV_NODES_DEFAULT;
       if (count < 1 || count > DEV_NODES_MAX) throw usageError(`--nodes must be between 1 and ${DEV_NODES_MAX}`);
       const isDemo = line.flag("demo");
       const ports = await choosePorts(line.number("port"), 2 * count, io);
@@ -93,7 +93,7 @@ async function choosePorts(first: number | undefined, count: number, io: Process
   if (first === 0) return freePorts(count);
   const maxFirst = PORT_MAX - count + 1;
   if (first !== undefined && (first < 0 || first > maxFirst)) throw usageError(`--port must be between 0 and ${maxFirst}`);
-  const ports = Array.from({ length: count }, (_, i) => (first ?? DEFAULT_PORT) + i);
+  const ports = Array.from({ length: count }, (_, i) => (first ?? CLIENT_PORT_DEFAULT) + i);
   const busy = ports[(await Promise.all(ports.map(isPortFree))).indexOf(false)];
   if (busy === undefined) return ports;
   if (first !== undefined)

@@ -5,9 +5,7 @@ import { EXIT } from "../exit.ts";
 import { jsonBytes, jsonKey, formatTable, formatCell } from "../output.ts";
 import type { KeyVersion } from "../../client/kv.ts";
 import { serverCommand } from "../connection.ts";
-
-/** Default number of versions that `history` prints, so that a frequently written key does not flood the terminal. */
-const HISTORY_LIMIT_DEFAULT = 100;
+import { HISTORY_LIMIT_DEFAULT } from "../limits.ts";
 
 export const history: CliCommand = serverCommand("history <key>")
   .description("Show the retained versions of KEY, with the time and author of each. Exits with status 1 if there are none.")

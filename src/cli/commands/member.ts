@@ -8,11 +8,10 @@ import { formatTable } from "../output.ts";
 import { callEachEndpoint } from "./endpoint.ts";
 import { REQUEST_OPTIONS } from "../connection.ts";
 import { abortableSleep } from "../waiting.ts";
+import { MEMBER_WATCH_RECONNECT_INTERVAL_MS } from "../limits.ts";
 
 /** How long `member list --watch` keeps reconnecting after the server is lost, which covers a server restart. */
 const MEMBER_WATCH_RECONNECT_TIMEOUT_MS = 30_000;
-/** Delay between the reconnection attempts of `member list --watch`. */
-const MEMBER_WATCH_RECONNECT_INTERVAL_MS = 200;
 
 type MemberList = Pick<ProtoMessage<"etcdserverpb.MemberListResponse">, "members">;
 const CLUSTER_SERVICE = "d_engine.server.cluster.ClusterManagementService";

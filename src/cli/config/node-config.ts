@@ -12,15 +12,12 @@ import type { Config, Notice } from "../../engine/settings/setting.ts";
 import { SettingsReader } from "../../engine/settings/settings-reader.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/time/clock.ts";
-import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
+import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING, GRPC_OVERHEAD_BYTES } from "../../server/limits.ts";
 import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
 import { parseAuthOptions } from "./auth-config.ts";
 import { parseClientListeners, parsePeerOptions } from "./listener-config.ts";
 import type { LogRecord } from "../../client/settings.ts";
-
-/** Allowed message overhead on top of limits-max-request-bytes, the same as in etcd. */
-const GRPC_OVERHEAD_BYTES = 524_288;
 
 export interface NodeConfig {
   readonly engine: EngineOptions;

@@ -15,8 +15,17 @@ import {
   SETTING_CONSTRUCTORS,
   type Setting,
   type SettingKind,
+  toDurationText,
 } from "../../engine/settings/setting.ts";
-import { CONCURRENT_STREAMS_CEILING } from "../../server/limits.ts";
+import {
+  CONCURRENT_STREAMS_CEILING,
+  CLIENT_ADDRESS_DEFAULT,
+  CONCURRENT_STREAMS_DEFAULT,
+  TOKEN_TTL_MS_DEFAULT,
+  WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
+} from "../../server/limits.ts";
+import { BCRYPT_COSTS } from "../../client/limits.ts";
+import { HTTP2_LIMITS } from "../../rpc/limits.ts";
 
 const { text, list, number, flag, file, duration, choice } = SETTING_CONSTRUCTORS;
 
@@ -25,7 +34,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
     "listen-client-urls",
     "URLS",
     "URLs to listen on for client traffic: http, https, or unix and unixs with a path",
-    "http://127.0.0.1:2379",
+    `http://${CLIENT_ADDRESS_DEFAULT}`,
   ),
   list("listen-client-http-urls", "URLS", "Additional URLs to listen on for client traffic"),
   list("advertise-client-urls", "URLS", "URLs to advertise to clients. Default: the client listen URLs"),
@@ -72,9 +81,9 @@ const SERVER_SETTINGS: readonly Setting[] = [
     "Type of auth token to issue: simple, or jwt,sign-method=ES256,priv-key=FILE[,pub-key=FILE][,ttl=5m]",
     "simple",
   ),
-  number("auth-token-ttl", "SECONDS", "Idle time after which a simple token expires", 300),
+  number("auth-token-ttl", "SECONDS", "Idle time after which a simple token expires", TOKEN_TTL_MS_DEFAULT / 1_000),
   flag("auth-token-ends-streams", "Close a watch or other stream when its token expires"),
-  number("bcrypt-cost", "COST", "bcrypt cost factor for hashing new passwords, 4 to 31", 10),
+  number("bcrypt-cost", "COST", "bcrypt cost factor for hashing new passwords, 4 to 31", BCRYPT_COSTS.default),
   text("oidc-issuer", "URL", "Also accept tokens from this OpenID Connect (OIDC) issuer"),
   list("oidc-issuer-aliases", "NAMES", "Additional values of iss to accept, verified with the same keys"),
   list("oidc-audience", "NAMES", "Accept only OIDC tokens issued for one of these audiences"),
@@ -103,10 +112,18 @@ const SERVER_SETTINGS: readonly Setting[] = [
     "max-concurrent-streams",
     "COUNT",
     `Maximum number of concurrent streams per connection, up to ${CONCURRENT_STREAMS_CEILING}`,
-    10_000,
+    CONCURRENT_STREAMS_DEFAULT,
   ),
-  duration("grpc-keepalive-interval", "Send a keepalive ping to a client that has been idle for this long (0s to disable)", "1m"),
-  duration("grpc-keepalive-timeout", "Time to wait for a keepalive response before closing the connection", "20s"),
+  duration(
+    "grpc-keepalive-interval",
+    "Send a keepalive ping to a client that has been idle for this long (0s to disable)",
+    toDurationText(HTTP2_LIMITS.keepaliveTimeMs),
+  ),
+  duration(
+    "grpc-keepalive-timeout",
+    "Time to wait for a keepalive response before closing the connection",
+    toDurationText(HTTP2_LIMITS.keepAliveTimeoutMs),
+  ),
   list("listen-metrics-urls", "URLS", "URLs (http or https) that serve only /metrics, /health, /livez and /readyz"),
   choice(
     "metrics-access",
@@ -117,7 +134,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
     ...duration(
       "watch-progress-notify-interval",
       "Interval between progress notifications for idle watches that request them",
-      "10m",
+      toDurationText(WATCH_PROGRESS_NOTIFY_MS_DEFAULT),
     ),
     aliases: ["experimental-watch-progress-notify-interval"],
   },

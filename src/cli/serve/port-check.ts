@@ -11,12 +11,7 @@ import { parseListenAddress, sharePort, type ListenAddress } from "../../server/
 import { formatAddress, type Address } from "../../host/network/address.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError, usageError, errnoOf } from "../exit.ts";
-
-/**
- * Interval between attempts to bind a port that is still in use at startup. It is short, so that a
- * restart is not delayed.
- */
-const PORT_POLL_MS = 20;
+import { PORT_POLL_MS } from "../limits.ts";
 
 /**
  * Waits up to `waitMs` for ports that are in use. Rejects with an ExitError naming the setting and

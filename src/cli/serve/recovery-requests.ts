@@ -8,9 +8,8 @@ import type { Engine } from "../../index.ts";
 import { writeRecoveryResponse, consumeRecoveryRequest } from "../root-recovery.ts";
 import type { ServerLog } from "./server-log.ts";
 import { abortableSleep } from "../waiting.ts";
+import { RECOVERY_REQUEST_POLL_MS } from "../limits.ts";
 
-/** Interval at which the server polls for recovery requests, which also rate-limits attempts. */
-const RECOVERY_REQUEST_POLL_MS = 1_000;
 /** Timeout of each of the up to three auth changes of a recovery. Together they fit in AUTH_RECOVER_TIMEOUT_MS. */
 const RECOVERY_CHANGE_TIMEOUT_MS = 5_000;
 

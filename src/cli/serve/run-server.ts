@@ -28,22 +28,13 @@ import { createServerLog, type ServerLog } from "./server-log.ts";
 import { translateOptionNames, toStartupError } from "../start-error.ts";
 import { measureFsyncMs } from "./fsync-latency.ts";
 import { abortableSleep } from "../waiting.ts";
+import { SELF_SIGNED_RENEWAL_CHECK_MS, DATA_DIR_POLL_MS } from "../limits.ts";
 
-/**
- * Interval for checking and renewing auto-tls certificates. They are valid for at least a year, so
- * a daily check is enough.
- */
-const SELF_SIGNED_RENEWAL_CHECK_MS = 86_400_000;
 /**
  * Time to wait for ports after waiting for the data directory. A killed process may release its
  * directory slightly before its ports.
  */
 const PORT_RELEASE_WAIT_MS = 5_000;
-/**
- * Polling interval while another process holds the data directory. It bounds the delay before this
- * server takes over.
- */
-const DATA_DIR_POLL_MS = 100;
 /**
  * Fsync latency above which a warning is logged at startup, because users notice that every write
  * waits for the disk.

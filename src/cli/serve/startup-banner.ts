@@ -12,6 +12,7 @@ import { VERSION } from "../../version.ts";
 import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import type { ServerLog } from "./server-log.ts";
+import { CLIENT_ADDRESS_DEFAULT } from "../../server/limits.ts";
 
 interface StartupInfo {
   readonly engine: Engine;
@@ -99,7 +100,7 @@ function commandsToTry(io: ProcessIo, clients: readonly string[], { serve, selfS
   const ca = typeof selfSigned === "string" && !selfSigned.includes("\n") ? path.relative(process.cwd(), selfSigned) : "CA.pem";
   const tlsFlags = hasTls ? ` --cacert ${ca}${certificate}` : "";
   const endpoint = socket === undefined ? url.replace("http://", "") : `unix:${socket}`;
-  const endpoints = endpoint === "127.0.0.1:2379" ? "" : ` --endpoints ${endpoint}`;
+  const endpoints = endpoint === CLIENT_ADDRESS_DEFAULT ? "" : ` --endpoints ${endpoint}`;
   const program = programName(io);
   return [
     `${program} put${endpoints}${tlsFlags} greeting hello`,

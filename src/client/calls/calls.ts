@@ -26,7 +26,7 @@ import {
 } from "./call-sender.ts";
 import { reserveForCall, reserveForWrite } from "./reserved-capacity.ts";
 import { ValueFetcher } from "./value-fetcher.ts";
-import { CALL_BATCH_BYTES_MAX } from "../limits.ts";
+import { CALL_BATCH_BYTES_MAX, CALL_SWEEP_INTERVAL_MS } from "../limits.ts";
 import { assert } from "../../core/assert.ts";
 
 /** A batch with this many jobs or locks takes longer to apply than to sync, so it is worth sending early. */
@@ -46,11 +46,6 @@ const CALL_TIMEOUT_GRACE_MS = 2_000;
  * backpressure limit is several times larger.
  */
 const RESPONSE_ACK_BYTES = 1 << 20;
-/**
- * Interval between checks for overdue calls. One timer serves all calls, and it fires several times
- * within CALL_TIMEOUT_GRACE_MS.
- */
-const CALL_SWEEP_INTERVAL_MS = 500;
 
 interface CallHandlers {
   readonly isWrite: boolean;

@@ -10,6 +10,7 @@ import type { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
 import { bestEffort } from "../../host/best-effort.ts";
+import { VALUE_FETCH_CONGESTION_POLL_MS, VALUE_FETCH_RETRY_MS_MAX, VALUE_FETCH_RETRY_DELAY_MS } from "../limits.ts";
 
 /** Limits on one read of omitted values. The request must fit into the smallest message that a server accepts. */
 const VALUE_FETCH_KEYS_MAX = 256;
@@ -19,17 +20,11 @@ const VALUE_FETCH_KEY_BYTES_MAX = 16_384;
  * least this long, whatever its own timeout was.
  */
 const VALUE_FETCH_TIMEOUT_MS_MIN = 5_000;
-/** Interval at which a congested consumer is polled before the values of its result are read. */
-const VALUE_FETCH_CONGESTION_POLL_MS = 10;
 /**
  * How long a congested consumer may delay its result before the values are read anyway. The node
  * retains them for a minute.
  */
 const VALUE_FETCH_CONGESTION_MS_MAX = 30_000;
-/** How long a read that times out or is throttled is retried. The node retains the values for a minute. */
-const VALUE_FETCH_RETRY_MS_MAX = 30_000;
-/** Delay before retrying a read of omitted values that timed out or was throttled. */
-const VALUE_FETCH_RETRY_DELAY_MS = 100;
 /**
  * The keys of waiting results may occupy this multiple of the size limit of one result. Further
  * results are truncated, which bounds memory.

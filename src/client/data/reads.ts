@@ -37,12 +37,10 @@ import { encodeCursor } from "../cursor.ts";
 import { decodeKvs, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import { readResultsTooLargeError } from "../calls/rejection-errors.ts";
 import { ReadBatch, PointResultReader } from "../../core/kv/reads/point-reads.ts";
+import { READ_LEASE_REPORT_INTERVAL_MS } from "../limits.ts";
 
 const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...REVISION_FILTERS]);
 const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy", "cursor"]);
-
-/** Interval at which one read of a leased record is sent to the node, which renews its read lease only while it sees reads. */
-const READ_LEASE_REPORT_INTERVAL_MS = 10_000;
 
 /** An unversioned record, or undefined if there is none, and the cluster's wall clock. */
 export interface LeasedRecord {

@@ -9,12 +9,7 @@ import type { LeaseId } from "../kv.ts";
 import { LocalLease, type LocalLeaseDependencies } from "./local-lease.ts";
 import type { FeatureLeases } from "./feature-leases.ts";
 import type { Call } from "../../protocol/call-table.ts";
-
-/**
- * Maximum interval between the application thread's liveness pulses. It is shortened to a quarter
- * of the smallest maxAppLagMs of any held lease.
- */
-const APP_PULSE_INTERVAL_MS_MAX = 1_000;
+import { APP_PULSE_INTERVAL_MS_MAX } from "../limits.ts";
 
 type Renewal = Pick<Call<"keepAlive">, "sentAt" | "maxAppLagMs" | "caller">;
 

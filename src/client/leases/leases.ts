@@ -15,14 +15,10 @@ import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
 import { IS_FEATURE_LEASE } from "../internal-calls.ts";
 import type { FeatureLease } from "./feature-leases.ts";
+import { APP_LAG_MS_DEFAULT } from "../limits.ts";
 
 /** Maximum number of leases that one engine keeps alive. Each has a timer and a slot in shared memory. */
 const KEEP_ALIVE_LEASES_MAX = 100_000;
-/**
- * Default for maxAppLagMs: keep-alives stop once the application's thread has been blocked for this
- * long, since it is presumed hung.
- */
-const APP_LAG_MS_DEFAULT = 30_000;
 /** Number of random IDs tried when granting a lease. They practically never collide, so a few attempts suffice. */
 const CLIENT_LEASE_ID_ATTEMPTS_MAX = 4;
 const LINEARIZABLE = { consistency: "linearizable", minRevision: 0 } as const;

@@ -11,10 +11,8 @@ import { cursorOf, positionOf, parseListOptions, type Lister } from "./lister.ts
 import type { PageOptions, Page } from "../common-types.ts";
 import { scanChildren } from "./scanned-listing.ts";
 import type { ListingResult, ListedMatch, ListedLease } from "../../core/listings.ts";
+import { INSPECT_CHILDREN_DEFAULT, INSPECT_MATCHES_DEFAULT } from "../limits.ts";
 
-/** Default page sizes of `inspect`: about what fits on a few screens. */
-const INSPECT_CHILDREN_DEFAULT = 1_000;
-const INSPECT_MATCHES_DEFAULT = 100;
 const PAGE_OPTIONS = ["signal", "timeoutMs", "revision", "cursor", "limit"];
 const LEASES_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "limit", "cursor"]);
 const CHILDREN_OPTIONS: ReadonlySet<string> = new Set([...PAGE_OPTIONS, "sizes", "delimiter"]);

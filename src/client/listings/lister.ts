@@ -15,9 +15,7 @@ import { closedError } from "../scope/feature-errors.ts";
 import type { Scope } from "../scope/scope.ts";
 import type { CallOptions } from "../common-types.ts";
 import type { Primitives } from "../primitives.ts";
-
-/** Default page size: about what fits on a few screens. */
-const INSPECT_LISTING_DEFAULT = 500;
+import { INSPECT_LISTING_DEFAULT } from "../limits.ts";
 
 const LISTING_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs", "prefix", "limit", "cursor"]);
 

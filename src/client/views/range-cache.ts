@@ -20,17 +20,8 @@ import type { Scope } from "../scope/scope.ts";
 import { SortedKeyValues } from "./sorted-key-values.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { freezeKeyValue } from "../decoded-kv.ts";
+import { VIEW_STALENESS_CHECK_MS, VIEW_PROGRESS_INTERVAL_MS } from "../limits.ts";
 
-/**
- * Interval between a view's linearizable reads of the cluster's revision. In a healthy cluster,
- * stalenessMs() stays near or below this value.
- */
-const VIEW_STALENESS_CHECK_MS = 1_000;
-/**
- * Interval between progress requests while a caller waits for a view to reach a revision. It is
- * short because a revision that touches only other keys produces no event.
- */
-const VIEW_PROGRESS_INTERVAL_MS = 20;
 /**
  * Maximum combined number of watchChanges() consumers and pending waitForRevision() calls per view. Further ones are
  * rejected with OVERLOADED.

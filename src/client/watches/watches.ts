@@ -22,12 +22,8 @@ import { FeedSubscription, type WatchRegistry } from "./feed-subscriber.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchPermissions } from "./watch-authorization.ts";
 import { assert } from "../../core/assert.ts";
+import { WATCH_PROGRESS_INTERVAL_MS_DEFAULT } from "../limits.ts";
 
-/**
- * Default interval of progress notifications, which keep the resume revision of an idle watch ahead
- * of compaction.
- */
-const WATCH_PROGRESS_INTERVAL_MS_DEFAULT = 10_000;
 /** Limit on the total credit of one thread's feeds, and on what their logs buffer beyond it. */
 const THREAD_WATCH_BYTES_MAX = 8 << 20;
 /**

@@ -9,3 +9,7 @@ export const LOG_ROWS_MAX = 200;
 export const SHOWN_LENGTH_MAX = 300_000;
 /** Nesting beyond which JSON is no longer indented, and protobuf no longer decoded. */
 export const NESTING_MAX = 32;
+
+// main.tsx
+/** Pause between polls of the user's permissions, which also reveals a lost connection on screens that do not poll. */
+export const SESSION_POLL_MS = 5_000;

@@ -10,9 +10,7 @@ import { loadSession, SessionContext } from "./state/session.ts";
 import { restoreTheme } from "./theme.ts";
 import { FeaturesContext } from "./components/slot.tsx";
 import { UI_FEATURES } from "../../features/ui.tsx";
-
-/** Pause between polls of the user's permissions, which also reveals a lost connection on screens that do not poll. */
-const SESSION_POLL_MS = 5_000;
+import { SESSION_POLL_MS } from "./limits.ts";
 
 function App() {
   // The login form does not poll, because every denied call is audited.

@@ -6,7 +6,8 @@ import type { Variables } from "../../backup/buckets/bucket-environment.ts";
 import { FaultyMachine, FaultyProcess } from "../../testing/test/faulty-process.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
-import { DISCOVERY_REGION_PERIOD_MS, watchRegions } from "./region-watch.ts";
+import { watchRegions } from "./region-watch.ts";
+import { DISCOVERY_REGION_PERIOD_MS } from "../limits.ts";
 
 function create() {
   const scheduler = new SimScheduler();

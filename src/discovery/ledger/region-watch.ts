@@ -12,11 +12,9 @@ import { Wakeup } from "../../host/async/wakeup.ts";
 import { describeUnsafeRegions } from "../../protocol/status-warnings.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
-import { DISCOVERY_CHECK_MS } from "../limits.ts";
+import { DISCOVERY_CHECK_MS, DISCOVERY_REGION_PERIOD_MS } from "../limits.ts";
 import { logOrWarn } from "../../engine/urgent-log.ts";
 
-/** A replica marks its region in each period of this length, and a mark counts until the next has ended. */
-export const DISCOVERY_REGION_PERIOD_MS = 600_000;
 /** Far more regions than any platform has. */
 const DISCOVERY_REGION_MARKS_MAX = 200;
 

@@ -7,8 +7,9 @@ import { FaultyMachine, FaultyProcess } from "../../testing/test/faulty-process.
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
 import type { Generation } from "./ledger.ts";
-import { DISCOVERY_PROBE_INTERVAL_MS, DISCOVERY_PROBE_RETRY_MS, StoreVerifier } from "./store-verifier.ts";
+import { StoreVerifier } from "./store-verifier.ts";
 import { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
+import { DISCOVERY_PROBE_INTERVAL_MS, DISCOVERY_PROBE_RETRY_MS } from "../limits.ts";
 
 const GENERATION: Generation = {
   number: 1,

@@ -10,11 +10,7 @@ import { loadSmallFile, saveSmallFile, type SmallFile } from "../../storage/smal
 import type { Generation } from "./ledger.ts";
 import { StoreProbe, type StoreProbeOptions } from "./store-probe.ts";
 import { assert } from "../../core/assert.ts";
-
-/** How often a running replica probes again, at 32 requests, in case the server has been replaced behind its name. */
-export const DISCOVERY_PROBE_INTERVAL_MS = 3_600_000;
-/** How soon it repeats a probe whose requests failed. A stalled request fails sooner, so probes rarely overlap. */
-export const DISCOVERY_PROBE_RETRY_MS = 60_000;
+import { DISCOVERY_PROBE_INTERVAL_MS, DISCOVERY_PROBE_RETRY_MS } from "../limits.ts";
 
 export interface StoreVerifierOptions extends StoreProbeOptions {
   readonly disk: { readonly path: string; readonly fileSystem: FileSystem };

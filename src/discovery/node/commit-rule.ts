@@ -20,12 +20,10 @@
  * overlap and arrive late, so an old withdrawal could otherwise end a new promise.
  */
 import { nextBackoff } from "../../host/time/backoff.ts";
+import { CATCH_UP_RETRY_MS_MIN, CATCH_UP_RETRY_MS_MAX } from "../limits.ts";
 
 /** Writes wait while the backup catches up. The attempt ends before they time out, which is after five seconds by default. */
 export const CATCH_UP_MS_MAX = 3_000;
-/** The pause after the store has been too slow doubles, until the attempts hold up writes for a hundredth of the time. */
-const CATCH_UP_RETRY_MS_MIN = 10_000;
-const CATCH_UP_RETRY_MS_MAX = 300_000;
 
 export type CommitRule = { readonly round: number; readonly backoffMs: number } & (
   | { readonly kind: "elected" | "promised" | "withdrawing" }

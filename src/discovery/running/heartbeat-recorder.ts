@@ -9,10 +9,8 @@ import type { NodeStatus } from "../../protocol/messages.ts";
 import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN, type LedgerReport, type PromiseRequest } from "../ledger-messages.ts";
 import { isLeasedElsewhere } from "../ledger/leader-watch.ts";
 import type { Generation, HeartbeatRecord, Ledger, SynchronousPeriod } from "../ledger/ledger.ts";
-import { DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS, LEDGER_RETRY_MS } from "../limits.ts";
+import { DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS, LEDGER_RETRY_MS, HEARTBEAT_RECORD_INTERVAL_MS } from "../limits.ts";
 
-/** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
-const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;
 /** The same while the backup is synchronous, as a share of the silence after which the cluster is fenced. */
 const SYNCHRONOUS_INTERVAL_SHARE = 0.2;
 /**

@@ -13,7 +13,7 @@ import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { EmbeddedEngine, type Departure } from "../../engine/embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../../engine/engine-internals.ts";
-import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN, DISCOVERY_PRUNE_INTERVAL_MS } from "../limits.ts";
 import type { Agent, AgentEvent, AgentSettings } from "./agent-messages.ts";
 import { AgentProxy } from "./agent-thread.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
@@ -27,8 +27,6 @@ import { deleteResumedTimelines, pruneSealedTimelines } from "./sealed-timelines
 import type { StoreVerifier } from "../ledger/store-verifier.ts";
 import { assert } from "../../core/assert.ts";
 
-/** How often the leader looks for expired timelines of earlier clusters, at three requests for each that is retained. */
-const DISCOVERY_PRUNE_INTERVAL_MS = 21_600_000;
 /** How long a successor waits for its first base before it serves. A larger base takes longer, but has been started by then. */
 const DISCOVERY_FIRST_BASE_WAIT_MS = 1_000;
 /** How long it then waits for the deletion of a failed start's timeline, which begins with the base. */

@@ -11,7 +11,7 @@ import type { Identity } from "../../node/context/node-context.ts";
 import { checkDialOnly } from "../../node/membership/identity/identity.ts";
 import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
 import { isLastRun } from "../ledger/run-claim.ts";
-import { DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import { DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, DISCOVERY_REPAIR_INTERVAL_MS } from "../limits.ts";
 import { copyError } from "../node/twins.ts";
 import type { Replica } from "../running/replica.ts";
 import { checkBackupOwner } from "./backup-owner.ts";
@@ -24,9 +24,6 @@ import { describeWait, foreignDirectoryError, isKeyMismatch, otherDeploymentErro
 import type { StartingState } from "./replica-directory.ts";
 import { StartupContext, type DiscoveryHost } from "./startup-context.ts";
 import { Wait, waitOnFailure } from "./wait.ts";
-
-/** Minimum time between repairs of a sealed backup, each of which uploads a base, in case they do not help. */
-const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
 
 /** The facts of one step, and the state that was replayed to establish `isBackupComplete`. */
 type StepFacts = Facts & { readonly sealedState?: StartingState | undefined };

@@ -11,7 +11,7 @@ import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts
 import { hasEnded } from "../ledger/leader-watch.ts";
 import type { Generation, MemberRun } from "../ledger/ledger.ts";
 import { claimNextRun } from "../ledger/run-claim.ts";
-import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN } from "../limits.ts";
+import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, ADMISSION_POLL_MS, READY_POLL_MS } from "../limits.ts";
 import { isCopyError } from "../node/twins.ts";
 import { Replica } from "../running/replica.ts";
 import type { ClusterMonitor } from "./cluster-monitor.ts";
@@ -19,11 +19,6 @@ import { isKeyMismatch } from "./operator-advice.ts";
 import type { StartupContext } from "./startup-context.ts";
 import { createLearnerWait, type WaitingNode } from "./wait-reporter.ts";
 import { toWait, Wait, waitOnFailure } from "./wait.ts";
-
-/** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
-const ADMISSION_POLL_MS = 10;
-/** How often a replica that has been waiting for seconds checks whether its node is ready. */
-const READY_POLL_MS = 50;
 
 /** A node that is open, but not ready yet. */
 interface Attempt {

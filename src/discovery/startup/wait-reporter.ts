@@ -13,7 +13,12 @@ import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";
 import { isHandshakeRejection, isJoinKeyMismatch, CLOSED_BY_PEER } from "../../transport/socket-errors.ts";
-import { DISCOVERY_LOG_INTERVAL_MS, DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS } from "../limits.ts";
+import {
+  DISCOVERY_LOG_INTERVAL_MS,
+  DISCOVERY_POLL_MS_MAX,
+  LEADER_SILENCE_MS,
+  DISCOVERY_DIAGNOSIS_INTERVAL_MS,
+} from "../limits.ts";
 import type { ResolvedDiscovery } from "../../engine/options/discovery-options.ts";
 import { Wait } from "./wait.ts";
 
@@ -23,8 +28,6 @@ const DISCOVERY_PATIENCE_MS = 7_000;
 const DISCOVERY_SILENCE_MS_MAX = 10_000;
 /** How long a cause must have lasted by then. A slow start passes through the same states, but only briefly. */
 const DISCOVERY_CAUSE_MS_MIN = 1_500;
-/** How often a starting replica examines its node's status, which costs no I/O. */
-const DISCOVERY_DIAGNOSIS_INTERVAL_MS = 250;
 /** Maximum number of causes that it remembers, so as not to repeat them. */
 const DISCOVERY_CAUSES_MAX = 32;
 const MISSING_KEY_ADVICE = "This replica has no join key; if the others have one, set it (peer.joinKey, D_ENGINE_PEER_JOIN_KEY)";

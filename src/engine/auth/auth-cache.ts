@@ -27,14 +27,13 @@ import type { UsageMeters } from "./usage-meters.ts";
 import { UserRateLimiter } from "./user-rate-limiter.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import { randomSecret, type Random } from "../../host/random.ts";
+import { AUTH_CACHE_REFRESH_MS } from "../limits.ts";
 
 /**
  * Maximum time for which a member may honor a revoked permission. A member that is cut off from the
  * quorum for longer rejects all users.
  */
 export const AUTH_CACHE_STALE_MS_MAX = 10_000;
-/** Several attempts to catch up with the leader must fit within AUTH_CACHE_STALE_MS_MAX. */
-const AUTH_CACHE_REFRESH_MS = 1_000;
 /** The same as the timeout of any server call. */
 const AUTH_CACHE_CATCH_UP_TIMEOUT_MS = 7_000;
 /**

@@ -12,9 +12,8 @@ import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-ce
 import type { ClientContext } from "../../client/calls/client-context.ts";
 import type { StatusTracker } from "../../client/cluster/status-tracker.ts";
 import { toPeerTlsConfig, type PeerCertificateConfig } from "./peer-certificate.ts";
+import { CERTIFICATE_POLL_INTERVAL_MS } from "../limits.ts";
 
-/** Interval at which certificate files are polled for renewals. The documentation of peer.tls promises this value. */
-const CERTIFICATE_POLL_INTERVAL_MS = 5_000;
 /** The interval after a change, because new files are loaded only once two polls in a row agree. */
 const CERTIFICATE_SETTLE_MS = 1_000;
 

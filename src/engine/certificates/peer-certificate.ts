@@ -115,8 +115,6 @@ export function readPeerCertificate(tls: PeerTlsOptions, host: string | undefine
     certHosts,
     certUris,
     serverName,
-    rejectUnauthorized,
-    optional,
     optional,
     rejectUnauthorized,
     source,

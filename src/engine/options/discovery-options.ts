@@ -13,14 +13,10 @@ import { isPostgresUrl } from "../../postgres/connection.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import { parsePastTime } from "../../host/time/time-text.ts";
+import { DISCOVERY_REMOVE_AFTER_MS_DEFAULT } from "../limits.ts";
 
 /** Maximum number of addresses that a replica advertises per IP family. The list must fit in the name of a file. */
 const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
-/**
- * Default for peer.removeAfterMs with discovery. It is short, so that dead replicas do not use up MEMBERS_MAX. A replica that is
- * removed while it runs must be restarted.
- */
-const DISCOVERY_REMOVE_AFTER_MS_DEFAULT = 600_000;
 
 export interface ResolvedDiscovery {
   /** Exactly one of the two is set. `dnsAddress` is "name:port". */

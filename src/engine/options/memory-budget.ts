@@ -3,9 +3,9 @@
  * override them.
  */
 import type { QuotaCapacity } from "../../node/context/node-options.ts";
+import { DEFAULT_DATA_BYTES_CEILING } from "../limits.ts";
+import { PINNED_HISTORY_BYTES_MIN, PROPOSAL_PENDING_BYTES_DEFAULT } from "../../node/limits.ts";
 
-/** Upper limit on the default of limits.maxDataBytes, which is otherwise a quarter of the available memory. */
-const DEFAULT_DATA_BYTES_CEILING = 2 * 1024 ** 3;
 /** Memory per idle watch, including its client's stream. */
 const IDLE_WATCH_BYTES = 8_192;
 
@@ -55,10 +55,10 @@ export function computeMemoryLimits(memoryBytes: number, dataMemoryBytes: number
   return {
     maxDataBytes: fraction(4, 1 << 20, DEFAULT_DATA_BYTES_CEILING, dataMemoryBytes),
     indexBytesFree: Math.floor(dataMemoryBytes / 16),
-    minPinnedHistoryBytes: fraction(8, 0, 256 << 20, dataMemoryBytes),
+    minPinnedHistoryBytes: fraction(8, 0, PINNED_HISTORY_BYTES_MIN, dataMemoryBytes),
     maxLogMemoryBytes: fraction(16, 4 << 20, 64 << 20),
     maxStoreLagBytes: fraction(64, 1 << 20, Number.POSITIVE_INFINITY),
-    maxPendingBytes: fraction(8, 24 << 20, 256 << 20),
+    maxPendingBytes: fraction(8, 24 << 20, PROPOSAL_PENDING_BYTES_DEFAULT),
     maxClientRequestsBytes: fraction(32, 8 << 20, 256 << 20),
     maxClientResponsesBytes: fraction(16, 16 << 20, 512 << 20),
     maxClientWatchesBytes: fraction(32, 8 << 20, 64 << 20),

@@ -12,6 +12,8 @@ import {
   COMMAND_BYTES_MAX,
   TXN_OPS_MAX,
   MEMBER_NAME_LENGTH_MAX,
+  ELECTION_TIMEOUT_MS_DEFAULT,
+  HEARTBEAT_MS_DEFAULT,
 } from "../../core/limits.ts";
 import { resolveBackup, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
@@ -45,7 +47,17 @@ import type { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
 import type { FeatureHost } from "../../client/scope/scope.ts";
 import { computeMemoryLimits, computeQuotaCapacity } from "./memory-budget.ts";
-import { WATCHERS_CEILING, HISTORY_REVISIONS_MIN_DEFAULT } from "../limits.ts";
+import {
+  WATCHERS_CEILING,
+  HISTORY_REVISIONS_MIN_DEFAULT,
+  FINISH_UPGRADE_AFTER_MS_DEFAULT,
+  HISTORY_MS_DEFAULT,
+  HISTORY_REVISIONS_MAX_DEFAULT,
+  REPLACE_AFTER_MS_DEFAULT,
+  REMOVE_AFTER_MS_DEFAULT,
+  DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT,
+  SEALING_CLOSE_TIMEOUT_MS_DEFAULT,
+} from "../limits.ts";
 import type { Engine } from "../engine.ts";
 import type { ClientSettings } from "../../client/settings.ts";
 import {
@@ -63,34 +75,17 @@ import { toLogFunction } from "../../client/logger.ts";
 import type { CertificateSettings } from "../certificates/certificate-manager.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 import { HOUR_MS } from "../../host/time/time-units.ts";
+import { WAL_SEGMENT_BYTES_DEFAULT } from "../../storage/limits.ts";
 
 /** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
 const JOIN_KEY_LENGTH_MIN = 32;
 /** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
 const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
-/** Default for finishUpgradeAfterMs. It leaves one day in which any member can still be downgraded. */
-const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;
-/** Largest size at which the WAL rolls over to a new segment. */
-const WAL_SEGMENT_BYTES_DEFAULT = 64 << 20;
-const HISTORY_MS_DEFAULT = 3_600_000;
-const HISTORY_REVISIONS_MAX_DEFAULT = 1_000_000;
-const REPLACE_AFTER_MS_DEFAULT = 600_000;
-/** Removal is permanent, so this is much longer than REPLACE_AFTER_MS_DEFAULT. */
-const REMOVE_AFTER_MS_DEFAULT = 86_400_000;
-/** Default for peer.replaceAfterMs, in election timeouts. Replicas that crash rarely return, and moving a vote is cheap. */
-const DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT = 5;
-/**
- * Default of `closeTimeoutMs` on an unknown platform, for a replica that may have to seal. It is long because nothing is gained
- * by giving up before the process is killed.
- */
-const SEALING_CLOSE_TIMEOUT_MS_DEFAULT = 28_000;
 /**
  * Log size that triggers the next snapshot. Only `recordStore: "memory"` and custom state machines take
  * snapshots; without a directory, the log is compacted sooner.
  */
 const SNAPSHOT_LOG_BYTES = 256 << 20;
-/** As in etcd. */
-const TIMING_DEFAULTS = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 
 /** The settings for the caller's thread. */
 export interface EngineSettings extends ClientSettings, CertificateSettings {
@@ -204,7 +199,7 @@ export function resolveOptions(
   if (typeof input !== "object" || input === null) throw invalidArgument("options", "must be an object with at least dataDir");
   const { options, discovery } = resolveDiscovery(checkEngineOptions({ ...input }), platform);
   const { name, consistency = "linearizable" } = options;
-  const { electionTimeoutMs = TIMING_DEFAULTS.electionTimeoutMs, heartbeatMs = TIMING_DEFAULTS.heartbeatMs } = options;
+  const { electionTimeoutMs = ELECTION_TIMEOUT_MS_DEFAULT, heartbeatMs = HEARTBEAT_MS_DEFAULT } = options;
   if (electionTimeoutMs < 3 * heartbeatMs)
     throw invalidArgument(
       "electionTimeoutMs",

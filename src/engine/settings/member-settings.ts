@@ -1,12 +1,35 @@
 /**
  * The settings of a member, which Engine.open reads from `D_ENGINE_*` variables, and `d-engine serve`
  * also from flags and a file. member-options.ts maps them to options. Only `serve` applies the
- * defaults here; Engine.open has its own. A setting's name follows from its option: see settingName().
+ * defaults here; Engine.open applies the same ones itself. A setting's name follows from its option: see settingName().
  */
 import { PENDING_CALLS_DEFAULT } from "../../client/limits.ts";
-import { KEYS_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
-import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_REJECTIONS_PER_SECOND_DEFAULT } from "../limits.ts";
-import { SETTING_CONSTRUCTORS, type Setting } from "./setting.ts";
+import {
+  KEYS_MAX,
+  TXN_OPS_CEILING,
+  ELECTION_TIMEOUT_MS_DEFAULT,
+  HEARTBEAT_MS_DEFAULT,
+  REQUEST_BYTES_MAX,
+  TXN_OPS_MAX,
+} from "../../core/limits.ts";
+import {
+  AUDIT_BUFFER_BYTES_DEFAULT,
+  AUDIT_REJECTIONS_PER_SECOND_DEFAULT,
+  FINISH_UPGRADE_AFTER_MS_DEFAULT,
+  HISTORY_MS_DEFAULT,
+  HISTORY_REVISIONS_MAX_DEFAULT,
+  HISTORY_REVISIONS_MIN_DEFAULT,
+  REMOVE_AFTER_MS_DEFAULT,
+  REPLACE_AFTER_MS_DEFAULT,
+} from "../limits.ts";
+import { SETTING_CONSTRUCTORS, type Setting, toDurationText } from "./setting.ts";
+import {
+  BACKUP_BASE_INTERVAL_MS_DEFAULT,
+  BACKUP_INTERVAL_MS_DEFAULT,
+  BACKUP_RETENTION_MS_DEFAULT,
+  BACKUP_SYNCHRONOUS_MS_DEFAULT,
+} from "../../backup/limits.ts";
+import { SLOW_REQUEST_MS_DEFAULT } from "../../node/limits.ts";
 
 const { text, list, number, flag, file, secret, duration, milliseconds, choice } = SETTING_CONSTRUCTORS;
 
@@ -59,32 +82,44 @@ const OPTION_SETTINGS: readonly Setting[] = [
   duration(
     "peer-replace-after",
     "Replace a voter with a learner after it has been unreachable for this long (0s to disable)",
-    "10m",
+    toDurationText(REPLACE_AFTER_MS_DEFAULT),
   ),
-  duration("peer-remove-after", "Remove a learner after it has been unreachable for this long (0s to disable)", "24h"),
+  duration(
+    "peer-remove-after",
+    "Remove a learner after it has been unreachable for this long (0s to disable)",
+    toDurationText(REMOVE_AFTER_MS_DEFAULT),
+  ),
   duration(
     "finish-upgrade-after",
     "Finish an upgrade automatically once all members have run the new version for this long (0s to disable)",
-    "24h",
+    toDurationText(FINISH_UPGRADE_AFTER_MS_DEFAULT),
   ),
-  duration("slow-request", "Log requests that take this long, with where the time went (0s for the default)", "300ms"),
+  duration(
+    "slow-request",
+    "Log requests that take this long, with where the time went (0s for the default)",
+    toDurationText(SLOW_REQUEST_MS_DEFAULT),
+  ),
   number("peer-priority", "NUMBER", "Leadership priority, 0 to 100. This member leads if no other voter has a higher one", 0),
-  milliseconds("heartbeat", "Interval between leader heartbeats", 100),
-  milliseconds("election-timeout", "Time without a leader before starting an election", 1000),
+  milliseconds("heartbeat", "Interval between leader heartbeats", HEARTBEAT_MS_DEFAULT),
+  milliseconds("election-timeout", "Time without a leader before starting an election", ELECTION_TIMEOUT_MS_DEFAULT),
   number(
     "limits-max-data-bytes",
     "BYTES",
     "Size quota for data and history, up to 4 GiB. 0 means a quarter of memory, capped at 2 GiB",
     0,
   ),
-  number("limits-max-request-bytes", "BYTES", "Maximum size of a request, up to 16 MiB", 1_572_864),
-  number("limits-max-txn-ops", "COUNT", `Maximum number of operations in a transaction, up to ${TXN_OPS_CEILING}`, 128),
+  number("limits-max-request-bytes", "BYTES", "Maximum size of a request, up to 16 MiB", REQUEST_BYTES_MAX),
+  number("limits-max-txn-ops", "COUNT", `Maximum number of operations in a transaction, up to ${TXN_OPS_CEILING}`, TXN_OPS_MAX),
   number("limits-max-watches", "COUNT", "Maximum number of watches. Default: one per 64 KiB of memory, 1,000 to 1,000,000"),
   number("limits-max-keys", "COUNT", `Maximum number of keys. Default and maximum: ${KEYS_MAX}`),
   number("limits-max-pending-calls", "COUNT", `Maximum number of calls in flight. Default: ${PENDING_CALLS_DEFAULT}`),
   duration("history-max-age", "Retain the history of keys for this long (0s to ignore age). Default: auto-compaction-retention"),
-  number("history-min-revisions", "COUNT", "Retain this many revisions regardless of their age. Default: 10000"),
-  number("history-max-revisions", "COUNT", "Retain at most this many revisions. Default: 1000000"),
+  number(
+    "history-min-revisions",
+    "COUNT",
+    `Retain this many revisions regardless of their age. Default: ${HISTORY_REVISIONS_MIN_DEFAULT}`,
+  ),
+  number("history-max-revisions", "COUNT", `Retain at most this many revisions. Default: ${HISTORY_REVISIONS_MAX_DEFAULT}`),
   number("history-max-bytes", "BYTES", "Retain at most this much history. Default: half of limits-max-data-bytes"),
   file(
     "peer-join-key-file",
@@ -118,12 +153,23 @@ const OPTION_SETTINGS: readonly Setting[] = [
   ),
   file("backup-encryption-key-file", "Random secret of at least 32 characters that encrypts the backup"),
   secret("backup-encryption-key", "The contents of backup-encryption-key-file"),
-  duration("backup-interval", "Time between backup increments while there are writes. Default: 2s"),
-  duration("backup-base-interval", "Time between base snapshots, also in an idle cluster. Default: 24h"),
-  duration("backup-retention", "Period in which every revision stays restorable, or 0 to delete nothing. Default: 7d"),
+  duration(
+    "backup-interval",
+    `Time between backup increments while there are writes. Default: ${toDurationText(BACKUP_INTERVAL_MS_DEFAULT)}`,
+  ),
+  duration(
+    "backup-base-interval",
+    `Time between base snapshots, also in an idle cluster. Default: ${toDurationText(BACKUP_BASE_INTERVAL_MS_DEFAULT)}`,
+  ),
+  duration(
+    "backup-retention",
+    "Period in which every revision stays restorable, or 0 to delete nothing. " +
+      `Default: ${toDurationText(BACKUP_RETENTION_MS_DEFAULT)}`,
+  ),
   duration(
     "backup-synchronous-for",
-    "With discovery, how long a new cluster acknowledges only writes that are backed up. Default: 1m",
+    "With discovery, how long a new cluster acknowledges only writes that are backed up. " +
+      `Default: ${toDurationText(BACKUP_SYNCHRONOUS_MS_DEFAULT)}`,
   ),
   text(
     "audit-to",
@@ -172,7 +218,7 @@ const ETCD_SETTINGS: readonly Setting[] = [
     "auto-compaction-retention",
     "TIME|COUNT",
     "History to retain: 30m, 2h, 2 (hours), or a number of revisions. 0 retains all history",
-    "1h",
+    toDurationText(HISTORY_MS_DEFAULT),
   ),
 ];
 

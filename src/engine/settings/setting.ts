@@ -113,6 +113,12 @@ export function matchesBuiltInBehavior({ kind, equivalentValues = [] }: Setting,
 /** Rounds to the resolution of timers. A positive duration stays positive, because 0 often means "never" or "the default". */
 export const toWholeMs = (ms: number): number => (ms === 0 ? 0 : Math.max(1, Math.round(ms)));
 
+/** Writes a default as an operator would, such as "10m". */
+export function toDurationText(ms: number): string {
+  const unit = ["d", "h", "m", "s"].find((each) => Number.isInteger(ms / parseDuration(`1${each}`)!)) ?? "ms";
+  return `${ms / parseDuration(`1${unit}`)!}${unit}`;
+}
+
 /** Parses a Go-style duration, such as "300ms" or "1h30m", to whole milliseconds. Throws SettingError. */
 export function parseDurationMs(text: string, origin: string): number {
   const ms = parseDuration(text);

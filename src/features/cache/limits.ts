@@ -1,4 +1,4 @@
-/** The limits that several files of this feature share. */
+/** The defaults, intervals and shared limits of this feature. */
 
 export const CACHES_PREFIX = "__d-engine/caches/";
 /** Long enough for most URLs. Replicated. */
@@ -13,3 +13,15 @@ export const CACHE_REPORT_KEYS_MAX = 256;
 export const CACHE_CLAIM_MS = 4_000;
 /** Maximum number of entries per lookup. */
 export const CACHE_LOOKUP_ENTRIES_MAX = 1_000;
+
+// client/cache-loads.ts
+/** The delays between reads while another client loads. An engine's reads cost next to nothing. */
+export const LOAD_POLL_MS = { min: 2, max: 50 };
+
+// client/named-cache.ts
+export const LOAD_MS_DEFAULT = 30_000;
+export const PAGE_ENTRIES_DEFAULT = 100;
+
+// client/read-reporter.ts
+/** How long reads are collected, which limits the writes that a client causes by reading. */
+export const REPORT_INTERVAL_MS = 2_000;

@@ -1,4 +1,4 @@
-/** The limits and timeouts that several files of this feature share. */
+/** The defaults, intervals and shared limits of this feature. */
 
 /** 256 UTF-16 code units, as UTF-8. Replicated. */
 export const JOB_ID_BYTES_MAX = 768;
@@ -69,3 +69,45 @@ export const RETENTION_SLACK_MS = 1_000;
 export const QUEUE_METRICS_QUEUES_MAX = 100;
 /** A member keeps at least this many events of a queue, which is BullMQ's default, unless they are large. Not replicated. */
 export const QUEUE_EVENTS_MAX = 10_000;
+
+// client/deduplication-options.ts
+/** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
+export const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
+
+// client/poison-job-isolation.ts
+/** Interval at which a worker checks whether another worker of its client has finished with a poison job. */
+export const QUEUE_ISOLATION_POLL_MS = 1_000;
+
+// client/producer.ts
+/** Default number of attempts, enough to outlast a brief failure of a dependency. */
+export const QUEUE_ATTEMPTS_DEFAULT = 3;
+/** Default number of requeues after worker deaths. It exceeds 1 because replicas are killed for reasons other than their jobs. */
+export const QUEUE_STALLS_MAX_DEFAULT = 3;
+
+// client/queue-pages.ts
+/** Default page size of list(). */
+export const QUEUE_LIST_JOBS_DEFAULT = 100;
+
+// client/retry-backoff.ts
+/** The jitter keeps jobs that failed together from being retried together. */
+export const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
+
+// commands/queue-settings.ts
+/** Default limit on a queue's waiting and delayed jobs. Replicated. */
+export const QUEUE_BACKLOG_DEFAULT = 1_000_000;
+/** Completed jobs are kept long enough for their results to be read and for retried adds to be deduplicated. Replicated. */
+export const QUEUE_KEEP_COMPLETED_DEFAULT = { maxCount: 1_000, maxAgeMs: 86_400_000 };
+/** Failed jobs are kept long enough for an operator to notice them. Replicated. */
+export const QUEUE_KEEP_FAILED_DEFAULT = { maxCount: 10_000, maxAgeMs: 604_800_000 };
+
+// node/activity-log.ts
+/** The resolution at which a member counts a queue's runs. */
+export const ACTIVITY_INTERVAL_MS = 10_000;
+
+// node/unattended-queues.ts
+/** Interval at which the next of the queues without workers is checked again. */
+export const UNATTENDED_RECHECK_MS = 1_000;
+
+// ui/job-page.tsx
+/** The page polls more often than others, because it shows progress. */
+export const JOB_POLL_MS = 1_000;

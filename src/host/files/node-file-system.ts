@@ -17,12 +17,7 @@ import { sleep } from "./node-busy-files.ts";
 import { openSync, renameSync, rmSync, unlinkSync } from "./node-files.ts";
 import { systemErrorCode, ignoreSystemError } from "../best-effort.ts";
 import { FILE_FLAGS, mkdirForOwner, openForOwner } from "./node-file-owner.ts";
-
-/**
- * Delay between retries of a file operation while file descriptors are exhausted. Whatever
- * exhausted them usually releases some soon.
- */
-const DESCRIPTOR_RETRY_MS = 20;
+import { DESCRIPTOR_RETRY_MS } from "../limits.ts";
 
 export interface NodeFileSystemOptions {
   /**

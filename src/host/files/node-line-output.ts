@@ -14,11 +14,8 @@ import { promisify } from "node:util";
 import { openSync } from "./node-files.ts";
 import { systemErrorCode } from "../best-effort.ts";
 import { openForOwner } from "./node-file-owner.ts";
+import { LINE_OUTPUT_PIPE_RETRY_MS, LINE_OUTPUT_ERROR_RETRY_MS } from "../limits.ts";
 
-/** Delay before retrying a write to a full pipe. It is short because the reader usually drains the pipe soon. */
-const LINE_OUTPUT_PIPE_RETRY_MS = 10;
-/** Delay before retrying a write of log lines after an error, such as a full disk. */
-const LINE_OUTPUT_ERROR_RETRY_MS = 500;
 /** The destination that denotes stdout. */
 export const STANDARD_OUTPUT = "stdout";
 

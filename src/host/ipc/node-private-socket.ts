@@ -11,10 +11,10 @@ import { authenticatePipe, PipeAuthenticator, privatePipePath } from "./node-pri
 import { openSocketAddress } from "./node-socket-directory.ts";
 import { bestEffort } from "../best-effort.ts";
 import { giveSocketToOwner } from "../files/node-file-owner.ts";
+import { PIPE_PUBLISH_RETRY_MS } from "../limits.ts";
 
-/** Attempts to write the file that leads to a pipe, and the delay between them. They outlast a virus scan of that file. */
+/** Attempts to write the file that leads to a pipe. They outlast a virus scan of that file. */
 const PIPE_PUBLISH_ATTEMPTS_MAX = 100;
-const PIPE_PUBLISH_RETRY_MS = 100;
 const IS_WINDOWS = process.platform === "win32";
 
 /**

@@ -1,8 +1,7 @@
 /** Keeps idle connections from holding up an HTTP server that is closing. */
 import type { Undo } from "../async/cancellation.ts";
 import type { Clock, Timer } from "../time/clock.ts";
-
-const SWEEP_INTERVAL_MS = 50;
+import { IDLE_CONNECTION_SWEEP_INTERVAL_MS } from "../limits.ts";
 
 /**
  * A server that closes waits for its connections, but keeps alive those that were busy at that moment. Once it has stopped
@@ -12,7 +11,7 @@ export function sweepIdleConnections(clock: Clock, server: { readonly listening:
   let timer: Timer;
   const sweep = (): void => {
     if (!server.listening) server.closeIdleConnections?.();
-    timer = clock.setTimer(SWEEP_INTERVAL_MS, sweep);
+    timer = clock.setTimer(IDLE_CONNECTION_SWEEP_INTERVAL_MS, sweep);
     timer.unref?.();
   };
   sweep();

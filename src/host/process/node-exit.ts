@@ -7,11 +7,10 @@ import { receiveMessageOnPort, type MessagePort } from "node:worker_threads";
 import { createNodeClock } from "../time/node-clock.ts";
 import { bestEffort } from "../best-effort.ts";
 import type { Undo } from "../async/cancellation.ts";
+import { EXIT_POLL_MS } from "../limits.ts";
 
 /** Maximum delay of an exit by all handlers together. We promise three seconds, and Node.js needs a moment to end our threads. */
 export const EXIT_WAIT_MS_MAX = 2_850;
-/** How often a waiting handler checks on the other threads. */
-const EXIT_POLL_MS = 1;
 
 /** A handler starts its work at once. After its first yield, it continues only when those of earlier stages have finished. */
 const EXIT_STAGES = ["leases", "members", "openings", "takeovers"] as const;

@@ -1,8 +1,6 @@
 /** Notices that the application has begun to accept connections, for which Node.js 20 has no event. */
 import type { Undo } from "../async/cancellation.ts";
-
-/** A platform may stop the previous release as soon as the port is open. */
-const SERVER_POLL_MS = 25;
+import { SERVER_POLL_MS } from "../limits.ts";
 
 /** Calls back once if this thread listens on a TCP port within `timeoutMs`. It does not keep the process alive. */
 export function watchForServer(timeoutMs: number, onListening: () => void): Undo {

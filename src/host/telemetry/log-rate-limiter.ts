@@ -1,7 +1,7 @@
 /** Rate-limits the messages for faults that clients or peers can trigger repeatedly, so that they cannot flood the log. */
+import { LOG_REPEAT_INTERVAL_MS } from "../limits.ts";
 
-/** Each distinct fault is logged at most once per this interval, and at most this many of them. */
-const LOG_REPEAT_INTERVAL_MS = 600_000;
+/** At most this many distinct faults are logged per interval. */
 const LOG_DISTINCT_FAULTS_MAX = 32;
 
 interface FaultState {

@@ -8,12 +8,8 @@ import { hostname, uptime } from "node:os";
 import type { Performance as NodePerformance } from "node:perf_hooks";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 import { bestEffort } from "../best-effort.ts";
+import { UPTIME_REFRESH_MS } from "../limits.ts";
 
-/**
- * Maximum interval between reads of the system uptime, which reveals a suspend. A read takes 15 µs,
- * too long to repeat on every call.
- */
-const UPTIME_REFRESH_MS = 1_000;
 /**
  * Uptime is also reread when the wall clock shifts this much relative to the monotonic clock, which
  * indicates a suspend or a clock adjustment.

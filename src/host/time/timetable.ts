@@ -14,16 +14,10 @@ import { dateOf } from "./clock.ts";
 import loadCroner from "./load-croner.cts";
 import { HOUR_MS, DAY_MS } from "./time-units.ts";
 import { bestEffort } from "../best-effort.ts";
+import { SCHEDULE_INTERVAL_MS_MIN, SCHEDULE_INTERVAL_MS_MAX } from "../limits.ts";
 
 /** Default misfire grace period with ifMissed: "skip". It leaves time to claim an occurrence that is on time. */
 const SCHEDULE_SKIP_GRACE_MS = 1_000;
-/**
- * Smallest allowed everyMs. Each occurrence takes two replicated writes, one to claim it and one to
- * confirm it.
- */
-const SCHEDULE_INTERVAL_MS_MIN = 10;
-/** Largest allowed everyMs: about ten years. */
-const SCHEDULE_INTERVAL_MS_MAX = 3_660 * 86_400_000;
 /**
  * Number of parsed cron expressions that a process caches. In a larger cache, entries would be promoted to V8's old generation
  * before they are evicted.

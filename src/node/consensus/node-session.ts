@@ -14,6 +14,7 @@ import { REJECTION_CODES } from "../../core/kv/rejections.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { TwoPriorityQueue } from "../../core/two-priority-queue.ts";
+import { NODE_SESSION_RETRY_MS } from "../limits.ts";
 
 /** Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such sessions. */
 export const NODE_SESSION_WINDOW = 16_384;
@@ -22,8 +23,6 @@ export const NODE_SESSION_WINDOW = 16_384;
  * session for only half as long.
  */
 export const NODE_SESSION_TTL_MS = 120_000;
-/** Retry delay after a failure to open a session. Writes go unnumbered in the meantime. */
-const NODE_SESSION_RETRY_MS = 1_000;
 const NODE_SESSION_OPEN_TIMEOUT_MS = 10_000;
 const SESSION_EXPIRED_CODE: number = REJECTION_CODES.indexOf("sessionNotFound") + 1;
 

@@ -29,15 +29,13 @@ import type { CallId } from "../../protocol/messages.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { NodeSession, SequenceRange } from "./node-session.ts";
 import { decodeForwardAck, encodeForward, encodeForwardAck, FRAME_FORWARD_PROBE } from "../frames/peer-frames.ts";
-import { FORWARDED_BYTES_MAX } from "../limits.ts";
+import { FORWARDED_BYTES_MAX, PROPOSAL_PENDING_BYTES_DEFAULT } from "../limits.ts";
 import { ForwardedWrites, type ForwardedWritesOptions } from "./forwarded-writes.ts";
 import { WriteBackpressure } from "./write-backpressure.ts";
 import type { ResultDelivery } from "../context/replicated-state.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import { TwoPriorityQueue } from "../../core/two-priority-queue.ts";
 
-/** Default limit on the bytes of queued and in-flight batches. Calls beyond it are rejected immediately. */
-const PROPOSAL_PENDING_BYTES_DEFAULT = 256 << 20;
 /**
  * Lease renewals may exceed the pending-bytes limit by this much, and auth changes by twice as
  * much, so that other writes can neither expire leases nor lock out an administrator.

@@ -26,13 +26,12 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { Coverage, ReadLease } from "../context/replicated-state.ts";
 import { decodeReadLeaseFrame, encodeReadLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-frames.ts";
 import { coversAll, exceedsCoverage, intersectCoverage, NO_COVERAGE } from "./lease-coverage.ts";
+import { READ_LEASE_RENEWAL_MS } from "../limits.ts";
 
 /** How long other members assume that a lease lasts, and thus how long a dead holder delays a write. The same on all members. */
 export const READ_LEASE_MS = 500;
 /** How long the holder of a lease uses it. The difference from READ_LEASE_MS allows for clock drift. */
 const READ_LEASE_USABLE_MS = 450;
-/** A lease is renewed in the first iteration after `min`, usually that of a heartbeat. At `max`, a timer forces an iteration. */
-const RENEWAL_MS = { min: 190, max: 300 };
 /** A member stops renewing this long after its last read, so that an unused lease costs nothing. */
 const READ_LEASE_IDLE_MS = 30_000;
 /** The call ID of the reads with which the leader grants leases. No caller has it, so their failures are dropped. */
@@ -117,7 +116,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
 
   poll(raft: Raft, now: number): void {
     if (now >= this.#usedAt + READ_LEASE_IDLE_MS || this.#context.phase !== "open") this.#usedAt = Number.NEGATIVE_INFINITY;
-    if (now >= this.#renewAt(raft, RENEWAL_MS.min)) {
+    if (now >= this.#renewAt(raft, READ_LEASE_RENEWAL_MS.min)) {
       this.#requestedAt = now;
       this.#request = { id: this.#nextRequestId++, at: now, wallAt: raft.wallNow };
       const { id } = this.#request;
@@ -141,7 +140,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     const isUnpublished = this.#held.size > 0 && this.#heldIndex > this.#publishingIndex && raft.leader !== undefined;
     const clients =
       isUnpublished || this.#awaitsClients || this.#owed !== undefined ? this.#context.state.leaseClients : undefined;
-    return Math.min(safeAt, this.#publishAt, this.#renewAt(raft, RENEWAL_MS.max), clients?.coverageGrowsAt ?? safeAt);
+    return Math.min(safeAt, this.#publishAt, this.#renewAt(raft, READ_LEASE_RENEWAL_MS.max), clients?.coverageGrowsAt ?? safeAt);
   }
 
   /** This member must have applied `through`, or have raised the index of its lease to it. */

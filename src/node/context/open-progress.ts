@@ -1,8 +1,7 @@
 /** Logs progress while a node is slow to open. A fast open logs nothing. */
 import type { Clock } from "../../host/time/clock.ts";
 import type { FromNode } from "../../protocol/messages.ts";
-
-const OPEN_PROGRESS_INTERVAL_MS = 1_000;
+import { OPEN_PROGRESS_INTERVAL_MS } from "../limits.ts";
 
 /** "replaying" reads and verifies the files, and "loading" builds the data from them. */
 export type OpeningPhase = "replaying" | "loading";

@@ -16,13 +16,12 @@ import { HOUR_MS } from "../../host/time/time-units.ts";
 import type { RetentionPolicy } from "../context/retention-policy.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 import type { QuotaPolicy } from "./quota-policy.ts";
+import { HISTORY_SAMPLE_INTERVAL_MS_MIN } from "../limits.ts";
 
 /** Number of revision samples per retention period. History outlives the period by at most one sampling interval. */
 const HISTORY_SAMPLES_PER_PERIOD = 60;
 /** Maximum number of revision samples kept: one retention period and a small margin. */
 const HISTORY_SAMPLES_MAX = HISTORY_SAMPLES_PER_PERIOD + 4;
-/** Minimum interval between revision samples, for very short retention periods. */
-const HISTORY_SAMPLE_INTERVAL_MS_MIN = 10;
 
 interface Sample {
   readonly clockMs: number;

@@ -29,6 +29,7 @@ import type { Coverage, LeaseClients, ReadLease } from "../context/replicated-st
 import type { FeatureLookups, LookupContext, LookupWait, LookupWaits } from "../feature-hooks.ts";
 import { ClientHolder, type HolderUsage, type HolderUser } from "./client-holder.ts";
 import { LeaseProbation, USER_PROBATION } from "./lease-probation.ts";
+import { HOLDER_SWEEP_INTERVAL_MS } from "../limits.ts";
 
 /** Beyond these limits, clients read through the member. */
 export const HOLDERS_MAX = 1_024;
@@ -41,8 +42,6 @@ const CROWDED_SHARE = 7 / 8;
 const COPY_BYTES_MAX = 1 << 20;
 /** A result ends with the record that takes it beyond this size. */
 const RESULT_BYTES = 1 << 20;
-/** Interval at which polls time out, and idle holders are forgotten. */
-const SWEEP_INTERVAL_MS = 5_000;
 const NO_HOLDER = { epoch: 0, version: 0, leaseMs: 0, resetVersion: 0, invalidations: [] };
 
 const KINDS = new Map(NODE_FEATURES.flatMap(({ leasedRecords: kind }) => (kind ? [[kind.table, kind.entries] as const] : [])));
@@ -255,7 +254,7 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
       prefix,
       (this.#holders.get(prefix) ?? new Map<string, ClientHolder>()).set(holderKey(call, request), holder),
     );
-    this.#sweepAt = Math.min(this.#sweepAt, now + SWEEP_INTERVAL_MS);
+    this.#sweepAt = Math.min(this.#sweepAt, now + HOLDER_SWEEP_INTERVAL_MS);
     this.#storeOf(table).observer = { type: KINDS.get(table)!.entryType, onChange: this.#onChange };
     this.#context.machine.observeLeasedCommands(this.#onCommand);
     return holder;
@@ -294,7 +293,7 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
     for (const [prefix, holders] of this.#holders) {
       for (const [key, holder] of holders) {
         const isIdle = now >= holder.seenAt + leased.HOLDER_IDLE_MS;
-        if (isIdle || now + SWEEP_INTERVAL_MS >= (holder.poll?.waitUntil ?? 0)) this.#endPoll(holder);
+        if (isIdle || now + HOLDER_SWEEP_INTERVAL_MS >= (holder.poll?.waitUntil ?? 0)) this.#endPoll(holder);
         if (!isIdle) continue;
         holders.delete(key);
         holder.close();
@@ -302,7 +301,7 @@ export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>,
       if (holders.size === 0) this.#holders.delete(prefix);
     }
     for (const [principal, { holders }] of this.#users) if (holders === 0) this.#users.delete(principal);
-    this.#sweepAt = this.#holders.size === 0 ? Number.POSITIVE_INFINITY : now + SWEEP_INTERVAL_MS;
+    this.#sweepAt = this.#holders.size === 0 ? Number.POSITIVE_INFINITY : now + HOLDER_SWEEP_INTERVAL_MS;
     if (this.#holders.size === 0) for (const table of KINDS.keys()) this.#storeOf(table).observer = undefined;
   }
 

@@ -3,14 +3,8 @@
  * count it, so a slow or malicious reader could otherwise make it grow for as long as others write.
  * Above the limit, those that pin the oldest history are aborted one at a time. Aborting a newer one would free nothing.
  */
-import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
+import { PINNED_HISTORY_BYTES_MIN, PINNED_HISTORY_CHECK_MS } from "../limits.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-
-/**
- * Interval between checks of pinned history. It gives the last aborted reader's history time to be
- * freed, so that the next is not aborted prematurely.
- */
-const PINNED_HISTORY_CHECK_MS = 1_000;
 
 /** A set of long-running readers of the state. */
 export interface LongReaders {

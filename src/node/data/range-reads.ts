@@ -18,9 +18,8 @@ import { queueTimeoutError } from "../call-errors.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { ReadContext } from "./read-context.ts";
 import type { Pin } from "../../core/kv/table/pins.ts";
+import { READ_BACKPRESSURE_RECHECK_MS } from "../limits.ts";
 
-/** Recheck interval for reads held back by backpressure, which do not time out meanwhile. */
-const READ_BACKPRESSURE_RECHECK_MS = 1_000;
 /** Records read from one range before moving on to the next, so that concurrent ranges share an iteration. */
 const RANGE_SLICE_RECORDS = 500;
 /** Records read for all ranges in one iteration, so that they do not prolong it. */

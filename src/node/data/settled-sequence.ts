@@ -3,9 +3,7 @@
  * (read-leases.ts). A caller may acknowledge a write without making it only if the record that it repeats is settled.
  */
 import { READ_LEASE_MS } from "../consensus/read-leases.ts";
-
-/** Writes within this interval settle together, with the last of them. It bounds the number of samples. */
-const SAMPLE_INTERVAL_MS = 100;
+import { SETTLE_INTERVAL_MS } from "../limits.ts";
 
 export class SettledSequence {
   #settled = 0;
@@ -15,7 +13,7 @@ export class SettledSequence {
   observe(sequence: number, now: number): void {
     const last = this.#samples.at(-1);
     if (sequence === (last?.sequence ?? this.#settled)) return;
-    if (last !== undefined && now < last.firstAt + SAMPLE_INTERVAL_MS) {
+    if (last !== undefined && now < last.firstAt + SETTLE_INTERVAL_MS) {
       last.lastAt = now;
       last.sequence = sequence;
       return;

@@ -34,9 +34,8 @@ import { decodeText } from "../../host/text.ts";
 import { OP_TXN } from "../../core/kv/commands/command-header.ts";
 import { declarationOf } from "../../core/kv/commands/command-table.ts";
 import { ByteStringReader } from "../../core/byte-reader.ts";
+import { SLOW_REQUEST_MS_DEFAULT } from "../limits.ts";
 
-/** Default for slowRequestMs. The same as etcd's --warning-unary-request-duration. */
-const SLOW_REQUEST_MS_DEFAULT = 300;
 /** A timer that is this late shows that the node's thread was blocked. */
 const NODE_STALL_MS_MIN = 20;
 

@@ -5,9 +5,9 @@
 import type { Clock } from "../../host/time/clock.ts";
 import type { EncodedMemberReport, EncodedMemberSample, ThreadDelay } from "../../protocol/diagnostics-messages.ts";
 import type { ReplicatedState } from "../context/replicated-state.ts";
+import { SAMPLE_INTERVAL_MS } from "../limits.ts";
 
 /** One hour of samples. */
-const SAMPLE_INTERVAL_MS = 5_000;
 export const SAMPLES_MAX = 720;
 /** Samples over which a thread's longest delay is reported: one minute, so that no scrape interval misses a blockage. */
 const THREAD_DELAY_SAMPLES = 12;

@@ -14,6 +14,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { wallClockFrame } from "../frames/member-frames.ts";
+import { WALL_CLOCK_REPORT_INTERVAL_MS } from "../limits.ts";
 
 /** How far timestamps may drift from the leader's wall clock. A lower value would react to scheduling delays. */
 const WALL_CLOCK_DRIFT_MS_MAX = 50;
@@ -21,8 +22,6 @@ const WALL_CLOCK_DRIFT_MS_MAX = 50;
 const WALL_CLOCK_SKEW_MS_MAX = 5_000;
 /** Reads wait for a mark that advances the clock by more than this. An ordinary failover does not. */
 const WALL_CLOCK_STEP_MS_MIN = 1_000;
-/** How often a follower reports an unchanged clock, in case the last report was lost or delayed. */
-const WALL_CLOCK_REPORT_INTERVAL_MS = 10_000;
 
 /** A wall clock in a term, as its offset from this node's monotonic clock. */
 interface ClockOffset {

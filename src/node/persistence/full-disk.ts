@@ -26,19 +26,13 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import type { RaftSnapshots } from "./raft-snapshots.ts";
+import { FULL_DISK_PROBE_INTERVAL_MS, FULL_DISK_RECLAIM_BACKOFF_MS_MAX } from "../limits.ts";
 
-/**
- * Interval at which a node with a full disk probes for space. Also the initial backoff between
- * attempts to reclaim files.
- */
-const FULL_DISK_PROBE_INTERVAL_MS = 1_000;
 /**
  * Maximum time for which probing is suspended while files are being reclaimed, which uses part of
  * the log's reserve.
  */
 const FULL_DISK_RECLAIM_MS_MAX = 10_000;
-/** Maximum backoff between attempts to reclaim files. */
-const FULL_DISK_RECLAIM_BACKOFF_MS_MAX = 64_000;
 /** On a full disk, history is compacted if it exceeds this fraction of the files' size. */
 const FULL_DISK_HISTORY_FRACTION = 1 / 64;
 const FULL_DISK_COMPACTION_TIMEOUT_MS = 10_000;

@@ -27,7 +27,7 @@ import { StateStream } from "./state-stream.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoreProgress } from "./stored-state.ts";
-import { PINNED_HISTORY_BYTES_MIN } from "../limits.ts";
+import { PINNED_HISTORY_BYTES_MIN, MEMORY_TRIM_INTERVAL_MS } from "../limits.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import { EngineError } from "../../errors.ts";
 
@@ -38,8 +38,6 @@ import { EngineError } from "../../errors.ts";
 const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
 /** Records visited per slice of memory maintenance between entries. */
 const MAINTENANCE_SLICE_RECORDS = 1_000;
-/** Free memory is released after one to two of these intervals. Under load, the next batch of the store reuses it sooner. */
-const MEMORY_TRIM_INTERVAL_MS = 2_000;
 /** A log that has not grown for this long counts as idle. The node notices at its next heartbeat. */
 const LOG_IDLE_MS = 1_000;
 /** Placeholder for a snapshot whose contents are never read. */

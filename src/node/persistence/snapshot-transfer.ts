@@ -25,14 +25,12 @@ import {
 } from "../frames/peer-frames.ts";
 import { SnapshotThrottle } from "./snapshot-throttle.ts";
 import type { StateStream } from "./state-stream.ts";
-import { SNAPSHOT_WINDOW_BYTES_MAX } from "../limits.ts";
+import { SNAPSHOT_WINDOW_BYTES_MAX, SNAPSHOT_BACKPRESSURE_POLL_MS } from "../limits.ts";
 
 /** Unacknowledged bytes of a snapshot that may always be in flight, and bytes that may wait for the connection. */
 const SNAPSHOT_WINDOW_BYTES_MIN = 2 << 20;
 /** The window allows this throughput, which is more than a receiver can process. */
 const SNAPSHOT_WINDOW_BYTES_PER_MS = 400_000;
-/** How often a sender checks whether its connection takes more. */
-const SNAPSHOT_BACKPRESSURE_POLL_MS = 5;
 
 export interface SnapshotSenderOptions {
   readonly term: number;

@@ -9,9 +9,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { CheckpointLag } from "./checkpoint-lag.ts";
-
-/** Retry delay after a snapshot could not be written, for example on a full disk. */
-const SNAPSHOT_WRITE_RETRY_MS = 5_000;
+import { SNAPSHOT_WRITE_RETRY_MS } from "../limits.ts";
 
 /** What is needed to write the state to disk, whether as a snapshot or as records (store-writer.ts). */
 export interface CheckpointOptions {

@@ -10,11 +10,10 @@ import type { StateHost } from "../context/replicated-state.ts";
 import type { Command, StateMachine } from "../context/state-machine.ts";
 import { UserSnapshotReader, UserSnapshotSource } from "./user-snapshot.ts";
 import { corruptDataError } from "../../storage/storage-errors.ts";
+import { STATE_MACHINE_SLOW_LOG_INTERVAL_MS } from "../limits.ts";
 
 /** Calls to a custom state machine that take longer than this are logged, because they block the node. */
 const STATE_MACHINE_SLOW_MS = 100;
-/** Minimum interval between warnings about slow calls. */
-const STATE_MACHINE_SLOW_LOG_INTERVAL_MS = 10_000;
 
 export class UserMachine {
   /** The machine's name in messages. */

@@ -18,7 +18,7 @@ import type { Clock } from "../../host/time/clock.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { CallId, ToNode } from "../../protocol/messages.ts";
 import type { ReplicatedState, StateHandlers, StateHost, SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
-import { OPAQUE_COMMANDS_MAX } from "../limits.ts";
+import { OPAQUE_COMMANDS_MAX, USER_SNAPSHOT_RETRY_MS } from "../limits.ts";
 import { writeOpaqueResult } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
@@ -33,8 +33,6 @@ import { expireDue } from "../context/node-component.ts";
 const APPLY_COMMANDS_MAX = 256;
 /** Approximate time budget for queries in one iteration. */
 const QUERY_ITERATION_MS_MAX = 4;
-/** Retry delay after the machine fails to produce a snapshot. The log is retained meanwhile. */
-const USER_SNAPSHOT_RETRY_MS = 10_000;
 /** A snapshot is aborted if the machine produces no slice for this long. */
 const USER_SNAPSHOT_CHUNK_TIMEOUT_MS = 60_000;
 

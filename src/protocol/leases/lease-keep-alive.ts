@@ -20,6 +20,7 @@ import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";
 import { LeaseDeadline, readClocks, type ClockReading } from "./lease-deadline.ts";
 import type { InternalWrite } from "../internal-write.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
+import { KEEP_ALIVE_CHECK_MS_MIN } from "../limits.ts";
 
 /**
  * Fraction of the TTL, from when the last renewal was sent, after which a lease is renewed. The
@@ -33,8 +34,6 @@ const LEASE_RENEW_TTL_FRACTION = 1 / 3;
 const LEASE_PIGGYBACK_TTL_FRACTION = 1 / 6;
 /** Fraction of the TTL to wait before retrying a failed renewal. */
 const LEASE_RETRY_TTL_FRACTION = 1 / 12;
-/** Minimum interval between checks of the kept-alive leases. Very short TTLs lower it. */
-const KEEP_ALIVE_CHECK_MS_MIN = 20;
 
 export type KeepAliveCall = ToNode & { readonly kind: "keepAlive" };
 

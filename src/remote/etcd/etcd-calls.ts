@@ -7,9 +7,7 @@ import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import type { Method } from "../../rpc/grpc/method.ts";
 import type { GrpcChannel } from "../grpc/channel.ts";
 import { revisionOfResponse, type WithResponseHeader } from "./etcd-results.ts";
-
-/** Delay before repeating a request to etcd, which checks for lagging watches ten times a second. */
-const ETCD_RETRY_MS = 50;
+import { ETCD_RETRY_MS } from "../limits.ts";
 
 type Service = "KV" | "Watch" | "Lease" | "Cluster" | "Maintenance" | "Auth";
 type Methods<S extends Service> = (typeof SERVICES)[`etcdserverpb.${S}`];

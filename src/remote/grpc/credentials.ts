@@ -4,17 +4,12 @@ import type { Clock, Timer } from "../../host/time/clock.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";
 import { isToken, TOKEN_FORMAT, type ConnectSettings } from "../options.ts";
 import { bestEffort } from "../../host/best-effort.ts";
-
-/** For a token without a known expiry. A JWT is refreshed halfway through its remaining lifetime instead. */
-const TOKEN_REFRESH_INTERVAL_MS = 60_000;
-/**
- * Minimum interval between refreshes, also after the token function has failed. A token that a server rejects
- * is replaced at once.
- */
-const TOKEN_REFRESH_INTERVAL_MS_MIN = 500;
-/** A rejected password is retried with backoff, because the server throttles an address that keeps sending a wrong one. */
-const LOGIN_BACKOFF_MS_MIN = 1_000;
-const LOGIN_BACKOFF_MS_MAX = 30_000;
+import {
+  TOKEN_REFRESH_INTERVAL_MS,
+  TOKEN_REFRESH_INTERVAL_MS_MIN,
+  LOGIN_BACKOFF_MS_MIN,
+  LOGIN_BACKOFF_MS_MAX,
+} from "../limits.ts";
 
 /** Returns a token for the user, or undefined if the server does not require one. */
 export type LogIn = (user: { readonly username: string; readonly password: string }) => Promise<string | undefined>;

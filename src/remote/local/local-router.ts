@@ -3,11 +3,7 @@ import type { Clock } from "../../host/time/clock.ts";
 import { noEndpointError } from "../routing/member-connection.ts";
 import { Router, type RouterListener, type RouterOptions } from "../routing/router.ts";
 import { openProcessConnection, type ProcessConnection, type ProcessConnectionOptions } from "./process-connection.ts";
-
-/** Shortest interval at which an attached engine looks for the next node. It adds to the pause of a takeover. */
-const LOCAL_RECONNECT_MS_MIN = 5;
-/** Longest such interval, reached while no process can start the node. */
-const LOCAL_RECONNECT_MS_MAX = 250;
+import { LOCAL_RECONNECT_MS_MIN, LOCAL_RECONNECT_MS_MAX } from "../limits.ts";
 
 export interface ReconnectOptions extends ProcessConnectionOptions {
   readonly clock: Clock;

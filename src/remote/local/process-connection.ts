@@ -26,9 +26,8 @@ import { VERSION } from "../../version.ts";
 import type { MemberLimits } from "../../wire/remote-protocol.ts";
 import { ConnectionEmitter, noEndpointError, type MemberConnection } from "../routing/member-connection.ts";
 import { INTERNAL_CALL_ID_FIRST } from "../routing/router.ts";
+import { LOCAL_PING_MS } from "../limits.ts";
 
-/** How often an attached engine checks that it has heard from the node, and pings it. */
-const LOCAL_PING_MS = 1_000;
 /** After this many silent intervals, it stops being ready. The node's thread normally responds within milliseconds. */
 const LOCAL_SILENT_INTERVALS_MAX = 3;
 

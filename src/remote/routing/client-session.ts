@@ -13,9 +13,7 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { InternalWrite } from "../../protocol/internal-write.ts";
 import { readClocks } from "../../protocol/leases/lease-deadline.ts";
-
-/** While the cluster's session table is full, a client writes without deduplication, and tries again this often. */
-const SESSION_OPEN_RETRY_MS = 10_000;
+import { SESSION_OPEN_RETRY_MS } from "../limits.ts";
 
 type PackedWrite = Pick<InternalWrite, "record" | "commands">;
 

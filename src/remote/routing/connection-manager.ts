@@ -15,15 +15,8 @@ import { noEndpointError, type Dial, type MemberConnection } from "./member-conn
 import { monitorLiveness, type LivenessOptions } from "./liveness-monitor.ts";
 import type { ConnectionEvent } from "../connection-events.ts";
 import { assert } from "../../core/assert.ts";
+import { RECONNECT_BACKOFF_MS_MIN, RECONNECT_BACKOFF_MS_MAX, LEADER_SEARCH_BACKOFF_MS_MAX } from "../limits.ts";
 
-/** First step of the exponential backoff between attempts to find a member. The first attempt starts immediately. */
-const RECONNECT_BACKOFF_MS_MIN = 20;
-/** Short, because calls wait while the client has no member with a leader. */
-const RECONNECT_BACKOFF_MS_MAX = 500;
-/**
- * Maximum backoff between searches for the leader while a follower serves calls. It is long, because the leader only saves a hop.
- */
-const LEADER_SEARCH_BACKOFF_MS_MAX = 30_000;
 /**
  * How long a switch to the leader waits for writes on the old connection to drain before it is
  * postponed. New writes are held back meanwhile.

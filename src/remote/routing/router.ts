@@ -23,6 +23,7 @@ import { noEndpointError, type MemberConnection } from "./member-connection.ts";
 import { ResumableWatch } from "./resumable-watch.ts";
 import { isTokenRejection, RoutedCall } from "./routed-call.ts";
 import { StreamResetRecovery } from "./stream-reset-recovery.ts";
+import { ROUTER_WATCH_RETRY_MS } from "../limits.ts";
 
 /** The client waits this much longer for a member's timeout response, which says best why the call took too long. */
 const ROUTER_TIMEOUT_GRACE_MS = 100;
@@ -32,8 +33,6 @@ const ROUTER_PENDING_WRITE_BYTES_MAX = 256 << 20;
 const ROUTER_IN_FLIGHT_CALLS_MAX = REMOTE_STREAM_CALLS_MAX / 2;
 /** Further writes stay queued, where they can still fail with the guarantee that they were not applied. */
 const ROUTER_IN_FLIGHT_BYTES_MAX = 8 << 20;
-/** Delay before reopening a watch that a member could not serve. A new connection reopens it sooner. */
-const ROUTER_WATCH_RETRY_MS = 500;
 /** First ID for the router's own writes, far above those of its callers. */
 export const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
 

@@ -10,6 +10,8 @@ import {
   GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
   HTTP2_LIMITS,
   type Http2Limits,
+  GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
+  GRPC_CONNECT_TIMEOUT_MS_DEFAULT,
 } from "../limits.ts";
 import { WriteBatcher } from "../http2/write-batcher.ts";
 import { parseEndpoint } from "./address.ts";
@@ -32,10 +34,6 @@ const GRPC_QUEUED_CALLS_MAX = 100_000;
  * cost a whole connect timeout.
  */
 const GRPC_DIAL_STAGGER_MS = 300;
-/** Default receive budget of one client connection, so that one server cannot exhaust the client's. */
-const GRPC_CLIENT_CONNECTION_BYTES_DEFAULT = 64 << 20;
-/** Default timeout for DNS lookup, the TLS handshake and the server's SETTINGS together. */
-const GRPC_CONNECT_TIMEOUT_MS_DEFAULT = 10_000;
 
 export interface RpcClientOptions {
   /**

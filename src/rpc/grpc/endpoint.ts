@@ -6,11 +6,8 @@ import { nextBackoff, withJitter } from "../../host/time/backoff.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";
+import { GRPC_BACKOFF_MS_MIN, GRPC_BACKOFF_MS_MAX } from "../limits.ts";
 
-/** Initial backoff after a failed connection attempt. Each subsequent one is GRPC_BACKOFF_FACTOR times as long. */
-const GRPC_BACKOFF_MS_MIN = 100;
-/** Maximum backoff between connection attempts. A connection that lasted this long also resets the backoff. */
-const GRPC_BACKOFF_MS_MAX = 10_000;
 /** Growth of the backoff after each failed attempt, as in gRPC's connection backoff protocol. */
 const GRPC_BACKOFF_FACTOR = 1.6;
 /** Random variation of each backoff (±20%), so that clients do not all reconnect at once. */

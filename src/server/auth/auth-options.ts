@@ -8,10 +8,7 @@ import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/
 import { invalidArgument } from "../../errors.ts";
 import { isLoopback } from "../../host/network/address.ts";
 import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
-import { TOKEN_TTL_MS_RANGE } from "../limits.ts";
-
-/** Default TTL of an auth token. Same default as etcd. */
-const TOKEN_TTL_MS_DEFAULT = 300_000;
+import { TOKEN_TTL_MS_RANGE, TOKEN_TTL_MS_DEFAULT } from "../limits.ts";
 
 /** An external OpenID Connect token issuer. */
 export interface OidcOptions {

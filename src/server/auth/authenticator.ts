@@ -27,6 +27,7 @@ import { SignatureQueue, invalidTokenError, type VerifiedToken, type AuthWarning
 import { assert } from "../../core/assert.ts";
 import type { Backend } from "../grpc/backend.ts";
 import type { ServerThreadLog } from "../server-thread-log.ts";
+import { AUTH_DISABLED_RECHECK_MS } from "../limits.ts";
 
 /**
  * Size of a server thread's cache of verified tokens: enough for about 20,000 RSA-signed tokens.
@@ -40,8 +41,6 @@ const TOKEN_CACHE_BYTES_MAX = 16 << 20;
 const IGNORED_TOKEN_CACHE_BYTES_MAX = 1 << 20;
 /** While auth is disabled, the maximum time that a new token waits for a quorum to confirm that it still is. */
 const AUTH_DISABLED_CHECK_TIMEOUT_MS = 1_000;
-/** Retry interval if no quorum confirmed that auth is disabled, so that not every call waits during a quorum loss. */
-const AUTH_DISABLED_RECHECK_MS = 10_000;
 /**
  * Admission control for calls awaiting authentication. Beyond this many, only addresses with few
  * pending calls are admitted, up to twice this number.

@@ -11,24 +11,14 @@ import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { fetchDocument, resolveSecureUrl, readDocument, type JsonDocument } from "./oidc-http.ts";
 import type { ResolvedOidcOptions } from "./auth-options.ts";
 import { loadJose, type AuthWarningLogger } from "./tokens.ts";
-import { JWKS_REFRESH_MS } from "../limits.ts";
+import { JWKS_REFRESH_MS, JWKS_RETRY_MS, JWKS_FETCH_INTERVAL_MS_MIN } from "../limits.ts";
 import { createReadStream } from "../../host/files/node-files.ts";
 
-/**
- * Interval after a failed refresh of the key set. Shorter than JWKS_REFRESH_MS, so that the cache
- * recovers soon after an outage.
- */
-const JWKS_RETRY_MS = 30_000;
 /**
  * How long the last key set stays in use while the issuer is unreachable, so that an outage does
  * not lock clients out.
  */
 const JWKS_STALE_MS_MAX = 86_400_000;
-/**
- * Minimum interval between fetches, so that unauthenticated clients cannot flood the issuer by
- * sending unknown keys.
- */
-const JWKS_FETCH_INTERVAL_MS_MIN = 5_000;
 /** Timeout of one refresh of the key set, including discovery. */
 const JWKS_FETCH_TIMEOUT_MS = 30_000;
 /**

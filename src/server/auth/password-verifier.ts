@@ -19,14 +19,13 @@ import type { Clock } from "../../host/time/clock.ts";
 import { networkSource } from "../../host/memory/fair-share.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { SingleFlight } from "./single-flight.ts";
+import { PASSWORD_ATTEMPT_INTERVAL_MS } from "../limits.ts";
 
 /**
  * Number of password attempts per address and user that are not delayed. Later ones get one per
  * PASSWORD_ATTEMPT_INTERVAL_MS.
  */
 const PASSWORD_ATTEMPT_BURST = 5;
-/** Interval between password attempts per address and user once the burst is used up, which slows down guessing. */
-const PASSWORD_ATTEMPT_INTERVAL_MS = 1_000;
 /** Maximum delay of a rate-limited password attempt. One that would have to wait longer is rejected. */
 const PASSWORD_ATTEMPT_WAIT_MS_MAX = 5_000;
 /**

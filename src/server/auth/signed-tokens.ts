@@ -20,15 +20,7 @@ import {
   type AuthWarningLogger,
   type TokenProvider,
 } from "./tokens.ts";
-
-/** Interval at which the key files of signed tokens are reloaded, so that keys can be rotated without a restart. */
-const TOKEN_KEY_RELOAD_MS = 5_000;
-/**
- * A token signed with an unknown key triggers an immediate reload of the key files, because another
- * member may have seen the new key first. This interval limits how often unauthenticated clients
- * can cause that.
- */
-const TOKEN_KEY_RELOAD_INTERVAL_MS_MIN = 100;
+import { TOKEN_KEY_RELOAD_MS, TOKEN_KEY_RELOAD_INTERVAL_MS_MIN } from "../limits.ts";
 
 interface SignedTokenDeps {
   readonly authCache: AuthCache;

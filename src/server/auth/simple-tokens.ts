@@ -12,6 +12,7 @@ import type { AuthCache } from "../../engine/auth/auth-cache.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import { invalidTokenError, hashToken, withToken, type VerifiedToken, type TokenProvider } from "./tokens.ts";
+import { UNKNOWN_LOGOUT_INTERVAL_MS } from "../limits.ts";
 
 /**
  * How long a simple token outlives its TTL. etcd sweeps idle tokens once per second, so its tokens
@@ -30,8 +31,6 @@ const SIMPLE_TOKENS_MAX = 100_000;
  * cannot evict all the others.
  */
 const SIMPLE_TOKENS_PER_USER_MAX = 10_000;
-/** Minimum interval between logouts with an unknown token, per thread. Any client can send one, and each causes a write. */
-const UNKNOWN_LOGOUT_INTERVAL_MS = 100;
 /** Maximum number of queued logouts with an unknown token, which bounds their delay to a few seconds. */
 const UNKNOWN_LOGOUTS_WAITING_MAX = 32;
 const LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";

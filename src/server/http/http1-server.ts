@@ -7,6 +7,7 @@ import { nodeHttp } from "../../host/network/node-http.ts";
 import type { Duplex } from "node:stream";
 import { allowHalfClose } from "../node-internals.ts";
 import { formatHttpRejection } from "../../rpc/grpc/http-rejection.ts";
+import { HTTP1_TIMEOUTS_DEFAULT } from "../limits.ts";
 
 /**
  * Idle timeout between requests on an HTTP/1.1 connection. For an idle unauthenticated connection, it expires
@@ -18,14 +19,14 @@ const HTTP1_HEADER_BYTES_MAX = 16_384;
 /** Time for a client to read the response to an invalid request. */
 const HTTP1_LINGER_MS = 1_000;
 
-/** The first two run from the first byte to the end of the headers, and to the end of the body. */
-const DEFAULT_TIMEOUTS = { headersMs: 20_000, requestMs: 60_000, checkIntervalMs: 5_000 };
-
 /**
  * Creates the server, which accepts connections through its "connection" event. Call close() to
  * stop its timer.
  */
-export function createHttp1Server(listener: RequestListener, timeouts: typeof DEFAULT_TIMEOUTS = DEFAULT_TIMEOUTS): Server {
+export function createHttp1Server(
+  listener: RequestListener,
+  timeouts: typeof HTTP1_TIMEOUTS_DEFAULT = HTTP1_TIMEOUTS_DEFAULT,
+): Server {
   const server = nodeHttp.createServer(
     {
       headersTimeout: timeouts.headersMs,

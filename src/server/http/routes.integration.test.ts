@@ -10,8 +10,8 @@ import { createHash } from "node:crypto";
 import { WebSocket } from "ws";
 import { certificateFor, startWithUsers, fetchAuthToken } from "../test/http-users.ts";
 import { startServed } from "../test/wire.ts";
-import { WEB_SOCKET_PING_INTERVAL_MS } from "./web-socket.ts";
 import { SERVER_INTERNALS } from "../server-internals.ts";
+import { WEB_SOCKET_PING_INTERVAL_MS } from "../limits.ts";
 
 type Headers = Readonly<Record<string, string>>;
 

@@ -10,6 +10,7 @@ import { TICKET_ITEM_BYTES, type Ticket } from "../../rpc/index.ts";
 import { Http1Head, toChunkBytes, type HttpCall } from "./http-call.ts";
 import loadWs from "./load-ws.cts";
 import { ResponseBacklog, type ResponseBacklogBudget } from "./response-backlog.ts";
+import { WEB_SOCKET_PING_INTERVAL_MS } from "../limits.ts";
 
 /**
  * High-water mark of a WebSocket's buffered bytes, at which write() signals backpressure. The same
@@ -21,8 +22,6 @@ const WEB_SOCKET_SEND_BYTES_HIGH = 65_536;
  * incomplete request in memory.
  */
 const WEB_SOCKET_MESSAGE_BYTES_MAX = 32_768;
-/** Ping interval. A client that vanishes without closing is detected after about twice this time. */
-export const WEB_SOCKET_PING_INTERVAL_MS = 30_000;
 const CLOSE_NORMAL = 1_000;
 /** Headers stripped when an upgrade is declined and the request is served over HTTP/1.1. */
 const UPGRADE_HEADERS: ReadonlySet<string> = new Set(["upgrade", "connection", "http2-settings"]);

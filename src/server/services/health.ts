@@ -7,9 +7,8 @@ import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import { PROTO_ENUMS } from "../../wire/schema/tables.generated.ts";
+import { HEALTH_WATCH_POLL_MS } from "../limits.ts";
 
-/** Interval at which a gRPC health watch polls the node, and so the longest delay before it reports a change. */
-const HEALTH_WATCH_POLL_MS = 1_000;
 const { SERVING, NOT_SERVING, SERVICE_UNKNOWN } = PROTO_ENUMS["grpc.health.v1.HealthCheckResponse.ServingStatus"];
 
 export function healthService(context: ServiceContext): ServiceHandlers<"grpc.health.v1.Health"> {

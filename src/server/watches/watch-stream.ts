@@ -17,6 +17,7 @@ import { StreamWatch, type CreateRequest, type Creation, type ParentStream } fro
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import { isOpenEnd, readInterval } from "../services/kv-requests.ts";
+import { WATCH_LEADER_CHECK_MS } from "../limits.ts";
 
 /**
  * Maximum number of watches per stream. Watches that the server has canceled count until the client
@@ -35,11 +36,6 @@ const WATCH_QUEUED_RESPONSES_MAX = 100_000;
 const WATCH_CHUNK_TIMEOUT_MS = 60_000;
 /** A watch stream that requires a leader fails after this long without one: three election timeouts. */
 const WATCH_NO_LEADER_TIMEOUT_MS = 3_000;
-/**
- * Interval at which a stream that requires a leader checks for one. It is the resolution of
- * WATCH_NO_LEADER_TIMEOUT_MS.
- */
-const WATCH_LEADER_CHECK_MS = 500;
 /**
  * Number of sent entries that may accumulate in a stream's response queue before it is trimmed,
  * which amortizes the copy.

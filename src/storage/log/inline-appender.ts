@@ -31,6 +31,7 @@ import {
 import { checkFileExists } from "./segment.ts";
 import { withPatience } from "../../host/files/node-busy-files.ts";
 import { ignoreFileError } from "../storage-errors.ts";
+import { INLINE_APPEND_BACKOFF_MS } from "../limits.ts";
 
 /** Larger groups go to the disk thread, so that the node can work while they are written. */
 const INLINE_APPEND_GROUP_BYTES_MAX = 32 << 10;
@@ -53,8 +54,6 @@ const SYNC_LATENCY_EWMA_WEIGHT = 1 / 16;
 const SYNC_LATENCY_SAMPLE_MS_MAX = 4;
 /** A sync slower than this suspends inline appends for INLINE_APPEND_BACKOFF_MS, because it would block the node. */
 const INLINE_APPEND_STALL_MS = 250;
-/** How long the disk thread performs all syncs after a stalled sync or a failed inline append. */
-const INLINE_APPEND_BACKOFF_MS = 60_000;
 
 /** The space granted for inline appends: from `offset` to `end` in the active segment. */
 export interface InlineGrant {

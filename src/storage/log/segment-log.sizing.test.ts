@@ -3,13 +3,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { commitTestSnapshot, createSimFileSystem, entry, meta, openSim, readAll } from "../test/fixture.ts";
 import { SEGMENT_BYTES_LIGHT_LOAD, SPARE_BYTES_MIN } from "./segment-log.ts";
-import { SEGMENT_BYTES } from "../thread/disk-server.ts";
+import { WAL_SEGMENT_BYTES_DEFAULT } from "../limits.ts";
 
 const MIB = 1 << 20;
 
 test("the spare starts small, grows with the data and with large groups, and shrinks when they end", async () => {
   const fileSystem = createSimFileSystem();
-  const { storage, port } = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
+  const { storage, port } = await openSim(fileSystem, { segmentBytes: WAL_SEGMENT_BYTES_DEFAULT });
   const spareBytes = (): number => {
     while (port.server.runBackgroundSlice(false));
     return fileSystem.contents("/data/spare").byteLength;
@@ -41,6 +41,6 @@ test("the spare starts small, grows with the data and with large groups, and shr
   assert.ok(port.server.gauges.diskBytes < 3.1 * SEGMENT_BYTES_LIGHT_LOAD, `${port.server.gauges.diskBytes} bytes`);
 
   await append(1, 100);
-  const reopened = await openSim(fileSystem.durableCopy(), { segmentBytes: SEGMENT_BYTES });
+  const reopened = await openSim(fileSystem.durableCopy(), { segmentBytes: WAL_SEGMENT_BYTES_DEFAULT });
   assert.equal((await readAll(reopened.storage)).at(-1)?.index, storage.lastIndex);
 });

@@ -23,7 +23,7 @@ import type {
 } from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
 import { SegmentLog } from "../log/segment-log.ts";
-import { SEGMENT_BYTES_MIN, WAL_SLICE_BYTES } from "../limits.ts";
+import { SEGMENT_BYTES_MIN, WAL_SLICE_BYTES, WAL_SEGMENT_BYTES_DEFAULT } from "../limits.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
 import { checkLogRange } from "../log/log-bounds.ts";
 import { recoverLog } from "../log/wal-recovery.ts";
@@ -33,8 +33,6 @@ import { diskError, isNoSpace, ignoreFileError, unlessNoSpace, type DiscardedTai
 import { StoreManager, orElse, andThen, type Eventually, type StoreOpener } from "../records/store-manager.ts";
 import { retryWhileBusy, withPatience } from "../../host/files/node-busy-files.ts";
 
-/** Default for the largest size of a log segment, the unit in which the log is preallocated, recycled and removed. */
-export const SEGMENT_BYTES: number = 64 * 1024 * 1024;
 /** Bytes read between progress reports while a directory is opened. Each report wakes the node's thread. */
 const RECOVERY_PROGRESS_BYTES = 4 << 20;
 
@@ -84,7 +82,7 @@ export class DiskServer {
     this.#fileSystem = fileSystem;
     this.#directory = directory;
     this.#options = options;
-    const segmentBytes = Math.max(SEGMENT_BYTES_MIN, options.segmentBytes ?? SEGMENT_BYTES);
+    const segmentBytes = Math.max(SEGMENT_BYTES_MIN, options.segmentBytes ?? WAL_SEGMENT_BYTES_DEFAULT);
     this.#logOptions = {
       fileSystem,
       directory,

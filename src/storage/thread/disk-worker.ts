@@ -15,7 +15,7 @@ import { assert, InvariantError } from "../../core/assert.ts";
 import { packReply, RequestReceiver, type DiskMessage } from "./request-ring.ts";
 import type { DiskReply, DiskRequest, DiskValue } from "./disk-protocol.ts";
 import { DiskQueue } from "./disk-queue.ts";
-import { DISK_IDLE_CHECK_MS } from "../limits.ts";
+import { DISK_IDLE_CHECK_MS, DISK_THREAD_IDLE_RECHECK_MS } from "../limits.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 import { withPatience } from "../../host/files/node-busy-files.ts";
@@ -39,11 +39,6 @@ const DISK_DESCRIPTOR_WAIT_MS = 60_000;
 const DISK_BUSY_FILE_WAIT_MS = 60_000;
 /** Idle time after which the disk thread starts background work. */
 const DISK_THREAD_IDLE_MS = 2;
-/**
- * Delay before checking for background work again, if there was none and only appends have arrived
- * since. Otherwise each write on a quiet node would wake the thread twice.
- */
-const DISK_THREAD_IDLE_RECHECK_MS = 50;
 
 export interface DiskWorkerData extends DiskOptions {
   /** The version of the package that starts the thread. */

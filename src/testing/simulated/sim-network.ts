@@ -19,16 +19,16 @@ import {
   type Transport,
   type TransportEvents,
 } from "../../transport/transport.ts";
-import { DIAL_ONLY_BACKOFF_MS_MAX } from "../../transport/limits.ts";
+import { DIAL_ONLY_BACKOFF_MS_MAX, TRANSPORT_LIMITS } from "../../transport/limits.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
 /** As in the real transport: the backoff between dials, and the delay after a rejected handshake. */
-const SIM_REDIAL_MS_MIN = 50;
-const SIM_REDIAL_MS_MAX = 2_000;
-export const SIM_REDIAL_REJECTED_MS = 5_000;
+const SIM_REDIAL_MS_MIN = TRANSPORT_LIMITS.backoffMinMs;
+const SIM_REDIAL_MS_MAX = TRANSPORT_LIMITS.backoffMaxMs;
+export const SIM_REDIAL_REJECTED_MS: number = TRANSPORT_LIMITS.backoffRejectedMs;
 /** A sender learns this quickly of a reset, or that the peer's process is gone, because its machine still responds. */
 const SIM_RESET_DELAY_MS = 5;
 /** Timeout for a one-off request to a peer, whose process may be paused or may exit before it responds. */

@@ -21,7 +21,7 @@ import type { RangeRequest } from "../commands/range-request.ts";
 import { checkTxn } from "../commands/txn-validation.ts";
 import { readTxn } from "../commands/txn-codec.ts";
 import { isReadOnly, oldestReadRevision } from "../commands/txn-command.ts";
-import { RESULT_BYTES_MAX, TXN_OPS_CEILING, type HistoryLimits } from "../../limits.ts";
+import { RESULT_BYTES_MAX, TXN_OPS_CEILING, type HistoryLimits, DEFAULT_HISTORY_LIMITS } from "../../limits.ts";
 import { KvHasher } from "../reads/kv-hasher.ts";
 import { LeaseReader } from "../reads/lease-reads.ts";
 import { lookUpPoints, recordAt } from "../reads/point-lookup.ts";
@@ -40,9 +40,6 @@ import { EntryApplier, type MachineEntry } from "./entry-applier.ts";
 import { ReadOnlyTxn } from "./read-only-txn.ts";
 import type { UnversionedStore } from "../unversioned/unversioned-store.ts";
 import type { FeatureMachines } from "../../../features/state.ts";
-
-/** The history limits until a command sets others. Replicated. */
-const DEFAULT_HISTORY_LIMITS: HistoryLimits = { maxRevisions: 100_000, maxBytes: 67_108_864 };
 
 /** The initial state of a machine that does not start empty. */
 export interface MachineState {

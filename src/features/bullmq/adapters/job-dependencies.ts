@@ -6,10 +6,9 @@ import { CANCELED_REASON, reasonOf, textOf, toInteger, toJobJson } from "./job-j
 import { formatJobKey, fromReference, toIdBytes, type JobKey } from "./job-keys.ts";
 import { isAbbreviation } from "./long-names.ts";
 import type { QueueClient } from "./queue-client.ts";
+import { PAGE_CHILDREN_DEFAULT } from "../limits.ts";
 
 const CHILD_STATES = { processed: "completed", unprocessed: "pending", ignored: "ignored", failed: "failed" } as const;
-/** BullMQ's default. */
-const PAGE_CHILDREN_DEFAULT = 20;
 /** How often getDependencies() tries to read one state while children are being retried. */
 const READ_TRIES_MAX = 4;
 

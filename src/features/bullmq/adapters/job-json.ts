@@ -5,7 +5,6 @@ import { WALL_MS_MAX } from "../../../core/limits.ts";
 import { invalidArgument } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { decodeId, decodeValue, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
-import { QUEUE_STALLS_MAX_DEFAULT } from "../../queues/client/producer.ts";
 import * as limits from "../../queues/limits.ts";
 import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";
 import { CANCELED, COMPLETED, decodeErrors, listOf, type JobRecord } from "../../queues/state/records/queue-records.ts";
@@ -14,6 +13,7 @@ import { expand, isAbbreviation, toStoredName } from "./long-names.ts";
 import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
 import { KEY_RULES, type AddCommand, type FailurePolicy, KEY_MODES } from "../../queues/commands/job-commands.ts";
 import type { JobPlacement } from "../../queues/commands/job-layouts.ts";
+import { QUEUE_STALLS_MAX_DEFAULT } from "../../queues/limits.ts";
 
 /** BullMQ's flag for each policy but "wait". */
 const POLICY_FLAGS = { failParent: "fpof", ignore: "idof", detach: "rdof", continue: "cpof" } as const;

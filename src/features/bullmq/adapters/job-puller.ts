@@ -33,6 +33,7 @@ import {
 } from "../../queues/commands/ack-and-claim-result.ts";
 import type { RateSettings } from "../../queues/commands/queue-settings.ts";
 import type { Ack, AckAndClaim, RunOutcome, RunRetention } from "../../queues/commands/run-commands.ts";
+import { LOCK_MS_DEFAULT, REMOVALS_MAX_DEFAULT } from "../limits.ts";
 
 /** The token with which BullMQ skips the check of a lock. */
 const ANY_TOKEN = "0";
@@ -40,9 +41,6 @@ const ANY_TOKEN = "0";
 const RUNS_REMEMBERED = 10_000;
 /** A worker's name is part of its description. */
 const WORKER_NAME_BYTES_MAX = 200;
-/** BullMQ's defaults. */
-const LOCK_MS_DEFAULT = 30_000;
-const REMOVALS_MAX_DEFAULT = 1_000;
 /** A shorter lock could expire while its job waits to be delivered. */
 const STANDING_LOCK_MS_MIN = 1_000;
 const STALLED_TOO_OFTEN = "job stalled more than allowable limit";

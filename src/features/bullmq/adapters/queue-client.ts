@@ -20,9 +20,8 @@ import { expand, isAbbreviation } from "./long-names.ts";
 import type { DetailLookup, DetailLookupResults } from "../../queues/state/reads/detail-lookups.ts";
 import { modeOf, type JobChange, type JobStatus } from "../../queues/commands/job-commands.ts";
 import type { QueueCommand, QueueResults } from "../../queues/commands/queue-command.ts";
+import { TEST_CLUSTER_POLL_MS } from "../limits.ts";
 
-/** Interval at which a wait in a test cluster polls. A long poll would make its virtual time race ahead of BullMQ's timers. */
-const TEST_CLUSTER_POLL_MS = 5;
 /** The number of commands that a call on many jobs has in flight. */
 export const BULK_COMMANDS_MAX = 1_000;
 

@@ -13,11 +13,10 @@ import { Wakeup } from "../../../host/async/wakeup.ts";
 import type { QueueContext } from "../../queues/client/queue-context.ts";
 import { isBacklogFull } from "../../queues/client/job-codec.ts";
 import { BULLMQ_OPENING } from "../../queues/client/bullmq-opening.ts";
+import { DRAIN_POLL_MS } from "../limits.ts";
 
 /** An earlier expiry would move no job. This leaves a restarted process the time to revoke the lease of its predecessor. */
 const TTL_MS_MIN = 30_000;
-/** Interval at which a closing worker checks whether the locks of its remaining jobs have expired. */
-const DRAIN_POLL_MS = 250;
 
 export interface WorkerLeaseOptions {
   /** JSON that describes the worker to operators. */

@@ -15,14 +15,12 @@ import { nextBackoff } from "../../../host/time/backoff.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { CacheLoader } from "../api.ts";
-import { CACHE_CLAIM_MS } from "../limits.ts";
+import { CACHE_CLAIM_MS, LOAD_POLL_MS } from "../limits.ts";
 import type { CacheItem } from "../state/cache-records.ts";
 import type { CacheCalls } from "./cache-calls.ts";
 import { encodeCacheValue } from "./cache-values.ts";
 
 const RENEWAL_INTERVAL_MS = CACHE_CLAIM_MS / 4;
-/** The delays between reads while another client loads. An engine's reads cost next to nothing. */
-const POLL_MS = { min: 2, max: 50 };
 
 export interface Load {
   readonly name: string;
@@ -68,7 +66,7 @@ export class CacheLoads {
       const loaded = await flight.loaded.catch(() => undefined);
       if (call <= flight.coversCall) return await flight.loaded;
       // After a load that stored nothing, other clients must get a turn, however busy this one is.
-      if (loaded === undefined) delayMs = 2 * POLL_MS.max;
+      if (loaded === undefined) delayMs = 2 * LOAD_POLL_MS.max;
     }
   }
 
@@ -104,7 +102,7 @@ export class CacheLoads {
         if (claim !== undefined) return await this.#loadWithClaim(load, claim, ended, cover);
       }
       if (clock.now() >= waitsUntil) return await this.#loadWithClaim(load, 0, ended, cover);
-      delayMs = nextBackoff(delayMs, POLL_MS.min, POLL_MS.max);
+      delayMs = nextBackoff(delayMs, LOAD_POLL_MS.min, LOAD_POLL_MS.max);
       await ended.sleep(clock, delayMs);
     }
   }

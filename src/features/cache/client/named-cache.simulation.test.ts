@@ -9,7 +9,7 @@ import { openCluster } from "../../queues/test/queue-fixture.ts";
 import type { Cache } from "../api.ts";
 import { CACHE_DELETE_STEP_ENTRIES } from "../state/cache-machine.ts";
 import { readCaches } from "./named-cache.ts";
-import { REPORT_INTERVAL_MS } from "./read-reporter.ts";
+import { REPORT_INTERVAL_MS } from "../limits.ts";
 
 const MIB = 1 << 20;
 const ENTRY_OVERHEAD_BYTES = 450;

@@ -10,16 +10,20 @@ import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
 import type * as api from "../api.ts";
 import { SET_STORED, takenName, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
-import { CACHE_KEY_BYTES_MAX, CACHE_LOOKUP_ENTRIES_MAX, CACHE_TTL_MS_MAX, CACHES_PREFIX } from "../limits.ts";
+import {
+  CACHE_KEY_BYTES_MAX,
+  CACHE_LOOKUP_ENTRIES_MAX,
+  CACHE_TTL_MS_MAX,
+  CACHES_PREFIX,
+  LOAD_MS_DEFAULT,
+  PAGE_ENTRIES_DEFAULT,
+} from "../limits.ts";
 import type { CacheUsage } from "../state/cache-machine.ts";
 import type { CacheItem } from "../state/cache-records.ts";
 import { CacheCalls } from "./cache-calls.ts";
 import { CacheLoads } from "./cache-loads.ts";
 import { decodeCacheValue, encodeCacheValue, keyOfName, toName } from "./cache-values.ts";
 import { ReadReporter } from "./read-reporter.ts";
-
-const LOAD_MS_DEFAULT = 30_000;
-const PAGE_ENTRIES_DEFAULT = 100;
 
 const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 const CACHE_OPTIONS: ReadonlySet<string> = new Set(["ttlMs"]);

@@ -7,11 +7,9 @@ import type { SenderContext } from "../../../client/calls/client-context.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { EngineError } from "../../../errors.ts";
 import { SET_CROWDED } from "../commands/cache-command.ts";
-import { CACHE_REPORT_KEYS_MAX } from "../limits.ts";
+import { CACHE_REPORT_KEYS_MAX, REPORT_INTERVAL_MS } from "../limits.ts";
 import type { CacheCalls } from "./cache-calls.ts";
 
-/** How long reads are collected, which limits the writes that a client causes by reading. */
-export const REPORT_INTERVAL_MS = 2_000;
 /** A write takes a report along once that has this many keys, so that reports keep pace with evictions. */
 const EARLY_REPORT_KEYS = 32;
 /** A report drops its older keys at about this size. */

@@ -28,11 +28,10 @@ import {
 } from "./socket-io-link.ts";
 import { withUnrefTimers, type Timer } from "../../../host/time/clock.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
+import { SOCKET_IO_ROLL_CALL_INTERVAL_MS } from "../limits.ts";
 
 export type { SocketIoAdapterOptions, SocketIoEmitter, SocketIoEmitterOptions };
 
-/** While a request waits, a roll call at this interval finds the servers that have gone. */
-const SOCKET_IO_ROLL_CALL_INTERVAL_MS = 500;
 /** Well within the five seconds that the least patient platforms give a process to stop. */
 const SOCKET_IO_CLOSE_WAIT_MS = 2_000;
 

@@ -15,15 +15,13 @@ import { closingIterator } from "../../../client/views/closing-iterator.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import type { ChannelCodec } from "./channel-codec.ts";
-import { FLOW_WINDOW_BYTES_MIN, CHANNEL_POLL_MS } from "../limits.ts";
+import { FLOW_WINDOW_BYTES_MIN, CHANNEL_POLL_MS, OVERLOADED_POLL_RETRY_MS } from "../limits.ts";
 import type { CallSender } from "../../../client/calls/call-sender.ts";
 import type { CallId } from "../../../protocol/messages.ts";
 import { CHANNEL_LARGE_BATCH_BYTES_MAX, CHANNEL_RECEIVE_BYTES_MAX, fieldEnd } from "../../../protocol/channel-batch.ts";
 
 /** A subscriber retries after a timeout, so its calls need not follow the client's, which could be shorter than their waits. */
 const TIMEOUT_MS = 1.5 * CHANNEL_POLL_MS;
-/** How long a subscriber waits before it repeats a poll that was rejected with OVERLOADED. */
-const OVERLOADED_POLL_RETRY_MS = 250;
 /** Backoff between attempts to subscribe again. */
 const RESUBSCRIBE_MS_MIN = 50;
 const RESUBSCRIBE_MS_MAX = 1_000;

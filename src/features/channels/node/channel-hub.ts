@@ -31,7 +31,7 @@ import {
 import { Backlogs, type Backlog } from "./backlogs.ts";
 import { FanOutQueue } from "./fan-out-queue.ts";
 import { PeerStream } from "./peer-stream.ts";
-import { CHANNEL_POLL_MS, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_WAIT_TICKS } from "../limits.ts";
+import { CHANNEL_POLL_MS, CHANNEL_BATCH_OVERHEAD_BYTES, CHANNEL_WAIT_TICKS, CHANNEL_TICK_MS } from "../limits.ts";
 import type { FeatureService } from "../../../node/feature-hooks.ts";
 import { assert } from "../../../core/assert.ts";
 import { IntervalIndex } from "../../../core/kv/table/interval-index.ts";
@@ -49,8 +49,6 @@ import { MessageAssembler, type MessagePart } from "../../../core/message-parts.
 export const CHANNEL_SUBSCRIPTIONS_MAX = 16_384;
 /** Limit on the responses to subscribers in one iteration, which then takes milliseconds. */
 const CHANNEL_FLUSH_BYTES_MAX = 16 << 20;
-/** Interval of the probes between members while either has subscribers. They reveal the loss of the last messages. */
-const CHANNEL_TICK_MS = 500;
 /** Number of remote publishers whose last batch is remembered, to keep their messages in order across a failover. */
 const CHANNEL_PUBLISHERS_MAX = 16_384;
 /** Limit on the messages whose parts are arriving. It holds three of the largest. */

@@ -16,9 +16,8 @@ import type { PageOptions } from "../../../client/common-types.ts";
 import { isLockKey } from "../../../core/feature-keys.ts";
 import { READ_OPTIONS } from "../../../client/calls/client-context.ts";
 import { RangeView } from "../../../client/views/key-view.ts";
+import { COLLECTION_PAGE_ITEMS_DEFAULT } from "../limits.ts";
 
-/** Default page size of a collection. Each document is validated, so it is about what one screen shows. */
-const COLLECTION_PAGE_ITEMS_DEFAULT = 100;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["schema", "codec", "prefix"]);
 const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", "prevKv"]);
 const KNOWN_LIST: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "cursor"]);

@@ -30,6 +30,7 @@ import { StrayRows } from "./stray-rows.ts";
 import { createTransactionRunner } from "./transaction-runner.ts";
 import type { CloseOptions } from "../../../client/background-work.ts";
 import type { Leadership } from "../../locks/api.ts";
+import { OUTBOX_RETRY_MS, OUTBOX_SWEEP_MS_MAX } from "../limits.ts";
 
 /**
  * add() cannot see when its transaction commits, so it leaves a hint, and its replica polls until the row is relayed or the hint
@@ -43,13 +44,9 @@ const OUTBOX_MISSES = { max: 64, pauseMs: 20 };
 const OUTBOX_YIELD_MS = 20;
 /** Maximum number of hints whose rows have not been relayed. Those of rolled-back rows never are. */
 const OUTBOX_HINTS_MAX = 1_000;
-/** Delay between the passes over the held rows. */
-const OUTBOX_RETRY_MS = 1_000;
 /** Interval at which each replica reads the backlog, and the lag at which it warns. */
 const OUTBOX_SAMPLE_MS = 10_000;
 const OUTBOX_LAG_WARNING_MS = 60_000;
-/** Each replica reads the whole table at its start, and then at intervals that double up to this. */
-const OUTBOX_SWEEP_MS_MAX = 600_000;
 /** What the relay's transaction adds to a job: the receipt, the turn and four keys. */
 const OUTBOX_TXN_OVERHEAD_BYTES = 2_048;
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", "tableSchema", ...BACKGROUND_OPTIONS]);

@@ -15,6 +15,7 @@ import { jobScheduleCommands } from "./queue-schedules.ts";
 import { groupCommands } from "./queue-groups.ts";
 import { JobQueue } from "../client/job-queue.ts";
 import type { JobLocation, JobInspection } from "../client/job-inspection.ts";
+import { QUEUE_ATTEMPTS_DEFAULT } from "../limits.ts";
 
 function notFound(what: string, line: CommandLine): ExitError {
   return negativeError(`${what} ${JSON.stringify(line.positional("id"))} not found`);
@@ -122,7 +123,7 @@ const add = namespacedCommand("queue add <queue> <json>")
   .option("--window <time>", "Window of --throttle")
   .option("--debounce <key>", "Replace the payload of a job with this key that is not running, and delay it by --delay")
   .option("--priority <n>", "Lower numbers run first. Default: 0")
-  .option("--max-attempts <n>", "Maximum number of attempts. Default: 3", parseInteger)
+  .option("--max-attempts <n>", `Maximum number of attempts. Default: ${QUEUE_ATTEMPTS_DEFAULT}`, parseInteger)
   .runs(async (client, line) => {
     if (line.has("throttle") !== line.has("window")) throw usageError("--throttle and --window must be used together");
     const delayMs = line.durationMs("delay") ?? 0;

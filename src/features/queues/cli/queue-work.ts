@@ -14,6 +14,8 @@ import { queueOf } from "./queue-arguments.ts";
 import { JOB_RESULT_BYTES_MAX } from "../limits.ts";
 import { serverCommand } from "../../../cli/connection.ts";
 import { jsonTextOf, decodeValue } from "../client/job-codec.ts";
+import { GRACE_MS_DEFAULT } from "../../../client/limits.ts";
+import { toDurationText } from "../../../engine/settings/setting.ts";
 
 /** The time between SIGTERM and SIGKILL for a job's program. By default, a lost job may run elsewhere after a second. */
 const JOB_KILL_DELAY_MS = 500;
@@ -35,7 +37,11 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
     "half a second later. On Windows, they are terminated at once. For example: d-engine queue work mail -- python3 send.py",
   )
   .option("--concurrency <n>", "Maximum number of jobs to run at once. Default: 1", parseInteger)
-  .option("--grace <time>", "How long running jobs have to finish after an interrupt, before they are requeued. Default: 5s")
+  .option(
+    "--grace <time>",
+    "How long running jobs have to finish after an interrupt, before they are requeued. " +
+      `Default: ${toDurationText(GRACE_MS_DEFAULT)}`,
+  )
   .addOptions([TTL_OPTION, NAMESPACE_OPTION])
   .runs(async (line, io) => {
     if (line.rest.length === 0)

@@ -3,11 +3,8 @@ import { invalidArgument } from "../../../errors.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import { checkNumber, checkOptions, checkName } from "../../../client/validation.ts";
 import type { AddOptions } from "../api.ts";
-import { JOB_DELAY_RANGE, JOB_DELAY_MS_MAX } from "../limits.ts";
+import { JOB_DELAY_RANGE, JOB_DELAY_MS_MAX, DEBOUNCE_WAIT_FACTOR_DEFAULT } from "../limits.ts";
 import { KEY_MODES, type NewJob } from "../commands/job-commands.ts";
-
-/** A debounced job waits at most this many times its delay by default, so that steady adds cannot keep it from running. */
-const DEBOUNCE_WAIT_FACTOR_DEFAULT = 10;
 
 type KeyArguments = Pick<NewJob, "key" | "keyWindowMs"> & Pick<AddOptions, "delayMs">;
 

@@ -10,14 +10,13 @@
  */
 import type { FeatureHost } from "../../../client/scope/scope.ts";
 import type { Claim } from "./claimed-job.ts";
+import { QUEUE_ISOLATION_POLL_MS } from "../limits.ts";
 
 /**
  * How long a worker claims nothing else so that a poison job can run alone: once for its running jobs to end, and once more
  * for the poison job. The limit keeps long jobs from stopping the queue.
  */
 const QUEUE_ISOLATION_MS = 30_000;
-/** Interval at which a worker checks whether another worker of its client has finished with a poison job. */
-const QUEUE_ISOLATION_POLL_MS = 1_000;
 
 /** Which worker of each client has the turn. */
 const turns = new WeakMap<FeatureHost, PoisonJobIsolation>();

@@ -12,17 +12,13 @@ import { checkAddOptions, KNOWN_ADD, splitBulk, type JobInput } from "./queue-op
 import type { QueueContext } from "./queue-context.ts";
 import { toKeyArguments } from "./deduplication-options.ts";
 import { checkNotNamed } from "./misplaced-arguments.ts";
-import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
+import { JOB_PAYLOAD_BYTES_MAX, QUEUE_ATTEMPTS_DEFAULT, QUEUE_STALLS_MAX_DEFAULT } from "../limits.ts";
 import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
 import { encodeLossless } from "./lossless-json.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import type { AddCommand } from "../commands/job-commands.ts";
 import type { JobTemplate } from "../commands/job-layouts.ts";
 
-/** Default number of attempts, enough to outlast a brief failure of a dependency. */
-const QUEUE_ATTEMPTS_DEFAULT = 3;
-/** Default number of requeues after worker deaths. It exceeds 1 because replicas are killed for reasons other than their jobs. */
-export const QUEUE_STALLS_MAX_DEFAULT = 3;
 /** Limits on the jobs that addBulk() has in flight. */
 const QUEUE_BULK = { maxJobs: 1_000, maxBytes: 1_048_576 };
 /** Counts are stored as u32, and no job reaches more. */

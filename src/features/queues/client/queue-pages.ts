@@ -9,16 +9,13 @@ import type { GroupInfo, JobScheduleInfo, WorkerInfo, JobState, ListJobsOptions,
 import { CALL_OPTIONS, checkNumber, checkOptions, checkName, checkChoice } from "../../../client/validation.ts";
 import { decodeName, decodeValue, toJobInfo } from "./job-codec.ts";
 import { QUEUES_PREFIX, type QueueContext } from "./queue-context.ts";
-import { JOB_ID_BYTES_MAX, JOB_PAGE_JOBS_MAX } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_PAGE_JOBS_MAX, QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
 import type { QueueListingItems } from "../state/reads/queue-listings.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 import { STATES_OF_LISTS, toQueueCounts } from "./queue-calls.ts";
 import { positionOfJob, type JobPosition, type JobCounts } from "../state/reads/queue-lookups.ts";
-
-/** Default page size of list(). */
-const QUEUE_LIST_JOBS_DEFAULT = 100;
 
 export const JOB_STATES: readonly JobState[] = [...new Set(STATES_OF_LISTS)];
 

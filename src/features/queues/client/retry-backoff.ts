@@ -1,12 +1,10 @@
 /** The exponential backoff between a job's attempts. Workers compute it, so the state machine only stores a delay. */
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import type { Backoff } from "../api.ts";
-import { JOB_DELAY_RANGE } from "../limits.ts";
+import { JOB_DELAY_RANGE, QUEUE_BACKOFF_DEFAULT } from "../limits.ts";
 import { withJitter } from "../../../host/time/backoff.ts";
 import type { Random } from "../../../host/random.ts";
 
-/** The jitter keeps jobs that failed together from being retried together. */
-const QUEUE_BACKOFF_DEFAULT = { delayMs: 1_000, factor: 2, maxDelayMs: 3_600_000, jitter: 0.25 };
 const KNOWN_BACKOFF: ReadonlySet<string> = new Set(["delayMs", "factor", "maxDelayMs", "jitter"]);
 
 /** Throws INVALID_ARGUMENT. */

@@ -5,10 +5,10 @@ import type { JobScheduleInfo } from "../api.ts";
 import { decodeValue } from "./job-codec.ts";
 import { BULLMQ_SCHEDULERS, type QueueContext } from "./queue-context.ts";
 import { readQueuePage, toJobScheduleInfo } from "./queue-pages.ts";
+import { QUEUE_LIST_JOBS_DEFAULT } from "../limits.ts";
 
 /** Precedes the cursor of the schedulers' keys, which is empty for their first page. */
 const SCHEDULERS_CURSOR = "schedulers.";
-const PAGE_ROWS_DEFAULT = 100;
 
 export interface InspectedSchedule extends JobScheduleInfo {
   /** BullMQ's workers run such a scheduler, and only its API changes one. */
@@ -21,7 +21,7 @@ interface SchedulePage {
 }
 
 export async function inspectSchedules(queue: QueueContext, options: PageOptions): Promise<SchedulePage> {
-  const { cursor, limit = PAGE_ROWS_DEFAULT } = options;
+  const { cursor, limit = QUEUE_LIST_JOBS_DEFAULT } = options;
   if (cursor?.startsWith(SCHEDULERS_CURSOR))
     return await listSchedulers(queue, { ...options, limit, cursor: cursor.slice(SCHEDULERS_CURSOR.length) || undefined });
   const page = await readQueuePage(queue, "schedules", { ...options, limit });

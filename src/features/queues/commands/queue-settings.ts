@@ -2,14 +2,7 @@
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { ByteWriter } from "../../../core/bytes.ts";
 import { isCount } from "../../../core/count.ts";
-import { JOB_DELAY_MS_MAX } from "../limits.ts";
-
-/** Default limit on a queue's waiting and delayed jobs. Replicated. */
-const QUEUE_BACKLOG_DEFAULT = 1_000_000;
-/** Completed jobs are kept long enough for their results to be read and for retried adds to be deduplicated. Replicated. */
-const QUEUE_KEEP_COMPLETED_DEFAULT = { maxCount: 1_000, maxAgeMs: 86_400_000 };
-/** Failed jobs are kept long enough for an operator to notice them. Replicated. */
-const QUEUE_KEEP_FAILED_DEFAULT = { maxCount: 10_000, maxAgeMs: 604_800_000 };
+import { JOB_DELAY_MS_MAX, QUEUE_BACKLOG_DEFAULT, QUEUE_KEEP_COMPLETED_DEFAULT, QUEUE_KEEP_FAILED_DEFAULT } from "../limits.ts";
 
 /** At most `rateMax` jobs are claimed in any `rateWindowMs`. */
 export interface RateSettings {

@@ -7,9 +7,9 @@ import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { countJobs, type SampledBacklog, type LoggedActivity } from "../state/reads/queue-lookups.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
 import { UnattendedQueues } from "./unattended-queues.ts";
+import { ACTIVITY_INTERVAL_MS } from "../limits.ts";
 
 /** A member counts the runs of the most recently active queues, for the last hour of their activity. That takes up to 15 MB. */
-const ACTIVITY_INTERVAL_MS = 10_000;
 const ACTIVITY_INTERVALS_MAX = 360;
 const ACTIVITY_QUEUES_MAX = 200;
 /** Maximum number of queues that one iteration samples. Each may take hundreds of seeks. */

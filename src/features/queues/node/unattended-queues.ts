@@ -13,6 +13,7 @@ import { spareQueueBytes, checkQueueSpace } from "../state/policies/queue-budget
 import { countJobs } from "../state/reads/queue-lookups.ts";
 import { DELAYED, POISON, READY } from "../state/records/queue-records.ts";
 import type { StoredQueue } from "../state/records/queue-store.ts";
+import { UNATTENDED_RECHECK_MS } from "../limits.ts";
 
 /** A queue is reported once its jobs have waited this long without a worker. */
 const UNATTENDED_MS = 600_000;
@@ -20,9 +21,8 @@ const UNATTENDED_MS = 600_000;
 const WORKER_GAP_MS = 60_000;
 const FILLING_FRACTION = 0.5;
 const CRITICAL_FRACTION = 0.95;
-/** Maximum number of queues that are watched for the log, and the interval at which the next one of them is checked again. */
+/** Maximum number of queues that are watched for the log. */
 const WATCHED_QUEUES_MAX = 200;
-const RECHECK_MS = 1_000;
 /** The doctor reports at most on this many of the fullest queues. */
 const DOCTOR_QUEUES_MAX = 20;
 const ADVICE =
@@ -56,7 +56,7 @@ export class UnattendedQueues {
   step(now: number): void {
     this.#startedAt ??= now;
     if (this.#watched.size === 0 || now < this.#recheckAt) return;
-    this.#recheckAt = now + RECHECK_MS;
+    this.#recheckAt = now + UNATTENDED_RECHECK_MS;
     this.check(this.#watched.values().next().value!, now);
   }
 

@@ -37,9 +37,7 @@ import {
 } from "./parts.tsx";
 import { JobButtons } from "./queue-dialogs.tsx";
 import type { JobDetails } from "../dashboard/protocol.ts";
-
-/** The page polls more often than others, because it shows progress. */
-const JOB_POLL_MS = 1_000;
+import { JOB_POLL_MS } from "../limits.ts";
 
 type Props = { job: Json<JobDetails> };
 

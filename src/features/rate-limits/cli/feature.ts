@@ -7,9 +7,7 @@ import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
 import { namespacedCommand } from "../../../cli/client.ts";
 import { formatRows, formatColumns, formatNameInNamespace, formatCountOf } from "../../../cli/output.ts";
-
-/** Default number of keys that `rate-limit top` shows: about one screen. */
-const CLI_RATE_LIMIT_KEYS_DEFAULT = 20;
+import { CLI_RATE_LIMIT_KEYS_DEFAULT } from "../limits.ts";
 
 /** The limit itself is not stored, and these commands do not depend on it. */
 function limiterOf(client: Client, line: CommandLine): WindowLimiter {

@@ -9,7 +9,7 @@ import { decodeText, decodeJson } from "../../../host/text.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { encodeKey, toRecordPrefix } from "../../../client/scope/record-names.ts";
 import { limiterMemoryOf, type LimiterMemory, type LimiterTotals, type RequestOutcome } from "./limiter-memory.ts";
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX, RATE_LIMIT_RECHECK_MS } from "../limits.ts";
 import { malformedLookupError } from "../../../client/internal-calls.ts";
 import type { Consume, Take, LimiterCommand, LimiterResults, CounterCommand } from "../commands/limiter-command.ts";
 import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
@@ -19,8 +19,6 @@ import { timeoutClock, type Clock } from "../../../host/time/clock.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;
-/** How long a client checks with a read before it writes, after it has found a limiter full or a key exhausted. */
-const RATE_LIMIT_RECHECK_MS = 1_000;
 export const RATE_LIMITS_PREFIX = "__d-engine/rate-limits/";
 export const LIMITER_OPTIONS: ReadonlySet<string> = new Set(["algorithm", "max", "windowMs", "maxKeys", "ifFull"]);
 export const DURATION: { readonly min: number; readonly max: number } = { min: 1, max: RATE_LIMIT_WINDOW_MS_MAX };

@@ -7,11 +7,9 @@ import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { BaseLimiter, LIMITER_OPTIONS, NO_OPTIONS } from "./base-limiter.ts";
 import { encodeKey } from "../../../client/scope/record-names.ts";
-import { RATE_LIMIT_WINDOW_MS_MAX } from "../limits.ts";
+import { RATE_LIMIT_WINDOW_MS_MAX, RATE_LIMIT_WAIT_MS_DEFAULT } from "../limits.ts";
 import type { Take } from "../commands/limiter-command.ts";
 
-/** How far away a turn of wait() may be by default. Busy workers queue up for minutes, and their jobs must not fail for that. */
-const RATE_LIMIT_WAIT_MS_DEFAULT = 600_000;
 const BUCKET_OPTIONS: ReadonlySet<string> = new Set([...LIMITER_OPTIONS, "maxBurst"]);
 
 export class BucketLimiter extends BaseLimiter implements TokenBucketLimiter {

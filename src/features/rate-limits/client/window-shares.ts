@@ -13,13 +13,12 @@ import type { LimiterResult, ShareResult } from "../commands/limiter-result.ts";
 import { limiterMemoryOf, type LimiterMemory, type WindowShare } from "./limiter-memory.ts";
 import { EngineError } from "../../../errors.ts";
 import type { Clock } from "../../../host/time/clock.ts";
+import { SHARE_RETRY_MS } from "../limits.ts";
 
 /** Hits are reported this long after the first of them, or once they fill half of their share. */
 const REPORT_DELAY_MS = 1_000;
 /** They are also reported once this many keys have some, so that reports stay far below the limit on pending calls. */
 const REPORT_KEYS_MAX = 1_000;
-/** How long a client that got no share decides exactly before it asks again. */
-const SHARE_RETRY_MS = 1_000;
 /** A count is read again at this age, because it lacks what other clients have consumed since. */
 const COUNT_AGE_MS_MAX = 1_000;
 

@@ -31,14 +31,11 @@ import {
   type ResetResult,
   type ShareResult,
 } from "../commands/limiter-result.ts";
-import { RATE_LIMIT_PAGE_KEYS } from "../limits.ts";
+import { RATE_LIMIT_PAGE_KEYS, RATE_LIMIT_FULL_RETRY_MS } from "../limits.ts";
 import type { FeatureMachine, RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import { assert } from "../../../core/assert.ts";
 import { localUserOf, type Caller } from "../../../core/kv/auth/caller.ts";
 import { userHashOf, type SpaceKind } from "../../../core/kv/unversioned/space-budget.ts";
-
-/** When a new key should be retried if other data, and not its limiter's own keys, has taken the space. Replicated. */
-const RATE_LIMIT_FULL_RETRY_MS = 1_000;
 
 const COUNTER_SPACE: SpaceKind = {
   name: "rate-limit counters",

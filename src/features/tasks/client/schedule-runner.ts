@@ -19,9 +19,10 @@ import {
   type NextOccurrence,
   type Timetable,
 } from "../../../host/time/timetable.ts";
-import { pollWallClock, SCHEDULE_CLOCK_POLL_MS } from "./wall-clock-poller.ts";
+import { pollWallClock } from "./wall-clock-poller.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 import { runRequestKey } from "./task-keys.ts";
+import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
 
 /**
  * Skipped occurrences beyond this count are reported as one span, so that a long outage does not

@@ -4,9 +4,7 @@
  */
 import type { Clock, Timer } from "../../../host/time/clock.ts";
 import type { Cancellation } from "../../../host/async/cancellation.ts";
-
-/** Interval at which a schedule polls the wall clock, because timers notice neither clock adjustments nor a suspend. */
-export const SCHEDULE_CLOCK_POLL_MS = 1_000;
+import { SCHEDULE_CLOCK_POLL_MS } from "../limits.ts";
 
 interface Poller {
   readonly waiters: Set<(wallTime: number) => void>;

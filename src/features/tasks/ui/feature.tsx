@@ -26,9 +26,7 @@ import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts
 import type { TaskRun } from "../../locks/api.ts";
 import type { ScheduleInfo } from "../api.ts";
 import type { UiFeature } from "../../../dashboard/ui/components/slot.tsx";
-
-/** Pause between polls of the failing schedules on the cluster screen, which take several reads each. */
-const TASKS_POLL_MS = 30_000;
+import { TASKS_POLL_MS } from "../limits.ts";
 
 type Props = { schedule: Json<ScheduleInfo> };
 

@@ -29,9 +29,8 @@ import { equalBytes } from "../../../core/bytes.ts";
 import type { WebSessionBody } from "../commands/web-session-command.ts";
 import { LogRateLimiter } from "../../../host/telemetry/log-rate-limiter.ts";
 import { decodeJson } from "../../../host/text.ts";
+import { SESSION_TTL_MS_DEFAULT } from "../limits.ts";
 
-/** The TTL of a session whose cookie has no expiry. It is that of connect-redis. */
-const SESSION_TTL_MS_DEFAULT = 86_400_000;
 /** express-session computes a cookie's maxAge anew from two readings of the clock, so it can lose this much without a change. */
 const MAX_AGE_DRIFT_MS_MAX = 100;
 

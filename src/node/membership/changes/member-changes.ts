@@ -44,11 +44,10 @@ import type { Probation } from "../../../discovery/node/probation.ts";
 import { hasCaughtUp, isConfigurationSettled } from "../voters.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import { MEMBER_REJECTIONS } from "../../../protocol/member-rejections.ts";
+import { INTERNAL_CHANGE_RETRY_MS } from "../../limits.ts";
 
 /** Maximum number of pending membership changes from local callers. */
 export const MEMBER_CHANGES_MAX = 64;
-/** Retry delay after a change that the node requested for itself is rejected, since the cause may be temporary. */
-const INTERNAL_CHANGE_RETRY_MS = 5_000;
 /** An ID that no caller uses. */
 const INTERNAL_CALL: CallId = 0;
 

@@ -7,9 +7,8 @@ import type { Timer } from "../../../host/time/clock.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { formatBootstrapList } from "../identity/bootstrap-list.ts";
 import { MEMBERS_MAX } from "../../../core/limits.ts";
+import { BOOTSTRAP_LOG_INTERVAL_MS } from "../../limits.ts";
 
-/** Interval at which a bootstrapping member logs the members that it is waiting for. */
-const BOOTSTRAP_LOG_INTERVAL_MS = 5_000;
 /** Maximum number of warnings about mismatched bootstrap lists: two per possible initial member. */
 const BOOTSTRAP_WARNINGS_MAX = 2 * MEMBERS_MAX;
 const ALL_MEMBERS_REASON =

@@ -55,10 +55,8 @@ import { createInitialBase, isSameInitialBase } from "../identity/initial-base.t
 import type { LostDisks } from "./lost-disks.ts";
 import { withStartRevision } from "../identity/start-revision.ts";
 import type { BootstrapLogger } from "./bootstrap-logger.ts";
+import { BOOTSTRAP_POLL_MS_MIN, BOOTSTRAP_POLL_MS_MAX } from "../../limits.ts";
 
-/** The backoff between polls of another initial member. Any change resets it. */
-const BOOTSTRAP_POLL_MS_MIN = 20;
-const BOOTSTRAP_POLL_MS_MAX = 1_000;
 /**
  * Election timeouts for which a peer must keep reporting a leader before its rejection alone
  * counts. A leader that lost quorum steps down after one, and its followers wait for up to two

@@ -20,9 +20,8 @@ import type { Raft } from "../../../core/raft/raft.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { decodeDataHash, encodeDataHash, snapshotRequestFrame, type DataHashFrame } from "../../frames/member-frames.ts";
-import { PINNED_HISTORY_BYTES_MIN } from "../../limits.ts";
+import { PINNED_HISTORY_BYTES_MIN, CORRUPTION_CHECK_INTERVAL_MS } from "../../limits.ts";
 
-const CORRUPTION_CHECK_INTERVAL_MS = 600_000;
 /** Delay before a new leader's first corruption check, as a fraction of the check interval. */
 const CORRUPTION_CHECK_FIRST_FRACTION = 0.1;
 /** Records hashed per slice, a few tenths of a millisecond of work. */

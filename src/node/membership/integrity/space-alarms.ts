@@ -17,8 +17,8 @@ import type { Raft } from "../../../core/raft/raft.ts";
 import { fullDiskFrame, type FullDiskFrame } from "../../frames/cluster-frames.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
+import { FULL_DISK_REPORT_INTERVAL_MS } from "../../limits.ts";
 
-const FULL_DISK_REPORT_INTERVAL_MS = 500;
 const FULL_DISK_REPORT_VALID_MS = 4 * FULL_DISK_REPORT_INTERVAL_MS;
 
 /** A member's report about its own space. */

@@ -19,14 +19,12 @@ import type { Raft } from "../../../core/raft/raft.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { hasCaughtUp, hasTiebreaker } from "../voters.ts";
+import { STALLED_VOTER_BACKOFF_MS_MIN, STALLED_VOTER_BACKOFF_MS_MAX } from "../../limits.ts";
 
 /** A peer stalls if an acknowledgment takes this many election timeouts. A tiebreak then ends before a call times out. */
 const STALL_TIMEOUTS = 2;
 /** It votes again once none has taken half as long, for this many. */
 const TRIAL_TIMEOUTS = 5;
-/** From its second stall on, a peer waits this long for its vote, and up to the maximum after further ones. */
-const STALLED_VOTER_BACKOFF_MS_MIN = 60_000;
-export const STALLED_VOTER_BACKOFF_MS_MAX = 240_000;
 /** Without a leader, a voter of a pair is silent after this many election timeouts. A live one campaigns within two. */
 const LEADERLESS_SILENCE_TIMEOUTS = 3;
 

@@ -5,8 +5,8 @@ import { Cancellation } from "../../../../host/async/cancellation.ts";
 import type { ChildState } from "../../../queues/commands/job-commands.ts";
 import { processClock } from "../queue-client.ts";
 import type { RedisImportOptions } from "./api.ts";
+import { REDIS_TIMEOUT_MS_DEFAULT } from "../../limits.ts";
 
-const TIMEOUT_MS_DEFAULT = 10_000;
 const SCAN_KEYS = 1_000;
 /** The IDs of a state are read at once, because adds would shift the pages of a list. No default quota holds this many jobs. */
 const STATE_JOBS_MAX = 5_000_000;
@@ -54,7 +54,7 @@ export class RedisSource {
   readonly #stop = new Cancellation();
   #lastError: unknown;
 
-  constructor({ connection, timeoutMs = TIMEOUT_MS_DEFAULT, signal }: RedisImportOptions) {
+  constructor({ connection, timeoutMs = REDIS_TIMEOUT_MS_DEFAULT, signal }: RedisImportOptions) {
     this.#backend = createRedisBackend("import", { connection, skipVersionCheck: true });
     this.#backend.on("error", (error: unknown) => (this.#lastError = error));
     this.#timeoutMs = timeoutMs;
