@@ -123,6 +123,7 @@ test("a restore before an entry ignores a tail that no heartbeat promises, which
   cpSync(path.join(otherBucket, tail), path.join(bucket, tail), { recursive: true });
 
   const restored = temporaryDirectory();
-  await Engine.restore({ from: { url: pathToFileURL(bucket).href }, dataDir: restored, beforeEntry: entry });
+  const { leftOut } = await Engine.restore({ from: { url: pathToFileURL(bucket).href }, dataDir: restored, beforeEntry: entry });
+  assert.ok(leftOut!.lastEntry > entry, "the tail counts as left out");
   assert.equal(await (await open(context, { dataDir: restored })).get("uncommitted"), undefined);
 });

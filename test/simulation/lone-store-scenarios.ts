@@ -91,16 +91,36 @@ export const SCENARIOS: Scenarios = {
     await expectWaiting(deployment, [deployment.start()], /lacks some of them/);
   },
 
-  "a survivor does not wait for a backup that is known to fail": async (seed) => {
+  "a survivor waits only once for a backup that is known to fail": async (seed) => {
     const deployment = await deployPair(withOldCluster(seed));
     const { bucket, scheduler, leader } = deployment;
     bucket.rejectedNames = /^(?!discovery)/;
     await scheduler.advance(3_000);
     deployment.crash(followerOf(deployment));
-    assert.equal(await measureWaiting(deployment, 15_000), 0, "writes wait in vain");
+    assert.ok((await measureWaiting(deployment, 20_000)) < 3_500, "writes wait in vain");
     assert.match(leader.complaints.join(), /writes are on one disk.*uploads are failing/);
     bucket.rejectedNames = undefined;
     await expectPromiseKept(deployment, 12_000);
+  },
+
+  "a survivor promises at once, although the increments still pause after an outage": async (seed) => {
+    const deployment = await deployPair({ ...withOldCluster(seed), maxRequestGapMs: 1_000 });
+    deployment.bucket.rejectedNames = /\/log_/;
+    await deployment.scheduler.advance(20_000);
+    deployment.bucket.rejectedNames = undefined;
+    deployment.crash(followerOf(deployment));
+    await expectPromiseKept(deployment, 2_000);
+  },
+
+  "a backup that has lost its base and rejects uploads does not stop writes": async (seed) => {
+    const deployment = await deployOnDatabase(seed);
+    const { bucket, scheduler, leader } = deployment;
+    for (const name of namesOf(deployment, /\/base_|\/log_/)) bucket.objects.delete(name);
+    bucket.rejectedNames = /^(?!discovery)/;
+    await deployment.until("it has noticed", () => leader.complaints.join().includes("has disappeared"), 120_000);
+    deployment.isIdle = false;
+    await scheduler.advance(6_000);
+    await expectWrite(deployment, leader, 1_000);
   },
 
   "attempts to catch up become rare, but a replica that has had a peer since tries at once": async (seed) => {

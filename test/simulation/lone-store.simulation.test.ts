@@ -8,6 +8,12 @@ const LOSES = /was lost|issued twice|lacks some of them/;
 testScenarios(SCENARIOS, { slow: ["a pair whose store is too far", "attempts to catch up"] });
 
 testMutants("test/simulation/lone-store-scenarios.ts", [
+  [
+    "an old report prevents the first attempt",
+    "a survivor promises at once",
+    /it has promised/,
+    [LINK, " && this.#ruleOf(raft).backoffMs > 0", ""],
+  ],
   ["a chain counts in any epoch", "a promotion loses a part", LOSES, [LINK, "report?.ledgerId !== ledgerId", "!report"]],
   [
     "a segment counts in any epoch",

@@ -97,10 +97,11 @@ export async function replayBefore(
 ): Promise<ReplayedState & { readonly lastEntry: number }> {
   const { clusterId, uploads } = plan.timeline;
   const state = await replayPlan(reader, plan, { beforeEntry });
-  const names = isSynchronous ? (await reader.list(tailPrefix(clusterId))).map(({ name }) => name) : [];
+  const names = (await reader.list(tailPrefix(clusterId))).map(({ name }) => name);
   const tailEnd = planTail(names, state.kv.appliedIndex)?.at(-1)?.last ?? 0;
   const lastEntry = uploads.reduce((highest, { last }) => Math.max(highest, last), Math.max(tailEnd, beforeEntry));
-  return { ...(tailEnd < beforeEntry ? state : await replayTail(reader, state, names, beforeEntry)), lastEntry };
+  if (!isSynchronous || tailEnd < beforeEntry) return { ...state, lastEntry };
+  return { ...(await replayTail(reader, state, names, beforeEntry)), lastEntry };
 }
 
 /** Returns the hash of a whole state, which is the same on every member that has applied the same entries. */

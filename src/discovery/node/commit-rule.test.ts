@@ -53,3 +53,9 @@ for (const [name, rule, input, expected] of CASES)
         : stepCommitRule(rule, { ...OBSERVED, ...input });
     assert.deepEqual([next.kind, next.round], [expected, rule.round + Number(expected !== rule.kind)]);
   });
+
+test("the pause doubles only if the promise has not lasted", () => {
+  const pauseAt = (now: number): number =>
+    afterHeartbeat({ ...PROMISED, backoffMs: 40_000 }, { ...HEARTBEAT, now, isSynchronous: false, isStoreSlow: true }).backoffMs;
+  assert.deepEqual([pauseAt(60_000), pauseAt(3_600_000)], [80_000, 10_000]);
+});

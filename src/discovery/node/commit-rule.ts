@@ -26,7 +26,8 @@ import { CATCH_UP_RETRY_MS_MIN, CATCH_UP_RETRY_MS_MAX } from "../limits.ts";
 export const CATCH_UP_MS_MAX = 3_000;
 
 export type CommitRule = { readonly round: number; readonly backoffMs: number } & (
-  | { readonly kind: "elected" | "promised" | "withdrawing" }
+  | { readonly kind: "elected" | "withdrawing" }
+  | { readonly kind: "promised"; readonly since: number }
   | { readonly kind: "quorum"; readonly retryAt: number }
   /** `ledgerId` changes at a failover of the store, which may lose what has been uploaded. */
   | { readonly kind: "catchingUp"; readonly ledgerId: string; readonly through: number; readonly deadline: number }
@@ -86,13 +87,16 @@ export function afterHeartbeat(rule: CommitRule, observed: HeartbeatObservations
   const { now, isSynchronous, isStoreSlow, isTailStalled } = observed;
   switch (rule.kind) {
     case "elected":
-      return isSynchronous ? { kind: "promised", ...nextRound(rule) } : toQuorum(rule);
+      return isSynchronous ? { kind: "promised", ...nextRound(rule), since: now } : toQuorum(rule);
     case "offered":
       // Even if this heartbeat lacks the promise, another attempt of the round may yet make it.
-      return { kind: "promised", ...nextRound(rule) };
-    case "promised":
-      if (isSynchronous) return isTailStalled ? { kind: "withdrawing", ...nextRound(rule) } : rule;
-      return isStoreSlow ? backOff(rule, now) : toQuorum(rule);
+      return { kind: "promised", ...nextRound(rule), since: now };
+    case "promised": {
+      // A store that has kept up for long starts again with the shortest pause.
+      const past = now - rule.since > CATCH_UP_RETRY_MS_MAX ? { ...rule, backoffMs: 0 } : rule;
+      if (isSynchronous) return isTailStalled ? { kind: "withdrawing", ...nextRound(past) } : rule;
+      return isStoreSlow ? backOff(past, now) : toQuorum(rule);
+    }
     case "withdrawing":
       return isSynchronous ? rule : backOff(rule, now);
     case "quorum":

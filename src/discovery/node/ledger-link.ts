@@ -186,7 +186,8 @@ export class LedgerLink implements PolledComponent {
     const report = this.#backup.getBackupReport();
     if (problem !== undefined) return problem;
     if (this.#heartbeat?.isStoreSlow === true) return "the store is too slow";
-    if (report?.isBehind === true) return "its uploads are failing or lagging";
+    // The report may predate the end of an outage, so each death of a peer gets one attempt.
+    if (report?.isBehind === true && this.#ruleOf(raft).backoffMs > 0) return "its uploads are failing or lagging";
     if (report?.ledgerId !== ledgerId) return "it has not been checked since this replica started or the store failed over";
     return this.#tailStart(raft) < raft.firstIndex ? "it needs a new snapshot first" : undefined;
   }

@@ -309,7 +309,7 @@ export class KvState implements ReplicatedState {
     if (this.quota.isLowering(kv)) {
       const message = "lowering the storage quota to what this process has the memory for";
       const fields = { fromBytes: kv.unversioned.quotaBytes, toBytes: this.quota.targetBytes };
-      this.#host.post({ kind: "log", level: "warn", message, fields });
+      this.#host.post({ kind: "log", level: "warn", message, fields, isUrgent: true });
     }
     let batch = this.#compactor.nextBatch(kv, clockMs);
     if (!isDiskFull) for (const task of LEADER_TASKS) batch ??= task.plan(kv, clockMs, this.#clock);

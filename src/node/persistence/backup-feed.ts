@@ -54,9 +54,10 @@ export class BackupFeed implements PolledComponent {
     return cursor !== undefined && cursor.index < this.#snapshotIndex && status?.error === undefined && !this.#isStale;
   }
 
-  /** Whether a successor could not replay the writes of a synchronous backup, because it has no base yet. */
+  /** Whether a successor could not replay the writes of a synchronous backup, because it has never had a base. */
   get awaitsBase(): boolean {
-    return this.#context.raft?.backedUpIndex !== undefined && this.#report?.status.restorableRevision === undefined;
+    const { restorableRevision, lastSuccessAtMs } = this.#report?.status ?? {};
+    return this.#context.raft?.backedUpIndex !== undefined && restorableRevision === undefined && lastSuccessAtMs === undefined;
   }
 
   get lastReport(): BackupReport | undefined {
