@@ -8,7 +8,7 @@ import { Keyv } from "keyv";
 const opening = Engine.open({ handleSignals: true });
 setDefaultBackendFactory(createBackendFactory(opening));
 
-// BullMQ requires this option, which d-engine does not use.
+// BullMQ requires this option. d-engine ignores its address.
 export const connection = {};
 
 export const openCache = async () =>

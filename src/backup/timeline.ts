@@ -227,7 +227,7 @@ export function readTimelines(objects: readonly ListedObject[]): readonly Timeli
 /** Adds a listed object to the timeline that `select` returns for it, if it is part of a backup. */
 export function addObject(
   { name, bytes }: ListedObject,
-  select: (clusterId: string, branch: number) => Timeline | undefined,
+  select: (clusterId: string, branch: number, header: UploadHeader) => Timeline | undefined,
 ): void {
   const [, clusterId, branch, kind, first, last, fingerprint, revision, sequence = "0", timeMs, keyId, id, part, end] =
     NAME.exec(name) ?? [];
@@ -243,7 +243,7 @@ export function addObject(
     keyId: keyId!,
     id: id!,
   };
-  select(clusterId, Number(branch))?.add(header, Number(part), end !== undefined, bytes);
+  select(clusterId, Number(branch), header)?.add(header, Number(part), end !== undefined, bytes);
 }
 
 export function highestBy(uploads: readonly Upload[], field: "last" | "revision" | "sequence" | "timeMs"): Upload | undefined {

@@ -281,3 +281,17 @@ test("without credentials in the environment, the AWS provider chain reads a pro
   Object.assign(process.env, { AWS_SHARED_CREDENTIALS_FILE: file, AWS_PROFILE: "backup" });
   assert.equal((await createCredentialsLoader(undefined, {})()).accessKeyId, "from-profile");
 });
+
+test("a new directory beside an earlier one's backup warns, unlike a restored one", async (context) => {
+  const { open, restore } = createFixture(context);
+  let warnings = 0;
+  const onWarning = ({ message }: Error): void => void (warnings += Number(message.includes("an earlier data directory")));
+  process.on("warning", onWarning);
+  context.after(() => process.off("warning", onWarning));
+  await (await open("lost")).close();
+  await restore("restored");
+  await (await open("restored")).close();
+  assert.equal(warnings, 0);
+  await (await open("empty")).close();
+  assert.equal(warnings, 1);
+});

@@ -66,7 +66,7 @@ function chooseTimeline(url: string, all: readonly Timeline[], { timeline: id, t
   // in time, and must not be chosen silently.
   const newest = best("timeMs");
   if (covering.length <= 1 && best("revision") === newest && best("sequence") === newest) return newest;
-  const choices = candidates.map((timeline) => `${timeline.id} (through revision ${newestOf(timeline, "revision")})`);
+  const choices = candidates.map((timeline) => `${timeline.id} (through ${dateOf(newestOf(timeline, "timeMs")).toISOString()})`);
   throw invalidArgument("timeline", `${url} has several timelines that could be meant; choose one of ${choices.join(", ")}`);
 }
 

@@ -74,6 +74,12 @@ const BACKUP_UPLOAD_MS_MAX = 3_000;
 /** Uploads that are compared with the log to detect another history. Each takes a read of one entry. */
 const BACKUP_FORK_CHECKS_MAX = 32;
 
+/** A cluster that has started empty first lists the backup well before this revision. */
+const NEW_CLUSTER_REVISIONS_MAX = 1_000_000;
+const STARTED_BESIDE_BACKUP =
+  "the backup holds the data of an earlier data directory, which a new one does not restore by itself; " +
+  "if data is missing, stop the application and run `d-engine snapshot restore` (docs/guides/backups.md)";
+
 export interface UploadContext {
   readonly source: NodeSource;
   readonly bucket: Bucket;
@@ -439,12 +445,19 @@ export class UploadTerm {
 
   async #readNewestBranch(): Promise<Timeline> {
     let newest = this.#createTimeline(this.#timeline.branch);
-    await this.#bucket.list(`${newest.clusterId}/`, (object) =>
-      addObject(object, (_, branch) => {
+    const { clusterId, revision, sequence, ledgerId } = this.#position;
+    // Without discovery, an application that has lost its volume starts empty. A restored one has a far higher revision.
+    const mayBeEmpty = ledgerId === undefined && revision < NEW_CLUSTER_REVISIONS_MAX;
+    let isOtherAhead = false;
+    await this.#bucket.list(mayBeEmpty ? "" : `${clusterId}/`, (object) =>
+      addObject(object, (owner, branch, header) => {
+        isOtherAhead ||= owner !== clusterId && (header.revision > revision || header.sequence > sequence);
+        if (owner !== clusterId) return undefined;
         if (branch > newest.branch) newest = this.#createTimeline(branch);
         return branch === newest.branch ? newest : undefined;
       }),
     );
+    if (isOtherAhead && newest.uploads.length === 0) this.#log("error", STARTED_BESIDE_BACKUP);
     return newest;
   }
 

@@ -6,7 +6,7 @@ import { parseDurationMs } from "../../../engine/settings/setting.ts";
 import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatRows, formatNameInNamespace, formatColumns, formatCountOf } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
-import { parsePayload, parseSettings, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
+import { findQueue, parsePayload, parseSettings, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
 import { workCommand } from "./queue-work.ts";
 import { namespacedCommand } from "../../../cli/client.ts";
 import { JOB_STATES } from "../client/queue-pages.ts";
@@ -29,7 +29,7 @@ const list = namespacedCommand("queue list [queue]")
     const json =
       only === undefined
         ? await client.inspect.listQueues(pageOf(line, signal))
-        : { queues: [{ name: only, namespace: "", ...(await client.queue(only).getCounts()) }], cursor: undefined };
+        : { queues: [{ name: only, namespace: "", ...(await (await findQueue(client, line)).getCounts()) }], cursor: undefined };
     const rows = json.queues.map((queue) => [
       formatNameInNamespace(queue),
       ...JOB_STATES.map((state) => queue[state]),
@@ -49,7 +49,8 @@ const jobs = namespacedCommand("queue list-jobs <queue> [state]")
   .runs(async (client, line, signal) => {
     const state = line.optionalPositional("state") as JobState | undefined;
     const order = line.text("order") === "descend" ? "newest" : "oldest";
-    const page = await queueOf(client, line).list({ ...pageOf(line, signal), state, order });
+    const queue = await findQueue(client, line);
+    const page = await queue.list({ ...pageOf(line, signal), state, order });
     const text = formatColumns(page.jobs, {
       ID: (job) => job.id,
       ...(page.jobs.some((job) => job.name !== undefined) && { NAME: (job: JobInfo) => job.name }),
@@ -103,9 +104,10 @@ function describeJob(job: JobInfo & JobInspection): string {
 }
 
 const get = namespacedCommand("queue get <queue> <id>")
-  .description("Show a job with its payload, result and errors.")
+  .description("Show a job with its payload, result, errors, log and relatives.")
   .runs(async (client, line, signal) => {
-    const found = await JobQueue.inspectJob(queueOf(client, line), line.positional("id"), { signal });
+    const queue = await findQueue(client, line);
+    const found = await JobQueue.inspectJob(queue, line.positional("id"), { signal });
     if (found === undefined) throw notFound("job", line);
     const json = { ...toPrintable(found.job), ...found.inspection };
     return { json, text: describeJob(json) };
@@ -149,7 +151,7 @@ const retry = namespacedCommand("queue retry <queue> [id]")
   .option("--all", "Retry all failed jobs")
   .option("--data <json>", "Replace the job's payload, and discard its progress")
   .runs(async (client, line) => {
-    const queue = queueOf(client, line);
+    const queue = await findQueue(client, line);
     const id = line.optionalPositional("id");
     if ((id === undefined) !== line.flag("all")) throw usageError("specify either ID or --all");
     const text = line.text("data");
@@ -164,7 +166,7 @@ const remove = namespacedCommand("queue remove <queue> [id]")
   .description("Remove a job that is not active, or all jobs in a state.")
   .option("--state <state>", "Remove all jobs in STATE")
   .runs(async (client, line) => {
-    const queue = queueOf(client, line);
+    const queue = await findQueue(client, line);
     const id = line.optionalPositional("id");
     const state = line.text("state") as "failed" | undefined;
     if ((id === undefined) === (state === undefined)) throw usageError("specify either ID or --state");
@@ -177,7 +179,8 @@ function jobCommand(action: "cancel" | "promote", summary: string, wanted: strin
   return namespacedCommand(`queue ${action} <queue> <id>`)
     .description(summary)
     .runs(async (client, line) => {
-      if (!(await queueOf(client, line)[action](line.positional("id")))) throw notFound(wanted, line);
+      const queue = await findQueue(client, line);
+      if (!(await queue[action](line.positional("id")))) throw notFound(wanted, line);
       return { json: { [done]: 1 }, text: `${done} 1 job\n` };
     });
 }
@@ -186,7 +189,8 @@ const workers = namespacedCommand("queue list-workers <queue>")
   .description("List the workers of QUEUE.")
   .addOptions(PAGE_OPTIONS)
   .runs(async (client, line, signal) => {
-    const page = await queueOf(client, line).listWorkers(pageOf(line, signal));
+    const queue = await findQueue(client, line);
+    const page = await queue.listWorkers(pageOf(line, signal));
     const text = formatColumns(page.workers, {
       LEASE: (worker) => worker.id,
       OWNER: (worker) => worker.owner,
@@ -212,7 +216,7 @@ const configure = namespacedCommand("queue configure <queue> [json]")
 const destroy = namespacedCommand("queue destroy <queue>")
   .description("Remove all jobs, groups, schedules and settings of a queue that has no workers.")
   .runs(async (client, line) => {
-    const queue = queueOf(client, line);
+    const queue = await findQueue(client, line);
     await queue.destroy();
     return { json: { name: queue.name }, text: `queue ${escapeControlChars(queue.name)} destroyed\n` };
   });
@@ -221,7 +225,7 @@ function pauseCommand(action: "pause" | "resume", summary: string): CliCommand {
   return namespacedCommand(`queue ${action} <queue>`)
     .description(summary)
     .runs(async (client, line) => {
-      const queue = queueOf(client, line);
+      const queue = await findQueue(client, line);
       await queue[action]();
       // A queue may be paused before its first use, but a mistyped name is more likely.
       const counts = await queue.getCounts();

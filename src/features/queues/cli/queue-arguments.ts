@@ -2,14 +2,30 @@
 import type { Client } from "../../../client/client.ts";
 import type { Queue } from "../api.ts";
 import { EncodedValue, jsonTextOf } from "../client/job-codec.ts";
-import { blameUsage } from "../../../cli/exit.ts";
+import { blameUsage, negativeError } from "../../../cli/exit.ts";
 import type { CommandLine } from "../../../cli/command.ts";
 import { JsonText } from "../../../cli/json-text.ts";
 import { JobQueue } from "../client/job-queue.ts";
 
-/** Its payloads, results and progress are EncodedValues. */
+/** The argument may include a namespace, as in "db2/mail". The queue's payloads, results and progress are EncodedValues. */
 export function queueOf(client: Client, line: CommandLine): Queue {
-  return JobQueue.keepingJson(client.queue(line.positional("queue")));
+  const path = line.positional("queue");
+  const start = path.lastIndexOf("/") + 1;
+  return JobQueue.keepingJson((start === 0 ? client : client.namespace(path.slice(0, start))).queue(path.slice(start)));
+}
+
+/** Like queueOf(), but fails if only another namespace has such a queue. An unused queue would look like an empty one. */
+export async function findQueue(client: Client, line: CommandLine): Promise<Queue> {
+  const queue = queueOf(client, line);
+  // This only improves an error, and the command itself reports a missing permission or an outage.
+  const page = await client.inspect.listQueues().catch(() => undefined);
+  if (page === undefined || page.cursor !== undefined || page.isIncomplete) return queue;
+  const path = line.positional("queue");
+  const namesakes = page.queues.filter(({ name }) => name === queue.name);
+  if (namesakes.length === 0 || namesakes.some(({ namespace, name }) => namespace + name === path)) return queue;
+  const namespace = (line.text("namespace") ?? "") + namesakes[0]!.namespace;
+  const advice = namespace === "" ? "without a namespace" : `with --namespace ${JSON.stringify(namespace)}`;
+  throw negativeError(`queue ${JSON.stringify(path)} not found; there is a queue ${JSON.stringify(queue.name)} ${advice}`);
 }
 
 export function formatJobTime(time: Date | undefined): string {

@@ -2,7 +2,7 @@
 import type { CliCommand, CommandResult } from "../../../cli/command.ts";
 import { escapeControlChars, formatColumns } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
-import { parseSettings, queueOf, formatJobTime } from "./queue-arguments.ts";
+import { findQueue, parseSettings, queueOf, formatJobTime } from "./queue-arguments.ts";
 import { namespacedCommand } from "../../../cli/client.ts";
 
 function changed(name: string, how: string): CommandResult {
@@ -14,7 +14,8 @@ export const groupCommands: readonly CliCommand[] = [
     .description("List the groups of QUEUE with their jobs and limits.")
     .addOptions(PAGE_OPTIONS)
     .runs(async (client, line, signal) => {
-      const page = await queueOf(client, line).listGroups(pageOf(line, signal));
+      const queue = await findQueue(client, line);
+      const page = await queue.listGroups(pageOf(line, signal));
       const text = formatColumns(page.groups, {
         GROUP: ({ name }) => name,
         WAITING: ({ waiting }) => waiting,
@@ -37,13 +38,15 @@ export const groupCommands: readonly CliCommand[] = [
     .description("Stop the jobs of GROUP from starting.")
     .option("--for <time>", "Duration of the pause, such as 5m. Default: until it is resumed")
     .runs(async (client, line) => {
-      await queueOf(client, line).pauseGroup(line.positional("group"), { forMs: line.durationMs("for") });
+      const queue = await findQueue(client, line);
+      await queue.pauseGroup(line.positional("group"), { forMs: line.durationMs("for") });
       return changed(line.positional("group"), "paused");
     }),
   namespacedCommand("queue resume-group <queue> <group>")
     .description("Allow the jobs of GROUP to start again.")
     .runs(async (client, line) => {
-      await queueOf(client, line).resumeGroup(line.positional("group"));
+      const queue = await findQueue(client, line);
+      await queue.resumeGroup(line.positional("group"));
       return changed(line.positional("group"), "resumed");
     }),
 ];

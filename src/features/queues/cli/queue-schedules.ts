@@ -4,7 +4,7 @@ import { parseDurationMs } from "../../../engine/settings/setting.ts";
 import { negativeError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatColumns } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";
-import { parsePayload, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
+import { findQueue, parsePayload, queueOf, toPrintable, formatJobTime } from "./queue-arguments.ts";
 import { namespacedCommand } from "../../../cli/client.ts";
 import { JobQueue } from "../client/job-queue.ts";
 
@@ -13,7 +13,8 @@ function pauseScheduleCommand(action: "pause" | "resume", summary: string): CliC
     .description(summary)
     .runs(async (client, line) => {
       const name = line.positional("name");
-      await queueOf(client, line)[`${action}Schedule`](name);
+      const queue = await findQueue(client, line);
+      await queue[`${action}Schedule`](name);
       return { json: { name, isPaused: action === "pause" }, text: `schedule ${escapeControlChars(name)} ${action}d\n` };
     });
 }
@@ -23,7 +24,8 @@ export const jobScheduleCommands: readonly CliCommand[] = [
     .description("List the schedules that add jobs to QUEUE.")
     .addOptions(PAGE_OPTIONS)
     .runs(async (client, line, signal) => {
-      const page = await JobQueue.inspectSchedules(queueOf(client, line), pageOf(line, signal));
+      const queue = await findQueue(client, line);
+      const page = await JobQueue.inspectSchedules(queue, pageOf(line, signal));
       const text = formatColumns(page.schedules, {
         SCHEDULE: ({ name, isBullmq }) => (isBullmq ? `${name} (BullMQ)` : name),
         WHEN: ({ when, timeZone }) => (typeof when === "string" ? `${when} (${timeZone})` : `every ${when.everyMs} ms`),
@@ -49,7 +51,8 @@ export const jobScheduleCommands: readonly CliCommand[] = [
   namespacedCommand("queue run-schedule <queue> <name>")
     .description("Add the job of a schedule now, even if it is paused, and print its ID.")
     .runs(async (client, line) => {
-      const json = await queueOf(client, line).runSchedule(line.positional("name"));
+      const queue = await findQueue(client, line);
+      const json = await queue.runSchedule(line.positional("name"));
       return { json, text: `${escapeControlChars(json.id)}\n` };
     }),
   pauseScheduleCommand("pause", "Drop the occurrences of a schedule until it is resumed."),
@@ -58,7 +61,8 @@ export const jobScheduleCommands: readonly CliCommand[] = [
     .description("Remove a schedule. Its jobs remain.")
     .runs(async (client, line) => {
       const name = line.positional("name");
-      if (!(await queueOf(client, line).removeSchedule(name))) throw negativeError(`schedule ${JSON.stringify(name)} not found`);
+      const queue = await findQueue(client, line);
+      if (!(await queue.removeSchedule(name))) throw negativeError(`schedule ${JSON.stringify(name)} not found`);
       return { json: { name }, text: `schedule ${escapeControlChars(name)} removed\n` };
     }),
 ];

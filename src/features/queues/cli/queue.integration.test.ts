@@ -27,6 +27,10 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   await expectOutput(["queue", "add", 'mail"2', "2", "--delay", "1h", "--priority=-1"], /^\w+-0*1-\w+\n$/);
   await expectOutput(["queue", "add", "inner", "3", "--namespace", "app/"], /\n/);
   assert.equal((await engine.namespace("app/").queue("inner").getCounts()).waiting, 1);
+  await expectOutput(["queue", "list-jobs", "app/inner"], /waiting/);
+  await expectOutput(["queue", "list", "app/inner"], /inner +1 /);
+  await expectOutput(["queue", "pause", "inner"], /not found; .* --namespace "app\/"/, EXIT.negative);
+  await expectOutput(["queue", "list-jobs", "inner", "--namespace", "app"], /--namespace "app\/"/, EXIT.negative);
   const queue = engine.queue("mail");
   const worker = queue.work(() => Promise.reject(new Error("no mailbox")));
   await assert.rejects(queue.waitForResult("a"));
