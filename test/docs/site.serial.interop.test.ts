@@ -25,7 +25,7 @@ const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
   ["backup to S3", "/guides/backups/", /s3:\/\//],
   ["What is the maximum value size?", "/operations/capacity/", /1\.5 MiB/],
   ["electionTimeoutMs default", "/reference/openoptions/", /Defaults to 1,000/],
-  ["Can I run only two replicas?", "/guides/discovery/", /Two replicas and the bucket survive the loss of any one/],
+  ["Can I run only two replicas?", "/guides/discovery/", /Two replicas and the store survive the loss of any one/],
   ["database space exceeded", "/operations/recovery/", /max.?data.?bytes/i],
   ["Which ports to open in the firewall?", "/production/", /other members only/],
   ["Is data encrypted at rest?", "/operations/tls/", /encrypted volume/],
