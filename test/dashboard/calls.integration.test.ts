@@ -253,7 +253,7 @@ test("authorize fails closed, and can limit a user to roles", async (context) =>
     assert.equal((await post(url, "put", WRITES.put)).status, status, JSON.stringify(grant));
   }
   assert.ok(logged.includes("dashboard request failed"));
-  assert.throws(() => createDashboardHandler(Promise.resolve(engine) as never), /await Engine.open/);
+  assert.throws(() => createDashboardHandler(engine.namespace("app/")), /await Engine.open/);
 });
 
 test("malformed parameters get a typed error, and stalled calls do not lock other users out", async (context) => {

@@ -254,7 +254,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Keys, watches and clients",
     bug: "A full store made every replica unready, which took the application out of its load balancer.",
     foundBy: BLACK_BOX,
-    file: "src/adapters/client-health.test.ts",
+    file: "src/adapters/client-health.simulation.test.ts",
     test: "replicas with a full store stay ready",
   },
   {
@@ -570,7 +570,7 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Queues and rate limits",
     bug: "A damaged snapshot of a queue could pass the restore, and later crash every member.",
-    file: "src/features/queues/state/queue-machine.limits.test.ts",
+    file: "src/features/queues/state/queue-machine.limits.property.test.ts",
     test: "stored records that would later take each other's position are rejected or tolerated",
   },
   {
@@ -589,28 +589,28 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Queues and rate limits",
     bug: "A very high rate limit never denied a request.",
     foundBy: BLACK_BOX,
-    file: "src/features/rate-limits/adapters/rate-limit-stores.test.ts",
+    file: "src/features/rate-limits/adapters/rate-limit-stores.simulation.test.ts",
     test: "a store enforces a limit above 800,000,000",
   },
   {
     area: "Queues and rate limits",
     bug: "A rate limit with a computed window never denied a request.",
     foundBy: BLACK_BOX,
-    file: "src/features/rate-limits/adapters/rate-limit-stores.test.ts",
+    file: "src/features/rate-limits/adapters/rate-limit-stores.simulation.test.ts",
     test: "a limit without a route has its own counters, even if its window is computed",
   },
   {
     area: "Queues and rate limits",
     bug: "Refunding a denied hit canceled an allowed one, so a client could exceed its rate limit.",
     foundBy: BLACK_BOX,
-    file: "src/features/rate-limits/adapters/rate-limit-stores.test.ts",
+    file: "src/features/rate-limits/adapters/rate-limit-stores.simulation.test.ts",
     test: "the refund of a denied hit does not cancel an allowed one",
   },
   {
     area: "Queues and rate limits",
     bug: "A flood of rate-limit keys on one route made other routes fail for new visitors.",
     foundBy: BLACK_BOX,
-    file: "src/features/rate-limits/adapters/rate-limit-stores.test.ts",
+    file: "src/features/rate-limits/adapters/rate-limit-stores.simulation.test.ts",
     test: "a flood of keys denies only new keys of its own route",
   },
   {
@@ -719,13 +719,13 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Security and resources",
     bug: "A client could bypass the budgets of a queue, and fill the whole store.",
-    file: "src/features/queues/state/queue-machine.limits.test.ts",
+    file: "src/features/queues/state/queue-machine.limits.property.test.ts",
     test: "an ID that a command frees before it adds the job does not exempt that job from the budgets",
   },
   {
     area: "Security and resources",
     bug: "One queue request could exhaust the memory of every member.",
-    file: "src/features/queues/state/queue-machine.limits.test.ts",
+    file: "src/features/queues/state/queue-machine.limits.property.test.ts",
     test: "one entry cannot rewrite large jobs without limit",
   },
   {
