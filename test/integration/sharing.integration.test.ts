@@ -324,7 +324,7 @@ test("store options that JSON cannot represent are compared, or rejected with a 
   const dataDir = newDirectory();
   await open(t, dataDir);
   const openWith = (options: unknown): Promise<Engine> => open(t, dataDir, { recordStore: { module: "store", options } });
-  await assert.rejects(openWith({ size: 1n }), { code: "INVALID_ARGUMENT", message: /different store;/ });
+  await assert.rejects(openWith({ size: 1n }), { code: "INVALID_ARGUMENT", message: /different recordStore;/ });
   const circular: unknown[] = [];
   circular.push(circular);
   await assert.rejects(openWith(circular), { code: "INVALID_ARGUMENT", message: /circular/ });
