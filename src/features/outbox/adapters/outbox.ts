@@ -53,9 +53,9 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["database", "name", "tableSc
 
 /**
  * Opens an outbox, which adds jobs as part of PostgreSQL transactions, and creates its table if necessary. Call it once on every
- * replica. It relays until it or its client closes. Rejects with UNAVAILABLE if the database or the cluster is, and with
- * PERMISSION_DENIED and the SQL to run if the role lacks a privilege. In a test cluster, advance the clock until getBacklog()
- * reports no rows. `opening` is a client, or the promise of one.
+ * replica. It relays until it or its client closes. Rejects with UNAVAILABLE if the database is, with TIMEOUT if the
+ * cluster does not respond for 30 seconds, and with PERMISSION_DENIED and the SQL to run if the role lacks a privilege. In a
+ * test cluster, advance the clock until getBacklog() reports no rows. `opening` is a client, or the promise of one.
  *
  * @experimental
  */
