@@ -10,7 +10,7 @@ import { startApplication, writeApplication } from "./stop-signals.ts";
 
 const OPTIONS = { timeout: 120_000 };
 const IMPORT_BULLMQ = `
-  import { Queue, QueueEvents, Worker, setDefaultBackendFactory } from "bullmq";
+  import { FlowProducer, Queue, QueueEvents, Worker, setDefaultBackendFactory } from "bullmq";
   import { createBackendFactory } from "d-engine/bullmq";
   const options = { connection: {} };`;
 
@@ -32,6 +32,16 @@ const HOLD_AND_RELEASE = `
     subscription: () => client.channel("news").subscribe(),
     members: () => abortable(async ({ signal }) => { for await (const _ of client.watchMembers({ signal })); }),
     result: () => abortable(async (call) => client.queue("idle").waitForResult((await client.queue("idle").add(1)).id, call)),
+    queue: async () => {
+      const queue = new Queue("nightly", options);
+      await queue.upsertJobScheduler("report", { pattern: "0 3 * * *" });
+      return queue;
+    },
+    flows: async () => {
+      const producer = new FlowProducer(options);
+      await (await producer.add({ name: "parent", queueName: "flows" })).job.getState();
+      return { close: () => producer.disconnect() };
+    },
     events: () => new QueueEvents("q", options),
     bullmq: () => new Worker("q", async () => {}, options),
   };
@@ -44,27 +54,33 @@ const HOLD_AND_RELEASE = `
   }
   await client.cache("pages").set("a", 1);
   await client.cache("pages").get("a");
-  void new Queue("q", options).add("unawaited", {}).then(() => console.log("added"));`;
+  new Queue("unused", options);
+  const sharedClient = { connect() {} };
+  void new Queue("q", { connection: sharedClient }).add("unawaited", {}).then(() => console.log("added"));`;
 
-test("calls, workers and subscriptions keep a process alive, and an idle client does not", OPTIONS, async (context) => {
-  const dataDir = temporaryDirectory();
-  await using host = await Engine.open({ dataDir });
-  await using server = await serve(host, { listen: "127.0.0.1:0" });
-  const clients = [
-    `await Engine.open({ dataDir: "data", handleSignals: true })`,
-    `await Engine.open({ dataDir: "data", thread: "inline" })`,
-    `await Engine.open(${JSON.stringify({ dataDir })})`,
-    `(await connect(${JSON.stringify({ endpoints: server.addresses, connectTimeoutMs: 60_000 })})).namespace("remote/")`,
-  ];
-  const programs = clients.map((client) => {
-    const setup = `const client = ${client}; setDefaultBackendFactory(createBackendFactory(client));`;
-    return startApplication(context, writeApplication(IMPORT_BULLMQ + setup + HOLD_AND_RELEASE));
-  });
-  for (const program of programs) {
-    await program.waitForOutput(/added/, 90_000);
-    assert.deepEqual([await program.exited, program.stderr], [0, ""]);
-  }
-});
+test(
+  "calls, used queues, workers and subscriptions keep a process alive, and an idle client does not",
+  OPTIONS,
+  async (context) => {
+    const dataDir = temporaryDirectory();
+    await using host = await Engine.open({ dataDir });
+    await using server = await serve(host, { listen: "127.0.0.1:0" });
+    const clients = [
+      `await Engine.open({ dataDir: "data", handleSignals: true })`,
+      `await Engine.open({ dataDir: "data", thread: "inline" })`,
+      `await Engine.open(${JSON.stringify({ dataDir })})`,
+      `(await connect(${JSON.stringify({ endpoints: server.addresses, connectTimeoutMs: 60_000 })})).namespace("remote/")`,
+    ];
+    const programs = clients.map((client) => {
+      const setup = `const client = ${client}; setDefaultBackendFactory(createBackendFactory(client));`;
+      return startApplication(context, writeApplication(IMPORT_BULLMQ + setup + HOLD_AND_RELEASE));
+    });
+    for (const program of programs) {
+      await program.waitForOutput(/added/, 90_000);
+      assert.deepEqual([await program.exited, program.stderr], [0, ""]);
+    }
+  },
+);
 
 test("ref() keeps an idle process alive, and unref() lets one with a watch exit", OPTIONS, async (context) => {
   const cwd = writeApplication(`

@@ -3,6 +3,7 @@ import { EventEmitter } from "node:events";
 import { Job, type IQueueBackend, type JobJson, type JobsOptions, type MinimalQueue, type WorkerOptions } from "bullmq";
 import type { Client } from "../../../client/client.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
+import { scopeOf } from "../../../client/scope/scope.ts";
 import { describeValue } from "../../../client/validation.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { invalidArgument } from "../../../errors.ts";
@@ -27,7 +28,7 @@ import { DEFAULT_PREFIX, toIdBytes, toReference } from "./job-keys.ts";
 import { addFlowEntries, addJob, addJobs, sizeOf, toCommand } from "./job-producer.ts";
 import { AwaitedJobs, type JobListeners } from "./awaited-jobs.ts";
 import { ALL_JOBS, CallSequencer, NO_JOB, weightOf, type AccessKind, type Subject } from "./call-sequencer.ts";
-import { selectDatabase, toCallOptions } from "./connection-options.ts";
+import { isSharedConnection, selectDatabase, toCallOptions } from "./connection-options.ts";
 import { expand } from "./long-names.ts";
 import * as outputs from "./job-outputs.ts";
 import { failProcessUnless } from "./failed-open.ts";
@@ -70,12 +71,15 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   readonly #worker: Partial<JobCanceler> | undefined;
   readonly #order: CallSequencer;
   readonly #closed = new Cancellation();
+  /** Canceled where Redis's connection would end. */
+  readonly #disconnected = new Cancellation();
   readonly #events: EventReader;
   readonly #metrics = new MetricsRecorder();
   /** Canceled while BullMQ wants no call to block. */
   #interrupted = new Cancellation();
   #hasCalls = false;
-  #hasOnlyMetadata = false;
+  /** Whether the application has made a call. BullMQ's constructors make one of their own. */
+  #isUsed = false;
   #isRetentionChecked = false;
   #ready: Promise<void> | undefined;
   #isStarted = false;
@@ -95,11 +99,26 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     this.qualifiedName = `${this.#prefix}:${name}`;
   }
 
-  /** Makes the call in its turn. The first turn waits for the client, so that the later ones start synchronously. */
+  /** As its connection to Redis would, an object keeps the process alive until it is closed, but only once it is used. */
+  #markUsed(): void {
+    if (this.#isUsed) return;
+    this.#isUsed = true;
+    if (isSharedConnection(this.#options.connection)) return;
+    this.#shared.opened.then(
+      (client) => this.#disconnected.onCancel(scopeOf(client).host.processRef.retain()),
+      () => {}, // The call rejects with this error.
+    );
+  }
+
   #call<T>(kind: AccessKind, subject: Subject, call: Call<T>, weight = 1): Promise<T> {
+    this.#markUsed();
+    return this.#enqueue(kind, subject, call, weight);
+  }
+
+  /** Makes the call in its turn. The first turn waits for the client, so that the later ones start synchronously. */
+  #enqueue<T>(kind: AccessKind, subject: Subject, call: Call<T>, weight = 1): Promise<T> {
     if (!this.#hasCalls) this.#order.run("exclusive", ALL_JOBS, 1, () => Promise.allSettled([this.#queue()])).catch(() => {});
     this.#hasCalls = true;
-    this.#hasOnlyMetadata = false;
     return this.#order.run(kind, subject, weight, (onSent) => {
       const queue = this.#queue();
       return queue instanceof QueueClient ? call(queue, onSent) : queue.then((opened) => call(opened, onSent));
@@ -174,6 +193,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   close(isForced = false): Promise<void> {
     this.#closed.cancel(() => closedError("queue"));
+    void this.disconnect();
     this.#shared.listeners.delete(this);
     return (this.closing ??= this.#finishCalls(isForced));
   }
@@ -186,11 +206,14 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
       .run(this.#worker === undefined ? "exclusive" : "write", NO_JOB, 0, async () => {})
       .catch(() => {});
     // Nothing of value is lost if an outage holds up the metadata that a Queue's constructor writes.
-    await (isForced || this.#hasOnlyMetadata ? raceTimer(processClock, CLOSE_WAIT_MS, finished) : finished);
+    const hasOnlyMetadata = this.#worker === undefined && !this.#isUsed;
+    await (isForced || hasOnlyMetadata ? raceTimer(processClock, CLOSE_WAIT_MS, finished) : finished);
   }
 
-  /** There is no connection to drop. */
-  async disconnect(): Promise<void> {}
+  /** There is no connection to drop, so this only lets the process exit. */
+  async disconnect(): Promise<void> {
+    this.#disconnected.cancel(() => closedError("queue"));
+  }
 
   async disconnectBlocking(): Promise<void> {
     this.#interrupted.cancel(() => closedError("wait"));
@@ -223,7 +246,12 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   // Names
 
   forQueue(name: string, prefix?: string): BullmqBackend {
-    return new BullmqBackend(this.#shared, name, { prefix: prefix || this.#prefix, connection: this.#options.connection ?? {} });
+    this.#markUsed();
+    const options = { prefix: prefix || this.#prefix, connection: this.#options.connection ?? {} };
+    const backend = new BullmqBackend(this.#shared, name, options);
+    // BullMQ never closes it, so it must not keep the process alive.
+    backend.#isUsed = true;
+    return backend;
   }
 
   toKey(type: string): string {
@@ -253,6 +281,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async addFlow(...[entries]: Args<"addFlow">): Result<"addFlow"> {
+    this.#markUsed();
     const client = await this.#shared.opened;
     const queues = new Map<string, QueueClient>();
     const queueOf = ({ prefix, queueName }: (typeof entries)[number]): QueueClient => {
@@ -693,10 +722,9 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   setQueueMeta(values: Readonly<Record<string, string | number | undefined>>): Promise<number> {
-    const isFirstCall = !this.#hasCalls;
-    const changed = this.#runAlone((queue) => changeMetadata(queue, values));
-    this.#hasOnlyMetadata = isFirstCall && "version" in values;
-    return changed;
+    const isFromConstructor = !this.#hasCalls && "version" in values;
+    if (!isFromConstructor) this.#markUsed();
+    return this.#enqueue("exclusive", ALL_JOBS, (queue) => changeMetadata(queue, values));
   }
 
   removeQueueMetaFields(fields: string[]): Promise<number> {

@@ -14,6 +14,11 @@ function optionsOf(connection: unknown): Readonly<Record<string, unknown>> {
   return Object((connection as { readonly options?: unknown } | undefined)?.options ?? connection) as Record<string, unknown>;
 }
 
+/** Returns whether it is the application's own Redis client, which a script may quit instead of closing its queues. */
+export function isSharedConnection(connection: unknown): boolean {
+  return typeof (connection as { readonly connect?: unknown } | undefined)?.connect === "function";
+}
+
 /** Returns the client that holds the queues of this connection. Database 0 is the client itself, and 1 its namespace `db1/`. */
 export function selectDatabase(client: Client, connection: unknown): Client {
   const { db, database, url } = optionsOf(connection);
