@@ -125,6 +125,7 @@ export function renderPage({ version, commit, parts: results }: Results): string
 
 This table describes ${version} at commit ${code(commit)}. Each result names the commit that it ran on. It counts for this code
 if nothing that its part runs has changed since, and is *older* otherwise.
+A count of passed tests includes no skipped test or known failure. Those are counted beside it, and a result that mentions neither had none.
 We ran these tests of the [guarantees](guarantees.md) ourselves; no third party has audited d-engine. What earlier versions got wrong is in
 [our track record](#our-own-track-record).
 
