@@ -4,7 +4,14 @@
  */
 import { assert } from "../core/assert.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX } from "../wire/limits.ts";
-import { unpackRemoteResponse, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../wire/remote-protocol.ts";
+import {
+  checkRemoteProtocol,
+  REMOTE_PROTOCOL,
+  unpackRemoteResponse,
+  WIRE_CONSISTENCIES,
+  WIRE_FILTERS,
+  type MemberLimits,
+} from "../wire/remote-protocol.ts";
 import type { MessageInit, ProtoMessage } from "../wire/schema/messages.ts";
 import { BATCH_PREFIX_BYTES, readBatchSession } from "../core/batch.ts";
 import { ByteWriter } from "../core/bytes.ts";
@@ -57,7 +64,7 @@ class NativeConnection extends ConnectionEmitter implements MemberConnection, Ca
     super();
     this.#onHandshake = onHandshake;
     this.#stream = open(this);
-    this.#stream.send({ hello: options.seenRevision, timeout_ms: toWireTimeoutMs(options) });
+    this.#stream.send({ hello: options.seenRevision, protocol: REMOTE_PROTOCOL, timeout_ms: toWireTimeoutMs(options) });
   }
 
   get bytesReceived(): number {
@@ -94,6 +101,7 @@ class NativeConnection extends ConnectionEmitter implements MemberConnection, Ca
   onMessage(message: ProtoMessage<"d_engine.remote.Response">): void {
     try {
       const response = unpackRemoteResponse(message);
+      if (response.kind === "hello") checkRemoteProtocol("server", response.protocol);
       this.revision = Math.max(this.revision, message.revision);
       if (response.kind === "hello" || response.kind === "status") this.status = checkStatus(response.status);
       if (response.kind === "hello") {

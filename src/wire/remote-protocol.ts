@@ -3,8 +3,20 @@
  * (proto/d_engine_remote.proto). The responses are the same messages that a node sends to
  * in-process callers.
  */
+import { EngineError } from "../errors.ts";
 import type { CallId, FromNode, NodeStatus, WatchUpdate } from "../protocol/messages.ts";
 import type { MessageInit, ProtoMessage } from "./schema/messages.ts";
+
+/** Raised only for a change that is not an addition. Both ends would otherwise misread each other's packed commands. */
+export const REMOTE_PROTOCOL = 1;
+
+/** Throws INCOMPATIBLE. The candidates up to 1.0.0-rc.3 name no version. */
+export function checkRemoteProtocol(peer: "client" | "server", protocol = 0): void {
+  if (protocol === REMOTE_PROTOCOL) return;
+  const version = protocol === 0 ? "an earlier release candidate" : "an incompatible version";
+  const details = { resource: "connect() protocol", found: String(protocol), supported: String(REMOTE_PROTOCOL) };
+  throw new EngineError("INCOMPATIBLE", `the ${peer} runs ${version} of d-engine: use one version on both ends`, details);
+}
 
 /** The parameters of a remote client's session. With this window, the session table has capacity for about 3,000 clients. */
 export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
@@ -29,6 +41,7 @@ export type RemoteResponse =
   | FromNode
   | {
       readonly kind: "hello";
+      readonly protocol: number;
       readonly status: NodeStatus;
       readonly limits: MemberLimits;
       readonly leaderlessMs: number;

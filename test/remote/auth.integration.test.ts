@@ -108,7 +108,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
     const { auth, client: wire } = await startServerWithUsers(context, APP_KEYS);
     const { token } = await wire.call("etcdserverpb.Auth", "Authenticate", { name: "app", password: "right" });
     const stream = wire.rpc.stream(clientMethod("d_engine.remote.Remote", "Calls"), { headers: ["token", token] });
-    stream.send({ hello: 0 });
+    stream.send({ hello: 0, protocol: 1 });
     const received: string[] = [];
     await assert.rejects(async () => {
       for await (const { fields } of stream) if (received.push(fields) === 1) await auth.deleteUser("app");

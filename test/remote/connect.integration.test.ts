@@ -252,10 +252,16 @@ test("if the cluster has no capacity for a session, a write is sent once and nev
   assert.equal(await client.increment("n"), 3);
 });
 
+test("a server rejects the handshake of an earlier candidate", async (context) => {
+  const stream = (await startServed(context, {}, INLINE)).client.stream("d_engine.remote.Remote", "Calls");
+  stream.send({ hello: 0 });
+  await assert.rejects(stream[Symbol.asyncIterator]().next(), /the client runs an earlier release candidate/);
+});
+
 test("malformed server responses fail calls, not the process", async (context) => {
   const { client: wire, server } = await startServed(context, {}, INLINE);
   const realStream = wire.stream("d_engine.remote.Remote", "Calls");
-  realStream.send({ hello: 0 });
+  realStream.send({ hello: 0, protocol: 1 });
   const greeting = (await realStream[Symbol.asyncIterator]().next()).value!;
   await server.close();
   let fieldsFor = (_id: number): string => greeting.fields;
@@ -282,6 +288,8 @@ test("malformed server responses fail calls, not the process", async (context) =
       JSON.stringify(JSON.parse(greeting.fields), (name, value: unknown) => (name === field ? uncoercible : value));
     await assert.rejects(connect({ endpoints, connectTimeoutMs: 100 }), { code: "UNAVAILABLE" }, field);
   }
+  fieldsFor = () => JSON.stringify({ ...JSON.parse(greeting.fields), protocol: undefined });
+  await assert.rejects(connect({ endpoints, connectTimeoutMs: 1_000 }), /the server runs an earlier release candidate/);
   fieldsFor = () => "null";
   await assert.rejects(connect({ endpoints, connectTimeoutMs: 50 }), { code: "UNAVAILABLE" });
 });

@@ -136,7 +136,7 @@ test("a subscription that was admitted can poll while other clients have exhaust
 
 test("a member's responses have the documented fields and expose no member secret", async (context) => {
   const { stream, next } = await openStream(context);
-  stream.send({ hello: 0, timeout_ms: 5_000 });
+  stream.send({ hello: 0, protocol: 1, timeout_ms: 5_000 });
   const hello = await next();
   assert.deepEqual(hello.kind === "hello" && hello.status.members.members.map(({ incarnation }) => incarnation), [""]);
   const fieldsOfNext = async (): Promise<string> => {

@@ -21,7 +21,9 @@ import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts
 import type { MessageInit } from "../../wire/schema/messages.ts";
 import { parseRemoteCall, parseRemoteWatch, type RemoteRequest } from "./request-validation.ts";
 import {
+  checkRemoteProtocol,
   packRemoteResponse,
+  REMOTE_PROTOCOL,
   STREAM_CALL_ID,
   createWatchMessage,
   type MemberLimits,
@@ -153,7 +155,7 @@ export class RemoteStream {
 
   #serve(request: RemoteRequest): void {
     const { id, hello, watch, credit } = request;
-    if (hello !== undefined) this.#handshake(hello, request.timeout_ms).catch(this.#terminate);
+    if (hello !== undefined) this.#handshake(hello, request).catch(this.#terminate);
     else if (request.ping !== undefined) this.send({ kind: "pong" });
     else if (request.cancel !== undefined) this.#cancel(id);
     else if (credit !== undefined) this.#watches.get(id)?.credit(credit);
@@ -173,8 +175,9 @@ export class RemoteStream {
    * A member that is behind the client first catches up with the leader. If the revision in the
    * handshake is still below `seenRevision`, the cluster has lost data.
    */
-  async #handshake(seenRevision: number, timeoutMs: number): Promise<void> {
+  async #handshake(seenRevision: number, { protocol, timeout_ms: timeoutMs }: RemoteRequest): Promise<void> {
     const { context, reads, status } = this.#engine;
+    checkRemoteProtocol("client", protocol);
     if (this.#isHandshakeStarted) throw invalidArgument("request", "duplicate handshake on this stream");
     this.#isHandshakeStarted = true;
     if (reads.revision() < seenRevision || status.node.clusterId === "")
@@ -186,7 +189,14 @@ export class RemoteStream {
     this.#sentStatus = status.node;
     const { user } = this.#options.caller;
     const { leaderlessMs } = status;
-    this.send({ kind: "hello", status: publicStatus(status.node), limits: this.#limits, leaderlessMs, user });
+    this.send({
+      kind: "hello",
+      protocol: REMOTE_PROTOCOL,
+      status: publicStatus(status.node),
+      limits: this.#limits,
+      leaderlessMs,
+      user,
+    });
     await Promise.all(
       [status.state, status.leader, status.members].map((value) => this.#follow(value.subscribe(this.#closeController.signal))),
     );

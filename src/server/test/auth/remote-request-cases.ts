@@ -190,7 +190,7 @@ const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof CommandSets
 };
 
 const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
-  hello: [["any user", { hello: 0 }]],
+  hello: [["any user", { hello: 0, protocol: 1 }]],
   ping: [["any user", { ping: true }]],
   credit: [["any user", { credit: 1 }]],
   progress: [["any user", { progress: true }]],
