@@ -228,6 +228,11 @@ test("a full queue rejects adds and drains, and finished jobs give way with a wa
   const jobs = Array.from({ length: 500 }, () => ({ name: "job", data: "x".repeat(10_000) }));
   await assert.rejects(queue.addBulk(jobs), { code: "OVERLOADED", message: /maxDataBytes/ });
   const added = await queue.count();
+  const running = await bullmq.worker(null).getNextJob("token");
+  const longer = "x".repeat(30_000);
+  await assert.rejects((await queue.getJob("2"))!.updateData(longer), { code: "OVERLOADED" });
+  await running.updateData(longer);
+  await running.moveToCompleted(null, "token", false);
   bullmq.worker(async (job) => void (await job.log("done")), { concurrency: 10 });
   await waitUntil("the queue has drained", async () => (await queue.getJobCountByTypes("waiting", "active")) === 0);
   const { completed = 0, failed } = await queue.getJobCounts();

@@ -206,7 +206,11 @@ export class QueueAdmission {
   #checkGrowth(prefix: Uint8Array, queue: StoredQueue | undefined, command: QueueCommand): CommandRejection | undefined {
     const store = this.#store;
     const growth = this.growthOf(prefix, command);
-    return growth && checkQueueSpace(store.data.budget, queue ? store.usedBytes(queue) : 0, logicalBytes(growth));
+    if (growth === undefined) return undefined;
+    // A job that saves its steps in its payload would otherwise fail for as long as its queue is full.
+    const job = command.kind === "update" ? this.#findJob(queue, command.id) : undefined;
+    const scale = job !== undefined && records.isRunningList(records.listOf(job)) ? RESERVE_FACTOR : 1;
+    return checkQueueSpace(store.data.budget, queue ? store.usedBytes(queue) / scale : 0, logicalBytes(growth));
   }
 
   #checkRemoval(queue: StoredQueue | undefined, { id, lists, ignoresPin }: Removal): CommandRejection | undefined {
