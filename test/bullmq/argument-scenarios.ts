@@ -106,6 +106,7 @@ const ARGUMENTS: Readonly<
     ["priority", "lifo", "parent", "deduplication", "backoff", "attempts", "keepLogs"],
     (app, name: string) => add(app, { [name]: null }),
   ],
+  "an option that BullMQ does not know": [["fullName"], (app, name: string) => add(app, { [name]: "Ann" })],
   attempts: [COUNTS, async (app, attempts) => describe(await app.process(fail, { attempts, backoff: HOUR_MS }))],
   backoff: [
     [`${HOUR_MS}`, HOUR_MS + 0.5],

@@ -22,8 +22,8 @@ const POLICIES = Object.keys(POLICY_FLAGS) as readonly (keyof typeof POLICY_FLAG
 const SHORT_NAME_LENGTH = Math.floor((limits.JOB_NAME_BYTES_MAX - 2) / 6);
 export const CANCELED_REASON = "the job has been canceled";
 
-/** BullMQ's options, and the job's name if that is too long for ours. */
-type Metadata = JobsOptions & { fullName?: string };
+/** BullMQ's options, and the job's name if that is too long for ours, under a key that no application uses. */
+type Metadata = JobsOptions & { dEngineFullName?: string };
 
 /** Most jobs have the name and the options of the one before. */
 let lastMetadata = { json: "", bytes: NO_BYTES };
@@ -38,7 +38,7 @@ export type NewJobJson = Pick<JobJson, "name" | "data" | "opts" | "timestamp" | 
 export function toAddCommand(namespace: string, job: NewJobJson, jobId: string | undefined): AddCommand {
   const { opts, parent, repeatJobKey, deduplicationId } = job;
   const { name, options, isCut } = encodeName(String(job.name ?? ""));
-  const extras = repeatJobKey === undefined && !isCut ? undefined : { repeatJobKey, fullName: isCut ? name : undefined };
+  const extras = repeatJobKey === undefined && !isCut ? undefined : { repeatJobKey, dEngineFullName: isCut ? name : undefined };
   const rules = deduplicationId === undefined ? undefined : opts.deduplication;
   return {
     kind: "add",
@@ -173,8 +173,8 @@ export function textOf(bytes: Uint8Array): string | undefined {
 export function toJobJson({ id, record }: Omit<FoundJob, "version">): JobJson {
   const metadata = record.metadata.length > 0 ? (decodeJson(record.metadata) as Metadata | undefined) : undefined;
   const opts = metadata ?? { attempts: record.maxAttempts };
-  const name = metadata?.fullName ?? nameOf(record.options);
-  if (metadata?.fullName !== undefined) delete metadata.fullName;
+  const name = metadata?.dEngineFullName ?? nameOf(record.options);
+  if (metadata?.dEngineFullName !== undefined) delete metadata.dEngineFullName;
   const storedId = decodeId(id);
   const job = {
     id: isAbbreviation(storedId) ? (metadata?.jobId ?? storedId) : storedId,
