@@ -191,6 +191,18 @@ test("a later start imports only what has been added since, and does without Red
   assert.match(warnings.join(), /keeps its own.*no queue with the prefix other.*earlier import has completed/);
 });
 
+test("a child whose parent's queue has been obliterated is imported, and runs", { skip }, async (context) => {
+  const { oldQueue, newWorker, options, own, run } = await setUp(context);
+  const children = [{ name: "child", queueName: "q" }];
+  await own(new bullmq6.FlowProducer(options)).add({ name: "parent", queueName: "gone", children });
+  await oldQueue("gone").obliterate();
+  assert.equal((await run()).jobs, 1);
+  await once(
+    newWorker("q", async () => {}),
+    "completed",
+  );
+});
+
 const addMany = (queue: bullmq6.Queue, count: number, bytes: number): Promise<unknown> =>
   queue.addBulk(Array.from({ length: count }, () => ({ name: "job", data: "x".repeat(bytes) })));
 

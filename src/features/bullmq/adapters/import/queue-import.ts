@@ -152,7 +152,7 @@ export class QueueImport implements ImportTarget {
       for (const child of children) {
         const childFingerprint = this.#fingerprint("child", id, json.timestamp, child.key);
         if (ledger.has(childFingerprint)) continue;
-        if (child.state === "pending") this.#checkRelative(job, this.parseKey(child.key).queue);
+        if (child.state === "pending") await this.#checkRelative(job, this.parseKey(child.key).queue);
         items.push(this.#toItem(childFingerprint, id, [toChildCommand(this, job, child)]));
       }
       return items;
@@ -167,7 +167,7 @@ export class QueueImport implements ImportTarget {
     const { id, json, state } = job;
     const isParent = this.#parents.has(id);
     const scheduler = this.#schedulers.get(id);
-    if (json.parent !== undefined && state !== "failed") this.#checkRelative(job, json.parent.queueKey);
+    if (json.parent !== undefined && state !== "failed") await this.#checkRelative(job, json.parent.queueKey);
     const own = this.#hasOwnJobs ? await this.queue.getJob(id) : undefined;
     // With the same time, another process has just imported it, and the ledger drops this item.
     if (own !== undefined && own.record.addedAt !== identify(job).addedAt) {
@@ -218,8 +218,10 @@ export class QueueImport implements ImportTarget {
     return { fingerprint, ops: commands.map((command) => calls.toOp(id, command)), counts: [], bytes };
   }
 
-  #checkRelative({ id }: RedisJob, queueKey: string): void {
-    if (this.#context.queues.some(({ key }) => key === queueKey)) return;
+  /** A queue that has been obliterated cannot be included. Its jobs are then missing here, as they are in Redis. */
+  async #checkRelative({ id }: RedisJob, queueKey: string): Promise<void> {
+    const { queues, source } = this.#context;
+    if (queues.some(({ key }) => key === queueKey) || !(await source.hasQueue(queueKey))) return;
     this.#report(`has job ${id}, whose flow continues in ${queueKey}: include that in the options prefix and queues`);
   }
 

@@ -71,12 +71,14 @@ export class RedisSource {
     const queues: RedisQueue[] = [];
     for (const name of new Set(names ?? (await this.#scanNames(prefix)))) {
       const key = `${prefix}:${name}`;
-      const [lastNumber, metadata] = await this.#read((redis) =>
-        Promise.all([redis.get(`${key}:id`), redis.hgetall(`${key}:meta`)]),
-      );
-      if (Object.keys(metadata).length > 0) queues.push({ prefix, name, key, lastNumber: Number(lastNumber) });
+      const [lastNumber, exists] = await Promise.all([this.#read((redis) => redis.get(`${key}:id`)), this.hasQueue(key)]);
+      if (exists) queues.push({ prefix, name, key, lastNumber: Number(lastNumber) });
     }
     return queues;
+  }
+
+  async hasQueue(key: string): Promise<boolean> {
+    return Object.keys(await this.readMetadata({ key })).length > 0;
   }
 
   async #scanNames(prefix: string): Promise<string[]> {
@@ -94,7 +96,7 @@ export class RedisSource {
     return names.filter((name) => !name.includes(":")).sort();
   }
 
-  readMetadata({ key }: RedisQueue): Promise<Record<string, string>> {
+  readMetadata({ key }: Pick<RedisQueue, "key">): Promise<Record<string, string>> {
     return this.#read((redis) => redis.hgetall(`${key}:meta`));
   }
 
