@@ -1,6 +1,6 @@
 /** Arguments that BullMQ's types forbid, or that nobody expects. Whichever Redis accepts must have the same outcome here. */
 import type { Job } from "bullmq";
-import { sloppy, type Scenario, type ScenarioApp } from "./scenario.ts";
+import { repeat, sloppy, type Scenario, type ScenarioApp } from "./scenario.ts";
 
 const HOUR_MS = 3_600_000;
 const COUNTS = ["2", 1.5, null, 0, -1, ""];
@@ -189,6 +189,32 @@ const ARGUMENTS: Readonly<
         .then(describe),
   ],
   "a scheduler's ID": [[42, "a:b", ...TEXTS], (app, id) => schedule(app, id, {})],
+  "a scheduler's data": [
+    ['"'.repeat(500_000)],
+    async ({ queue }, data) => (await queue.upsertJobScheduler("s", { every: HOUR_MS }, { data })).data === data,
+  ],
+  "the sizes of a flow's two jobs": [
+    [1_000_000],
+    async (app, size) => {
+      const job = { name: "job", queueName: app.name, data: "x".repeat(size) };
+      return await (await app.flows().add({ ...job, children: [job] })).job.getState();
+    },
+  ],
+  "the number of flows in addBulk()": [
+    [300],
+    async (app, count) => {
+      const node = (jobId: string, more: object = {}) => ({ name: "job", queueName: app.name, opts: { jobId, ...more } });
+      const flows = repeat(count, (at) =>
+        at % 2 === 0 ? node(`j${at}`, { deduplication: { id: `d${at}` } }) : { ...node(`p${at}`), children: [node(`c${at}`)] },
+      );
+      const added = await app.flows().addBulk(flows);
+      return [
+        added.map(({ job }) => job.id),
+        (await app.queue.getRanges(["waiting"], 0, -1)).toSorted(),
+        await app.queue.getJobCounts(),
+      ];
+    },
+  ],
   "a scheduler's options": [
     [
       { every: `${HOUR_MS}` },

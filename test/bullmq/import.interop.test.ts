@@ -206,6 +206,16 @@ test("a child whose parent's queue has been obliterated is imported, and runs", 
 const addMany = (queue: bullmq6.Queue, count: number, bytes: number): Promise<unknown> =>
   queue.addBulk(Array.from({ length: count }, () => ({ name: "job", data: "x".repeat(bytes) })));
 
+test("a job and a scheduler are imported even if they exceed one request", { skip }, async (context) => {
+  const { oldQueue, run } = await setUp(context);
+  const [old, data] = [oldQueue("q"), "x".repeat(1_040_000)];
+  await old.upsertJobScheduler("s", { every: HOUR_MS }, { data });
+  const job = await old.add("job", data, { jobId: data.slice(0, 250_000) });
+  await job.updateProgress(data.slice(0, 60_000));
+  for (let row = 0; row < 16; row++) await job.log(data.slice(0, 16_000));
+  assert.equal((await run()).jobs, 2);
+});
+
 const OBSTACLES: Readonly<Record<string, (setting: Setting) => Promise<unknown>>> = {
   "still has a worker": ({ own, options }) => own(new bullmq6.Worker("q", null, options)).waitUntilReady(),
   "still locked": async ({ options, oldQueue }) => {

@@ -14,12 +14,11 @@ import { writeResultTooLargeError, packingError, withPrefixNames } from "../call
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { CallOptions, KeyValue } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
-import { countOps } from "../../core/kv/commands/txn-validation.ts";
-import { COMMAND_BYTES_MAX, TXN_OPS_MAX } from "../../core/limits.ts";
-
-/** By default, each of 10,000 jobs can then take about 750 bytes with its IDs and options. */
-const FLOW_REQUEST_FACTOR = 5;
+import { COMMAND_BYTES_MAX } from "../../core/limits.ts";
 import { toTxnCommand } from "../calls/txn-arguments.ts";
+
+/** By default, each job of a flow of 10,000 can then take about 750 bytes with its IDs and options. */
+const JOBS_REQUEST_FACTOR = 5;
 
 /** An untyped transaction result. The public type is more precise. */
 interface AnyTxnResult {
@@ -38,10 +37,10 @@ export function runTransaction(context: SenderContext, input: unknown, options?:
   }
 }
 
-/** A flow cannot be split, so a transaction of more jobs than any other can have may also be larger. */
-function maxBytesOf({ success }: TxnCommand, { maxRequestBytes, maxTxnOps, isRemote }: SenderContext["settings"]): number {
-  const isLargeFlow = success.length > Math.min(maxTxnOps, TXN_OPS_MAX) && isRemote !== true && countOps(success) <= 1;
-  return Math.min(isLargeFlow ? FLOW_REQUEST_FACTOR * maxRequestBytes : maxRequestBytes, COMMAND_BYTES_MAX);
+/** One job can nearly fill a request. A flow has many, and a scheduler or an import stores more with its job. */
+function maxBytesOf({ success }: TxnCommand, { maxRequestBytes, isRemote }: SenderContext["settings"]): number {
+  const hasJobs = isRemote !== true && success.some((op) => op.kind === "record" && "id" in op.command);
+  return Math.min(hasJobs ? JOBS_REQUEST_FACTOR * maxRequestBytes : maxRequestBytes, COMMAND_BYTES_MAX);
 }
 
 function send(context: SenderContext, txn: TxnCommand, timeoutMs: number, signal?: AbortSignal): Promise<AnyTxnResult> {

@@ -89,7 +89,7 @@ export interface LimitOptions {
   readonly maxKeys?: number | undefined;
   /**
    * Maximum request size in bytes, including keys and values. Defaults to 1.5 MiB; at most 16 MiB. At least 1,024.
-   * Each operation adds a few tens of bytes.
+   * Each operation adds a few tens of bytes. A transaction with jobs, such as a flow, may be five times as large.
    */
   readonly maxRequestBytes?: number | undefined;
   /**

@@ -87,11 +87,42 @@ export function sizeOf({ data }: Partial<JobJson>): number {
   return data?.length ?? 0;
 }
 
-/** Adds all jobs or none. A parent precedes its children. Redis would skip a child that already has another parent. */
+/**
+ * Adds all jobs or none, unless they form several flows that do not fit into one request. Those are added in parts, each of which
+ * has whole flows. A parent precedes its children.
+ */
 export async function addFlowEntries(
   queueOf: (entry: FlowEntry) => QueueClient,
   entries: readonly FlowEntry[],
 ): Promise<string[]> {
+  try {
+    return await addTogether(queueOf, entries);
+  } catch (error) {
+    const isTooLarge = EngineError.is(error, "INVALID_ARGUMENT") && error.details.argument === "flow";
+    const halves = isTooLarge ? halveFlows(queueOf, entries) : [];
+    if (!halves[1]?.length) throw error;
+    queueOf(entries[0]!).warn("adds the flows of an addBulk() in parts, because they are too large for one request");
+    const ids = new Map<FlowEntry, string>();
+    for (const half of halves) (await addFlowEntries(queueOf, half)).forEach((id, at) => ids.set(half[at]!, id));
+    return entries.map((entry) => ids.get(entry)!);
+  }
+}
+
+/** The second half is empty if there is only one flow. BullMQ interleaves the jobs of different flows. */
+function halveFlows(queueOf: (entry: FlowEntry) => QueueClient, entries: readonly FlowEntry[]): FlowEntry[][] {
+  const flowsByKey = new Map<string | undefined, number>();
+  let count = 0;
+  const flows = entries.map((entry) => {
+    const key = formatJobKey({ queue: queueOf(entry).qualifiedName, id: entry.jobId });
+    const flow = flowsByKey.get(entry.jobData.parentKey) ?? flowsByKey.get(key) ?? count++;
+    flowsByKey.set(key, flow);
+    return flow;
+  });
+  return [entries.filter((_, at) => flows[at]! < count / 2), entries.filter((_, at) => flows[at]! >= count / 2)];
+}
+
+/** Redis would skip a child that already has another parent. */
+async function addTogether(queueOf: (entry: FlowEntry) => QueueClient, entries: readonly FlowEntry[]): Promise<string[]> {
   if (entries.length === 0) return [];
   const parentKeys = new Map<string, string | undefined>();
   const jobs = entries.map((entry) => {

@@ -81,7 +81,7 @@ test("an invalid, endless or oversized flow is rejected with advice", async (con
   const queue = cluster.engine("n1").queue("q");
   const endless = { data: 0, children: [] as FlowJob[] };
   endless.children.push(endless);
-  const large = Array.from({ length: 4 }, () => ({ data: "x".repeat(500_000) }));
+  const large = Array.from({ length: 16 }, () => ({ data: "x".repeat(500_000) }));
   for (const [flow, message] of [
     [endless, /id|10000 jobs/],
     [{ data: 0, children: large }, /maxRequestBytes/],

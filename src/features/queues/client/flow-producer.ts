@@ -44,7 +44,9 @@ export async function addAtomically(client: Primitives, entries: readonly FlowEn
     const { results } = await retryIfEntryIsFull(() => client.txn({ success: adds }, options));
     return results.map(({ id }) => id);
   } catch (error) {
-    if (!EngineError.is(error, "INVALID_ARGUMENT") || error.details.argument !== "value") throw error;
+    const argument = EngineError.is(error, "INVALID_ARGUMENT") ? error.details.argument : undefined;
+    if (argument === "txn") throw invalidArgument("flow", `has too many deduplicated jobs: raise limits.maxTxnOps, or ${advice}`);
+    if (argument !== "value") throw error;
     throw invalidArgument("flow", `is added with one request, which is too large: raise limits.maxRequestBytes, or ${advice}`);
   }
 }
