@@ -3,7 +3,7 @@
  * deployment's checks allow neither a lost write nor a second cluster.
  */
 import assert from "node:assert/strict";
-import { deploy, deployVoters, expectWrite, followerOf, isolate, split } from "./availability-scenarios.ts";
+import { call, deploy, deployVoters, expectWrite, followerOf, isolate, split } from "./availability-scenarios.ts";
 import type { DeploymentOptions, SimDeployment, SimReplica } from "./discovery-deployment.ts";
 import { expectWaiting, withBucket } from "./discovery-scenarios.ts";
 import { assertNoLoss, expectStart, holdHeartbeats, killAll, namesOf } from "./failed-start-scenarios.ts";
@@ -125,8 +125,14 @@ export const SCENARIOS: Scenarios = {
     await scheduler.advance(15_000);
     bucket.isDown = true;
     await deployment.until("it is not ready", () => !leader.engine!.health().ready, 5_000);
+    const failWrite = (): Promise<string> =>
+      call(deployment, leader, () => leader.engine!.put("held", "", { timeoutMs: 300 }).then(() => "", String));
+    assert.match(await failWrite(), /waiting for the discovery store to renew its lease/);
     bucket.isDown = deployment.isIdle = false;
     await expectWrite(deployment, leader, 3_000);
+    bucket.isDown = true;
+    assert.match(await failWrite(), /waiting for the backup to store its latest writes/);
+    bucket.isDown = false;
     await deployment.scaleTo(2);
     await scheduler.advance(2_000);
     bucket.isDown = true;

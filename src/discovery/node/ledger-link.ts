@@ -82,6 +82,16 @@ export class LedgerLink implements PolledComponent {
     return isAffected ? this.#latency.warning : undefined;
   }
 
+  /** Returns a sentence if the store keeps this leader from serving. Its callers would otherwise suspect only its peers. */
+  describeWait(): string | undefined {
+    const { raft } = this.#context;
+    if (raft?.role !== "leader" || this.state === undefined) return undefined;
+    const { backedUpIndex = Number.POSITIVE_INFINITY, commitIndex, lastIndex, lacksClusterLease } = raft;
+    if (!lacksClusterLease && (backedUpIndex > commitIndex || backedUpIndex >= lastIndex)) return undefined;
+    const awaited = lacksClusterLease ? "the discovery store to renew its lease" : "the backup to store its latest writes";
+    return `This replica is waiting for ${awaited}${this.problem === undefined ? "" : ` (${this.problem})`}`;
+  }
+
   get wasPeerStalled(): boolean {
     return this.#detector.wasPeerStalled;
   }

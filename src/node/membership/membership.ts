@@ -116,7 +116,7 @@ export class Membership {
     this.#identity = options.identity;
     const logger = new BootstrapLogger(context);
     const lostDisks = new LostDisks(context);
-    this.peerProblems = new PeerProblems(context);
+    this.peerProblems = new PeerProblems(context, () => this.ledger.describeWait());
     const liveness = (this.liveness = new PeerLiveness(context, (peer) => options.hasFullDisk(peer)));
     this.levels = new FeatureLevels(context, liveness);
     this.formation = new ClusterFormation(context, {

@@ -19,6 +19,7 @@ const PEER_PROBLEMS_LOGGED_MAX = 4;
 /** Members are keyed by ID, or by name until the cluster is bootstrapped, or by address until this node has joined. */
 export class PeerProblems {
   readonly #context: NodeContext;
+  readonly #describeStoreWait: () => string | undefined;
   readonly #problems = new Map<MemberId, string>();
   /** What has been logged for each member since it was last connected. */
   readonly #logged = new Map<MemberId, Set<string>>();
@@ -28,8 +29,9 @@ export class PeerProblems {
   /** One message per disconnected peer. Replaced with a new array on every change. */
   messages: readonly string[] = [];
 
-  constructor(context: NodeContext) {
+  constructor(context: NodeContext, describeStoreWait: () => string | undefined) {
     this.#context = context;
+    this.#describeStoreWait = describeStoreWait;
   }
 
   /** The members that `messages` describes. */
@@ -105,12 +107,14 @@ export class PeerProblems {
     this.#timer?.cancel();
   }
 
-  /** Appends the problems to the error of a call that waited for other members. */
+  /** Appends the problems to the error of a call that waited for other members, or for the store that stands in for them. */
   explain(message: FromNode): FromNode {
     if (message.kind !== "failed") return message;
     const { waitedFor, reason } = message.error.details as { readonly waitedFor?: string; readonly reason?: unknown };
     if (waitedFor !== "leader" && waitedFor !== "quorum" && reason !== "noQuorum") return message;
-    return { ...message, error: { ...message.error, message: withPeerProblems(message.error.message, this.messages) } };
+    const storeWait = this.#describeStoreWait();
+    const text = storeWait === undefined ? message.error.message : `${message.error.message}. ${storeWait}`;
+    return { ...message, error: { ...message.error, message: withPeerProblems(text, this.messages) } };
   }
 
   #logProblems(): void {
