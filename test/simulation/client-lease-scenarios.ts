@@ -1,8 +1,11 @@
 /** Races of clients that keep copies of cache entries (decision 221). */
 import assert from "node:assert/strict";
 import type { Client } from "../../src/client/client.ts";
+import { Lister, parseListOptions } from "../../src/client/listings/lister.ts";
 import { ANONYMOUS, createCaller, type Caller } from "../../src/core/kv/auth/caller.ts";
 import type { Cache } from "../../src/features/cache/api.ts";
+import { readCaches } from "../../src/features/cache/client/named-cache.ts";
+import { REPORT_INTERVAL_MS } from "../../src/features/cache/limits.ts";
 import { CLIENT_LEASE_MS, type HolderRequest, type LeasedResult } from "../../src/protocol/leased-lookup.ts";
 import { scopeOf } from "../../src/client/scope/scope.ts";
 import { SimClients } from "../../src/testing/simulated/sim-clients.ts";
@@ -315,6 +318,22 @@ export const SCENARIOS: Scenarios = {
     for (let at = 0; at < 8; at++) assert.ok((await cluster.time(cache.set(String(at), "x".repeat(50_000)))) < PROMPT_MS);
     assert.equal(await cluster.wait(cache.delete("a")), false);
     await reader.assertFresh();
+  },
+
+  "reads of a copy count toward the hit rate, and keep its entry from being evicted": async (seed) => {
+    const [cluster, reader] = await open({ seed, nodes: 1, node: { maxDataBytes: 1 << 20 } });
+    const [member] = cluster.members;
+    const cache = cacheOf(member);
+    const rounds = 8;
+    for (let round = 0; round < rounds; round++) {
+      await cluster.wait(cache.set(String(round), "x".repeat(50_000)));
+      await reader.hold();
+      await cluster.scheduler.advance(REPORT_INTERVAL_MS + 100);
+    }
+    const { caches } = await cluster.wait(readCaches(new Lister(scopeOf(member.engine!), ""), parseListOptions("caches")));
+    // Each hold() reads four times, and open() calls it too.
+    assert.deepEqual([caches[0]!.hits, caches[0]!.misses], [4 * (rounds + 1), 0]);
+    assert.deepEqual(await cluster.wait(cache.getMany(["a", "0"])), ["old", undefined]);
   },
 
   "hundreds of writes that wait for a client delay neither another write nor the deletion of another prefix": async (seed) => {
