@@ -165,6 +165,22 @@ test("a repeatable job of BullMQ 5 becomes a scheduler, with its data", { skip }
   assert.match(warnings.join(), /repeatable job tick/);
 });
 
+test("a late job of a queue that Redis did not have at first arrives once, under a new ID", { skip }, async (context) => {
+  const { oldQueue, newQueue, run, warnings } = await setUp(context);
+  await run();
+  const [old, queue] = [oldQueue("lazy"), newQueue("lazy")];
+  await queue.add("new", {}, { timestamp: 1 });
+  for (const name of ["late", "later"]) {
+    await old.add(name, {});
+    assert.equal((await run()).jobs, 1);
+  }
+  assert.deepEqual(
+    (await queue.getJobs(undefined, 0, -1, true)).map(({ id, name }) => `${id} ${name}`),
+    ["1 new", "redis-1 late", "2 later"],
+  );
+  assert.match(warnings.join(), /under IDs that start with redis-/);
+});
+
 test("a later start imports only what has been added since, and does without Redis", { skip }, async (context) => {
   const { server, redis, oldQueue, newQueue, run, warnings } = await setUp(context);
   const [old, queue] = [oldQueue("q"), newQueue("q")];

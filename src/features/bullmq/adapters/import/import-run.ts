@@ -23,7 +23,7 @@ const WORKER_PROBLEMS = {
 type Demand = DetailLookupResults["space"] & { readonly name: string; unfinishedBytes: number; failedBytes: number };
 
 export interface ImportSetting
-  extends Pick<ImportContext, "source" | "ledger" | "queues">, Pick<RedisImportOptions, "onProgress"> {
+  extends Pick<ImportContext, "source" | "ledger" | "queues" | "isRepeated">, Pick<RedisImportOptions, "onProgress"> {
   openQueue(origin: RedisQueue): QueueClient;
 }
 
@@ -36,6 +36,7 @@ export class ImportRun implements ImportContext {
   readonly source: RedisSource;
   readonly ledger: ImportLedger;
   readonly queues: readonly RedisQueue[];
+  readonly isRepeated: boolean;
   readonly #onProgress: RedisImportOptions["onProgress"];
   readonly #imports: readonly QueueImport[];
   readonly #problems = new Set<string>();
@@ -46,6 +47,7 @@ export class ImportRun implements ImportContext {
     this.source = setting.source;
     this.ledger = setting.ledger;
     this.queues = setting.queues;
+    this.isRepeated = setting.isRepeated;
     this.#onProgress = setting.onProgress;
     this.#imports = setting.queues.map((origin) => new QueueImport(this, origin, setting.openQueue(origin)));
   }

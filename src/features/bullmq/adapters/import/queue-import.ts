@@ -19,6 +19,7 @@ import type { RedisJobPosition, RedisChild, RedisJob, RedisQueue, RedisScheduler
 const PAGE_JOBS = 100;
 /** Old producers may go on adding jobs to Redis for a while. New IDs leave this many numbers to those. */
 const NUMBERS_LEFT_TO_REDIS = 1_000_000;
+const RENAMED_ID_PREFIX = "redis-";
 const SETTINGS = new Set(["paused", "concurrency", "max", "duration"]);
 const HELD = { state: "waitingForChildren", at: 0 } as const;
 
@@ -33,6 +34,8 @@ export interface ImportContext {
   readonly source: RedisSource;
   readonly ledger: ImportLedger;
   readonly queues: readonly RedisQueue[];
+  /** Whether an earlier import has completed, so that the application is running on d-engine. */
+  readonly isRepeated: boolean;
   /** It throws once the import has begun to write. */
   onProblem(problem: string): void;
   onJobsDone(count: number): void;
@@ -171,12 +174,23 @@ export class QueueImport implements ImportTarget {
     const own = this.#hasOwnJobs ? await this.queue.getJob(id) : undefined;
     // With the same time, another process has just imported it, and the ledger drops this item.
     if (own !== undefined && own.record.addedAt !== identify(job).addedAt) {
-      if (/^\d+$/.test(id) || isParent || json.parent !== undefined)
+      const [isNumbered, isInFlow] = [/^\d+$/.test(id), isParent || json.parent !== undefined];
+      if (isNumbered && !isInFlow && this.#context.isRepeated) return await this.#toRenamedItem(job, fingerprint);
+      if (isNumbered || isInFlow)
         this.#report(`has job ${id}, but another job has that ID in d-engine: remove one of them, and import before adding jobs`);
       return toDuplicate(fingerprint);
     }
     const item = { ...this.#toItem(fingerprint, id, toJobCommands(this, job, isParent ? HELD : toState(job))), counts: [state] };
     return scheduler === undefined ? item : await this.#withScheduler(item, scheduler, json.data);
+  }
+
+  /**
+   * No numbers were reserved in a queue that Redis did not have at the first import. Rejecting its late job would keep the
+   * application from starting again.
+   */
+  #toRenamedItem(job: RedisJob, fingerprint: string): Promise<ImportItem> {
+    this.queue.warn(`imports late jobs whose numbers are taken under IDs that start with ${RENAMED_ID_PREFIX}`);
+    return this.#toJobItem({ ...job, id: RENAMED_ID_PREFIX + job.id }, fingerprint);
   }
 
   #toMove(job: RedisJob): ImportItem[] {

@@ -69,11 +69,12 @@ async function importNewJobs(client: Client, source: RedisSource, options: Redis
   warnOfMissingQueues(client, queues, prefixes, names);
   if (versionOf(queues) === completed) return { jobs: 0, queues: {}, problems: [] };
 
-  const run = new ImportRun({ source, ledger: new ImportLedger(client), queues, onProgress, openQueue });
+  const isRepeated = completed !== undefined;
+  const run = new ImportRun({ source, ledger: new ImportLedger(client), queues, isRepeated, onProgress, openQueue });
   const plan = await run.check();
   if (dryRun) return plan;
   if (plan.problems.length > 0) throw importError(plan.problems);
-  if (completed !== undefined) await client.delete(markerKey);
+  if (isRepeated) await client.delete(markerKey);
   const result = await run.write();
   await client.put(markerKey, versionOf(queues));
   if (versionOf(await findQueues()) !== versionOf(queues))
