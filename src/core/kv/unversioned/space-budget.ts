@@ -98,14 +98,15 @@ export class SpaceBudget {
   /** Returns whether the evictable kinds would fit their space under another quota. Only a leader's proposals depend on it. */
   fits(quotaBytes: number, kinds: readonly SpaceKind[] = this.kinds): boolean {
     this.#supposedQuotaBytes = quotaBytes;
-    const fits = kinds.every((kind) => !this.#hasExcess(kind));
+    const fits = kinds.every((kind) => !this.hasExcess(kind));
     this.#supposedQuotaBytes = undefined;
     return fits;
   }
 
-  #hasExcess(kind: SpaceKind): boolean {
+  /** Returns whether an evictable kind exceeds maxBytes(). Most calls end at its minimum, which is much cheaper to compute. */
+  hasExcess(kind: SpaceKind): boolean {
     const usedBytes = kind.isEvictable ? this.usedBytes(kind) : 0;
-    return usedBytes > 0 && usedBytes > this.maxBytes(kind);
+    return usedBytes > this.share(kind.minShare) && usedBytes > this.maxBytes(kind);
   }
 
   /** Returns this fraction of the quota, in bytes. */

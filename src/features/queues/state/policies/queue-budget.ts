@@ -63,11 +63,11 @@ export function admitsResult(budget: SpaceBudget, bytes: number): boolean {
 }
 
 export function hasExcessCompletedJobs({ budget }: MvccStore): boolean {
-  return budget.usedBytes(COMPLETED_JOBS) > budget.maxBytes(COMPLETED_JOBS);
+  return budget.hasExcess(COMPLETED_JOBS);
 }
 
 export function hasExcessFailedJobs({ budget }: MvccStore): boolean {
-  return budget.usedBytes(FAILED_JOBS) > budget.maxBytes(FAILED_JOBS);
+  return budget.hasExcess(FAILED_JOBS);
 }
 
 /** For a write without which a full queue could not drain, the queue counts as smaller by this factor. Replicated. */
