@@ -41,7 +41,7 @@ test("the dashboard leads from a parent to the log of its failed child, and list
   await dashboard.audit("parent-job");
   await dashboard.click("cover");
   await dashboard.sees("loading fonts");
-  await dashboard.sees('"keepLogs":7');
+  await dashboard.sees('"keepLogs": 7');
   await dashboard.audit("child-job");
   await dashboard.click("annual");
   await dashboard.click("reports");

@@ -63,7 +63,7 @@ test("a new server prints the URL, and its empty screens say what to do", { skip
     w: "Waiting for changes",
     l: "No locks are held",
     e: "No leases",
-    s: "No schedules",
+    s: "No scheduled tasks",
     q: "No queues",
     i: "No rate limiters",
     k: "The store is empty",

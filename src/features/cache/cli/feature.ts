@@ -9,7 +9,7 @@ import { scopeOf } from "../../../client/scope/scope.ts";
 import { readCaches } from "../client/named-cache.ts";
 
 function noEntry(key: string): ExitError {
-  return negativeError(`key ${JSON.stringify(key)} is not cached`);
+  return negativeError(`key ${JSON.stringify(key)} is not cached; cache list-keys shows the keys as they are stored`);
 }
 
 const list = namespacedCommand("cache list")

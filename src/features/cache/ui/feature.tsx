@@ -30,6 +30,11 @@ function CachesScreen() {
 function Entries(cache: CacheName) {
   const { q: prefix = "", cursor } = route.use().params;
   const canWrite = coversPrefix(useSession().writable, prefixOf(cache));
+  const empty = (
+    <Empty icon="bolt" title="No entries">
+      {prefix && "Keys are matched by their beginning. Keyv puts its namespace first, as in keyv/keyv:user:1."}
+    </Empty>
+  );
   return (
     <>
       <Header title={cache.name} about={<a href={linkTo("caches")}>Caches</a>} />
@@ -40,7 +45,7 @@ function Entries(cache: CacheName) {
         <Loaded query={useCall("cacheEntries", { ...cache, prefix, cursor })}>
           {({ entries, cursor: next }) => (
             <>
-              <Table label="Entries" columns={["Key", "#Expires in", ""]} empty={<Empty icon="bolt" title="No entries" />}>
+              <Table label="Entries" columns={["Key", "#Expires in", ""]} empty={empty}>
                 {entries.map(({ key, remainingMs }) => (
                   <tr key={key}>
                     <td class="wide">

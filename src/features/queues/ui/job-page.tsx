@@ -19,7 +19,8 @@ import {
   type Children,
   type Tone,
 } from "../../../dashboard/ui/components/layout.tsx";
-import { fromBase64, withoutStackedMarks } from "../../../dashboard/ui/formats/bytes.ts";
+import { encodeText } from "../../../host/text.ts";
+import { fromBase64, toBase64, withoutStackedMarks } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatCount, formatDuration, formatTime } from "../../../dashboard/ui/formats/units.ts";
 import { call, type Json } from "../../../dashboard/ui/state/api.ts";
 import { useQuery } from "../../../dashboard/ui/state/query.ts";
@@ -102,9 +103,7 @@ export function JobView({ queue, id, canWrite }: QueueProps & { id: string }) {
                   </JsonCard>
                   {job.values!.result && <JsonCard title="Result" value={job.values!.result} />}
                   <Card title="Options">
-                    <Pre class="code wrap" label="Options">
-                      {withoutStackedMarks(job.options)}
-                    </Pre>
+                    <Value value={toBase64(encodeText(job.options))} format="JSON" />
                   </Card>
                 </div>
                 <div class="stack">

@@ -63,8 +63,9 @@ function SchedulesScreen() {
   const query = useCall("schedules", { prefix: name ?? prefix }, POLL_MS);
   const selected = query.data?.schedules.find((schedule) => schedule.name === name);
   const empty = (
-    <Empty icon="calendar" title={name || prefix ? "No matching schedules" : "No schedules"} example={EXAMPLE}>
-      A schedule appears here once a replica has called schedule(). A queue's schedules are on that queue's page.
+    <Empty icon="calendar" title={name || prefix ? "No matching schedules" : "No scheduled tasks"} example={EXAMPLE}>
+      A task appears here once a replica has called schedule(). The schedules of a queue, and BullMQ's job schedulers, are on{" "}
+      <a href={linkTo("queues")}>their queue's page</a>.
     </Empty>
   );
   return (
