@@ -28,6 +28,7 @@ type Metadata = JobsOptions & { dEngineFullName?: string };
 /** Most jobs have the name and the options of the one before. */
 let lastMetadata = { json: "", bytes: NO_BYTES };
 let lastName = { name: "", options: NO_BYTES, isCut: false };
+let lastReadName = { name: "", options: NO_BYTES };
 
 /** What BullMQ expects: the job, its ID, for how long the rate limit holds, and when a delayed job is due. */
 export type NextJob = [] | [job: JobJson | null, id: string | 0, limitedMs: number, dueAt: 0];
@@ -161,8 +162,11 @@ export function reasonOf(cause: Uint8Array): string | undefined {
 }
 
 export function nameOf(options: Uint8Array): string {
+  if (equalBytes(options, lastReadName.options)) return lastReadName.name;
   const { name } = (options.length === 0 ? {} : Object(decodeJson(options))) as { readonly name?: unknown };
-  return typeof name === "string" ? name : "";
+  // A copy, because the view would keep its whole result alive.
+  lastReadName = { name: typeof name === "string" ? name : "", options: Uint8Array.from(options) };
+  return lastReadName.name;
 }
 
 export function textOf(bytes: Uint8Array): string | undefined {

@@ -197,10 +197,10 @@ export class JobPuller {
   /** Returns the lock of the claim that should stand after this run, if the next job is likely to follow at once. */
   #standingLockAfter(lock: string): string | undefined {
     const { limiter, maxStalledCount = 1 } = this.#options;
+    if (this.#lastIdleMs >= STANDING_CLAIM_MS || this.#standingClaim !== undefined) return undefined;
     const isOnlyRun = this.#owner.concurrency === 1 && this.#countRuns(2) === 1 && this.#pullsInFlight === 0;
-    if (this.#lastIdleMs >= STANDING_CLAIM_MS || !isOnlyRun || this.#standingClaim !== undefined) return undefined;
     const isSafe = limiter === undefined && maxStalledCount >= 1 && this.#lockMs >= STANDING_LOCK_MS_MIN;
-    return isSafe && !this.#isManual(lock) ? tokenAfter(lock) : undefined;
+    return isOnlyRun && isSafe && !this.#isManual(lock) ? tokenAfter(lock) : undefined;
   }
 
   async #claim(lock: string): Promise<NextJob> {
