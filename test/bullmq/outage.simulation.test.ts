@@ -9,7 +9,7 @@ import type { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts"
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 import { deployVoters } from "../simulation/availability-scenarios.ts";
 import { withBucket } from "../simulation/discovery-scenarios.ts";
-import { seeds } from "../support/depth.ts";
+import { IS_SHORT, seeds } from "../support/depth.ts";
 
 const JOBS = 150;
 const ADD_INTERVAL_MS = 100;
@@ -42,7 +42,7 @@ async function startPair(seed: number): Promise<Cluster> {
 const CLUSTERS: Readonly<Record<string, (seed: number) => Promise<Cluster>>> = {
   "one member": (seed) => startCluster(seed, 1),
   "a pair with a bucket": startPair,
-  "three members": (seed) => startCluster(seed, 3),
+  ...(!IS_SHORT && { "three members": (seed: number) => startCluster(seed, 3) }),
 };
 
 const freezeDisks: Outage = ({ nodes }) => {
