@@ -135,6 +135,8 @@ export class SimDeployment {
   dropsJoinRequests = false;
   /** Replicas whose peer port is behind a firewall. Their own connections work. */
   readonly firewalled: Set<string> = new Set();
+  /** How long a claimant takes to load its data, before it listens. A replica that joins has none. */
+  loadMs = 0;
   /** Suspends the load. */
   isIdle = false;
   /** Starts another load on each replica. */
@@ -431,6 +433,8 @@ export class SimDeployment {
         },
         open: async (nodeOptions) => {
           ({ join } = nodeOptions);
+          const isClaimant = join.includes(`${name}:${PORT}`);
+          if (isClaimant && this.loadMs > 0) await new Promise<void>((resolve) => clock.setTimer(this.loadMs, resolve));
           const port = delayPort(await openInlineNode(environment, nodeOptions), process, random);
           const opened = await openEmbeddedEngine(member.share(port), clock, member.settings, random);
           const policy = { intervalMs: 2_000, baseIntervalMs: 60_000, retentionMs: RETENTION_MS };

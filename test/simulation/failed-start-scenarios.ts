@@ -120,6 +120,20 @@ export const SCENARIOS: Scenarios = {
     await deployment.settle();
   },
 
+  "replicas that are slow to load the data do not fence each other forever": async (seed) => {
+    for (const loadMs of [8_000, 40_000]) {
+      const deployment = await deploy(1, withDefaults(seed));
+      killAll(deployment);
+      deployment.loadMs = loadMs;
+      const replicas = [deployment.start(), deployment.start()];
+      await deployment.until("both are open", () => replicas.every(({ engine }) => engine !== undefined), 10 * loadMs);
+      assert.ok(deployment.claims.length <= 4, "a replica's cluster was fenced twice");
+      assert.doesNotMatch(replicas.flatMap(({ logs }) => logs).join("\n"), /restart it/);
+      await deployment.settle();
+      assertNoLoss(deployment);
+    }
+  },
+
   "a replica that was joining as the only voter died continues as soon as a new one would": async (seed) => {
     const deployment = await deploy(1, withDefaults(seed));
     const [leader] = deployment.running as [SimReplica];

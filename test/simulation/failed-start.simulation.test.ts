@@ -59,6 +59,12 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
     [RECORDER, "SYNCHRONOUS_SILENCE_READS = 10", "SYNCHRONOUS_SILENCE_READS = 0"],
   ],
   [
+    "a claimant gets no time to load the data",
+    "replicas that are slow to load",
+    /both are open/,
+    ["discovery/ledger/leader-watch.ts", " + startMs)", ")"],
+  ],
+  [
     "dropping the lease needs the lease",
     "a cluster starts although",
     /no progress/,

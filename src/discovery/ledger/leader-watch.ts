@@ -139,7 +139,7 @@ export class LeaderWatch {
     const startedAt = clock.now();
     const newest = await this.#readNewest(ledger);
     if (this.#fence !== undefined) return "fenced";
-    const { number = 0, isLeased = false } = newest ?? {};
+    const { number = 0, isLeased = false, startMs = 0 } = newest ?? {};
     // A long gap between two polls may have been an outage of the bucket, in which the leader could not write either.
     if (this.#seen !== undefined) this.#seen.since += Math.max(0, clock.now() - this.#polledAt - LEADER_WATCH_GAP_MS_MAX);
     this.#polledAt = clock.now();
@@ -150,7 +150,7 @@ export class LeaderWatch {
     const { isAbandoned, recovers, resumes } = this.#options.getFencePolicy();
     const synchronous = resumes && this.#synchronous;
     const silenceMs = (resumes === "promptly" ? synchronous?.silenceMs : undefined) ?? LEADER_SILENCE_MS;
-    if (startedAt < Math.max(this.#seen.since, this.evidenceAt) + silenceMs) return "running";
+    if (startedAt < Math.max(this.#seen.since, this.evidenceAt) + silenceMs + startMs) return "running";
     const mayFence = isAbandoned === true || synchronous !== undefined || (recovers === true && isLeased && this.#isInEpoch);
     if (!mayFence) return "vanished";
     assert(newest?.term !== "fence", "a cluster is fenced once");

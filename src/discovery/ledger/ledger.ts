@@ -56,6 +56,8 @@ export interface HeartbeatRecord {
   readonly isLeased: boolean;
   /** A fence has this if its successor loses nothing. */
   readonly synchronous?: SynchronousPeriod | undefined;
+  /** Only in the record that precedes the claim: how much longer than the usual silence the claimant may take to start. */
+  readonly startMs?: number | undefined;
   /** Random for each opening of a node. It distinguishes two leaders of one term. */
   readonly author?: string | undefined;
   /** The index of a committed configuration. */
@@ -232,7 +234,7 @@ export class Ledger {
   async readHeartbeat(clusterId: string, [number]: readonly number[]): Promise<HeartbeatRecord | undefined> {
     if (number === undefined) return undefined;
     const fields = await this.#read(heartbeatName(clusterId, number));
-    const { term, isLeased, author, configurationIndex, durableIndexes, epoch, timeMs } = fields;
+    const { term, isLeased, startMs, author, configurationIndex, durableIndexes, epoch, timeMs } = fields;
     const { remainingMs, silenceMs } = parsedFields(fields["synchronous"]);
     if (term !== "fence" && !isCount(term)) throw this.#corruptError(heartbeatName(clusterId, number));
     // A paused process may have written a fence to a number that had been used and deleted.
@@ -244,6 +246,7 @@ export class Ledger {
       term,
       isLeased: isLeased === true,
       synchronous: isCount(remainingMs) && isCount(silenceMs) ? { remainingMs, silenceMs } : undefined,
+      startMs: isCount(startMs) ? startMs : undefined,
       author: parseText(author),
       configurationIndex: isCount(configurationIndex) ? configurationIndex : undefined,
       durableIndexes: Object.fromEntries(indexes),

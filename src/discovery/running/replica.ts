@@ -252,9 +252,12 @@ export class Replica implements Departure {
   /** Without `rejoin`, the application must see a failure that a restart fixes. */
   #close(event: "ended" | "dismissed", reason: string, rejoin: (() => void) | undefined): void {
     if (this.#step(event) !== "close") return;
-    const message =
-      rejoin === undefined ? `closing, because ${reason}; restart it to rejoin` : `this replica will rejoin, because ${reason}`;
-    this.#log(rejoin === undefined || event === "ended" ? "error" : "info", message, {});
+    // Until the replica is ready, startup tries again by itself.
+    const willRejoin = rejoin !== undefined || !this.#state.wasReady;
+    const message = willRejoin
+      ? `this replica will rejoin, because ${reason}`
+      : `closing, because ${reason}; restart it to rejoin`;
+    this.#log(!willRejoin || event === "ended" ? "error" : "info", message, {});
     rejoin?.();
     const { signals } = this.#internals.scope;
     signals?.onFailed?.(reason);

@@ -22,6 +22,13 @@ import { Wait, waitOnFailure } from "./wait.ts";
 
 /** A successor waits up to this long after the fence for the upload of a copy that was offered. */
 const FENCE_COPY_WAIT_MS = 120_000;
+/**
+ * A new cluster records no heartbeat until its node has loaded the data. Its claimant therefore asks for this many times as long as
+ * its slowest step so far. Two replicas would otherwise fence each other's clusters forever.
+ */
+const START_MARGIN = 2;
+/** It bounds the wait for a claimant that has died. */
+const START_MS_MAX = 300_000;
 
 interface PrepareOptions {
   readonly restoreToMs: number | undefined;
@@ -48,6 +55,7 @@ export class NextGeneration {
     const { host, directory, self } = this.#context;
     if (host.node.staysLearner) throw createLearnerWait(host.node);
     if (newest === undefined) return this.#prepareFirst();
+    const startedAt = host.clock.now();
     const state = await this.#readStartingState(newest, options);
     const fields = { cluster: newest.clusterId, revision: state.kv.revision };
     if (state.recovery === undefined) {
@@ -65,6 +73,7 @@ export class NextGeneration {
     await directory.prepare(self, { generation: newest.number + 1, epoch: this.#monitor.epoch }, state);
     // The node is about to load a copy of its own.
     state.kv.dispose();
+    this.#context.recordStart(startedAt);
   }
 
   async #prepareFirst(): Promise<void> {
@@ -132,7 +141,9 @@ export class NextGeneration {
     const { backup, discovery } = context.host;
     const remainingMs = Math.ceil(backup?.synchronousForMs ?? 0);
     const synchronous = remainingMs > 0 ? { remainingMs, silenceMs: SYNCHRONOUS_SILENCE_MS_MIN } : undefined;
-    const heartbeat = { number: 1, term: 0, isLeased: discovery.recoversAutomatically, synchronous, epoch: this.#monitor.epoch };
+    const startMs = Math.ceil(Math.min(START_MARGIN * context.slowestStartMs, START_MS_MAX));
+    const { epoch } = this.#monitor;
+    const heartbeat = { number: 1, term: 0, isLeased: discovery.recoversAutomatically, synchronous, startMs, epoch };
     // A store that fails the probe gets no objects.
     await context.waitUnlessMisconfigured(context.store!.verifyForClaim());
     const marking = synchronous && backup!.bucket.create(tailMarkerName(clusterId), Uint8Array.of(0x0a));

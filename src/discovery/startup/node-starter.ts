@@ -57,6 +57,7 @@ export class NodeStarter {
     const lastRun = identity && directory.readRun(identity);
     const isLedgerStale = (identity?.phase ?? "joining") === "joining" && this.#monitor.isLedgerStale;
     const discovered = { ...this.#describeCluster(generation, identity), isLedgerStale };
+    const startedAt = host.clock.now();
     let engine: EmbeddedEngine;
     try {
       engine = await host.open({ ...host.node, join, discovered });
@@ -71,7 +72,11 @@ export class NodeStarter {
     const run = isRestart ? this.#claimRun(lastRun, engine) : this.#readOwnRun(generation);
     const replica = this.#createReplica(engine, generation, run);
     const needsBase = isClaimant && identity.restored !== undefined;
-    return this.#finishStart({ replica, generation, join, isLedgerStale }, run, { isClaimant, needsBase });
+    try {
+      return await this.#finishStart({ replica, generation, join, isLedgerStale }, run, { isClaimant, needsBase });
+    } finally {
+      if (isClaimant) context.recordStart(startedAt);
+    }
   }
 
   /** The last heartbeat lets the node recognize its directory as an outdated copy (twins.ts). */

@@ -33,6 +33,8 @@ export class StartupContext {
   readonly self: InitialMember;
   /** Whether this process has sent a claim or run a node, so that a cluster may depend on it. */
   mayHaveCluster = false;
+  /** The longest that this process has taken to prepare a cluster, or to start one that it has claimed. */
+  slowestStartMs = 0;
 
   constructor(host: DiscoveryHost) {
     const { node, discovery, disk, ledger } = host;
@@ -51,6 +53,11 @@ export class StartupContext {
 
   throwIfAborted(): void {
     throwIfCallAborted(this.host.discovery.signal);
+  }
+
+  /** Called when such a step has ended. */
+  recordStart(startedAt: number): void {
+    this.slowestStartMs = Math.max(this.slowestStartMs, this.host.clock.now() - startedAt);
   }
 
   hasBootstrapRequest(): boolean {
