@@ -9,7 +9,6 @@ import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 import { unlessShort } from "../../test/support/depth.ts";
 
 const modes: readonly { readonly name: string; options(directory: string): EngineOptions }[] = [
-  // The short form covers the inline engine in engine.memory.integration.test.ts.
   ...unlessShort([{ name: "disk, inline", options: (dataDir: string) => ({ dataDir, thread: "inline" }) as const }]),
   { name: "disk, in worker threads", options: (dataDir) => ({ dataDir }) },
 ];

@@ -228,6 +228,17 @@ and private networks, and no two clusters may serve at once.`,
     ),
   },
   {
+    name: "incidents",
+    title: "Failed starts and lone replicas",
+    description: `Simulated replicas die in their first minute, or one after the other, and lose their disks. The next start must serve without an operator, and
+with every acknowledged write. Faults hit each step at which a replica begins or ceases to commit through its backup.`,
+    shortSeconds: 290,
+    ...testFiles(
+      ["failed-start", "lone-replica", "lone-store"].map((name) => `simulation/${name}.simulation`),
+      { passed: "tests passed", seeds: SEEDS_PER_SCENARIO[profile] },
+    ),
+  },
+  {
     name: "releases",
     title: "Releases and exits",
     description:
@@ -266,9 +277,9 @@ buckets, follower commits and read leases. These mutants are in the models, not 
     description: `A model of an orchestrator deploys, scales and kills simulated replicas, among crash loops, partitions and bucket outages. No deployment may have two
 serving clusters, lack an acknowledged write, or need an operator without cause.`,
     units: "seeds",
-    size: { short: 25, full: 1_000 }[profile],
+    size: { short: 12, full: 1_000 }[profile],
     batchSize: 100,
-    shortSeconds: 530,
+    shortSeconds: 255,
     ...testSeeds("orchestrator.simulation"),
   },
   {

@@ -460,6 +460,12 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "starts and fails over while each response is slow",
   },
   {
+    area: "Discovery and backup",
+    bug: "Two starting replicas that took more than five seconds to load the data fenced each other forever.",
+    file: "test/simulation/failed-start-scenarios.ts",
+    test: "replicas that are slow to load the data do not fence each other forever",
+  },
+  {
     area: "Locks and tasks",
     bug: "A restore repeated a scheduled run.",
     foundBy: BLACK_BOX,

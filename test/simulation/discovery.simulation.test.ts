@@ -10,6 +10,9 @@ testScenarios(SCENARIOS, {
   slow: [
     "replicas scale from 1 to 5, 2, 0 and 3 with DNS and a backup",
     "all replicas crash and come back with their disks at new",
+    "a rolling deployment with DNS",
+    "replicas wait for a cluster that is only partitioned",
+    "a disk comes back after every member",
     "the claimant of a seal crashes",
     "old disks come back after a seal",
     "replicas restore a time once",

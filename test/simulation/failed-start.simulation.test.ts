@@ -7,7 +7,9 @@ const READER = "discovery/startup/predecessor-reader.ts";
 /** A successor either lacks a write, or finds the gap in the tail. */
 const LOSES = /was lost|issued twice|lacks some of them/;
 
-testScenarios(SCENARIOS, { slow: ["a failed start after a scale from zero"] });
+testScenarios(SCENARIOS, {
+  slow: ["a failed start after a scale from zero", "a cluster that is killed or cut off as its period ends"],
+});
 
 testMutants("test/simulation/failed-start-scenarios.ts", [
   [

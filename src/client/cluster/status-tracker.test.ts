@@ -1,4 +1,4 @@
-/** Tests log messages about leadership. */
+/** Tests log messages about leadership, and readiness while it changes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { NodeStatus } from "../../protocol/messages.ts";
@@ -48,4 +48,15 @@ test("a closing member does not log that there is no leader", () => {
 
 test("a member that is leaving does not warn that it has lost its leader", () => {
   assert.deepEqual(captureLog([createStatus("noQuorum", 1)], true), ["info state noQuorum", "info no leader"]);
+});
+
+test("a leadership transfer keeps a member ready, but does not make a stalled one ready", () => {
+  const isChangingLeaderAfter = (before: NodeStatus): boolean => {
+    const clock = { now: () => 0, setTimer: () => ({ cancel: () => {} }) };
+    const tracker = new StatusTracker({ clock, settings: {} } as unknown as ClientContext, before);
+    for (const status of [before, createStatus("noQuorum", 2)]) tracker.onStatus(status, false);
+    return tracker.isChangingLeader;
+  };
+  assert.equal(isChangingLeaderAfter(createStatus("ready", 1, "a")), true);
+  assert.equal(isChangingLeaderAfter({ ...createStatus("ready", 1, "a"), isStalled: true }), false);
 });

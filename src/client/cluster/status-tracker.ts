@@ -75,7 +75,7 @@ export class StatusTracker {
     // A leadership transfer starts an election and bumps the term immediately, whereas losing a
     // leader initially leaves the term unchanged.
     if (state.kind !== previous.state.kind) {
-      this.#wasReady = previous.state.kind === "ready";
+      this.#wasReady = previous.state.kind === "ready" && previous.isStalled !== true;
       this.#wasTransfer = status.term > previous.term;
     }
     const hasLostLeader =
