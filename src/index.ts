@@ -13,7 +13,8 @@ import type {
 } from "./engine/restore-options.ts";
 import type { OpenOptions } from "./engine/options/engine-options.ts";
 
-export type Engine = EngineInterface;
+// With an alias, an application that emits declarations could not name the type that `open` returns.
+export interface Engine extends EngineInterface {}
 export const Engine: {
   /**
    * Starts a node in this process, or attaches to the process on this host that already runs the directory's node
@@ -26,7 +27,7 @@ export const Engine: {
    * INTERNAL. With `discovery`, also rejects with UNAUTHENTICATED, PERMISSION_DENIED or NOT_FOUND for a wrong join key,
    * wrong credentials or a missing bucket. A failed call leaves nothing running or locked.
    */
-  open(options?: OpenOptions): Promise<EngineInterface>;
+  open(options?: OpenOptions): Promise<Engine>;
   /** Creates a data directory from a continuous backup. See docs/guides/backups.md. */
   restore(options: BucketRestoreOptions): Promise<BucketRestoreResult>;
   /**

@@ -48,7 +48,8 @@ export interface Engine extends Client {
    * Returns liveness and readiness, for the application's /livez and /readyz endpoints. `live` is false if the node
    * has failed or is closed. `ready` means that a call would succeed: the node and its leader hear each other, and it applies
    * writes without a stall. It stays true for up to a second of a leadership transfer, or of a takeover from a pair's replica
-   * that has exited. It is false from the start of a shutdown, while calls still work. So it is for a moment while a new
+   * that has exited, and for up to five while another process takes over a shared directory.
+   * It is false from the start of a shutdown, while calls still work. So it is for a moment while a new
    * replica with `discovery` waits for its vote, which the first call of this method requests.
    * `reasons` explains why it is not ready, and lists unreachable members and a failing discovery store, which leave it ready.
    *

@@ -59,8 +59,9 @@ export abstract class NodeClient {
   }
 
   health(): ReturnType<Engine["health"]> {
-    // A leader change counts as ready. Otherwise no replica would be ready for a moment in every deployment and leader crash.
-    const state: EngineState = this.#status.isChangingLeader ? { kind: "ready" } : this.#status.state.value;
+    // A brief change counts as ready. Otherwise no process would be ready for a moment in every deployment and crash.
+    const isChanging = this.#status.isChangingLeader || this.#status.isChangingHost;
+    const state: EngineState = isChanging ? { kind: "ready" } : this.#status.state.value;
     const { peerProblems, isStalled, awaitsVote = false, ledgerProblem } = this.#status.node;
     const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
     const stalls = isServing && (isStalled === true || this.#context.calls.isNodeHung);

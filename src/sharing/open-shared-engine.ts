@@ -245,7 +245,8 @@ async function openOrAttach(
     }
     if (clock.now() >= warnAt) {
       warnAt = Number.POSITIVE_INFINITY;
-      const message = `waiting for another process to finish opening ${String(options.dataDir)}; its event loop may be blocked`;
+      const cause = "its log says why, unless its event loop is blocked";
+      const message = `waiting for another process to finish opening ${String(options.dataDir)}; ${cause}`;
       logOrWarn(options.log, { level: "warn", message, fields: {} }, message);
     }
     denials = isDenied ? denials + 1 : 0;

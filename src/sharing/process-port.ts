@@ -7,6 +7,7 @@
 import { existsSync } from "node:fs";
 import { dirname } from "node:path";
 import { assert, InvariantError } from "../core/assert.ts";
+import { TAKEOVER_WARNING_MS } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
 import type { EngineCloseOptions, Engine } from "../engine/engine.ts";
@@ -40,8 +41,6 @@ const STANDBY_HEAD_START_MS = 50;
 const STOPPING_HEAD_START_MS = 1_000;
 /** How long calls wait for a takeover, on top of their timeouts (docs/decisions/200-wait-out-a-takeover.md). */
 const TAKEOVER_WAIT_MS_MAX = 120_000;
-/** A takeover normally takes a fraction of this. */
-const TAKEOVER_WARNING_MS = 5_000;
 /** How long a process with less memory than the last host leaves the takeover to others, because it may lower the quota. */
 const LARGER_HEAD_START_MS = 500;
 /** An attached engine stops its lease renewal thread after this long without leases. */

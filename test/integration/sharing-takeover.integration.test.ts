@@ -18,6 +18,7 @@ import { createServer } from "node:net";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { Engine } from "d-engine";
+import { TAKEOVER_WARNING_MS } from "../../src/client/limits.ts";
 import { privatePipePath } from "../../src/host/ipc/node-private-pipe.ts";
 import { BUSY_FILE_WAIT_MS } from "../../src/host/limits.ts";
 import { holdFile } from "../../src/host/test/busy-file.ts";
@@ -90,6 +91,22 @@ async function assertFailsAfter(t: TestContext, found: RegExp, change: (dataDir:
   await engine.close();
   return dataDir;
 }
+
+test("a process stays ready during a takeover, unless that is slow", TIMEOUT, async (t) => {
+  const dataDir = newDirectory();
+  const host = await startSharing(t, { dataDir });
+  const engine = await open(t, dataDir);
+  await engine.put("k", "v");
+  const startedAt = performance.now();
+  let hasBegun = false;
+  for await (const { kind } of engine.watchState()) {
+    const { ready, reasons } = engine.health();
+    assert.ok(ready || performance.now() - startedAt >= TAKEOVER_WARNING_MS, reasons.join());
+    if (kind !== "ready") hasBegun = true;
+    else if (hasBegun) break;
+    else host.request({ kind: "close" }).catch(() => {});
+  }
+});
 
 const UNLESS_WINDOWS = {
   ...TIMEOUT,

@@ -53,6 +53,27 @@ test("the oldest supported TypeScript resolves the types from CommonJS and ES mo
   }
 });
 
+test("an application can export what a call returns, without naming its type", { timeout: 600_000 }, (t) => {
+  const directory = toolsOrSkip(t);
+  if (directory === undefined) return;
+  const bodies = readText("test/package/api-report.txt").match(/^interface (?:Engine|Primitives|Features)\b[^]*?^}/gm)!;
+  const methods = new Set(bodies.join("\n").match(/(?<=^ +)\w+(?=[(<])/gm));
+  assert.ok(methods.has("queue") && methods.has("health"));
+  const calls = [
+    ...["Engine.open", "connect", "RaftNode.open", "serve", "createTestCluster", "createKeyvStore"],
+    ...Array.from(methods, (name) => `engine.${name}`),
+  ];
+  const program = `${TYPED_PROGRAM}
+    import { createKeyvStore } from "d-engine/keyv";
+    declare const engine: Engine;
+    declare function resultOf<Result>(call: (...args: never[]) => Result): Result;
+    ${calls.map((call, at) => `export const result${at} = resultOf(${call});`).join("\n")}`;
+  const compilerOptions = { module: "nodenext", strict: true, skipLibCheck: true, declaration: true, outDir: "declared" };
+  const files = { "exports.cts": program, "exports.mts": program };
+  write(directory, { ...files, "tsconfig.json": JSON.stringify({ compilerOptions, files: Object.keys(files) }) });
+  runNode(directory, "node_modules/typescript/bin/tsc", "-p", ".");
+});
+
 test("Jest's CommonJS tests load every entry point and run an engine, a server and a cluster", { timeout: 600_000 }, (t) => {
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;

@@ -60,3 +60,18 @@ test("a leadership transfer keeps a member ready, but does not make a stalled on
   assert.equal(isChangingLeaderAfter(createStatus("ready", 1, "a")), true);
   assert.equal(isChangingLeaderAfter({ ...createStatus("ready", 1, "a"), isStalled: true }), false);
 });
+
+test("a change of the host counts as brief for five seconds, or until the engine ends", () => {
+  let now = 0;
+  const clock = { now: () => now, setTimer: () => ({ cancel: () => {} }) };
+  const ready = createStatus("ready", 1, "a");
+  const locking = { ...createStatus("starting", 1), state: { kind: "starting", phase: "locking", progress: 0 } } as const;
+  const tracker = new StatusTracker({ clock, settings: {} } as unknown as ClientContext, ready);
+  for (const status of [locking, createStatus("noQuorum", 1)]) tracker.onStatus(status, false);
+  now = 4_999;
+  assert.equal(tracker.isChangingHost, true);
+  now = 5_000;
+  assert.equal(tracker.isChangingHost, false);
+  for (const status of [ready, locking, createStatus("closed", 1)]) tracker.onStatus(status, false);
+  assert.equal(tracker.isChangingHost, false);
+});

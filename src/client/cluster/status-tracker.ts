@@ -9,6 +9,7 @@ import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-
 import type { ClientContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
 import type { Members, EngineState, LeaderInfo, Member } from "../cluster.ts";
+import { TAKEOVER_WARNING_MS } from "../limits.ts";
 import { type LogRecord, callLogger } from "../settings.ts";
 import type { Timer } from "../../host/time/clock.ts";
 import { LatestValue } from "./latest-value.ts";
@@ -41,6 +42,8 @@ export class StatusTracker {
   #leaderLostAt: number | undefined;
   #wasTransfer = false;
   #wasReady = false;
+  /** When the process that ran a ready node has ended, until its successor serves or fails. */
+  #hostLostAt: number | undefined;
 
   constructor(context: ClientContext, status: NodeStatus) {
     this.#context = context;
@@ -66,6 +69,11 @@ export class StatusTracker {
     return this.#wasReady && isBrief && this.state.value.kind === "noQuorum" && this.leaderlessMs < TRANSFER_ELECTION_WARNING_MS;
   }
 
+  /** Whether the node has just begun to move to another process of its directory, which only delays its calls too. */
+  get isChangingHost(): boolean {
+    return this.#hostLostAt !== undefined && this.#context.clock.now() < this.#hostLostAt + TAKEOVER_WARNING_MS;
+  }
+
   /** Handles a status update from the node. Returns the error if the node has just failed. */
   onStatus(status: NodeStatus, isClosing: boolean): EngineError | undefined {
     const { state } = status;
@@ -77,6 +85,9 @@ export class StatusTracker {
     if (state.kind !== previous.state.kind) {
       this.#wasReady = previous.state.kind === "ready" && previous.isStalled !== true;
       this.#wasTransfer = status.term > previous.term;
+      if (state.kind !== "starting" && state.kind !== "noQuorum") this.#hostLostAt = undefined;
+      else if (this.#wasReady && state.kind === "starting" && state.phase === "locking")
+        this.#hostLostAt = this.#context.clock.now();
     }
     const hasLostLeader =
       state.kind === "noQuorum" && status.leader === undefined && status.term === previous.term && this.#hadLeader;

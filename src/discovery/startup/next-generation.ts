@@ -23,8 +23,8 @@ import { Wait, waitOnFailure } from "./wait.ts";
 /** A successor waits up to this long after the fence for the upload of a copy that was offered. */
 const FENCE_COPY_WAIT_MS = 120_000;
 /**
- * A new cluster records no heartbeat until its node has loaded the data. Its claimant therefore asks for this many times as long as
- * its slowest step so far. Two replicas would otherwise fence each other's clusters forever.
+ * A new cluster records no heartbeat until its node has loaded the data. Its claimant therefore asks for this many times as long
+ * as its slowest step so far. Two replicas would otherwise fence each other's clusters forever.
  */
 const START_MARGIN = 2;
 /** It bounds the wait for a claimant that has died. */

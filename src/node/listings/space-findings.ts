@@ -89,7 +89,7 @@ function toFinding(usage: Usage): FeatureFinding {
     severity: fraction >= CRITICAL_FRACTION ? "critical" : "warning",
     message: `${subject} is ${Math.floor(100 * fraction)}% full, with ${bytes} bytes; once it is full, ${consequence}`,
     advice:
-      "Find out what is filling it, delete other data, " +
+      "Find out what is filling it, such as a queue that needs more workers. Delete other data, " +
       "or raise limits.maxDataBytes (D_ENGINE_LIMITS_MAX_DATA_BYTES) on every member.",
   };
 }
