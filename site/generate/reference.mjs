@@ -39,10 +39,8 @@ async function readDeclarations() {
     const symbol = symbols.get(name) ?? { name, declarations: new Map() };
     symbols.set(name, symbol);
     symbol.entryPoint ??= entryPoint;
-    // `Engine` is a value, an interface, and an alias of that interface.
-    const isAlias =
-      reflection.kindOf(ReflectionKind.Reference) ||
-      (reflection.type?.reflection?.name === name && reflection.kindOf(ReflectionKind.TypeAlias));
+    // `Engine` is a value, an interface, and an empty interface that extends that one.
+    const isAlias = reflection.kindOf(ReflectionKind.Reference) || reflection.extendedTypes?.[0].reflection?.name === name;
     if (!isAlias) symbol.declarations.set(`${reflection.kind} ${reflection.sources[0].fileName}`, reflection);
   }
   for (const name of ENTRY_POINTS)
