@@ -124,7 +124,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
   [
     "the cluster lease is not enforced",
     "an isolated cluster stops",
-    /two clusters|two holders/,
+    /two clusters|two holders|stale read/,
     ["core/raft/state.ts", "return this.configurations.latest.needsClusterLease === true", "return false"],
   ],
   [

@@ -144,7 +144,8 @@ export const SCENARIOS: Scenarios = {
     forEitherVoter(seed, async (deployment, deaf, healthy) => {
       deployment.deafen(deaf);
       await deployment.scheduler.advance(50);
-      await expectWrite(deployment, healthy, 3_000);
+      // Without the deaf replica's report, the other would wait for a second election timeout.
+      await expectWrite(deployment, healthy, 1_700);
       await deployment.scheduler.advance(8_000);
       assert.ok(!isReady(deaf));
       deployment.crash(deaf);

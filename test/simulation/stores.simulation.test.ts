@@ -31,7 +31,7 @@ testMutants("test/simulation/store-scenarios.ts", [
     "a replica trusts a store that has failed the probe",
     REPLACED,
     /trusted a flawed tiebreak|issued twice|stale read/,
-    [VERIFIER, "return this.#flaw !== undefined;", "return false;"],
+    ["discovery/running/ledger-agent.ts", "return this.#settings.storeFlaw !== undefined;", "return false;"],
   ],
   [
     "the directory remembers a store that has failed the probe",

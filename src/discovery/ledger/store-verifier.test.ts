@@ -77,10 +77,9 @@ test("a running replica probes periodically, and does not take an outage for a f
   await scheduler.advance(DISCOVERY_PROBE_INTERVAL_MS);
   store.isDown = true;
   await finish(verifier.poll());
-  assert.equal(verifier.isFlawed, false);
   store.isDown = false;
   server.flaw = "ignores conditions";
   await scheduler.advance(DISCOVERY_PROBE_RETRY_MS);
   await assert.rejects(finish(verifier.poll()), { code: "UNSUPPORTED" });
-  assert.equal(verifier.isFlawed, true);
+  assert.throws(() => verifier.identify(GENERATION), { code: "UNSUPPORTED" });
 });

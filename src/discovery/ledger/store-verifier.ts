@@ -42,10 +42,6 @@ export class StoreVerifier {
     });
   }
 
-  get isFlawed(): boolean {
-    return this.#flaw !== undefined;
-  }
-
   /** Identifies the store by its newest generation. The probe of an unknown one runs beside the caller's next requests. */
   identify(newest: Generation | undefined): void {
     if (this.#flaw !== undefined) throw this.#flaw;
