@@ -115,4 +115,24 @@ export const DIFFERENCES: Readonly<Record<string, Scenario>> = {
     const [[, id]] = await Promise.all([once(app.events(), "added"), app.addMany(1)]);
     return Number.parseInt(id as string) > Date.UTC(2020);
   },
+  "QueueEvents reports a gap if its lastEventId is a time, because event IDs are not times here": async (app) => {
+    const events = app.events({ lastEventId: `${Date.now() - 60_000}-0` });
+    const outcome = once(events, "added").then(() => "no gap", String);
+    await app.addMany(1);
+    return await outcome;
+  },
+  "If you pass a number to getJob(), the job's id is still a string": async (app) => {
+    await app.addMany(1);
+    return typeof (await app.queue.getJob(sloppy(1)))!.id;
+  },
+  'getRanges(["repeat"]) returns nothing. Use getJobSchedulers() instead': async ({ queue }) => {
+    await queue.upsertJobScheduler("hourly", { every: 3_600_000 });
+    return await queue.getRanges(["repeat"]);
+  },
+  "A queue's methods go on working after its close()": async (app) => {
+    const queue = app.openQueue();
+    await queue.waitUntilReady();
+    await queue.close();
+    return await queue.count();
+  },
 };
