@@ -34,8 +34,8 @@ for (const [name, check, violation, edit] of [
     disconnectPausedHolder,
     /of a live process was released/,
     [
-      "state: checkProcess(identity)",
-      'state: this.#isFirstSweep && identity.pid !== process.pid ? "exited" : checkProcess(identity)',
+      "let state = checkProcess(record);",
+      'let state = this.#isFirstSweep && pid !== process.pid ? "exited" : checkProcess(record);',
     ],
   ],
 ] as const) {

@@ -51,13 +51,13 @@ test(
     await first.run(`{
     const mail = engine.queue("mail");
     mail.work({ onError: () => {} }, () => Promise.reject(new Error("no such host")));
-    for (let i = 0; i < 100; i++) {
+    for (let i = 0; i < 250; i++) {
       const { id } = await mail.add("x".repeat(100_000), { maxAttempts: 1 });
       await mail.waitForResult(id).catch(() => {});
     }
   }`);
     const failed = await countFailed(first);
-    assert.ok(failed < 100, "failed jobs fill their share");
+    assert.ok(failed < 250, "failed jobs fill their share");
     await first.close();
     const quotas: number[] = [];
     for (const seed of [`void (await engine.put("seed", "x".repeat(700_000)))`, `void (await engine.delete("missing"))`]) {
@@ -82,13 +82,13 @@ test("a process that cannot hold the data leaves the takeover to one that can, o
   const dataDir = temporaryDirectory();
   const large = await start(context, dataDir);
   const small = await startInContainer(context, dataDir);
-  await failJobs(large, 80);
+  await failJobs(large, 160);
   const quota = await readQuota(large);
   await large.kill();
   await until(() => /waiting for a process with more memory.*needs a quota of/.test(small.stderr));
   await assert.rejects(startInContainer(context, dataDir), { code: "NO_SPACE", message: /only 48 MiB. Give it more memory/ });
   const restarted = await start(context, dataDir);
-  assert.deepEqual([await readQuota(small), await countFailed(small)], [quota, 80]);
+  assert.deepEqual([await readQuota(small), await countFailed(small)], [quota, 160]);
   await restarted.close();
   await small.close();
 });

@@ -25,12 +25,12 @@ test("with a leader lost every second for ten minutes, kept-alive leases survive
 
 test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {
   assert.deepEqual(RESTARTS.leaseGuarantees, { maxLateMs: 3_000, keepAliveHolds: false });
-  let restarts = 0;
   for (const seed of seeds(5)) {
     const { faults } = await simulate({ seed, profile: RESTARTS });
-    restarts += Object.values(faults).reduce((sum, count) => sum + count, 0);
+    // Faults come at random intervals, about 20 per run.
+    const restarts = (faults["kill"] ?? 0) + (faults["close"] ?? 0);
+    assert.ok(restarts > 10, `seed ${seed} had only ${restarts} restarts`);
   }
-  assert.ok(restarts > 100);
 });
 
 /** A single member whose keys are named after their TTL in seconds. */
