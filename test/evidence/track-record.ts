@@ -466,6 +466,12 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "replicas that are slow to load the data do not fence each other forever",
   },
   {
+    area: "Discovery and backup",
+    bug: "A replica that awaited `Engine.open().catch(...)` could exit while it waited for its cluster.",
+    file: "src/host/async/awaited-promise.integration.test.ts",
+    test: "every way to wait for the promise keeps the process alive",
+  },
+  {
     area: "Locks and tasks",
     bug: "A restore repeated a scheduled run.",
     foundBy: BLACK_BOX,

@@ -24,9 +24,11 @@ export class AwaitedPromise<T> extends Promise<T> {
     onFulfilled?: ((value: T) => Result | PromiseLike<Result>) | null,
     onRejected?: ((reason: unknown) => Recovered | PromiseLike<Recovered>) | null,
   ): Promise<Result | Recovered> {
-    // catch() alone does not wait for the result.
-    if (typeof onFulfilled === "function") void keepAliveUntil(this.#work);
-    return super.then(onFulfilled, onRejected);
+    const derived = super.then(onFulfilled, onRejected);
+    // catch() alone does not wait for the result, but `await promise.catch(...)` does.
+    if (typeof onFulfilled !== "function") return new AwaitedPromise(derived);
+    void keepAliveUntil(this.#work);
+    return derived;
   }
 }
 
