@@ -330,7 +330,7 @@ test(
     await dashboard.sees("Pause", schedule);
     await dashboard.click("Remove");
     await dashboard.confirm("Remove");
-    await dashboard.sees("No scheduled tasks");
+    await dashboard.sees("No schedules");
   },
 );
 

@@ -121,7 +121,7 @@ test("under Yarn's Plug'n'Play, all threads start, and a state machine finds its
       await (await RaftNode.open({ dataDir: "raft", stateMachine: { module: new URL("machine.mjs", import.meta.url) } })).close();
       console.log(process.versions.pnp, await useLazyFeatures(process.cwd()));`,
   });
-  const registry = run(tools, "npm", ["config", "get", "registry"]).output.trim();
+  const registry = run(tools, "npm", ["config", "get", "registry", "--loglevel=error"]).output.trim();
   const yarn = (...args: readonly string[]): string => {
     const { status, output } = run(directory, process.execPath, [path.join(tools, "node_modules/.bin/yarn"), ...args], {
       YARN_NPM_REGISTRY_SERVER: registry,

@@ -29,7 +29,7 @@ const MANAGERS = {
 
 /** Points every manager at npm's registry, and keeps its cache and store out of the home directory. */
 function environmentIn(home: string): Record<string, string> {
-  const registry = run(home, "npm", ["config", "get", "registry"]).output.trim();
+  const registry = run(home, "npm", ["config", "get", "registry", "--loglevel=error"]).output.trim();
   return {
     npm_config_registry: registry,
     pnpm_config_registry: registry,

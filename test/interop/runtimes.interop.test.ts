@@ -89,10 +89,12 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
     },
   );
 
-  test(`on ${runtime}, process.exit() aborts the signal of a lock, and releases it`, options, async (context) => {
+  test(`on ${runtime}, process.exit() releases a lock`, options, async (context) => {
+    // The signal aborts for the sake of child processes, and only Node.js reveals that there are none.
+    const output = runtime === "Node.js" ? "" : "aborted\n";
     for (let run = 0; run < 2; run++) {
       const application = start(context, command, "application.mjs", "exit", `exited-${runtime}`);
-      assert.deepEqual([await application.exited, application.stdout, application.stderr], [7, "aborted\n", ""]);
+      assert.deepEqual([await application.exited, application.stdout, application.stderr], [7, output, ""]);
     }
   });
 
