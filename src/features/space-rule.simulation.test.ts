@@ -118,6 +118,17 @@ test("with an explicit quota, the metrics show what the indexes of keys take fro
   assert.match(await engine.metrics(), new RegExp(`^d_engine_pool_index_bytes ${4_000 * KEY_INDEX_BYTES - MIB / 4}$`, "m"));
 });
 
+test("beside a queue, the metrics show a full quota when a put is rejected", async (context) => {
+  const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB } } })).engine("n1");
+  await engine.queue("first").add(1);
+  assert.equal((await flood(engine, (name) => engine.put(name, new Uint8Array(10_000)), 1_000)).code, "NO_SPACE");
+  const metrics = await engine.metrics();
+  const read = (name: string): number => Number(new RegExp(`^${name} (\\d+)$`, "m").exec(metrics)![1]);
+  const fraction = read("etcd_mvcc_db_total_size_in_bytes") / read("etcd_server_quota_backend_bytes");
+  // etcd's alert fires at 95%, and ours at 92%.
+  assert.ok(fraction > 0.95 && fraction <= 1, String(fraction));
+});
+
 test("a user's flood of many queues takes no other kind's minimum, and with a limit leaves space for jobs", async (context) => {
   for (const maxBytes of [undefined, MIB / 4]) {
     const engine = (await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB } } })).engine("n1");

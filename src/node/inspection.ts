@@ -39,6 +39,7 @@ export function inspect(
     keys: state.keys,
     dataBytes: state.usedBytes,
     maxDataBytes: quota.totalBytes,
+    reservedBytes: state.reservedBytes?.(quota.totalBytes),
     cacheBytes: state.kv?.data.evictable.bytes,
     poolIndexBytes: state.kv?.data.budget.poolIndexBytes,
     diskBytes: storage.diskBytes,

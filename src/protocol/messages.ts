@@ -367,6 +367,8 @@ export interface NodeInspection {
   /** Logical bytes including history, which is what the quota counts. */
   readonly dataBytes: number;
   readonly maxDataBytes: number;
+  /** The part of the quota that keys cannot use, because it is reserved for jobs, sessions and counters. */
+  readonly reservedBytes?: number | undefined;
   /** The size of all caches, and SpaceBudget.poolIndexBytes. etcd does not report them. */
   readonly cacheBytes?: number | undefined;
   readonly poolIndexBytes?: number | undefined;

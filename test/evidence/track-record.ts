@@ -813,4 +813,10 @@ export const TRACK_RECORD: readonly Bug[] = [
     file: "src/features/queues/state/policies/queue-admission.test.ts",
     test: "does not let a progress report for a missing job stop the member",
   },
+  {
+    area: "Security and resources",
+    bug: "In a store with jobs or sessions, puts were rejected before the alert for a nearly full quota could fire.",
+    file: "src/features/space-rule.simulation.test.ts",
+    test: "beside a queue, the metrics show a full quota when a put is rejected",
+  },
 ];

@@ -211,7 +211,8 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
   "a nearly full quota, and a full one": async (fixture, context) => {
     let count = 0;
     const fillOnePercent = (): Promise<unknown> => fixture.client.put(`blobs/${count++}`, new Uint8Array(QUOTA_BYTES / 100));
-    for (let percent = 0; percent < 93; percent++) await fillOnePercent();
+    // The queues of earlier scenarios reserve an eighth of the quota, so this is 94% of the rest.
+    for (let percent = 0; percent < 82; percent++) await fillOnePercent();
     await expectFinding(fixture, /warning \[quota\] n1: 9\d% of the quota .*\n {2}Delete keys/);
     await expectAlerts(fixture, "QuotaNearlyFull");
     await context.test("writes are rejected", async (inner) => {

@@ -109,7 +109,12 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
       "Longest event-loop delay of the thread in the last minute. For the disk thread, the longest WAL write.",
       (node?.threads ?? []).map(({ thread, delayMs }) => ({ labels: { thread }, value: delayMs / 1e3 })),
     ),
-    gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", node?.maxDataBytes),
+    // As in etcd, this is the size at which writes are rejected. Otherwise no alert would fire before that.
+    gauge(
+      "etcd_server_quota_backend_bytes",
+      "Storage quota in bytes, less the unused space that is reserved for jobs, sessions and counters.",
+      node && node.maxDataBytes - (node.reservedBytes ?? 0),
+    ),
     // etcd's alerts compare this size with the quota. Older dashboards use the second name.
     gauge("etcd_mvcc_db_total_size_in_bytes", sizeHelp, node?.dataBytes),
     gauge("etcd_debugging_mvcc_db_total_size_in_bytes", sizeHelp, node?.dataBytes),

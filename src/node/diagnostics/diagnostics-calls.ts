@@ -153,7 +153,7 @@ export class DiagnosticsCalls implements PendingCalls {
     const { term, commitIndex, appliedIndex, revision, keys, dataBytes, maxDataBytes, diskBytes, certificates, backup } =
       inspection;
     const findings = status.role === "leader" && state.isReady ? (state.diagnose?.(environment.clock.now()) ?? []) : [];
-    const reservedBytes = state.reservedBytes?.(maxDataBytes) ?? 0;
+    const { reservedBytes = 0 } = inspection;
     const isNew = ({ recordedAtMs }: { readonly recordedAtMs: number }): boolean => recordedAtMs > sinceMs;
     return {
       version: VERSION,
