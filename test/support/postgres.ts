@@ -5,6 +5,7 @@ import { chmodSync, chownSync, existsSync, mkdtempSync, readFileSync, rmSync, wr
 import { rm } from "node:fs/promises";
 import path from "node:path";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import pg from "pg";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
@@ -27,6 +28,8 @@ export const WITHOUT_POSTGRES: string | false =
 
 /** The password of every role. */
 export const POSTGRES_PASSWORD = "secret-of-the-database";
+
+const WAIT_TIMEOUT_MS = 60_000;
 
 /** Neither program runs as root. */
 const USER = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : {};
@@ -173,22 +176,29 @@ export class PostgresServer extends Daemon {
   /** Waits until this standby has replayed what the primary has written so far. */
   async catchUp(primary: PostgresServer): Promise<void> {
     const [{ lsn } = {}] = await primary.query("SELECT pg_current_wal_lsn() AS lsn");
-    await this.query(
-      `DO $$ BEGIN WHILE pg_last_wal_replay_lsn() < '${String(lsn)}' LOOP PERFORM pg_sleep(0.01); END LOOP; END $$`,
-    );
+    await this.#waitUntil(`pg_last_wal_replay_lsn() >= '${String(lsn)}'`);
   }
 
   /** Disconnects this standby from its primary, so that a promotion forgets all later writes. */
   async stopReplication(): Promise<void> {
     await this.query("ALTER SYSTEM SET primary_conninfo = ''");
     await this.query("SELECT pg_reload_conf()");
-    const isReceiving = "pg_stat_clear_snapshot() IS NOT NULL AND EXISTS (SELECT FROM pg_stat_wal_receiver)";
-    await this.query(`DO $$ BEGIN WHILE ${isReceiving} LOOP PERFORM pg_sleep(0.01); END LOOP; END $$`);
+    await this.#waitUntil("NOT EXISTS (SELECT FROM pg_stat_wal_receiver)");
   }
 
   /** Makes this standby a primary. The old one keeps accepting writes unless it is killed. */
   async promote(): Promise<void> {
-    await this.query("SELECT pg_promote()");
+    await this.query("SELECT pg_promote(wait => false)");
+    await this.#waitUntil("NOT pg_is_in_recovery()");
+  }
+
+  /** Polls from the client. A statement that waits on a standby holds a snapshot, which can block the replay that it waits for. */
+  async #waitUntil(condition: string): Promise<void> {
+    const deadlineMs = performance.now() + WAIT_TIMEOUT_MS;
+    while ((await this.query(`SELECT WHERE ${condition}`)).length === 0) {
+      if (performance.now() > deadlineMs) throw new Error(`the standby did not reach "${condition}" in ${WAIT_TIMEOUT_MS} ms`);
+      await sleep(20);
+    }
   }
 
   #createCopy({ url }: PostgresServer, ...flags: string[]): Promise<void> {
