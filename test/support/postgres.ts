@@ -192,7 +192,7 @@ export class PostgresServer extends Daemon {
     await this.#waitUntil("NOT pg_is_in_recovery()");
   }
 
-  /** Polls from the client. A statement that waits on a standby holds a snapshot, which can block the replay that it waits for. */
+  /** Polls from the client. A statement that waits on a standby holds a snapshot, which can block the replay. */
   async #waitUntil(condition: string): Promise<void> {
     const deadlineMs = performance.now() + WAIT_TIMEOUT_MS;
     while ((await this.query(`SELECT WHERE ${condition}`)).length === 0) {
