@@ -28,8 +28,10 @@ etcd-3.4    apt-get
 etcd-3.7    go      $peer_sources/etcd
 etcdutl     go
 go-clients  go      $peer_sources/go
+go-recipes  go      $peer_sources/go-recipes
 grpc-go     go      $peer_sources/grpc-go
 python      python3
+py-recipes  python3
 py-suites   python3
 openapi     python3
 java        mvn     $peer_sources/java
@@ -298,6 +300,21 @@ install_compose() {
 install_go-clients() {
   go -C "$1" build -o "$PWD/etcd-client" .
   provide "ETCD_GO_CLIENT=$PWD/etcd-client"
+}
+
+# Also has what the gRPC guide installs. Its test compiles the guide's program in a copy of this module, from the build cache.
+install_go-recipes() {
+  go -C "$1" build -o "$PWD/bin/" . tool
+  provide "GO_RECIPES=$PWD/bin/go-recipes" "GO_RECIPES_GOPATH=$GOPATH" "GO_RECIPES_GOCACHE=$GOCACHE" "GO_RECIPES_GOFLAGS=$GOFLAGS"
+}
+
+install_py-recipes() {
+  python3 -m venv venv
+  venv/bin/pip install --no-compile grpcio-tools aetcd==1.0.0 etcd3gw==2.8.0
+  # grpcio-tools contains the protobuf compiler, but has no command for it.
+  printf '#!/bin/sh\nexec "%s" -m grpc_tools.protoc "$@"\n' "$PWD/venv/bin/python" >venv/bin/protoc
+  chmod +x venv/bin/protoc
+  provide "PYTHON_RECIPES=$PWD/venv/bin/python"
 }
 
 install_grpc-go() {

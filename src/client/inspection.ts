@@ -4,7 +4,7 @@ import type { Page, PageOptions } from "./common-types.ts";
 
 export interface InspectionPage extends Page {
   /**
-   * Whether entries may be missing from all pages, because more than 65,536 tasks and namespaces have feature state, or
+   * Whether entries may be missing from all pages, because more than 65,536 tasks have a run log, or
    * because a scan of etcd reached its limit.
    */
   readonly isIncomplete: boolean;

@@ -1,14 +1,31 @@
 /** How features name their keys, as far as the node must know in order to find them (node/listings). */
 import { mapKey } from "./bytes.ts";
 
-/** Features keep their state under this segment, which may follow a namespace or the name of a task. */
+/** Features keep their state under this segment, which may follow a namespace. */
 export const RESERVED_SEGMENT = "__d-engine/";
 
 /**
- * A holder that keeps its lock for a while puts a second key, its own plus this suffix, under the same lease. This
+ * Follows the name of a lock or task in all of its keys but the candidates. etcd's clients take every key under `NAME/` for
+ * a candidate, so these lie beside that prefix. A permission or a limit for `NAME/` also covers them (auth/key-range-set.ts).
+ */
+export const LOCK_STATE_SEGMENT = ".__d-engine-lock/";
+
+/** Follows the name of a task in the key of its run log. */
+export const RUN_LOG_SUFFIX: string = `${LOCK_STATE_SEGMENT}runs`;
+
+/**
+ * Returns the key of a candidate's stamp, which a holder that keeps its lock for a while puts under the same lease. The
  * stamp records when the lock was acquired, which history no longer shows once it is compacted.
  */
-export const STAMP_SUFFIX = ".held";
+export function stampKeyOf(candidateKey: string): string {
+  const slashAt = candidateKey.lastIndexOf("/");
+  return `${candidateKey.slice(0, slashAt)}${LOCK_STATE_SEGMENT}held-${candidateKey.slice(slashAt + 1)}`;
+}
+
+/** Returns whether a key is the state of a feature, and not the application's data. */
+export function isFeatureKey(key: string): boolean {
+  return key.includes(RESERVED_SEGMENT) || key.includes(LOCK_STATE_SEGMENT);
+}
 
 /** Returns whether the last segment of a key is the ID of this lease, as some lock client formats it. */
 export function isNamedAfterLease(suffix: string, lease: string | undefined): boolean {
@@ -20,9 +37,8 @@ export function isNamedAfterLease(suffix: string, lease: string | undefined): bo
   return suffix === id.toString(16) || suffix === id.toString(10);
 }
 
-/** Returns whether a key is a candidate for any lock, or the stamp of one. */
+/** Returns whether a key is a candidate for any lock, or other state of one. */
 export function isLockKey(kv: { readonly keyBytes: Uint8Array; readonly lease: string | undefined }): boolean {
-  if (kv.lease === undefined) return false;
-  const suffix = mapKey(kv.keyBytes).split("/").at(-1)!;
-  return isNamedAfterLease(suffix.endsWith(STAMP_SUFFIX) ? suffix.slice(0, -STAMP_SUFFIX.length) : suffix, kv.lease);
+  const key = mapKey(kv.keyBytes);
+  return key.includes(LOCK_STATE_SEGMENT) || isNamedAfterLease(key.slice(key.lastIndexOf("/") + 1), kv.lease);
 }

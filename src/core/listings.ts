@@ -32,12 +32,6 @@ export interface SearchQuery {
   readonly ignoreCase: boolean;
 }
 
-/** Lists the prefixes that end with the reserved segment and `suffix`, and have a key. */
-export interface ReservedQuery {
-  readonly kind: "reserved";
-  readonly suffix: string;
-}
-
 export interface ListedChild {
   readonly key: string;
   readonly isDirectory: boolean;

@@ -89,7 +89,7 @@ export class DashboardService {
     exchange.onDisconnect(() => controller.abort());
     const deadline = context.clock.setTimer(DASHBOARD_CALL_TIMEOUT_MS, () => controller.abort());
     try {
-      const run = async (): Promise<unknown> => call.handle(params, { ...viewer, engine, signal, features: DASHBOARD_FEATURES });
+      const run = async (): Promise<unknown> => call.handle(params, { ...viewer, engine, signal });
       const result = await (call.isBulk ? this.#bulkQueue.run({ source: viewer.caller.user, signal }, run) : run());
       // An aborted stream ends early without an error, so the result of a read may be incomplete.
       if (!call.isWrite) signal.throwIfAborted();

@@ -93,7 +93,7 @@ test("listLocks(), listLeases() and listQueues() list each kind, and only what t
       [prefix],
     );
     assert.deepEqual(
-      (await sim.wait(client.inspect.listLeases())).leases.map(({ keys }) => String(keys[0]).startsWith(`${prefix}shared/`)),
+      (await sim.wait(client.inspect.listLeases())).leases.map(({ keys }) => String(keys.at(-1)).startsWith(`${prefix}shared/`)),
       [true, true],
     );
   }

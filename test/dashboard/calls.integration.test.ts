@@ -343,7 +343,7 @@ test("the live feed hides internal keys unless asked, and they do not displace o
   const engine = await openMemoryEngine(context);
   const url = await listen(context, createDashboardHandler(engine));
   await Promise.all(Array.from({ length: DASHBOARD_PAGE_ROWS }, (_, at) => engine.put(`team/__d-engine/${at}`, "")));
-  for (const key of ["locks/a/1f.held", "mine/last-run"]) await engine.put(key, "");
+  for (const key of ["locks/a.__d-engine-lock/held-1f", "mine/last-run"]) await engine.put(key, "");
   const { changes, hidden, isPartial } = await call(url, "changes", { prefix: "", after: 1, internal: false });
   assert.deepEqual([changes.map(({ key }) => key), hidden, isPartial], [["mine/last-run"], DASHBOARD_PAGE_ROWS + 1, false]);
   assert.equal((await call(url, "changes", { prefix: "locks/", after: 1, internal: true })).changes.length, 1);

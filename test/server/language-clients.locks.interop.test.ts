@@ -29,10 +29,8 @@ const options = {
 void test("Go, Java, Python and the engine are mutually exclusive on a lock and an election", options, async (context) => {
   const { engine, address } = await startServed(context);
   const compete = async (name: string, acquire: () => Promise<AsyncDisposable>, first: AsyncDisposable): Promise<void> => {
-    // Start once all contenders are queued. A holder can have two keys, so count their leases.
-    const countQueued = async (): Promise<number> =>
-      new Set((await engine.range({ prefix: `${name}/` })).kvs.map(({ lease }) => lease)).size;
-    while ((await countQueued()) <= CONTENDERS.length) await sleep(10);
+    // Start once all contenders are queued.
+    while ((await engine.count({ prefix: `${name}/` })) <= CONTENDERS.length) await sleep(10);
     assert.equal((await engine.get(`${name}-turns`))!.text(), "");
     await first[Symbol.asyncDispose]();
     for (let round = 0; round < ROUNDS; round++) {

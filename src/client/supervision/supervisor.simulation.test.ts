@@ -162,12 +162,12 @@ test("a schedule whose keys are deleted repeats no occurrence, on its owner or o
     client.schedule("s", { everyMs: 1_000 }, { ifMissed: "all" }, ({ scheduledAt }) => occurrences.push(scheduledAt.getTime()));
   const owner = declare(engine);
   await until(cluster, () => occurrences.length >= 2);
-  await engine.delete({ prefix: "s/" });
+  await engine.delete({ prefix: "s" });
   await until(cluster, () => occurrences.length >= 3);
   declare(await cluster.connect());
   await until(cluster, () => occurrences.length >= 5);
   await cluster.clock.advance(100);
-  await engine.delete("s/last-run");
+  await engine.delete("s.__d-engine-lock/last-run");
   await owner.close();
   await until(cluster, () => occurrences.length >= 7);
   assert.deepEqual(occurrences, [...new Set(occurrences)]);

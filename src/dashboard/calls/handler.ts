@@ -29,7 +29,6 @@ export interface HandlerContext extends Viewer {
   readonly engine: Engine;
   /** Aborts when the browser disconnects or the deadline passes. */
   readonly signal: AbortSignal;
-  readonly features: readonly AnyDashboardFeature[];
 }
 
 export type DashboardHandlers<Calls> = {
@@ -44,8 +43,6 @@ export interface DashboardFeature<Reads, Writes = unknown> {
   readonly writes: DashboardHandlers<Writes>;
   /** The calls that read many values at once, of which only a few may run at a time. */
   readonly bulkCalls?: readonly (keyof Reads | keyof Writes)[];
-  /** Returns whether a key holds bookkeeping, which the live feed hides. */
-  isInternalKey?(key: ByteString, value: Uint8Array | undefined): boolean;
 }
 
 export type AnyDashboardFeature = DashboardFeature<any, any>;

@@ -1,5 +1,6 @@
 /** The calls that read the MVCC history. */
 import { mapKey } from "../../core/bytes.ts";
+import { isFeatureKey } from "../../core/feature-keys.ts";
 import { clipSpan, prefixSpan } from "../../core/key-spans.ts";
 import { parsePastTime } from "../../host/time/time-text.ts";
 import type { KeyChange, HistoryReads } from "../protocol.ts";
@@ -47,7 +48,7 @@ const reads: DashboardHandlers<HistoryReads> = {
 
   /** Returns one page and skips the rest, so that the cost of an open feed does not grow with the write throughput. */
   async changes(params, context) {
-    const { client, signal, features } = context;
+    const { client, signal } = context;
     const bounds = prefixSpan(mapKey(params.key("prefix")));
     const readable = await findViewerSpans(context, "read");
     const spans = readable.map((span) => clipSpan(span, bounds)).filter(([start, end]) => start < end);
@@ -66,7 +67,7 @@ const reads: DashboardHandlers<HistoryReads> = {
           isPartial = true;
           break;
         }
-        if (!showsInternal && features.some((each) => each.isInternalKey?.(toByteString(version.key), version.value))) hidden++;
+        if (!showsInternal && isFeatureKey(toByteString(version.key))) hidden++;
         else changes.push(toKeyChange(version, DASHBOARD_EXCERPT_BYTES));
       }
     }

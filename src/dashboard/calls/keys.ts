@@ -12,7 +12,7 @@ import {
   type HandlerContext,
   type DashboardFeature,
 } from "./handler.ts";
-import { RESERVED_SEGMENT } from "../../core/feature-keys.ts";
+import { isFeatureKey } from "../../core/feature-keys.ts";
 import type { KeyReads, KeyWrites } from "../protocol.ts";
 
 /** Keys that the preview of a deletion examines for leases and the state of features. */
@@ -59,7 +59,7 @@ const reads: DashboardHandlers<KeyReads> = {
     let managed = 0;
     let examined = 0;
     for await (const { keyBytes, lease } of client.scan(range, { ...options, revision, limit: DASHBOARD_SUMMARY_KEYS_MAX })) {
-      if (lease !== undefined || mapKey(keyBytes).includes(RESERVED_SEGMENT)) managed++;
+      if (lease !== undefined || isFeatureKey(mapKey(keyBytes))) managed++;
       examined++;
     }
     return { revision, count: first.count, sample: first.kvs.map(({ keyBytes }) => mapKey(keyBytes)), managed, examined };

@@ -99,21 +99,21 @@ test("only sizes and searches visit ordinary keys, and they do so in slices", ()
       machine,
       Array.from({ length: 1_000 }, (_, at) => `d${page}/${at}`),
     );
-  putAll(machine, ["d2/job/__d-engine/runs"]);
+  putAll(machine, ["d2/job.__d-engine-lock/runs"]);
   const slicesOf = (query: ListingQuery): number => listing(machine, query, 500).slices;
-  const reserved = { ...ALL, kind: "reserved", suffix: "runs" } as const;
+  const runLogs = { ...ALL, kind: "runLogs" } as const;
   assert.deepEqual(
-    [{ ...CHILDREN, sizes: false }, { ...ALL, kind: "locks", isExact: false } as const, reserved].map(slicesOf),
+    [{ ...CHILDREN, sizes: false }, { ...ALL, kind: "locks", isExact: false } as const, runLogs].map(slicesOf),
     [1, 1, 1],
   );
-  assert.deepEqual(listing(machine, reserved, 500).items, ["d2/job/__d-engine/runs"]);
+  assert.deepEqual(listing(machine, runLogs, 500).items, ["d2/job.__d-engine-lock/runs"]);
   assert.ok(slicesOf(CHILDREN) > 10 && slicesOf(SEARCH) > 10);
 });
 
 test("a query with any field replaced is rejected or served, and never throws", () => {
   const machine = newMachine();
   putAll(machine, ["a/1", "b"]);
-  const queries = [CHILDREN, SEARCH, { ...ALL, kind: "locks", isExact: true }, { ...ALL, kind: "reserved", suffix: "x" }];
+  const queries = [CHILDREN, SEARCH, { ...ALL, kind: "locks", isExact: true }, { ...ALL, kind: "runLogs" }];
   for (const query of queries)
     for (const field of [...Object.keys(query), "end"])
       for (const value of [undefined, null, -1, 0.5, 2 ** 53 - 1, "", "leases", "\u0100", {}, [], true]) {

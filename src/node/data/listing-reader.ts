@@ -10,8 +10,8 @@ import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { ReadRejection } from "../../core/kv/reads/point-reads.ts";
 import type { ReadView } from "../../core/kv/reads/range-reader.ts";
 import { encodeJson, decodeJson } from "../../host/text.ts";
-import type { ListingQuery, ChildrenQuery, SearchQuery, ReservedQuery } from "../../core/listings.ts";
-import { listLeases, listReserved } from "../listings/coordination-listings.ts";
+import type { ListingQuery, ChildrenQuery, SearchQuery } from "../../core/listings.ts";
+import { listLeases, listRunLogs } from "../listings/coordination-listings.ts";
 import { listChildren, searchKeys } from "../listings/key-listings.ts";
 import type { ListingPage, Listing } from "../listings/listing-page.ts";
 import { VisibleKeys, type Sliced } from "../listings/visible-keys.ts";
@@ -29,7 +29,7 @@ const LISTING_SLICE_RECORDS = 128;
 const LISTING_QUIET_SLICES = 256;
 
 const LISTINGS: Readonly<Record<string, Listing>> = Object.assign(
-  { children: listChildren, search: searchKeys, leases: listLeases, reserved: listReserved },
+  { children: listChildren, search: searchKeys, leases: listLeases, runLogs: listRunLogs },
   ...NODE_FEATURES.map(({ listings }) => listings),
 ) as never;
 
@@ -42,13 +42,11 @@ export function parseListingQuery(bytes: Uint8Array): ListingQuery | undefined {
 }
 
 function hasValidFields(listing: ListingQuery): boolean {
-  const query = listing as unknown as ChildrenQuery | SearchQuery | ReservedQuery;
+  const query = listing as unknown as ChildrenQuery | SearchQuery;
   const isText = (text: string): boolean => isKeyBound(text) && text !== "" && text.length <= SEARCH_TEXT_BYTES_MAX;
   if (query.kind === "children") return isCount(query.prefixBytes) && isText(query.delimiter);
   if (query.kind === "search") return isCount(query.prefixBytes) && isText(query.text);
-  return query.kind === "reserved"
-    ? isText(query.suffix)
-    : typeof listing.kind === "string" && Object.hasOwn(LISTINGS, listing.kind);
+  return typeof listing.kind === "string" && Object.hasOwn(LISTINGS, listing.kind);
 }
 
 export interface ListingReaderOptions {

@@ -1,12 +1,11 @@
 /** The listings that find leases and the state of features, neither of which visits ordinary keys. */
-import { prefixSpan } from "../../core/key-spans.ts";
 import type { LeaseTable } from "../../core/kv/state/lease-table.ts";
-import { RESERVED_SEGMENT } from "../../core/feature-keys.ts";
+import { RUN_LOG_SUFFIX } from "../../core/feature-keys.ts";
 import type { RecordRef } from "../../core/kv/table/table.ts";
-import type { ListingQuery, ListedLease, ReservedQuery } from "../../core/listings.ts";
+import type { ListingQuery, ListedLease } from "../../core/listings.ts";
 import { SEEK_COST } from "./key-listings.ts";
 import { SmallestStrings, ListingPage, type ListingContext } from "./listing-page.ts";
-import { ABSENT, type Sliced } from "./visible-keys.ts";
+import type { Sliced } from "./visible-keys.ts";
 
 /** Keys of one lease that a listing examines. They are read in one slice, because the set may change in between. */
 export const LISTING_LEASE_KEYS_MAX = 10_000;
@@ -50,22 +49,17 @@ export function firstRefs(leases: LeaseTable, id: string, limit: number): Record
   return refs;
 }
 
-export function* listReserved(
-  { keys, machine }: ListingContext,
-  query: ListingQuery & ReservedQuery,
-): Sliced<ListingPage<string>> {
-  const { suffix, limit } = query;
-  const { reservedPrefixes } = machine.data;
-  const found = new SmallestStrings(query);
-  for (const prefix of reservedPrefixes.values()) {
-    const walk = keys.walk(...prefixSpan(prefix + suffix));
-    let ref = walk.next();
-    for (; ref === ABSENT; ref = walk.next()) yield 1;
-    if (ref !== 0) found.add(prefix.slice(0, -RESERVED_SEGMENT.length));
+/** Lists the keys of tasks' run logs. A task's position is its name and a slash, as in the listing of locks. */
+export function* listRunLogs({ keys, machine }: ListingContext, query: ListingQuery): Sliced<ListingPage<string>> {
+  const { runLogs } = machine.data;
+  const positions = new SmallestStrings(query);
+  for (const key of runLogs.values()) {
+    if (keys.walk(key, `${key}\0`).next() > 0) positions.add(`${key.slice(0, -RUN_LOG_SUFFIX.length)}/`);
     yield SEEK_COST;
   }
-  const page = new ListingPage<string>(limit);
-  for (const start of found.sorted) if (!page.add(start, start + RESERVED_SEGMENT + suffix, start.length)) break;
-  page.isIncomplete = reservedPrefixes.isIncomplete;
+  const page = new ListingPage<string>(query.limit);
+  for (const position of positions.sorted)
+    if (!page.add(position, position.slice(0, -1) + RUN_LOG_SUFFIX, position.length)) break;
+  page.isIncomplete = runLogs.isIncomplete;
   return page;
 }

@@ -16,8 +16,9 @@
  *   prefix | filter | u32 head of each tail | u32 start of each tail, and one end | tails
  */
 import { mapKey } from "../../bytes.ts";
-import { AFTER_ALL_KEYS, type Span } from "../../key-spans.ts";
-import type { Grant } from "./grants.ts";
+import { LOCK_STATE_SEGMENT } from "../../feature-keys.ts";
+import { AFTER_ALL_KEYS, prefixSpan, type Span } from "../../key-spans.ts";
+import { mergeSpans, type Grant } from "./grants.ts";
 
 const WORD_BYTES = 4;
 
@@ -27,7 +28,6 @@ export class KeyRangeSet {
   readonly #prefixBytes: number;
   readonly #stemBytes: number;
 
-  /** The grants must be sorted. */
   constructor(grants: readonly Grant[], requiredAccess: "read" | "write") {
     const bounds = mergeBounds(grants, requiredAccess);
     const first = bounds[0] ?? "";
@@ -160,13 +160,15 @@ function headOf(bytes: Uint8Array, from: number, end: number): number {
 
 /** Returns the start and end of each interval in order, merging adjacent intervals. */
 function mergeBounds(grants: readonly Grant[], requiredAccess: "read" | "write"): readonly string[] {
-  const bounds: string[] = [];
+  const spans: Span[] = [];
   for (const [access, key, rangeEnd] of grants) {
     if (access !== requiredAccess && access !== "readwrite") continue;
     const end = rangeEnd === "" ? `${key}\0` : rangeEnd === "\0" ? AFTER_ALL_KEYS : rangeEnd;
-    if (bounds.length === 0 || key > bounds.at(-1)!) bounds.push(key, end);
-    else if (end > bounds.at(-1)!) bounds[bounds.length - 1] = end;
+    spans.push([key, end]);
+    // A range that starts with a lock's whole queue includes the lock's other keys, which sort just before it.
+    if (key.endsWith("/") && end >= `${key.slice(0, -1)}0`) spans.push(prefixSpan(key.slice(0, -1) + LOCK_STATE_SEGMENT));
   }
+  const bounds = mergeSpans(spans).flat();
   if (bounds.at(-1) === AFTER_ALL_KEYS) bounds.pop();
   return bounds;
 }

@@ -16,7 +16,7 @@ import { leaseFromWords, leaseHigh, leaseLow, implicitLeaseId } from "../table/l
 import { LeaseWriterCache } from "../auth/lease-writer-cache.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } from "./usage-counters.ts";
-import { ReservedPrefixes } from "./reserved-prefixes.ts";
+import { RunLogIndex } from "./run-log-index.ts";
 import { SpaceBudget } from "../unversioned/space-budget.ts";
 import { UnversionedStore } from "../unversioned/unversioned-store.ts";
 
@@ -35,7 +35,7 @@ export class MvccStore {
   readonly leaseWriters: LeaseWriterCache = new LeaseWriterCache(this.authStore);
   readonly history: HistoryTracker;
   readonly usageCounters: UsageCounters;
-  readonly reservedPrefixes: ReservedPrefixes;
+  readonly runLogs: RunLogIndex;
   readonly unversioned: UnversionedStore;
   /**
    * The records that may be lost: those of caches (decision 183). They count toward no quota and are in no backup, so nothing
@@ -55,7 +55,7 @@ export class MvccStore {
     this.unversioned = new UnversionedStore({ hashSeed, isTemporary }, this.usageCounters);
     this.evictable = new UnversionedStore({ hashSeed, isTemporary });
     this.budget = new SpaceBudget(this.unversioned, this);
-    this.reservedPrefixes = new ReservedPrefixes(table);
+    this.runLogs = new RunLogIndex(table);
     this.history = new HistoryTracker(limits, compactRevision);
   }
 
@@ -144,7 +144,7 @@ export class MvccStore {
 
   /** Accounts for a record that was restored into the table. */
   onRestored(key: Uint8Array, value: Uint8Array): void {
-    this.reservedPrefixes.onKeyCreated(key);
+    this.runLogs.onKeyCreated(key);
     this.liveBytes += RECORD_OVERHEAD_BYTES + key.length + value.length;
     if (this.usageCounters.isActive) this.usageCounters.record(key, 1, key.length + value.length);
   }
@@ -161,7 +161,7 @@ export class MvccStore {
       const superseded = RECORD_OVERHEAD_BYTES + key.length + table.valueBytes(previous);
       bytes += superseded;
       this.liveBytes -= superseded;
-    } else this.reservedPrefixes.onKeyCreated(key);
+    } else this.runLogs.onKeyCreated(key);
     this.history.add(revision, bytes);
     if (this.usageCounters.isActive) {
       if (previous === 0) this.usageCounters.record(key, 1, key.length + value.length);

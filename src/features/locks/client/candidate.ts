@@ -13,7 +13,7 @@ import type { ObservedLease } from "../../../client/scope/lease-pool.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
-import { STAMP_SUFFIX } from "../../../core/feature-keys.ts";
+import { stampKeyOf } from "../../../core/feature-keys.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { formatStamp } from "./lock-values.ts";
 import { lockTimesOf } from "./lock-times.ts";
@@ -105,7 +105,7 @@ export class Candidate {
       this.#isStamped = true;
       const { kind, names } = this.request;
       const value = formatStamp({ kind, at: this.#clock.wallNow() - (this.#clock.now() - this.#heldAt) });
-      const success = names.map((name) => ({ put: this.keyIn(name) + STAMP_SUFFIX, value, lease: this.#lease.id }));
+      const success = names.map((name) => ({ put: stampKeyOf(this.keyIn(name)), value, lease: this.#lease.id }));
       this.#scope.client.txn({ compare: this.#ownershipComparisons(), success }).catch((error: unknown) => {
         if (isOutage(error)) this.#stampLater();
       });

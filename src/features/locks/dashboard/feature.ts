@@ -1,13 +1,10 @@
 /** The dashboard's calls about locks. */
 import type { Client } from "../../../client/client.ts";
-import { STAMP_SUFFIX } from "../../../core/feature-keys.ts";
 import { staleViewError, type DashboardFeature } from "../../../dashboard/calls/handler.ts";
 import { DASHBOARD_PAGE_ROWS } from "../../../dashboard/limits.ts";
 
 export type LockReads = { locks: [{ prefix: string }, Awaited<ReturnType<Client["inspect"]["listLocks"]>>] };
 export type LockWrites = { forceRelease: [{ name: string; token: number }, void] };
-
-const STAMP_KEY = new RegExp(`/[\\da-f]{1,16}\\${STAMP_SUFFIX}$`);
 
 export const LOCK_DASHBOARD: DashboardFeature<LockReads, LockWrites> = {
   reads: {
@@ -20,5 +17,4 @@ export const LOCK_DASHBOARD: DashboardFeature<LockReads, LockWrites> = {
         throw staleViewError("that holder has already released the lock");
     },
   },
-  isInternalKey: (key) => STAMP_KEY.test(key),
 };

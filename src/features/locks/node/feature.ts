@@ -3,7 +3,7 @@ import { mapKey } from "../../../core/bytes.ts";
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { ListingQuery } from "../../../core/listings.ts";
-import { isNamedAfterLease, STAMP_SUFFIX } from "../../../core/feature-keys.ts";
+import { isNamedAfterLease, stampKeyOf } from "../../../core/feature-keys.ts";
 import { isLockPrefix, type ListedCandidate, type LocksQuery, type ListedLock } from "../commands/lock-listing.ts";
 import type { NodeFeature } from "../../../node/feature-hooks.ts";
 import { firstRefs, LISTING_LEASE_KEYS_MAX } from "../../../node/listings/coordination-listings.ts";
@@ -75,7 +75,8 @@ function* readQueue({ keys, leases, machine }: ListingContext, prefix: string): 
     const key = keys.keyOf(ref);
     const lease = table.lease(ref)!;
     const token = table.createRevision(ref);
-    const stamp = keys.walk(key + STAMP_SUFFIX, `${key}${STAMP_SUFFIX}\0`).next();
+    const stampKey = stampKeyOf(key);
+    const stamp = keys.walk(stampKey, `${stampKey}\0`).next();
     candidates.push({
       suffix: key.slice(prefix.length),
       lease,

@@ -78,7 +78,7 @@ export class RunLog {
   pendingWrite(): { readonly put: PutOp; onStored(): void } | undefined {
     const state = this.#state;
     if (state === this.#stored) return undefined;
-    // etcd's lock clients wait for every key under a lock's name, so a singleton's log must not stay forever.
+    // A singleton logs only failures, so its log expires once they have stopped.
     const expiry = state.kind === "singleton" ? { ttlMs: SINGLETON_RUN_LOG_TTL_MS } : {};
     return { put: { put: this.key, value: JSON.stringify(state), ...expiry }, onStored: () => void (this.#stored = state) };
   }

@@ -4,7 +4,7 @@ import { checkOptions, checkNonEmptyString, CALL_OPTIONS } from "../../../client
 import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/time/clock.ts";
 import { parseRunLog, withLostRuns, type RunLogState, type LoggedRun } from "./run-log-state.ts";
-import { RUN_LOG_NAME, pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
+import { pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
 import { parseTimetableOrEmpty } from "../../../host/time/timetable.ts";
 import { readLock, type TaskPage } from "../../locks/client/lock-inspection.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
@@ -104,7 +104,7 @@ export interface RunLogPage {
 }
 
 export async function readRunLogs(lister: Lister, { prefix, from, limit, read }: ListRequest): Promise<RunLogPage> {
-  const query = { kind: "reserved", suffix: RUN_LOG_NAME, from, limit } as const;
+  const query = { kind: "runLogs", from, limit } as const;
   const { items, next, isIncomplete }: ListingResult<string> = await lister.list(lister.spanOf(prefix), query, read);
   const suffix = runLogKey("");
   const names = items.flatMap((item) => {

@@ -12,7 +12,7 @@ import type { TaskTenure } from "./task-tenure.ts";
 import type { Timetable } from "../../../host/time/timetable.ts";
 import { RunLog } from "./run-log.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
-import { pausedKey } from "./task-keys.ts";
+import { lastRunKey, pausedKey } from "./task-keys.ts";
 
 /** Both are timestamps, and confirmed <= claimed. */
 export interface ScheduleMarks {
@@ -63,9 +63,7 @@ export class ScheduleRecord {
     this.#host = host;
     this.#origin = origin;
     this.runLog = new RunLog(tenure.holder, host.clock, origin.timetable);
-    // The key is under NAME/, so that the permission for the lock covers it. It has no lease, so it is not mistaken for a lock
-    // candidate.
-    this.#key = `${tenure.holder.request.name}/last-run`;
+    this.#key = lastRunKey(tenure.holder.request.name);
     // A restored backup may predate the record, so after a restore the schedule starts from the current time.
     const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
     const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;

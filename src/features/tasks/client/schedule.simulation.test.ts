@@ -110,7 +110,11 @@ test("an occurrence whose claim is in flight when its job closes runs on the nex
   await sim.wait(jobs[0]!.close());
   await sim.advance(1_000);
   assert.deepEqual(events, ["03-01T03:00:00 n2"]);
-  assert.equal((await sim.wait(sim.engines[0].get("job/last-run")))?.version, 5, "it was claimed and then released");
+  assert.equal(
+    (await sim.wait(sim.engines[0].get("job.__d-engine-lock/last-run")))?.version,
+    5,
+    "it was claimed and then released",
+  );
 });
 
 test("an occurrence whose claim response arrives too late still runs once", async (context) => {
@@ -118,7 +122,7 @@ test("an occurrence whose claim response arrives too late still runs once", asyn
   await sim.advance(1_500);
   for (const from of ["n2", "n3"]) sim.network.setLinkFaults(from, "n1", { ...HEALTHY_LINK, cut: true });
   await sim.advance(8_000);
-  assert.equal((await sim.wait(sim.engines[1].get("job/last-run")))?.version, 2);
+  assert.equal((await sim.wait(sim.engines[1].get("job.__d-engine-lock/last-run")))?.version, 2);
   sim.network.heal();
   await sim.advance(8_000);
   assert.deepEqual(events, ["03-01T03:00:00 n1"]);
@@ -129,11 +133,11 @@ test("function errors, a clock far behind the last occurrence, and a foreign rec
   await sim.advance(5_000);
   sim.setWallClocks("2025-02-01T00:00Z");
   await sim.advance(5_000);
-  await sim.wait(sim.engines[0].put("job/last-run", "null"));
+  await sim.wait(sim.engines[0].put("job.__d-engine-lock/last-run", "null"));
   sim.setWallClocks("2025-03-02T03:00Z");
   await sim.advance(1_500);
   assert.match(events.join("\n"), /^.* n1\n.*its own\n.*a clock is or was wrong\n.*not a schedule record/);
-  await sim.wait(sim.engines[0].delete("job/last-run"));
+  await sim.wait(sim.engines[0].delete("job.__d-engine-lock/last-run"));
   await sim.advance(120_000);
   assert.match(events.at(-1)!, /03-02T03:00:00 unconfirmed/, "without the record, nobody knows whether it ran");
   sim.setWallClocks("2025-03-03T03:00Z");
@@ -199,7 +203,7 @@ test("catching up after a year takes two writes and reports the remaining misfir
     reason: "missed",
   };
   assert.deepEqual(skipped.at(-1), span);
-  assert.equal((await sim.wait(sim.engines[0].get("job/last-run")))?.version, 3);
+  assert.equal((await sim.wait(sim.engines[0].get("job.__d-engine-lock/last-run")))?.version, 3);
 });
 
 test("runs that hang past maxHoldMs remove no replica from the schedule", async (context) => {

@@ -109,7 +109,8 @@ test("a singleton that runs once does not count a move as its completion", async
   jobs.start(second!, 1, namesOf(2), options);
   await cluster.clock.advance(SETTLE_MS);
   assert.deepEqual(jobs.loads, [1, 1, 0]);
-  assert.equal(await countQueueKeys(first!, "jobs"), 4, "both replicas are still candidates for both jobs");
+  const queued = await Promise.all(namesOf(2).map((name) => countQueueKeys(first!, name)));
+  assert.deepEqual(queued, [2, 2], "both replicas are still candidates for both jobs");
 });
 
 test("in a full store, a replica keeps a job that it would otherwise pass on", async (context) => {

@@ -3,6 +3,7 @@ import type { CallOptions, Key, Revision } from "../../../client/kv.ts";
 import type { SourceKeyValue } from "../api.ts";
 import { describeValue } from "../../../client/validation.ts";
 import { mapKey } from "../../../core/bytes.ts";
+import { isFeatureKey } from "../../../core/feature-keys.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
@@ -24,10 +25,7 @@ export function findSkipReason(
   ...versions: readonly (Omit<SourceKeyValue, "key"> | undefined)[]
 ): "leased" | "reserved" | undefined {
   if (versions.some((version) => version?.lease !== undefined)) return "leased";
-  // The reserved prefix may follow that of a namespace.
-  const name = mapKey(key);
-  const isSchedule = name.endsWith("/last-run") && versions.some((kv) => kv && mapKey(kv.value).includes('"claimed":'));
-  return isSchedule || name.includes("__d-engine/") ? "reserved" : undefined;
+  return isFeatureKey(mapKey(key)) ? "reserved" : undefined;
 }
 
 /** Our own limits are reported under the argument that exceeds them. Only their texts identify those of etcd and gRPC. */

@@ -1,6 +1,6 @@
 /** The dashboard's calls that export and import keys, and revert them to their history. */
 import { createHash } from "node:crypto";
-import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
+import { mapKey } from "../../../core/bytes.ts";
 import { prefixSpan, clipSpan } from "../../../core/key-spans.ts";
 import {
   toByteString,
@@ -112,7 +112,6 @@ export const UNDO_DASHBOARD: DashboardFeature<UndoReads, UndoWrites> = {
   reads,
   writes,
   bulkCalls: ["export", "previewImport", "import", "previewRevert", "revert"],
-  isInternalKey: (key, value) => findSkipReason(mapKeyToBytes(key), value && { value }) === "reserved",
 };
 
 function importLines(
