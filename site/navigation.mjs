@@ -35,6 +35,7 @@ const SECTIONS = [
       ["guides/job-groups", "Job groups"],
       ["guides/controlling-jobs", "Controlling jobs"],
       ["guides/outbox", "Jobs in SQL transactions"],
+      "guides/grpc",
       ["guides/other-languages", "Other languages"],
       ["guides/distribution", "Distributing work"],
       ["guides/background-work", "Closing and errors"],

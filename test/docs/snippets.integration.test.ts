@@ -77,8 +77,8 @@ const CHECKERS: Readonly<Record<string, (code: string) => unknown>> = {
   yaml: parse,
 };
 
-/** Plain text, and the languages that the tests of documents, formats and proxies run. */
-const OTHER_LANGUAGES = new Set(["", "text", "ts", "hex", "nginx", "haproxy"]);
+/** Plain text, and the languages that the tests of documents, formats, proxies and gRPC run. */
+const OTHER_LANGUAGES = new Set(["", "text", "ts", "hex", "nginx", "haproxy", "go", "python"]);
 
 test("every shell command and configuration block is valid", () => {
   for (const document of DOCUMENTS.filter((name) => /^(?:README|docs\/(?!decisions))/.test(name))) {
