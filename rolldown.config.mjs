@@ -11,7 +11,6 @@ export const ENTRY_POINTS = {
   library: {
     index: "src/index.ts",
     client: "src/remote/index.ts",
-    raft: "src/raft.ts",
     server: "src/server/index.ts",
     dashboard: "src/server/mounted-dashboard.ts",
     storage: "src/storage/index.ts",

@@ -47,7 +47,6 @@ const LAYERS = {
   sharing:
     "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup engine wire remote discovery/platform",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
-  "raft.ts": "storage node engine",
   "postgres.ts": "host postgres client backup",
   adapters: "errors.ts host client engine",
   cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts discovery discovery/limits.ts",
@@ -194,12 +193,7 @@ for (const source of listFiles("src")) {
     problems.push(`${source}: move ${name} to the limits.ts of its subsystem`);
   // CLI commands are named as users type them, such as "get" and "put", and so may clash.
   // The dashboard's page is a separate program.
-  if (
-    isTest(file) ||
-    /^(?:cli\/commands|dashboard\/ui|features\/[^/]+\/(?:cli|ui))\//.test(file) ||
-    file === "index.ts" ||
-    file === "raft.ts"
-  )
+  if (isTest(file) || /^(?:cli\/commands|dashboard\/ui|features\/[^/]+\/(?:cli|ui))\//.test(file) || file === "index.ts")
     continue;
   for (const [, name] of text.matchAll(EXPORT)) {
     const other = exporters.get(name) ?? source;

@@ -11,7 +11,6 @@ import { test } from "node:test";
 import { z } from "zod";
 import { until } from "../host/test/until.ts";
 import { connect, Engine, type EngineOptions } from "../index.ts";
-import { RaftNode, type RaftNodeOptions } from "../raft.ts";
 import { serve, type ServeOptions } from "../server/index.ts";
 import { bytes, startServed } from "../server/test/wire.ts";
 import { MEMBER_TLS } from "../transport/test/certificates.ts";
@@ -157,7 +156,7 @@ test("a node that joins under the name of a wiped member is told of ifWiped, and
   await Promise.all([...members, replacement].map((engine) => engine.close()));
 });
 
-test("the advice of serve(), connect() and RaftNode.open() leads to success", async () => {
+test("the advice of serve() and connect() leads to success", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", ...QUICK });
   const { ca, cert, key } = MEMBER_TLS as Record<"ca" | "cert" | "key", string>;
   const check = (...args: [ServeOptions, RegExp, ...ServeOptions[]]): Promise<void> =>
@@ -175,20 +174,6 @@ test("the advice of serve(), connect() and RaftNode.open() leads to success", as
   const options = { endpoints: [`http://ann:secret@${server.addresses[0]}`], connectTimeoutMs: 30_000 };
   await assert.rejects(connect(options), /pass credentials as options/);
   await (await connect({ ...options, endpoints: server.addresses, auth: { username: "ann", password: "secret" } })).close();
-
-  const empty = new Uint8Array(0);
-  const stateMachine: RaftNodeOptions["stateMachine"] = () => ({
-    apply: (commands) => commands.map(() => empty),
-    read: () => empty,
-    snapshot: () => [empty],
-    restore: async () => {},
-  });
-  await followAdvice<RaftNodeOptions>(
-    (options) => RaftNode.open(options),
-    { dataDir: "memory:", stateMachine } as never,
-    /use thread: "inline"/,
-    { thread: "inline" },
-  );
 });
 
 test("the advice of calls leads to success", async () => {

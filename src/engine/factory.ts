@@ -1,4 +1,4 @@
-/** Builds `Engine` and `RaftNode`, which look like classes but are opened asynchronously. */
+/** Builds `Engine`, which looks like a class but is opened asynchronously. */
 import { invalidArgument } from "../errors.ts";
 
 /** Returns `methods` on a function that explains what to call instead of `new`. */

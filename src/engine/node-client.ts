@@ -1,4 +1,4 @@
-/** What the clients of an in-process node have in common: the embedded engine, and that of a custom state machine. */
+/** The part of the embedded engine that reports its node's state, leader and health. */
 import type { Engine } from "./engine.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { NodePort, FromNode, Opened } from "../protocol/messages.ts";
@@ -15,7 +15,7 @@ import { WARNING_PHRASES } from "../protocol/warning-kinds.ts";
 
 const STALLED = "stalled: writes have not been applied for several seconds; check the disks, the network and the store";
 
-/** See the Engine and RaftNode interfaces for method documentation. */
+/** See the Engine interface for method documentation. */
 export abstract class NodeClient {
   readonly #context: ClientContext;
   readonly #status: StatusTracker;

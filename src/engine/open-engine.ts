@@ -7,7 +7,6 @@ import { RUNTIME } from "../host/node-runtime.ts";
 import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
 import { checkLineDestination } from "../host/files/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
-import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import { openNodeThread, preloadNodeThread } from "../node/threads/thread-port.ts";
 import type { MemberOpening } from "../discovery/running/rejoining-port.ts";
 import type { Engine } from "./engine.ts";
@@ -75,11 +74,8 @@ async function loadAndOpenEngine(resolved: ResolvedOptions): Promise<EmbeddedEng
   return engine;
 }
 
-/** `openMachine` opens a custom state machine on this thread. Rejects like Engine.open. */
-export async function openNode(
-  { node: requested, thread, workerUrl, openPort, standby }: ResolvedOptions,
-  openMachine?: OpenStateMachine<void>,
-): Promise<NodePort> {
+/** Rejects like Engine.open. */
+export async function openNode({ node: requested, thread, workerUrl, openPort, standby }: ResolvedOptions): Promise<NodePort> {
   const node = RUNTIME === "Node.js" ? requested : await withJoinKeyCertificate(requested);
   try {
     // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.
@@ -90,7 +86,7 @@ export async function openNode(
       import("../node/threads/inline-port.ts"),
       import("../node/real-environment.ts"),
     ]);
-    const environment = createInlineEnvironment(node, openMachine);
+    const environment = createInlineEnvironment(node);
     return await withProcessRef(openInlineNode({ ...environment, clock: withUnrefTimers(environment.clock) }, node));
   } catch (cause) {
     if (thread === "inline" || EngineError.is(cause)) throw asEngineError(cause);

@@ -13,7 +13,7 @@ import { getResponseId, type Call, type CallHandlers } from "../protocol/call-ta
 import type { NodeContext } from "./context/node-context.ts";
 import type { NodeComponent } from "./context/node-component.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
-import type { NodeCall, StateHandlers } from "./context/replicated-state.ts";
+import type { NodeCall, StateHandlers } from "./context/state-host.ts";
 import { nodeStoppedError, divergedError } from "./call-errors.ts";
 import { type InspectionSources, inspect } from "./inspection.ts";
 import type { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";
@@ -123,9 +123,9 @@ export class CallRouter {
     const { call } = write;
     const { state, post } = this.#context;
     if (call < 0) return this.#takeInternal(call)?.done(results);
-    if (state.kv?.wroteLeasedRecords === true) this.#options.readLeases.hold(call, results, write);
+    if (state.kv.wroteLeasedRecords) this.#options.readLeases.hold(call, results, write);
     else post({ kind: "written", call, results });
-    state.onResultsSent?.(call, results.length);
+    state.onResultsSent(call, results.length);
   }
 
   /** Fails a pending write or read. */
@@ -187,7 +187,7 @@ export class CallRouter {
       diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
       threadReport: (call) => monitor.onThreadReport(call),
       inspect: (call) => this.#inspect(call),
-      attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared?.(), firstCall: call }),
+      attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared(), firstCall: call }),
       close: ({ timeoutMs }) => this.#options.close(timeoutMs),
     };
   }

@@ -11,7 +11,7 @@ import type { CallId } from "../protocol/messages.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent } from "./context/node-component.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
-import type { StateRestorer } from "./context/replicated-state.ts";
+import type { MachineRestorer } from "./persistence/node-machine.ts";
 import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_RESPONSE, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
 import {
   FRAME_FORWARD,
@@ -44,14 +44,13 @@ import { FRAME_READ_LEASE } from "./frames/read-lease-frames.ts";
 import { isObserved } from "../core/kv/commands/observed-commands.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import { Applier } from "./consensus/applier.ts";
-import { KvState } from "./data/kv-state.ts";
 
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
   readonly membership: Membership;
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
-  readonly install: (restored: StateRestorer, meta: SnapshotMeta) => void;
+  readonly install: (restored: MachineRestorer, meta: SnapshotMeta) => void;
   readonly close: (timeoutMs: number) => void;
   /** Schedules an iteration that may skip the housekeeping. */
   readonly wake: () => void;
@@ -76,7 +75,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const { membership, now, close, wake } = host;
   const fail = (call: CallId, error: EngineError): void => calls.fail(call, error);
   const write = (internalWrite: InternalWrite): void => calls.writeInternal(internalWrite);
-  const isHeld = (): boolean => state.holdsCalls === true;
+  const isHeld = (): boolean => state.holdsCalls;
   const isBetweenEntries = (): boolean => applier.isBetweenEntries;
 
   const monitor = new Monitor(context);
@@ -88,7 +87,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const snapshots = new RaftSnapshots(context, {
     backedUpIndex: () => backup.discardableIndex,
     onSending: (index) => backup.onSendingSnapshot(index),
-    stored: state instanceof KvState ? state.stored : undefined,
+    stored: state.stored,
     isBetweenEntries,
     install: host.install,
     isTooNew: (from, level) => membership.levels.isTooNew(from, level),
@@ -100,12 +99,12 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     resendMs: options.electionTimeoutMs / 2,
     maxPendingBytes: options.maxPendingBytes,
     quota,
-    isObserved: state.kv === undefined ? undefined : isObserved,
+    isObserved,
     isHeld: () => isHeld() || timeMarks.holdsWrites,
-    isCheckpointLagging: () => snapshots.lag?.blocksProposals === true,
+    isCheckpointLagging: () => snapshots.lag.blocksProposals,
     hasLeader: () => context.raft?.leader !== undefined,
-    isCallerBehind: (call) => state.unread?.isFarBehind(call) === true,
-    session: state.kv === undefined ? undefined : new NodeSession({ now, write }),
+    isCallerBehind: (call) => state.unread.isFarBehind(call),
+    session: new NodeSession({ now, write }),
     onSubmitted: (call, index) => monitor.onSubmitted(call, index),
     send,
     fail,

@@ -7,7 +7,7 @@
  * may include writes that were never acknowledged.
  */
 import type { Configuration } from "../core/raft/configuration.ts";
-import { invalidArgument, incompatibleError } from "../errors.ts";
+import { invalidArgument } from "../errors.ts";
 import type { Random } from "../host/random.ts";
 import type { Storage } from "../storage/storage.ts";
 import { readCommands } from "./consensus/applier.ts";
@@ -64,10 +64,6 @@ export async function readSurvivingMember(
   const identity = bytes === undefined ? undefined : decodeIdentity(bytes);
   if (identity === undefined || log === undefined)
     throw invalidArgument("from", "the directory contains no member that has been active in a cluster");
-  if (identity.state === "user") {
-    const message = "only key-value data can be recovered, but the directory contains a custom state machine";
-    throw incompatibleError(message, "state machine", "a custom state machine (d-engine/raft)", "key-value data");
-  }
   const { kv } = await restoreMachine(storage, random, pause);
   const stored = { index: kv.appliedIndex, revision: kv.revision };
   if (beforeEntry !== undefined && (beforeEntry <= stored.index || beforeEntry > log.lastIndex)) {

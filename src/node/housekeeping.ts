@@ -20,7 +20,6 @@ const ROUTINE_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "read",
   "readTxn",
   "range",
-  "query",
   "lookup",
   "watchCredit",
   "consumed",

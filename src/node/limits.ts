@@ -36,10 +36,6 @@ export const JOIN_RETRY_MS = 500;
  * and receiver. It allows 200 MB/s at a round-trip time of 150 ms.
  */
 export const SNAPSHOT_WINDOW_BYTES_MAX: number = 32 << 20;
-/** Maximum number of commands per batch. Every member ignores any beyond it. */
-export const OPAQUE_COMMANDS_MAX = 65_536;
-/** Maximum total size of one batch's results. A result that does not fit is omitted, and its caller gets an error. */
-export const OPAQUE_RESULTS_BYTES_MAX: number = 64 << 20;
 /**
  * Data still counts as fitting a quota that it exceeds by this factor. Finished jobs, caches and history fill whatever space they
  * get, so the few writes of a migration with more memory would otherwise lock the application out.
@@ -146,11 +142,3 @@ export const SNAPSHOT_BACKPRESSURE_POLL_MS = 5;
 // persistence/snapshotter.ts
 /** Retry delay after a snapshot could not be written, for example on a full disk. */
 export const SNAPSHOT_WRITE_RETRY_MS = 5_000;
-
-// user-machine/user-machine.ts
-/** Minimum interval between warnings about slow calls. */
-export const STATE_MACHINE_SLOW_LOG_INTERVAL_MS = 10_000;
-
-// user-machine/user-state.ts
-/** Retry delay after the machine fails to produce a snapshot. The log is retained meanwhile. */
-export const USER_SNAPSHOT_RETRY_MS = 10_000;

@@ -28,7 +28,8 @@ import type { Identity, LifecyclePhase, NodeContext } from "./context/node-conte
 import type { NodeOptions } from "./context/node-options.ts";
 import { earliestDeadline, type PolledComponent } from "./context/node-component.ts";
 import { createOpenProgressLogger } from "./context/open-progress.ts";
-import type { ReplicatedState, StateHost, StateRestorer } from "./context/replicated-state.ts";
+import type { StateHost } from "./context/state-host.ts";
+import { KvState } from "./data/kv-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
 import { divergedError } from "./call-errors.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
@@ -38,10 +39,9 @@ import { levelOfEntries } from "./membership/changes/feature-levels.ts";
 import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/identity/member-recovery.ts";
 import { checkForTwin } from "../discovery/node/twins.ts";
-import { openState } from "./open-state.ts";
+import { restoreMachine, type MachineRestorer, type NodeMachine } from "./persistence/node-machine.ts";
 import { prefaultSlabs, releasePrefaultedSlabs } from "../core/kv/table/slab-buffers.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import { raceTimer } from "../host/time/clock.ts";
 import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
 
 /**
@@ -60,8 +60,6 @@ const BYPASS_MS_MAX = 5;
  * A snapshot costs as much as this many.
  */
 const JOIN_REPLAY_ENTRIES_MAX = 500;
-/** Time allowed for a custom state machine to close, so that it cannot block shutdown. */
-const STATE_CLOSE_MS_MAX = 2_000;
 
 /** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
 export class Node {
@@ -69,7 +67,7 @@ export class Node {
   readonly #deliver: (messages: readonly FromNode[]) => void;
   readonly #context: NodeContext;
   readonly #membership: Membership;
-  readonly #state: ReplicatedState;
+  readonly #state: KvState;
   readonly #components: Components;
   /** The polled components that have deadlines. */
   readonly #timedComponents: readonly PolledComponent[];
@@ -99,15 +97,15 @@ export class Node {
     readonly storage: Storage;
     readonly identity: Identity;
     readonly corruption: Corruption | undefined;
-    readonly createState: (host: StateHost) => ReplicatedState;
+    readonly machine: NodeMachine;
     readonly deliver: (messages: readonly FromNode[]) => void;
   }) {
-    const { environment, options, storage, identity, corruption } = parts;
+    const { environment, options, storage, identity, corruption, machine } = parts;
     this.#environment = environment;
     this.#deliver = parts.deliver;
     this.#timer = new IterationTimer(environment.clock, () => this.#wake());
     this.#context = this.#createContext(options, storage);
-    const { post, log, wake, fail } = this.#context;
+    const { post, log } = this.#context;
     this.#membership = new Membership(this.#context, {
       identity,
       corruption,
@@ -127,11 +125,9 @@ export class Node {
       isBackupLagging: () => this.#components.backup.lagsSnapshot,
       hasFullDisk: (peer) => this.#components.spaceAlarms.hasFullDisk(peer),
     });
-    this.#state = parts.createState({
+    const host: StateHost = {
       post,
       log,
-      wake,
-      fail,
       read: (call, now, serve) => this.#components.calls.read(call, now, serve),
       write: (write) => this.#components.calls.writeInternal(write),
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
@@ -139,7 +135,9 @@ export class Node {
       clusterId: () => this.#membership.identity.clusterId,
       authStaleness: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
       saveAuthEnabled: (isEnabled) => this.#membership.saveAuthEnabled(isEnabled),
-    });
+    };
+    const { clock, random, onQuotaNeeded } = environment;
+    this.#state = new KvState({ machine, host, clock, random, options, onQuotaNeeded });
     this.#components = createComponents(this.#context, {
       membership: this.#membership,
       now: () => this.#iterationNow,
@@ -216,11 +214,10 @@ export class Node {
     const reportProgress = createOpenProgressLogger(environment.clock, deliver);
     const onProgress = ({ bytes, maxBytes, expectedBytes }: DiskProgress): void => {
       reportProgress("replaying", maxBytes === 0 ? 1 : bytes / maxBytes);
-      if (expectedBytes !== undefined && options.stateMachine === undefined) prefaultSlabs(expectedBytes);
+      if (expectedBytes !== undefined) prefaultSlabs(expectedBytes);
     };
     const isCorrupt = corruption !== undefined;
     const storage = await environment.openStorage({ unsafeNoFsync: options.unsafeNoFsync, isCorrupt, onProgress });
-    let opened: ReplicatedState | undefined;
     try {
       const { identity, log } = isCorrupt
         ? {
@@ -232,9 +229,11 @@ export class Node {
       const isNew = storage.recovered.identity === undefined;
       const twinCheck = checkForTwin(identity, isNew ? undefined : log, advertised, environment);
       twinCheck.catch(() => {}); // It overlaps with loading, and is awaited below.
-      const stateFactory = await openState(environment, options, storage, (fraction) => reportProgress("loading", fraction));
-      const createState = (host: StateHost): ReplicatedState => (opened = stateFactory(host));
-      const node = new Node({ environment, options: advertised, storage, identity, corruption, createState, deliver });
+      const pause = (): Promise<void> => new Promise((resolve) => environment.clock.defer(resolve));
+      const machine = await restoreMachine(storage, environment.random, pause, options, (fraction) =>
+        reportProgress("loading", fraction),
+      );
+      const node = new Node({ environment, options: advertised, storage, identity, corruption, machine, deliver });
       environment.observe?.(() => ({ raft: node.#raft, machine: node.#state.kv, appliedIndex: node.#state.appliedIndex }));
       if (await twinCheck) node.#membership.onPossibleTwin();
       if (isNew && log !== undefined) node.#membership.formation.logSingleNodeBootstrap();
@@ -242,7 +241,6 @@ export class Node {
       return node;
     } catch (error) {
       // Report the original error, which cleanup errors would mask.
-      await opened?.close().catch(() => {});
       await storage.close().catch(() => {});
       throw error;
     }
@@ -297,7 +295,7 @@ export class Node {
     const { status, monitor } = this.#components;
     monitor.start();
     status.refresh();
-    this.#deliver([{ kind: "opened", status: status.status, shared: this.#state.shared?.() }]);
+    this.#deliver([{ kind: "opened", status: status.status, shared: this.#state.shared() }]);
     this.#wake();
   }
 
@@ -306,15 +304,17 @@ export class Node {
     const { clock, random, clockOrigin } = this.#environment;
     const { options, identity } = this.#context;
     const { electionTimeoutMs, heartbeatMs, maxLogMemoryBytes } = options;
-    // Only key-value data can be streamed from memory at any time.
-    const maxReplayEntries = this.#state.kv === undefined ? Number.POSITIVE_INFINITY : JOIN_REPLAY_ENTRIES_MAX;
     const raft = new Raft({
       id: identity.memberId,
       recovered,
       timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(REPLICATION_BATCH_DELAY_MS, heartbeatMs / 2) },
       previousTimeoutMs,
       committedIndex: options.unsafeNoFsync ? undefined : options.discovered?.configurationIndex,
-      limits: { maxEntriesInMemoryBytes: maxLogMemoryBytes, maxUncommittedBytes: maxLogMemoryBytes, maxReplayEntries },
+      limits: {
+        maxEntriesInMemoryBytes: maxLogMemoryBytes,
+        maxUncommittedBytes: maxLogMemoryBytes,
+        maxReplayEntries: JOIN_REPLAY_ENTRIES_MAX,
+      },
       random: () => random.uint32(),
       now: clock.now(),
       clockOrigin,
@@ -506,9 +506,9 @@ export class Node {
   }
 
   /** Replaces the entire state with a snapshot. */
-  #install(restored: StateRestorer, meta: SnapshotMeta): void {
+  #install(restored: MachineRestorer, meta: SnapshotMeta): void {
     assert(this.#raft !== undefined, "a snapshot is installed after Raft has started");
-    this.#state.replace(restored, meta);
+    this.#state.replace(restored);
     assert(this.#state.appliedIndex === meta.lastIncludedIndex, "an installed state ends at its snapshot's last entry");
     this.#components.monitor.events.add("info", `installed a snapshot at index ${meta.lastIncludedIndex}`);
     this.#membership.onStateReplaced();
@@ -519,13 +519,13 @@ export class Node {
   }
 
   #publish(): void {
-    this.#state.publish?.(this.#phase === "open" && this.#raft?.configuration.isSealed !== true ? this.#raft : undefined);
+    this.#state.publish(this.#phase === "open" && this.#raft?.configuration.isSealed !== true ? this.#raft : undefined);
   }
 
   #armTimer(now: number): void {
     const raft = this.#raft;
     const { calls, services } = this.#components;
-    let deadline = Math.min(this.#state.deadline?.() ?? Number.POSITIVE_INFINITY, calls.expireAt, services.flushAt);
+    let deadline = Math.min(this.#state.deadline(), calls.expireAt, services.flushAt);
     if (raft !== undefined)
       deadline = Math.min(deadline, raft.nextDeadline(), earliestDeadline(this.#timedComponents, raft, now));
     if (this.#phase === "closing") deadline = Math.min(deadline, this.#shutdown!.deadline);
@@ -604,9 +604,6 @@ export class Node {
     this.#components.status.refresh();
     this.#flush();
     const onClosed = (): void => this.#deliver([{ kind: "closed" }]);
-    raceTimer(this.#environment.clock, STATE_CLOSE_MS_MAX, this.#state.close())
-      .catch(() => {}) // There is no caller left to report an error to.
-      .then(() => this.#context.storage.close())
-      .then(onClosed, onClosed);
+    this.#context.storage.close().then(onClosed, onClosed);
   }
 }

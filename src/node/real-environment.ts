@@ -17,8 +17,6 @@ import { PeerRequester } from "../transport/peer-requester.ts";
 import { PeerResolver } from "../transport/peer-resolver.ts";
 import { createTcpTransport } from "../transport/tcp-transport.ts";
 import type { Environment } from "./context/environment.ts";
-import { loadStateMachine, openStateMachine } from "./user-machine/load-state-machine.ts";
-import type { OpenStateMachine } from "./context/state-machine.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import { SNAPSHOT_WINDOW_BYTES_MAX } from "./limits.ts";
 import { COMMAND_BYTES_MAX, RAFT_LIMITS_DEFAULT } from "../core/limits.ts";
@@ -45,17 +43,13 @@ export function createThreadEnvironment(options: NodeOptions, diskWorkerUrl: str
 
 /**
  * For a node and its disk on the application's thread, where the node does not manage garbage
- * collection. `openMachine` opens a custom state machine that was passed as a function.
+ * collection.
  */
-export function createInlineEnvironment(options: NodeOptions, openMachine?: OpenStateMachine<void>): Environment {
-  return createEnvironment(options, openInlineDisk, openMachine);
+export function createInlineEnvironment(options: NodeOptions): Environment {
+  return createEnvironment(options, openInlineDisk);
 }
 
-function createEnvironment(
-  options: NodeOptions,
-  openDisk: (options: DiskOptions) => Promise<DiskPort>,
-  openMachine?: OpenStateMachine<void>,
-): Environment {
+function createEnvironment(options: NodeOptions, openDisk: (options: DiskOptions) => Promise<DiskPort>): Environment {
   const clock = createNodeClock();
   const random = createNodeRandom();
   return {
@@ -77,11 +71,6 @@ function createEnvironment(
       const port = await openDisk({ directory, unsafeNoFsync, waitForDirMs, segmentBytes, store });
       const maxTailBytes = Math.min(options.maxLogMemoryBytes, OPEN_LOG_TAIL_BYTES_MAX);
       return openStorageOn(port, { directory, unsafeNoFsync, isCorrupt, onProgress, maxTailBytes });
-    },
-    openStateMachine: () => {
-      const dataDir = options.directory ?? "memory:";
-      if (openMachine !== undefined) return openStateMachine(openMachine, { name: "the function", options: undefined, dataDir });
-      return loadStateMachine(options.stateMachine!, dataDir);
     },
     probeAddress: async (probe) => {
       const requester = new PeerRequester({ tls: options.peer!.tls, searchDomains: options.searchDomains, clock, random });

@@ -103,7 +103,7 @@ export class StatusReporter {
     const corruptMembers = membership.divergedMembers;
     const peerProblems = membership.peerProblems.messages;
     const { kv } = this.#context.state;
-    const isAuthEnabled = kv?.authStore.isEnabled === true;
+    const isAuthEnabled = kv.authStore.isEnabled;
     const { requests: ledgerRequests, problem: ledgerProblem } = membership.ledger;
     if (raft !== undefined && !this.#removed) this.#removed = membership.wasRemoved(raft);
     // This runs on every iteration and rarely finds a change, so it allocates nothing until it does.

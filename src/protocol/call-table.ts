@@ -46,7 +46,6 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
     requires: ({ reads }) => permissionsForKeys(new Uint8Array(reads)),
     bytes: ({ reads }) => reads,
   },
-  query: { ...FOR_ADMINS, bytes: ({ queries }) => queries },
   readTxn: { expectsResponse: true, requires: ({ txn }) => permissionsForReadTxn(txn) },
   // The node leaves out the keys that the caller may not read.
   listing: FOR_USERS,
@@ -105,7 +104,6 @@ const RESPONSE_BYTES: {
 } = {
   written: ({ results }) => results,
   read: ({ results }) => results,
-  queryResults: ({ results }) => results,
   range: ({ kvs }) => kvs,
   listing: ({ result }) => result,
   lease: ({ info }) => info?.keys,

@@ -128,8 +128,6 @@ export type ToNode =
       readonly waitMs: number;
       readonly caller?: Caller | undefined;
     })
-  /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
-  | (ReadCall & { readonly kind: "query"; readonly queries: Uint8Array; readonly count: number })
   | {
       readonly kind: "watch";
       readonly call: CallId;
@@ -436,10 +434,7 @@ export interface LimitInspection extends UsageLimit {
 }
 
 export type FromNode =
-  /**
-   * `shared` is the memory that callers' threads read without going through the node. A custom
-   * state machine has none.
-   */
+  /** `shared` is the memory that callers' threads read without going through the node. */
   | {
       readonly kind: "opened";
       readonly status: NodeStatus;
@@ -467,7 +462,6 @@ export type FromNode =
   | { readonly kind: "written"; readonly call: CallId; readonly results: Uint8Array }
   /** `result` is an encoded ListingResult. */
   | { readonly kind: "listing"; readonly call: CallId; readonly result: Uint8Array }
-  | { readonly kind: "queryResults"; readonly call: CallId; readonly results: Uint8Array }
   /** `omitted` holds the packed reads that were not served and must be resubmitted. */
   | { readonly kind: "read"; readonly call: CallId; readonly results: Uint8Array; readonly omitted?: Uint8Array }
   | {

@@ -1,6 +1,6 @@
 /**
  * Snapshots stored as a byte stream of the whole state (Raft, section 7), in the pages of a record
- * store. They are used for custom state machines, restored backups, and key-value data that is not
+ * store. They are used for restored backups, and for data that is not
  * kept as records. Each snapshot is written to a new store, which replaces the previous one once
  * the log references it.
  *

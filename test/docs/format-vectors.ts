@@ -44,7 +44,6 @@ import { voteRecordBytes, writeVoteRecord, type SegmentHead } from "../../src/st
 import { encodeFrame } from "../../src/transport/frame.ts";
 import { encodeHello, encodeRejection, PING_BODY, PONG_BODY } from "../../src/transport/control-frames.ts";
 import { encodeRaftMessage } from "../../src/transport/message-codec.ts";
-import { userVectors } from "./user-vectors.ts";
 import { storeSegment } from "./store-vector.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -385,7 +384,6 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ["group", dataGroup()],
     ["stamped group", stampedGroup()],
     ["snapshot stream", snapshotStream()],
-    ...userVectors,
     ["identity file", identityFile()],
     ["frame", encodeFrame("urgent", [concatenate(encodeRaftMessage({ kind: "TimeoutNow", ...envelope }))])],
     ["hello", encodeHello(hello, "consensus")],

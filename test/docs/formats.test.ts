@@ -29,8 +29,6 @@ import {
 } from "../../src/node/frames/bootstrap-frames.ts";
 import { listDigest } from "../../src/node/membership/identity/bootstrap-list.ts";
 import { decodeIdentity, encodeIdentity } from "../../src/node/membership/identity/identity.ts";
-import { OpaqueResultReader } from "../../src/node/user-machine/opaque-commands.ts";
-import { UserSnapshotReader } from "../../src/node/user-machine/user-snapshot.ts";
 import {
   decodeForward,
   decodeForwardAck,
@@ -48,7 +46,6 @@ import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { MEMBER_A, MEMBER_B, configuration, formatVectors, messages, segmentHead, snapshotMeta } from "./format-vectors.ts";
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { ByteStringReader } from "../../src/core/byte-reader.ts";
 import { retainedBytesOf } from "../../src/core/kv/test/simple-table.ts";
 
 const page = readText("docs/formats.md");
@@ -239,7 +236,7 @@ test("identities and pre-bootstrap requests match the documentation", () => {
   assert.deepEqual({ ...decodeIdentity(utf8.encode(text)), initialBase: undefined }, identity);
   const request = {
     member: { id: MEMBER_B, name: "n1", peerAddress: "a:1", clientAddresses: [], incarnation: MEMBER_A, promotable: false },
-    list: listDigest({ n2: "b:1", n1: "a:1" }, undefined),
+    list: listDigest({ n2: "b:1", n1: "a:1" }),
     protocol: 6,
     featureLevel: 1,
     waitsFor: "a cluster bootstrapped with n1=a:1, n2=b:1",
@@ -334,29 +331,4 @@ test("history and data sizes match the documented logical bytes", () => {
   const before = kv.historyBytes;
   run((batch) => batch.deleteKey(key));
   assert.deepEqual([kv.historyBytes - before, retainedBytesOf(kv.table)], [16 + 2 * (64 + 3) + 7, 64 + 5 + 64 + 7 + 64 + 3 + 3]);
-});
-
-test("commands, results and snapshots of user state machines are decoded", () => {
-  const commands = new ByteStringReader(example("user commands"));
-  const text = (bytes: Uint8Array | undefined): string | undefined =>
-    bytes === undefined ? undefined : Buffer.from(bytes).toString();
-  assert.deepEqual(
-    [1, 2, 3, 4].map(() => text(commands.next())),
-    ["one", "", "two", undefined],
-  );
-  const packed = example("user results");
-  assert.equal(OpaqueResultReader.indexOf(packed), 8);
-  const results = new OpaqueResultReader(packed, 8);
-  const decoded = [1, 2, 3].map(() => results.next());
-  assert.deepEqual(
-    decoded.map((response) => [response?.outcome, text(response?.bytes)]),
-    [
-      ["ok", "ONE"],
-      ["ok", ""],
-      ["rejected", "no"],
-    ],
-  );
-  const reader = new UserSnapshotReader();
-  assert.equal(text(reader.write(example("user snapshot stream")) as Uint8Array), "state");
-  assert.equal(reader.finish(), undefined);
 });

@@ -14,7 +14,6 @@ const expectedOutput: Readonly<Record<string, RegExp>> = {
   "three-nodes.js": /^a leader was elected true\nhello\nhello\n\[ 'n1 voter', 'n2 voter', 'n3 voter' \]\nstill here\n$/,
   "watch-config.js": /revision 5: \{ 'config\/log-level': 'debug' \}\n$/,
   "counter.js": /^incremented by 20\n$/,
-  "bank.js": /^opened \d+ and \d+\nthe leader is closed\nfive transfers, one rejected\ntotal 150\n$/,
   "errors.js": /^rejected: prefix\nin use: dataDir\nAbortError did not happen\n$/,
 };
 

@@ -84,7 +84,6 @@ import type { SessionData } from "express-session";
 import { fastify } from "fastify";
 import { z } from "zod";
 import { connect, type ConnectAuthOptions, type ConnectOptions, type ConnectTlsOptions } from "d-engine/client";
-import { RaftNode, type QueryOptions, type RaftNodeOptions } from "d-engine/raft";
 import {
   serve,
   type AuthOptions,
@@ -183,7 +182,7 @@ const node = {
   slowRequestMs: undefined,
   limits: undefined,
   log: undefined,
-} satisfies Undefined<RaftNodeOptions>;
+};
 const engineOptions: Undefined<EngineOptions> = {
   backup: undefined,
   exclusive: undefined,
@@ -483,11 +482,6 @@ test("certificates ignore undefined options", async () => {
 });
 
 test("the other entry points ignore undefined options", async () => {
-  const machine = { apply: () => [], read: () => new Uint8Array(), snapshot: () => [], restore: () => Promise.resolve() };
-  const raft = await RaftNode.open({ ...node, thread: "inline", dataDir: "memory:", stateMachine: () => machine });
-  const query: Undefined<QueryOptions> = { ...call, consistency: undefined, maxStalenessMs: undefined };
-  await raft.read(new Uint8Array(), query);
-  await raft.close();
   const cluster: Undefined<TestClusterOptions> = {
     nodes: undefined,
     seed: undefined,

@@ -105,7 +105,7 @@ for (const nitro of ["nitropack@2.14.0", "nitro@3.0.0"]) {
   });
 }
 
-test("under Yarn's Plug'n'Play, all threads start, and a state machine finds its dependencies", { timeout: 600_000 }, (t) => {
+test("under Yarn's Plug'n'Play, all threads start, and a record store finds its dependencies", { timeout: 600_000 }, (t) => {
   const tools = install(["@yarnpkg/cli-dist@4.19.0"]);
   if (tools === undefined) return t.skip("Yarn cannot be installed from npm here");
   const directory = path.join(temporaryDirectory(), "an app");
@@ -113,12 +113,11 @@ test("under Yarn's Plug'n'Play, all threads start, and a state machine finds its
     "package.json": "{}",
     "yarn.lock": "",
     "features.mjs": LAZY_FEATURES,
-    "machine.mjs": `import "@opentelemetry/api";
-      export default () => ({ apply: (commands) => commands.map(({ bytes }) => bytes), read: (query) => query,
-        snapshot: () => [], async restore() {} });`,
-    "app.mjs": `import { RaftNode } from "d-engine/raft";
+    "store.mjs": `import "@opentelemetry/api";
+      export { openMemoryRecordStore as default } from "d-engine/storage";`,
+    "app.mjs": `import { Engine } from "d-engine";
       import { useLazyFeatures } from "./features.mjs";
-      await (await RaftNode.open({ dataDir: "raft", stateMachine: { module: new URL("machine.mjs", import.meta.url) } })).close();
+      await (await Engine.open({ dataDir: "custom", recordStore: { module: new URL("store.mjs", import.meta.url) } })).close();
       console.log(process.versions.pnp, await useLazyFeatures(process.cwd()));`,
   });
   const registry = run(tools, "npm", ["config", "get", "registry", "--loglevel=error"]).output.trim();

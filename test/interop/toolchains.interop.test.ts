@@ -19,7 +19,6 @@ function toolsOrSkip(t: TestContext): string | undefined {
 const TYPED_PROGRAM = `
 import { Engine, EngineError, type KeyValue } from "d-engine";
 import { connect, type Client } from "d-engine/client";
-import { RaftNode } from "d-engine/raft";
 import { serve } from "d-engine/server";
 import { openMemoryRecordStore } from "d-engine/storage";
 import { createTestCluster } from "d-engine/testing";
@@ -30,7 +29,7 @@ export async function main(): Promise<void> {
   // @ts-expect-error a value is text or bytes
   await engine.put("a", 2);
   const client: Client = await connect("127.0.0.1:2379");
-  console.log(client, kv?.text(), EngineError.is(undefined), RaftNode.open, serve, openMemoryRecordStore, createTestCluster);
+  console.log(client, kv?.text(), EngineError.is(undefined), serve, openMemoryRecordStore, createTestCluster);
   await engine.close();
 }
 `;
@@ -60,7 +59,7 @@ test("an application can export what a call returns, without naming its type", {
   const methods = new Set(bodies.join("\n").match(/(?<=^ +)\w+(?=[(<])/gm));
   assert.ok(methods.has("queue") && methods.has("health"));
   const calls = [
-    ...["Engine.open", "connect", "RaftNode.open", "serve", "createTestCluster", "createKeyvStore"],
+    ...["Engine.open", "connect", "serve", "createTestCluster", "createKeyvStore"],
     ...Array.from(methods, (name) => `engine.${name}`),
   ];
   const program = `${TYPED_PROGRAM}
@@ -84,7 +83,6 @@ test("Jest's CommonJS tests load every entry point and run an engine, a server a
       const { join } = require("node:path");
       const { Engine, EngineError } = require("d-engine");
       const { connect } = require("d-engine/client");
-      const { RaftNode } = require("d-engine/raft");
       const { serve } = require("d-engine/server");
       const { openMemoryRecordStore } = require("d-engine/storage");
       const { createTestCluster } = require("d-engine/testing");
@@ -129,7 +127,7 @@ test("Jest's CommonJS tests load every entry point and run an engine, a server a
         await cluster[Symbol.asyncDispose]();
       });
       test("the other entries are there", () => {
-        expect([typeof RaftNode.open, typeof openMemoryRecordStore]).toEqual(["function", "function"]);
+        expect(typeof openMemoryRecordStore).toBe("function");
       });`,
   });
   assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +6 passed, 6 total$/m);

@@ -35,7 +35,6 @@ test("the package has exactly these entry points", () => {
     ".",
     "./client",
     "./storage",
-    "./raft",
     "./server",
     "./dashboard",
     "./testing",

@@ -3,12 +3,10 @@ import { readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { Engine } from "d-engine";
-import { RaftNode } from "d-engine/raft";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-test("new Engine() and new RaftNode() point to open()", () => {
+test("new Engine() points to open()", () => {
   assert.throws(() => Reflect.construct(Engine as never, []), /use await Engine\.open\(/);
-  assert.throws(() => Reflect.construct(RaftNode as never, []), /use await RaftNode\.open\(/);
 });
 
 test("a project's own directory is rejected as dataDir, and left untouched", async () => {

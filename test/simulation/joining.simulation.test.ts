@@ -55,7 +55,7 @@ function openUnknownPeer({ scheduler, network }: FaultyCluster) {
     events,
   });
   return async (target: FaultyNode, record: MemberRecord, lost: readonly string[]): Promise<string | undefined> => {
-    const request = encodeJoinRequest({ record, state: undefined, replaces: true, lost, featureLevel: FEATURE_LEVEL });
+    const request = encodeJoinRequest({ record, replaces: true, lost, featureLevel: FEATURE_LEVEL });
     let kind: string | undefined;
     transport.sendRequest!(`${target.name}:7000`, request).then((response) => (kind = decodeJoinResponse(response)?.kind), noop);
     await scheduler.advance(1_000);

@@ -86,9 +86,6 @@ export type NodeProcessCommand =
   | { readonly kind: "watch"; readonly prefix: string; readonly watches: number }
   | { readonly kind: "watched" }
   | { readonly kind: "memory" }
-  /** Only raft-process.ts supports these two: a command and a query for its bank, both JSON. */
-  | { readonly kind: "propose"; readonly command: unknown }
-  | { readonly kind: "query"; readonly query: unknown }
   | CommonCommand;
 
 export type TestNode = NodeProcess<NodeProcessCommand>;

@@ -152,9 +152,6 @@ async function execute(command: NodeProcessCommand): Promise<unknown> {
       return { ...watched } satisfies WatchTotals;
     case "memory":
       return process.memoryUsage.rss();
-    case "propose":
-    case "query":
-      throw new RangeError("this process has no user state machine: use raft-process.ts");
     case "close":
       await engine.close();
       return undefined;

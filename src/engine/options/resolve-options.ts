@@ -82,7 +82,7 @@ const JOIN_KEY_LENGTH_MIN = 32;
 /** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
 const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
 /**
- * Log size that triggers the next snapshot. Only `recordStore: "memory"` and custom state machines take
+ * Log size that triggers the next snapshot. Only `recordStore: "memory"` takes
  * snapshots; without a directory, the log is compacted sooner.
  */
 const SNAPSHOT_LOG_BYTES = 256 << 20;
@@ -268,7 +268,6 @@ export function resolveOptions(
       minSnapshotLogBytes: directory === undefined ? memory.maxLogMemoryBytes : SNAPSHOT_LOG_BYTES,
       logSegmentBytes: WAL_SEGMENT_BYTES_DEFAULT,
       store: resolveStore(options.recordStore),
-      stateMachine: undefined,
       searchDomains: peer === undefined ? [] : readSearchDomains(),
     },
     settings: {

@@ -11,7 +11,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { incompatibleError } from "../../errors.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
-import type { ReplicatedState } from "../context/replicated-state.ts";
+import type { KvState } from "../data/kv-state.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 import type { Proposals, PendingWrite } from "./proposals.ts";
 import { describeRecoverCommand, failedEntryError } from "./failed-entry.ts";
@@ -31,7 +31,7 @@ const NO_ENTRIES: readonly Entry[] = [];
 export interface ApplierOptions {
   readonly proposals: Proposals;
   readonly reads: Reads;
-  readonly copyLag: CheckpointLag | undefined;
+  readonly copyLag: CheckpointLag;
   /** Called before a batch is applied whose results a local call is waiting for. */
   onLocalWrite(): void;
   onWritten(write: PendingWrite, results: Uint8Array): void;
@@ -76,7 +76,7 @@ export function readCommands(entry: Entry): EntryCommands {
 export class Applier implements PolledComponent {
   readonly #context: NodeContext;
   readonly #options: ApplierOptions;
-  readonly #state: ReplicatedState;
+  readonly #state: KvState;
   /** Number of times a snapshot has replaced the state, used to discard entries read for an earlier state. */
   #stateGeneration = 0;
   #current: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined } | undefined;
@@ -116,15 +116,15 @@ export class Applier implements PolledComponent {
 
   poll(raft: Raft, now: number): void {
     this.#isStateReplaced = false;
-    const leasedKeysDeletedBefore = this.#state.kv?.data.leasedKeysDeleted;
+    const leasedKeysDeletedBefore = this.#state.kv.data.leasedKeysDeleted;
     const term = this.#term;
     const { hasCaughtUp } = raft;
     const hasMore = this.#run(raft);
     // Writes may be waiting for a new term or for catch-up, and have already been polled in this
     // iteration.
     if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
-    if (this.#state.kv?.data.leasedKeysDeleted !== leasedKeysDeletedBefore && raft.role === "leader") this.#expediteCommit(raft);
-    this.#state.onApplied?.();
+    if (this.#state.kv.data.leasedKeysDeleted !== leasedKeysDeletedBefore && raft.role === "leader") this.#expediteCommit(raft);
+    this.#state.onApplied();
     if (!this.#isCaughtUp) this.#checkCaughtUp(now);
     this.#options.reads.onApplied();
   }
@@ -144,14 +144,14 @@ export class Applier implements PolledComponent {
   #checkCaughtUp(now: number): void {
     if (!this.#options.reads.hasCaughtUp || !this.isBetweenEntries) return;
     this.#isCaughtUp = true;
-    if (this.#state.onCaughtUp?.(now) === true) this.#options.wake();
+    if (this.#state.onCaughtUp(now)) this.#options.wake();
   }
 
   /** Applies for about one iteration's budget. Returns whether more can be applied immediately. */
   #run(raft: Raft): boolean {
     const { clock } = this.#context.environment;
     // Diverged state is left alone while a snapshot is to replace it.
-    if (!this.#state.isReady || raft.needsSnapshot) return false;
+    if (raft.needsSnapshot) return false;
     const deadline = clock.now() + APPLY_ITERATION_MS_MAX;
     let remainingRecords = this.#context.options.maxIterationRecords ?? Number.POSITIVE_INFINITY;
     for (;;) {
@@ -176,7 +176,7 @@ export class Applier implements PolledComponent {
       }
       const entry = this.#peek(raft, next);
       // If the copy of the state is what blocks applying, its completion schedules another iteration.
-      if (entry === undefined || this.#options.copyLag?.blocksApply === true) return false;
+      if (entry === undefined || this.#options.copyLag.blocksApply) return false;
       if (clock.now() >= deadline) return true;
       this.#blockOffset++;
       this.#begin(raft, entry);
@@ -191,10 +191,10 @@ export class Applier implements PolledComponent {
     }
   }
 
-  /** Only key-value data on a disk can be recovered. */
+  /** Only data on a disk can be recovered. */
   #blameEntry(index: number, error: unknown): unknown {
     const { directory } = this.#context.options;
-    if (this.#state.kv === undefined || directory === undefined) return error;
+    if (directory === undefined) return error;
     return failedEntryError(index, error, describeRecoverCommand(directory));
   }
 
@@ -212,7 +212,7 @@ export class Applier implements PolledComponent {
     if (call !== undefined) this.#options.onLocalWrite();
     const { index, term } = entry;
     const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
-    this.#supersededBefore = this.#state.kv?.supersededBytes ?? 0;
+    this.#supersededBefore = this.#state.kv.supersededBytes;
     this.#recordWritesBefore = this.#recordWrites;
     try {
       this.#state.begin(stateEntry, call, call === undefined ? undefined : proposals.getDelivery(header!));
@@ -224,14 +224,14 @@ export class Applier implements PolledComponent {
 
   /** Grows by one with each write of an unversioned or evictable record. */
   get #recordWrites(): number {
-    const data = this.#state.kv?.data;
-    return data === undefined ? 0 : data.unversioned.sequence + data.evictable.sequence;
+    const { data } = this.#state.kv;
+    return data.unversioned.sequence + data.evictable.sequence;
   }
 
   #finish(raft: Raft, { entry, awaitedBatch }: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined }): void {
     this.#current = undefined;
-    const supersededBytes = (this.#state.kv?.supersededBytes ?? 0) - this.#supersededBefore;
-    this.#options.copyLag?.onApplied(entry.record.byteLength + supersededBytes);
+    const supersededBytes = this.#state.kv.supersededBytes - this.#supersededBefore;
+    this.#options.copyLag.onApplied(entry.record.byteLength + supersededBytes);
     assert(this.#state.appliedIndex === entry.index, "the applied index must match the entry just applied");
     if (awaitedBatch !== undefined) this.#deliver(awaitedBatch, this.#state.results());
     if (entry.kind === "configuration") this.#options.onConfiguration();

@@ -122,7 +122,7 @@ export class RaftOutput implements PolledComponent {
       const ready = raft.takeReady();
       // Must precede any send. A response on another member may depend on the new commit index, and
       // a local lease read must not lag behind it.
-      state.onRaftAdvanced?.(raft);
+      state.onRaftAdvanced(raft);
       for (const message of ready.messages) this.#send(message);
       // Waking the disk thread is slow, so flush the messages to peers first.
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
@@ -160,7 +160,7 @@ export class RaftOutput implements PolledComponent {
     // shared-memory reads are impossible until the node has applied everything committed.
     if (this.#pendingWrites.length > 0 || this.#persistedWrites.length > 0 || state.appliedIndex < raft.commitIndex) return false;
     assert(this.#heldMessages.length === 0, "messages are held only behind a write in flight");
-    if ((state.kv?.nextDue() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
+    if ((state.kv.nextDue() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + INLINE_APPEND_TTL_MS_MIN) return false;
     if (storage.appendInline?.(entries) !== true) return false;
     const { index, term } = entries.at(-1)!;
     raft.onPersisted({ index, term });

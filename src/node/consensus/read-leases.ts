@@ -23,7 +23,7 @@ import { EngineError, toWire } from "../../errors.ts";
 import type { CallId, ReadCall } from "../../protocol/messages.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { Coverage, ReadLease } from "../context/replicated-state.ts";
+import type { Coverage, ReadLease } from "../context/state-host.ts";
 import { decodeReadLeaseFrame, encodeReadLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-frames.ts";
 import { coversAll, exceedsCoverage, intersectCoverage, NO_COVERAGE } from "./lease-coverage.ts";
 import { READ_LEASE_RENEWAL_MS } from "../limits.ts";
@@ -105,7 +105,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     assert(state.appliedIndex >= this.#heldIndex, "responses are held in the order of the log");
     const index = state.appliedIndex;
     this.#heldIndex = index;
-    const sequence = state.kv?.unversioned.sequence ?? 0;
+    const sequence = state.kv.unversioned.sequence;
     this.#held.set(call, { index, sequence, results, safeAt: environment.clock.now() + READ_LEASE_MS, deadline, timeoutMs });
   }
 
@@ -212,7 +212,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
 
   #setLease(lease: ReadLease): void {
     this.#lease = lease;
-    this.#context.state.publishReadLease?.(lease);
+    this.#context.state.publishReadLease(lease);
   }
 
   #release(published: Coverage, now: number): void {
@@ -221,7 +221,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
       if (index > published.index && now < safeAt) return;
       if (except?.has(index) === true && now < safeAt) continue;
       this.#held.delete(call);
-      if (now >= safeAt || coversAll(published, index)) this.#context.state.onPublished?.(sequence);
+      if (now >= safeAt || coversAll(published, index)) this.#context.state.onPublished(sequence);
       this.#context.post({ kind: "written", call, results });
     }
   }

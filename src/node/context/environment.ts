@@ -3,7 +3,6 @@
  * code above this interface cannot tell which.
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
-import type { StateMachine } from "./state-machine.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
@@ -41,8 +40,6 @@ export interface Environment {
   readonly onIteration?: (() => void) | undefined;
   /** Called often, with the smallest quota that holds the data. */
   readonly onQuotaNeeded?: ((bytes: number) => void) | undefined;
-  /** Opens the custom state machine named in the node's options, if any. Rejects with INVALID_ARGUMENT. */
-  openStateMachine?(): Promise<StateMachine>;
   /** Provides read-only access to the node's internals, for checks between iterations. */
   observe?(getInternals: () => NodeInternals): void;
 }
@@ -50,7 +47,6 @@ export interface Environment {
 export interface NodeInternals {
   /** Undefined before bootstrap and after the node has stopped. */
   readonly raft: Raft | undefined;
-  /** Undefined if the node has a custom state machine. */
-  readonly machine: KvMachine | undefined;
+  readonly machine: KvMachine;
   readonly appliedIndex: number;
 }

@@ -13,7 +13,8 @@ import type { FromNode } from "../../protocol/messages.ts";
 import type { Environment } from "./environment.ts";
 
 import type { NodeOptions } from "./node-options.ts";
-import type { StateHost, ReplicatedState } from "./replicated-state.ts";
+import type { StateHost } from "./state-host.ts";
+import type { KvState } from "../data/kv-state.ts";
 
 export type LifecyclePhase = "open" | "closing" | "failed" | "closed";
 
@@ -21,7 +22,7 @@ export interface NodeContext {
   readonly environment: Environment;
   readonly options: NodeOptions;
   readonly storage: Storage;
-  readonly state: ReplicatedState;
+  readonly state: KvState;
   readonly bootId: number;
   readonly identity: Identity;
   readonly phase: LifecyclePhase;
@@ -65,8 +66,6 @@ export interface Identity {
   readonly phase: "bootstrapping" | "pending" | "joining" | "active";
   /** The initial configuration, once known. */
   readonly initialBase: SnapshotMeta | undefined;
-  /** What the log replicates: a custom state machine, or the key-value store if undefined. */
-  readonly state?: "user" | undefined;
   /**
    * For a member that joined, the index of a configuration that includes it. Its absence from
    * earlier configurations does not mean that it was removed.

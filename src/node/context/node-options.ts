@@ -113,11 +113,6 @@ export interface NodeOptions extends RetentionPolicy {
    * memory with snapshots.
    */
   readonly store: "segments" | "memory" | (ModuleRef & { readonly module: string });
-  /**
-   * A custom state machine in place of the key-value store. Its module is "" if the environment
-   * supplies a function.
-   */
-  readonly stateMachine: StateMachineModule | undefined;
   /** Search domains for peer hostnames that contain no dot. */
   readonly searchDomains: readonly string[];
 }
@@ -125,13 +120,6 @@ export interface NodeOptions extends RetentionPolicy {
 /** Returns whether the member accepts no connections, and is therefore always a learner (decision 153). */
 export function isDialOnly({ peer }: NodeOptions): boolean {
   return peer?.advertise === "";
-}
-
-/** A module and the options to pass to its default export. */
-export interface StateMachineModule {
-  /** A URL that import() accepts. */
-  readonly module: string;
-  readonly options: unknown;
 }
 
 /** The largest storage quotas that a process has the memory for. */

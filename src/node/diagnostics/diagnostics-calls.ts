@@ -152,7 +152,7 @@ export class DiagnosticsCalls implements PendingCalls {
     const inspection = this.#sources.inspect();
     const { term, commitIndex, appliedIndex, revision, keys, dataBytes, maxDataBytes, diskBytes, certificates, backup } =
       inspection;
-    const findings = status.role === "leader" && state.isReady ? (state.diagnose?.(environment.clock.now()) ?? []) : [];
+    const findings = status.role === "leader" ? state.diagnose(environment.clock.now()) : [];
     const { reservedBytes = 0 } = inspection;
     const isNew = ({ recordedAtMs }: { readonly recordedAtMs: number }): boolean => recordedAtMs > sinceMs;
     return {

@@ -117,7 +117,7 @@ export class Monitor implements PolledComponent {
   onCall(call: ToNode, now: number): void {
     const { kind } = call;
     if (kind === "cancel") return this.#finish(call.call, "ABORTED");
-    if (kind !== "write" && kind !== "read" && kind !== "range" && kind !== "readTxn" && kind !== "query") return;
+    if (kind !== "write" && kind !== "read" && kind !== "range" && kind !== "readTxn") return;
     const issuedAt = Math.min(call.issuedAt ?? now, now);
     const never = Number.POSITIVE_INFINITY;
     this.#traces.set(call.call, { call, issuedAt, submittedAt: never, indexKnownAt: never, index: 0 });
@@ -182,7 +182,7 @@ export class Monitor implements PolledComponent {
   #logSlowRequest(trace: Trace, now: number, error: string | undefined): void {
     this.slowRequests.add(now - trace.issuedAt, now, () => ({
       recordedAtMs: Math.round(this.#clock.wallNow()),
-      ...describeBatch(trace.call, this.#context.state.kv !== undefined),
+      ...describeBatch(trace.call),
       count: countCalls(trace.call),
       ...this.#splitIntoPhases(trace, now, error === undefined),
       error,
@@ -229,18 +229,14 @@ function lengthOf({ from, to }: Period): number {
 /** A longer key is truncated, which bounds the size of a report. */
 const SLOW_REQUEST_KEY_BYTES_MAX = 200;
 
-type TracedCall = Call<"write" | "read" | "range" | "readTxn" | "query">;
+type TracedCall = Call<"write" | "read" | "range" | "readTxn">;
 
 function countCalls(call: TracedCall): number {
-  return call.kind === "write" ? call.commands : call.kind === "read" || call.kind === "query" ? call.count : 1;
+  return call.kind === "write" ? call.commands : call.kind === "read" ? call.count : 1;
 }
 
-/**
- * Describes a batch of calls by its first one. Never reveals a value. The commands of a custom state machine are opaque, so
- * they are not parsed unless `isKeyValue`.
- */
-function describeBatch(call: TracedCall, isKeyValue: boolean): Pick<EncodedSlowRequest, "operation" | "key" | "user"> {
-  if (!isKeyValue || call.kind === "query") return { operation: call.kind, key: undefined, user: undefined };
+/** Describes a batch of calls by its first one. Never reveals a value. */
+function describeBatch(call: TracedCall): Pick<EncodedSlowRequest, "operation" | "key" | "user"> {
   if (call.kind === "read") return { operation: "get", key: formatKey(new ByteStringReader(call.reads).next()), user: undefined };
   if (call.kind === "range") return { operation: "range", key: formatKey(call.request.interval.start), user: undefined };
   if (call.kind === "readTxn") return { operation: "txn", key: formatKey(firstKeyOfTxn(call.txn)), user: undefined };

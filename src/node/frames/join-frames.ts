@@ -18,8 +18,6 @@ const JOIN_TEXT_LENGTH_MAX = 1_000;
 
 export interface JoinRequest {
   readonly record: MemberRecord;
-  /** The kind of state that the node wants to replicate, as in Identity. */
-  readonly state: "user" | undefined;
   /** Whether the node may replace a member of the same name that has lost its disk. */
   readonly replaces: boolean;
   /**
@@ -70,13 +68,12 @@ export function encodeJoinRequest(request: JoinRequest): Uint8Array {
 }
 
 export function decodeJoinRequest(bytes: Uint8Array): JoinRequest | undefined {
-  const { record, state, replaces, lost, featureLevel, isDiscovered, clusterId, isLedgerStale } = decodeFields(bytes);
+  const { record, replaces, lost, featureLevel, isDiscovered, clusterId, isLedgerStale } = decodeFields(bytes);
   const member = decodeApplicantRecord(record, true);
   if (member === undefined || !isFeatureLevel(featureLevel) || !isListOf(lost, MEMBERS_MAX, isText)) return undefined;
-  if ((clusterId !== undefined && !isMemberId(clusterId)) || (state !== undefined && state !== "user")) return undefined;
+  if (clusterId !== undefined && !isMemberId(clusterId)) return undefined;
   return {
     record: member,
-    state,
     replaces: replaces === true,
     lost,
     featureLevel,

@@ -51,8 +51,8 @@ export class LeaderProposals implements PolledComponent {
     const { state, identity, bootId } = this.#context;
     if (this.#batchEntry.term === raft.term && state.appliedIndex < this.#batchEntry.index) return;
     // During a replay, the quota and the data that it must hold are not known yet.
-    if (state.kv?.appliedTerm !== raft.term) return;
-    const batch = state.leaderBatch?.(raft.leaseClock(), this.#isDiskFull());
+    if (state.kv.appliedTerm !== raft.term) return;
+    const batch = state.leaderBatch(raft.leaseClock(), this.#isDiskFull());
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
@@ -62,7 +62,7 @@ export class LeaderProposals implements PolledComponent {
 
   #nextDueAt(): number {
     const { kv } = this.#context.state;
-    return Math.min(kv?.nextDue() ?? Number.POSITIVE_INFINITY, kv?.nextMaintenanceAt() ?? Number.POSITIVE_INFINITY);
+    return Math.min(kv.nextDue() ?? Number.POSITIVE_INFINITY, kv.nextMaintenanceAt());
   }
 
   deadline(raft: Raft, now: number): number {
@@ -70,7 +70,7 @@ export class LeaderProposals implements PolledComponent {
     if (raft.proposalRejection() === "sealed") return Number.POSITIVE_INFINITY;
     // Applying the in-flight entries will trigger another check.
     if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
-    const dueAt = Math.min(this.#nextDueAt(), state.leaderBatchAt?.(this.#isDiskFull()) ?? Number.POSITIVE_INFINITY);
+    const dueAt = Math.min(this.#nextDueAt(), state.leaderBatchAt(this.#isDiskFull()));
     return dueAt < Number.POSITIVE_INFINITY ? now + Math.max(1, dueAt - raft.leaseClock()) : dueAt;
   }
 }

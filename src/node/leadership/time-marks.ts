@@ -57,8 +57,8 @@ export class TimeMarks implements PolledComponent {
    * started, because the lease clock may then have stood still while the cluster was down.
    */
   get holdsWrites(): boolean {
-    const { raft, state } = this.#context;
-    if (this.#isClockRunning || raft === undefined || state.kv === undefined || this.isIdle(raft)) return false;
+    const { raft } = this.#context;
+    if (this.#isClockRunning || raft === undefined || this.isIdle(raft)) return false;
     return raft.role === "leader" && !raft.ready && this.#marked.term !== raft.term;
   }
 
@@ -72,8 +72,8 @@ export class TimeMarks implements PolledComponent {
     const offsetMs = wallNow - now;
     if (now < this.#dueAt && this.#own.term === term && Math.abs(offsetMs - this.#own.offsetMs) <= WALL_CLOCK_DRIFT_MS_MAX)
       return;
-    const { state, phase, send } = this.#context;
-    if (state.kv !== undefined && phase === "open") {
+    const { phase, send } = this.#context;
+    if (phase === "open") {
       const isDone =
         raft.role === "leader"
           ? this.#mark(raft, now)
@@ -89,7 +89,7 @@ export class TimeMarks implements PolledComponent {
   #mark(raft: Raft, now: number): boolean {
     const { term, wallNow } = raft;
     const isMarked = this.#marked.term === term;
-    const replicatedMs = isMarked ? now + this.#marked.offsetMs : this.#context.state.kv!.wallClockAt(raft.leaseClock());
+    const replicatedMs = isMarked ? now + this.#marked.offsetMs : this.#context.state.kv.wallClockAt(raft.leaseClock());
     const agreedMs = this.#agreedTime(raft, now, replicatedMs);
     if (agreedMs === undefined) return true;
     this.#reportSkew(wallNow - agreedMs);

@@ -297,7 +297,7 @@ export class Membership {
     this.#admission.limitLeaderLease();
     this.ledger.onRaftStarted(raft);
     this.#warnIfDiscoveryNeeded(raft);
-    if (this.#identity.isDiverged === true) this.#context.state.setTrusted?.(false, divergedError);
+    if (this.#identity.isDiverged === true) this.#context.state.setTrusted(false, divergedError);
     announcePeerAddress(this.#context, raft.configuration, this.#changes, (identity) => this.#save(identity));
   }
 
@@ -378,7 +378,7 @@ export class Membership {
     if (isConsistent === (isDiverged !== true)) return;
     this.#save(isConsistent ? identity : { ...identity, isDiverged: true });
     const { state, log } = this.#context;
-    state.setTrusted?.(isConsistent, divergedError);
+    state.setTrusted(isConsistent, divergedError);
     if (!isConsistent) return this.#options.onDiverged();
     log("info", "this member's data is consistent with the majority's again", { name: identity.name });
   }

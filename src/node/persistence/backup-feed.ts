@@ -92,7 +92,7 @@ export class BackupFeed implements PolledComponent {
     const status = this.#report?.status;
     // A failing backup that has no base lacks every write.
     const restorable = status?.restorableRevision ?? (status?.error === undefined ? undefined : 1);
-    if (restorable === undefined || state.kv === undefined) return {};
+    if (restorable === undefined) return {};
     const { unversioned, readableFrom } = state.kv;
     const nowMs = environment.clock.wallNow();
     const keysMs = state.kv.timeOf(Math.max(restorable + 1, readableFrom)) ?? nowMs;
@@ -122,7 +122,7 @@ export class BackupFeed implements PolledComponent {
   #position(raft: Raft): BackupPosition | undefined {
     const { state, identity, environment } = this.#context;
     const { kv } = state;
-    if (kv === undefined || raft.role !== "leader" || raft.termAt(kv.appliedIndex) !== raft.term) return undefined;
+    if (raft.role !== "leader" || raft.termAt(kv.appliedIndex) !== raft.term) return undefined;
     if (identity.phase !== "active" || identity.isDiverged === true) return undefined;
     const { appliedIndex: index, clockMs, revision } = kv;
     const timeMs = kv.lastWriteAtMs ?? Math.max(0, Math.floor(environment.clock.wallNow()));

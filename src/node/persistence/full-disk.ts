@@ -16,6 +16,7 @@
  * and leases. A write that exceeds the reserve, such as a batch that was accepted before the disk
  * filled up, waits in the storage until a probe finds space.
  */
+import { classifyGrowth } from "../../core/kv/commands/no-space.ts";
 import { assert } from "../../core/assert.ts";
 import type { Message } from "../../core/raft/message.ts";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
@@ -97,7 +98,7 @@ export class FullDisk implements PolledComponent {
 
   #reclaim(now: number): void {
     const { state, storage } = this.#context;
-    if (!state.isReady || this.#isCompacting) return;
+    if (this.#isCompacting) return;
     if (state.historyBytes > storage.diskBytes * FULL_DISK_HISTORY_FRACTION) return this.#compact();
     if (now < this.#reclaimAt) return;
     this.#reclaimAt = now + this.#reclaimBackoffMs;
@@ -108,7 +109,7 @@ export class FullDisk implements PolledComponent {
 
   #compact(): void {
     assert(!this.#isCompacting, "one compaction is in flight at a time");
-    const batch = this.#context.state.compaction?.(Number.POSITIVE_INFINITY);
+    const batch = this.#context.state.compaction(Number.POSITIVE_INFINITY);
     if (batch === undefined) return;
     const { record, commands } = batch;
     const onSettled = (): void => {
@@ -131,9 +132,7 @@ export class FullDisk implements PolledComponent {
     const { record } = entry;
     const header = readBatchHeader(record.subarray(ENTRY_HEADER_BYTES, ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES));
     return (
-      header !== undefined &&
-      record.byteLength > BATCH_PREFIX_BYTES &&
-      this.#context.state.growth(record, header.commands, "all") !== "none"
+      header !== undefined && record.byteLength > BATCH_PREFIX_BYTES && classifyGrowth(record, header.commands, "all") !== "none"
     );
   }
 

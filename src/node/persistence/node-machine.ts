@@ -11,7 +11,6 @@ import type { Random } from "../../host/random.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
-import type { StateRestorer } from "../context/replicated-state.ts";
 import { loadStoredState, usesStore, type StoreProgress } from "./stored-state.ts";
 
 export interface NodeMachine {
@@ -52,7 +51,7 @@ export async function restoreMachine(
 }
 
 /** Builds a state from a snapshot stream. */
-export class MachineRestorer implements StateRestorer {
+export class MachineRestorer {
   readonly #table: PackedTable;
   readonly #restorer: SnapshotRestorer;
   #kv: KvMachine | undefined;
@@ -67,10 +66,12 @@ export class MachineRestorer implements StateRestorer {
     this.#restorer.listener = listener;
   }
 
+  /** Consumes the next bytes. Like finish(), it returns a description of the problem if they are invalid. */
   write(bytes: Uint8Array): string | undefined {
     return describeFault(this.#restorer.write(bytes));
   }
 
+  /** Does a short step of what finish() would otherwise do all at once. Returns true when that is done. */
   buildIndexes(): boolean {
     return this.#restorer.buildIndexes();
   }

@@ -14,7 +14,7 @@
 import { assert } from "../../core/assert.ts";
 import { EngineError, noSpaceError } from "../../errors.ts";
 import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
-import type { GrowthScope, SpaceRejection } from "../../core/kv/commands/no-space.ts";
+import { classifyGrowth, rejectGrowth, type GrowthScope, type SpaceRejection } from "../../core/kv/commands/no-space.ts";
 import { writeBatchHeader } from "../../core/batch.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -102,7 +102,7 @@ export class Quota implements PolledComponent {
     const fitsReserve = maxBytes < this.totalBytes && this.#projectedBytes + cost <= this.totalBytes;
     const rejectsKeysOnly = fitsReserve && keys <= options.maxKeys && this.#exceeded?.of !== "keys";
     this.#rejectedScope = isDiskFull ? "all" : rejectsKeysOnly ? "keys" : "durable";
-    const growth = state.growth(record, commands, this.#rejectedScope);
+    const growth = classifyGrowth(record, commands, this.#rejectedScope);
     if (growth !== "none" && (exceedsBytes || keys > options.maxKeys))
       this.#exceeded ??= exceedsBytes
         ? { of: "quota", neededFree: resumeThreshold(cost, maxBytes) }
@@ -110,13 +110,10 @@ export class Quota implements PolledComponent {
     return growth;
   }
 
-  /**
-   * Returns the batch that was just checked, with rejections in place of the commands that do not fit,
-   * or undefined if the state has no such rejections.
-   */
-  withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
+  /** Returns the batch that was just checked, with rejections in place of the commands that do not fit. */
+  withoutGrowth(record: Uint8Array, commands: number): Uint8Array {
     const rejection = this.rejection ?? this.#describeExcess("quota");
-    return this.#context.state.withoutGrowth?.(record, commands, rejection, this.#rejectedScope);
+    return rejectGrowth(record, commands, rejection, this.#rejectedScope);
   }
 
   /** Records a batch that this leader has proposed. */
@@ -151,13 +148,12 @@ export class Quota implements PolledComponent {
   }
 
   get totalBytes(): number {
-    const { state, options } = this.#context;
-    return state.quota?.enforcedBytes ?? options.maxDataBytes;
+    return this.#context.state.quota.enforcedBytes;
   }
 
   /** The quota, less what is reserved for records. */
   get #maxBytes(): number {
-    return this.totalBytes - (this.#context.state.reservedBytes?.(this.totalBytes) ?? 0);
+    return this.totalBytes - this.#context.state.reservedBytes(this.totalBytes);
   }
 
   /** Logical bytes, including in-flight entries. */
@@ -173,7 +169,7 @@ export class Quota implements PolledComponent {
     if (!raft.ready) return;
     if (state.appliedIndex < this.#compactionIndex || state.historyBytes < maxDataBytes * QUOTA_COMPACT_FRACTION_MIN) return;
     const neededBytes = this.#projectedBytes + extraBytes - maxDataBytes * QUOTA_COMPACT_TARGET_FRACTION;
-    const batch = state.compaction?.(neededBytes);
+    const batch = state.compaction(neededBytes);
     if (batch === undefined) return;
     // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });

@@ -22,14 +22,15 @@ import { CheckpointLag } from "./checkpoint-lag.ts";
 import { LogRetention } from "./log-retention.ts";
 import { Snapshotter, type CheckpointOptions } from "./snapshotter.ts";
 import { SnapshotReceiver, SnapshotSender } from "./snapshot-transfer.ts";
-import type { SnapshotSource, StateRestorer } from "../context/replicated-state.ts";
+import type { SnapshotSource } from "../context/state-host.ts";
+import type { MachineRestorer } from "./node-machine.ts";
 import { StateStream } from "./state-stream.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoreProgress } from "./stored-state.ts";
 import { PINNED_HISTORY_BYTES_MIN, MEMORY_TRIM_INTERVAL_MS } from "../limits.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
-import { EngineError } from "../../errors.ts";
+import { asEngineError, EngineError } from "../../errors.ts";
 
 /**
  * Maximum size of the log after the last checkpoint of a record store. A restart reads all of it,
@@ -41,7 +42,7 @@ const MAINTENANCE_SLICE_RECORDS = 1_000;
 /** A log that has not grown for this long counts as idle. The node notices at its next heartbeat. */
 const LOG_IDLE_MS = 1_000;
 /** Placeholder for a snapshot whose contents are never read. */
-const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
+const NO_CONTENT: SnapshotSource = { read: () => undefined, cancel: () => {} };
 
 export interface RaftSnapshotsOptions {
   /** What the store held when it was read on open, if it holds records. */
@@ -59,12 +60,11 @@ export interface RaftSnapshotsOptions {
    * Replaces the node's state with a snapshot from the leader, which is complete, durable and known
    * to Raft.
    */
-  install(restored: StateRestorer, meta: SnapshotMeta): void;
+  install(restored: MachineRestorer, meta: SnapshotMeta): void;
 }
 
 export class RaftSnapshots implements PolledComponent {
-  /** Undefined for a custom state machine, whose values are not in this node's memory. */
-  readonly lag: CheckpointLag | undefined;
+  readonly lag: CheckpointLag;
   readonly #context: NodeContext;
   readonly #options: RaftSnapshotsOptions;
   /** Members that need a snapshot but are not being offered one yet. */
@@ -91,15 +91,12 @@ export class RaftSnapshots implements PolledComponent {
   constructor(context: NodeContext, snapshotOptions: RaftSnapshotsOptions) {
     this.#options = snapshotOptions;
     this.#context = context;
-    const { storage, options, state } = context;
-    this.lag =
-      state.kv === undefined
-        ? undefined
-        : new CheckpointLag({
-            storage,
-            maxProposedBytes: options.maxStoreLagBytes,
-            maxAppliedBytes: options.maxStoreLagBytes + 2 * options.maxLogMemoryBytes,
-          });
+    const { storage, options } = context;
+    this.lag = new CheckpointLag({
+      storage,
+      maxProposedBytes: options.maxStoreLagBytes,
+      maxAppliedBytes: options.maxStoreLagBytes + 2 * options.maxLogMemoryBytes,
+    });
     this.#retention = new LogRetention(storage);
   }
 
@@ -107,9 +104,8 @@ export class RaftSnapshots implements PolledComponent {
   start(raft: Raft, baseIndex: number): void {
     assert(this.#snapshotter === undefined && this.#writer === undefined, "snapshots are started once");
     const { state, storage, options, environment } = this.#context;
-    const { kv } = state;
-    if (kv !== undefined && usesStore(options)) {
-      this.#writer = this.#createWriter(kv, this.#options.stored);
+    if (usesStore(options)) {
+      this.#writer = this.#createWriter(state.kv, this.#options.stored);
       return;
     }
     this.#snapshotter = new Snapshotter({
@@ -125,16 +121,14 @@ export class RaftSnapshots implements PolledComponent {
         if (appliedIndex <= checkpointIndex || raft.persistedIndex < appliedIndex || this.#receiver !== undefined)
           return undefined;
         const meta = this.#meta();
-        // A node without a directory always starts empty, and followers get key-value data from the
+        // A node without a directory always starts empty, and followers get the data from the
         // live state, so its snapshot serves only to compact the log.
-        const needsContent = kv === undefined || options.directory !== undefined;
-        const source = meta === undefined ? undefined : needsContent ? state.snapshot() : NO_CONTENT;
-        return meta === undefined || source === undefined ? undefined : { meta, source };
+        return meta === undefined ? undefined : { meta, source: options.directory === undefined ? NO_CONTENT : state.snapshot() };
       },
       onFailed: (error) => {
         const message = "failed to store a snapshot, so the log keeps growing";
         const times = this.#logLimiter.record(message, environment.clock.now());
-        const reason = EngineError.is(error) ? error.message : "the state machine failed";
+        const reason = asEngineError(error).message;
         if (times > 0) this.#context.log("warn", message, { reason, times });
       },
     });
@@ -180,10 +174,7 @@ export class RaftSnapshots implements PolledComponent {
     if (raft === undefined) return 0;
     const thresholdBytes =
       this.#snapshotter?.maxLogBytes ??
-      Math.max(
-        Math.min(options.minSnapshotLogBytes, CHECKPOINT_LOG_BYTES_MAX),
-        state.usedBytes + (state.kv?.data.evictable.bytes ?? 0),
-      );
+      Math.max(Math.min(options.minSnapshotLogBytes, CHECKPOINT_LOG_BYTES_MAX), state.usedBytes + state.kv.data.evictable.bytes);
     const followers =
       raft.role === "leader" ? raft.progress().filter((follower) => follower.active && follower.state !== "snapshot") : [];
     const inFlightIndexes = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
@@ -246,7 +237,7 @@ export class RaftSnapshots implements PolledComponent {
     }
     if (now >= this.#trimAt) {
       this.#trimAt = now + MEMORY_TRIM_INTERVAL_MS;
-      this.#context.state.kv?.trimMemory();
+      this.#context.state.kv.trimMemory();
     }
     if (raft.lastIndex !== this.#lastIndex) this.#lastIndexAt = now;
     this.#lastIndex = raft.lastIndex;
@@ -259,7 +250,7 @@ export class RaftSnapshots implements PolledComponent {
       (this.#snapshotter === undefined) !== (this.#writer === undefined),
       "a node has either a snapshotter or a store writer",
     );
-    if (this.#context.state.kv?.maintain(MAINTENANCE_SLICE_RECORDS) === false) this.#context.wake();
+    if (!this.#context.state.kv.maintain(MAINTENANCE_SLICE_RECORDS)) this.#context.wake();
     this.#abortStaleReceiver();
     this.#snapshotter?.poll();
     if (this.#receiver === undefined) this.#writer?.poll(isIdle && !this.#context.storage.full);
@@ -283,11 +274,8 @@ export class RaftSnapshots implements PolledComponent {
    */
   #limitPinnedHistory(): void {
     const { state, options, log } = this.#context;
-    const maxBytes = Math.max(
-      options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN,
-      state.quota?.enforcedBytes ?? options.maxDataBytes,
-    );
-    if ((state.kv?.retainedBytes ?? 0) <= maxBytes) return;
+    const maxBytes = Math.max(options.minPinnedHistoryBytes ?? PINNED_HISTORY_BYTES_MIN, state.quota.enforcedBytes);
+    if (state.kv.retainedBytes <= maxBytes) return;
     log("warn", "restarting snapshot transfers, which retain too much history", { maxBytes });
     for (const sender of this.#senders.values()) sender.stop(false);
   }
@@ -308,8 +296,7 @@ export class RaftSnapshots implements PolledComponent {
     const { options, send, defer } = this.#context;
     const isConsistent = this.#context.identity.isDiverged !== true;
     const meta = isConsistent && this.#options.isBetweenEntries() ? this.#meta() : undefined;
-    const source = meta === undefined ? undefined : this.#context.state.snapshot();
-    if (meta === undefined || source === undefined) {
+    if (meta === undefined) {
       raft.onSnapshotSent(to, undefined);
       return;
     }
@@ -318,7 +305,7 @@ export class RaftSnapshots implements PolledComponent {
       {
         term: raft.term,
         transfer: this.#nextTransferId++,
-        stream: new StateStream({ meta, source, pause: this.#pause }),
+        stream: new StateStream({ meta, source: this.#context.state.snapshot(), pause: this.#pause }),
         stallMs: electionTimeoutMs,
         abortAfterMs: electionTimeoutMs * 10,
         send: (lane, frame) => send(to, lane, frame),
@@ -372,12 +359,12 @@ export class RaftSnapshots implements PolledComponent {
     const current = this.#receiver;
     if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onDuplicateBegin();
     // Ignore the offer for now. The leader resends it, for example once this node's disk has space again.
-    if (current?.installing === true || !isExpected || !state.isReady || storage.full) return;
+    if (current?.installing === true || !isExpected || storage.full) return;
     current?.abort("superseded by another transfer");
     const fields = { from, index: begin.meta.lastIncludedIndex };
     const log = (message: string): void => this.#context.log("info", message, fields);
     log("receiving snapshot");
-    const restorer = state.beginRestore(begin.meta);
+    const restorer = state.beginRestore();
     const sink = this.#createSink(begin.meta, restorer);
     const receiver: SnapshotReceiver = new SnapshotReceiver({
       from,
@@ -418,7 +405,7 @@ export class RaftSnapshots implements PolledComponent {
     if (times > 0) this.#context.log("error", message, { from, reason, times });
   }
 
-  #createSink(meta: SnapshotMeta, restorer: StateRestorer): StoreSink | SnapshotStreamWriter {
+  #createSink(meta: SnapshotMeta, restorer: MachineRestorer): StoreSink | SnapshotStreamWriter {
     const { storage } = this.#context;
     const writer = this.#writer;
     if (writer === undefined) return new SnapshotStreamWriter(storage, meta);
@@ -428,7 +415,7 @@ export class RaftSnapshots implements PolledComponent {
   /** Continues writing to the new store, which the log now references and which holds the node's state. */
   #switchToStore(sink: StoreSink): void {
     this.#writer?.stop();
-    this.#writer = this.#createWriter(this.#context.state.kv!, sink.stored);
+    this.#writer = this.#createWriter(this.#context.state.kv, sink.stored);
   }
 
   onChunk(from: MemberId, frame: Uint8Array): void {

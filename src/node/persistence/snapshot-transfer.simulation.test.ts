@@ -33,6 +33,7 @@ test("a receiver builds a state from chunks and installs it once the sink refere
     sink: new SnapshotStreamWriter(storage, meta),
     restorer: {
       write: (bytes) => void chunks.push(bytes),
+      buildIndexes: () => true,
       finish: () => undefined,
     },
     ack: ([frame]) => {

@@ -11,7 +11,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import { corruptDataError } from "../../storage/storage-errors.ts";
-import type { StateRestorer } from "../context/replicated-state.ts";
+import type { MachineRestorer } from "./node-machine.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import {
@@ -176,7 +176,7 @@ export interface SnapshotReceiverOptions {
   readonly from: MemberId;
   readonly begin: SnapshotBeginFrame;
   readonly sink: SnapshotSink;
-  readonly restorer: StateRestorer;
+  readonly restorer: Pick<MachineRestorer, "write" | "buildIndexes" | "finish">;
   ack(frame: readonly Uint8Array[]): void;
   /** Yields to the node's other work for one iteration. */
   pause(): Promise<void>;
@@ -258,7 +258,7 @@ export class SnapshotReceiver {
       if (!this.#done) this.#acknowledge("installing");
       return this.#options.pause();
     };
-    while (restorer.buildIndexes?.() === false) {
+    while (!restorer.buildIndexes()) {
       await pause();
       if (this.#done) return;
     }

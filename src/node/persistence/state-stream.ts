@@ -5,7 +5,7 @@
  */
 import { SNAPSHOT_SLICE_BYTES } from "../../storage/limits.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import type { SnapshotSource } from "../context/replicated-state.ts";
+import type { SnapshotSource } from "../context/state-host.ts";
 import { assert } from "../../core/assert.ts";
 
 interface Slice {
@@ -45,7 +45,7 @@ export class StateStream {
     }
     assert(offset === this.#endOffset, "a snapshot stream must be read sequentially");
     for (;;) {
-      const bytes = this.#released ? undefined : await this.#source.read(SNAPSHOT_SLICE_BYTES);
+      const bytes = this.#released ? undefined : this.#source.read(SNAPSHOT_SLICE_BYTES);
       const slice = bytes === undefined ? new Uint8Array(0) : this.#copy(bytes);
       // Generating a slice takes a while, so yield to the node between slices.
       if (bytes !== undefined) await this.#pause();

@@ -10,8 +10,7 @@ import type { RecordRef, Table } from "../../core/kv/table/table.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { NewStore } from "../../storage/new-store.ts";
 import type { Storage } from "../../storage/storage.ts";
-import type { StateRestorer } from "../context/replicated-state.ts";
-import { MachineRestorer } from "./node-machine.ts";
+import type { MachineRestorer } from "./node-machine.ts";
 import type { SnapshotSink } from "./snapshot-transfer.ts";
 import { putVersion, StoreWriter } from "./store-writer.ts";
 import { pinPosition, type StoreProgress } from "./stored-state.ts";
@@ -22,7 +21,7 @@ export interface StoreSinkOptions {
   readonly storage: Storage;
   readonly meta: SnapshotMeta;
   /** Must not have consumed anything yet. */
-  readonly restorer: StateRestorer;
+  readonly restorer: MachineRestorer;
   /** Resolves when no batch is being written to the current store. */
   settled(): Promise<void>;
 }
@@ -38,7 +37,6 @@ export class StoreSink implements SnapshotSink {
   #subRevision = 0;
 
   constructor(options: StoreSinkOptions) {
-    assert(options.restorer instanceof MachineRestorer, "a record store can hold only key-value data");
     this.#options = options;
     this.#store = new NewStore(options.storage);
     this.#restorer = options.restorer;

@@ -99,9 +99,9 @@ export function preloadNodeThread(workerUrl: URL | undefined, options?: NodeOpti
   return new StandbyThread(file, () => spawnNodeThread(launcher, workerData, options));
 }
 
-/** A custom state machine or store may have dependencies. */
+/** A custom store may have dependencies. */
 function mayImportModules(options: NodeOptions | undefined): boolean {
-  return options === undefined || options.stateMachine !== undefined || typeof options.store === "object";
+  return options === undefined || typeof options.store === "object";
 }
 
 function spawnNodeThread(file: URL, workerData: WorkerStart | StandbyStart, options: NodeOptions | undefined): Worker {

@@ -5,10 +5,8 @@ import type { Engine } from "../../engine/engine.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
 import type { EngineOptions } from "../../engine/options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions, type EngineSettings } from "../../engine/options/resolve-options.ts";
-import type { Environment } from "../../node/context/environment.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
-import type { StateMachine } from "../../node/context/state-machine.ts";
 import { decodeIdentity } from "../../node/membership/identity/identity.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import { loadIdentity } from "../../storage/identity-file.ts";
@@ -26,10 +24,9 @@ export interface SimNodeClient {
   close(): Promise<void>;
 }
 
-/** The kind of node in a cluster. The default is key-value. */
+/** How a cluster opens its nodes and their clients. The default is that of Engine.open. */
 export interface SimNodeKind<E extends SimNodeClient> {
   resolve(options: EngineOptions): ResolvedOptions;
-  openStateMachine?(): Promise<StateMachine>;
   open(port: NodePort, clock: Clock, settings: EngineSettings, ids: SimRandom): Promise<E>;
 }
 
@@ -121,11 +118,6 @@ export class FaultyCluster<E extends SimNodeClient = Engine> extends SimCluster<
   protected override opened(node: FaultyNode<E>, engine: E): void {
     if (node.memberId === "") node.memberId = this.identity(node)?.memberId ?? "";
     super.opened(node, engine);
-  }
-
-  protected override createEnvironment(node: FaultyNode<E>, process: FaultyProcess): Environment {
-    const { openStateMachine } = this.#kind;
-    return { ...super.createEnvironment(node, process), ...(openStateMachine === undefined ? {} : { openStateMachine }) };
   }
 
   protected override engineOptions(node: FaultyNode<E>): EngineOptions {

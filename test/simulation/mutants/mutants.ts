@@ -590,7 +590,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
       {
         file: "node/membership/identity/identity.ts",
         find: "memberId: randomId(random),\n    incarnation: randomId(random)",
-        replace: "memberId: listDigest({ [name]: name }, undefined), incarnation: listDigest({ [name]: name }, undefined)",
+        replace: "memberId: listDigest({ [name]: name }), incarnation: listDigest({ [name]: name })",
       },
       {
         file: "node/membership/formation/bootstrap.ts",

@@ -97,7 +97,7 @@ const MUTANTS: readonly (readonly [name: string, profile: SwarmProfile, edits: r
   [
     "the response to a session write is not held",
     WEB_SESSIONS,
-    [{ file: "node/call-router.ts", find: "state.kv?.wroteLeasedRecords === true", replace: "false" }],
+    [{ file: "node/call-router.ts", find: "state.kv.wroteLeasedRecords", replace: "false" }],
   ],
   [
     "a holder acknowledges an invalidation but ignores it",

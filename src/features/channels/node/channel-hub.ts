@@ -294,7 +294,7 @@ export class ChannelHub implements FeatureService {
     subscription.poll = undefined;
     const response = { kind: "receive", call, ...this.#backlogs.take(subscription, maxBytes) } as const;
     const bytes = getUnreadBytes(response);
-    this.#context.state.unread?.onSent(call, bytes);
+    this.#context.state.unread.onSent(call, bytes);
     this.#context.post(response);
     return bytes + response.batches.length * CHANNEL_BATCH_OVERHEAD_BYTES;
   }

@@ -255,15 +255,11 @@ test("one rejection is enough if the cluster continues to have a leader", () => 
   assert.equal(b.lostReason, "it is lost");
 });
 
-test("members with a different list, state machine or backup reject each other and report what they are waiting for", () => {
+test("members with a different list or backup reject each other and report what they are waiting for", () => {
   const [a] = openAll();
   const restored = { digest: "0123456789abcdef 7", index: 9, clockMs: 5, featureLevel: 1 };
   const others: readonly (readonly [Identity, string])[] = [
     [createIdentity({ name: "b", bootstrap: { a: "a:1", b: "b:1" } }, random), "a cluster bootstrapped with a=a:1, b=b:1"],
-    [
-      createIdentity({ name: "b", bootstrap, state: "user" }, random),
-      "a cluster bootstrapped with a=a:1, b=b:1, c=c:1, with a custom state machine",
-    ],
     [
       createIdentity({ name: "b", bootstrap, restored }, random),
       "a cluster bootstrapped with a=a:1, b=b:1, c=c:1, restored from backup 0123456789abcdef with the revision bumped by 7",

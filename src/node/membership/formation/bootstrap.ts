@@ -92,12 +92,12 @@ export interface ClusterBootstrapOptions {
 const OTHER_TOKEN = "a different bootstrapToken";
 
 /** Describes the cluster that a member is waiting for. */
-function describeCluster({ bootstrap, state, restored }: Identity): string {
+function describeCluster({ bootstrap, restored }: Identity): string {
   const [digest = "", revisionBump] = restored?.digest.split(" ") ?? [];
   const bump = restored?.startRevision === undefined ? `by ${revisionBump}` : "to the time of the restore";
   const bumped = revisionBump === "0" ? "" : ` with the revision bumped ${bump}`;
   const backup = `, restored from backup ${digest.slice(0, 16)}${bumped}`;
-  const content = state === "user" ? ", with a custom state machine" : restored === undefined ? "" : backup;
+  const content = restored === undefined ? "" : backup;
   return `a cluster bootstrapped with ${formatBootstrapList(bootstrap!)}${content}`;
 }
 
@@ -208,10 +208,10 @@ export class ClusterBootstrap {
   }
 
   #createRequest(): BootstrapRequest {
-    const { name, bootstrap, state, restored, phase, clusterId } = this.#identity;
+    const { name, bootstrap, restored, phase, clusterId } = this.#identity;
     return {
       member: initialRecord(this.#identity, bootstrap![name]!),
-      list: listDigest(bootstrap!, state),
+      list: listDigest(bootstrap!),
       token: tokenDigest(this.#options.bootstrapToken),
       backup: restored?.digest,
       startRevision: restored?.startRevision,
@@ -358,12 +358,12 @@ export function respondToBootstrapRequest(
 ): BootstrapResponse {
   const { identity, options, raft } = context;
   if (raft === undefined) return { kind: "wait" };
-  const { clusterId, state, restored } = identity;
+  const { clusterId, restored } = identity;
   if (holds === clusterId) return { kind: "active", clusterId };
   const recorded = raft.configuration.members.find(({ name }) => name === member.name);
   // A member that joined may not have been given a list.
   const ownList = identity.bootstrap ?? options.bootstrap;
-  const isSameList = ownList !== undefined && listDigest(ownList, state) === list;
+  const isSameList = ownList !== undefined && listDigest(ownList) === list;
   const isRecovered = restored?.lostCluster !== undefined;
   const origin = isRecovered ? ", which was recovered from a surviving member of a lost cluster. Join it" : "";
   const description = `this member belongs to cluster ${clusterId}${origin}`;

@@ -112,7 +112,7 @@ export class JoinRequests implements PolledComponent {
   }
 
   #decide(request: JoinRequest, isTrusted: boolean): JoinResponse {
-    const { record, state, clusterId } = request;
+    const { record, clusterId } = request;
     const { raft, identity, phase, environment, storage, wake } = this.#context;
     if (raft === undefined || phase !== "open") return { kind: "wait" };
     const { members } = raft.configuration;
@@ -121,7 +121,6 @@ export class JoinRequests implements PolledComponent {
     // verify that it is the right one.
     if (!isTrusted && existing === undefined && findUnstartedMember(raft.configuration, record) === undefined)
       return reject("without certificates or a join key, only nodes on the same machine and members added beforehand can join");
-    if (state !== identity.state) return reject("the cluster replicates a different kind of state");
     // The address is stale, and the node should try its next one soon.
     if (clusterId !== undefined && clusterId !== identity.clusterId)
       return { kind: "wait", reason: `this address belongs to cluster ${identity.clusterId}, not ${clusterId}` };

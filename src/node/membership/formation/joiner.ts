@@ -52,11 +52,10 @@ export class Joiner {
     this.#peerProblems = peerProblems;
     this.#onJoined = onJoined;
     const { identity, options } = context;
-    const { name, state } = identity;
+    const { name } = identity;
     assert(identity.phase !== "active", "an active member never joins again");
     this.#request = {
       record: initialRecord(identity, options.peer?.advertise ?? "", !options.staysLearner),
-      state,
       replaces: options.replacesLostDisk,
       lost: [],
       featureLevel: FEATURE_LEVEL,

@@ -3,7 +3,6 @@
  * which they contact each other.
  */
 import { encodeText } from "../../../host/text.ts";
-import type { Identity } from "../../context/node-context.ts";
 
 /** A bootstrap list is truncated to this length in messages, which must fit the string limit of bootstrap frames. */
 const BOOTSTRAP_LIST_TEXT_LENGTH_MAX = 400;
@@ -34,9 +33,9 @@ export function isSingleNodeList(list: BootstrapList | undefined): boolean {
  * Returns a digest of the list and the kind of replicated state. Bootstrapping members compare it
  * to detect immediately that they intend different clusters.
  */
-export function listDigest(list: BootstrapList, state: Identity["state"]): string {
+export function listDigest(list: BootstrapList): string {
   const lines = Object.entries(list).map(([name, address]) => `${name}=${address}`);
-  return fnvDigest(`${state === "user" ? "state machine" : "cluster"}\n${lines.sort().join("\n")}`);
+  return fnvDigest(`cluster\n${lines.sort().join("\n")}`);
 }
 
 /** Returns the form in which members compare bootstrap tokens. */

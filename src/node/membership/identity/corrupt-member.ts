@@ -14,7 +14,7 @@ import type { Environment } from "../../context/environment.ts";
 import type { Identity } from "../../context/node-context.ts";
 import type { NodeOptions } from "../../context/node-options.ts";
 import { checkIdentity, decodeIdentity, joiningIdentity } from "./identity.ts";
-import { RESTORED_LOG, toAdvertised, stateKind } from "./member-recovery.ts";
+import { RESTORED_LOG, toAdvertised } from "./member-recovery.ts";
 
 export type Corruption = EngineError<"CORRUPT">;
 
@@ -33,8 +33,7 @@ export function replacementIdentity(
   environment: Pick<Environment, "random" | "machineAddresses">,
 ): Identity {
   const previous = stored === undefined ? undefined : decodeIdentity(stored);
-  const state = stateKind(options);
-  if (previous !== undefined) checkIdentity(previous, { name: options.name || undefined, bootstrap: undefined, state });
+  if (previous !== undefined) checkIdentity(previous, { name: options.name || undefined, bootstrap: undefined });
   if (previous?.restored !== undefined && previous.phase !== "active") throw corruption;
   // Under any other name, the node would join as an additional member instead of replacing the old one.
   const name = previous?.name ?? options.name;
@@ -44,7 +43,7 @@ export function replacementIdentity(
   const bootstrap = options.bootstrap ?? previous?.bootstrap ?? Object.fromEntries(initialMembers ?? []);
   if (options.join.length === 0 && Object.keys(bootstrap).every((other) => other === name)) throw corruption;
   // A crash can interrupt step 3. The same identity then finishes it, in the same subdirectory.
-  const identity = previous?.phase === "joining" ? previous : joiningIdentity({ name, state }, environment.random);
+  const identity = previous?.phase === "joining" ? previous : joiningIdentity({ name }, environment.random);
   return { ...identity, bootstrap, advertised: toAdvertised(options.peer!, environment) };
 }
 

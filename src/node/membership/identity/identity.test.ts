@@ -7,11 +7,10 @@ import { checkIdentity, decodeIdentity, encodeIdentity, createIdentity } from ".
 const random = createNodeRandom();
 const bootstrap = { n1: "10.0.0.1:2380", n2: "10.0.0.2:2380", n3: "10.0.0.3:2380" };
 
-test("a bootstrap list's digest is independent of order but depends on the kind of state", () => {
+test("a bootstrap list's digest is independent of order", () => {
   const shuffled = { n3: bootstrap.n3, n1: bootstrap.n1, n2: bootstrap.n2 };
-  assert.equal(listDigest(bootstrap, undefined), listDigest(shuffled, undefined));
-  assert.notEqual(listDigest(bootstrap, undefined), listDigest(bootstrap, "user"));
-  assert.notEqual(listDigest(bootstrap, undefined), listDigest({ ...bootstrap, n3: "10.0.0.4:2380" }, undefined));
+  assert.equal(listDigest(bootstrap), listDigest(shuffled));
+  assert.notEqual(listDigest(bootstrap), listDigest({ ...bootstrap, n3: "10.0.0.4:2380" }));
 });
 
 test("every new directory has its own IDs, and an identity round-trips", () => {

@@ -30,7 +30,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
 
 /** Returns a member's initial identity. A multi-member cluster gets its ID later (bootstrap.ts). */
 export function createIdentity(
-  { name, bootstrap, state, restored }: Pick<Identity, "name" | "bootstrap" | "state" | "restored">,
+  { name, bootstrap, restored }: Pick<Identity, "name" | "bootstrap" | "restored">,
   random: Random,
 ): Identity {
   const ids = {
@@ -38,17 +38,14 @@ export function createIdentity(
     incarnation: randomId(random),
     clusterId: isSingleNodeList(bootstrap) ? randomId(random) : "",
   };
-  const optional = { ...(state === undefined ? {} : { state }), ...(restored === undefined ? {} : { restored }) };
+  const optional = restored === undefined ? {} : { restored };
   return { ...ids, name, bootstrap, phase: "bootstrapping", initialBase: undefined, ...optional };
 }
 
 /** Returns the identity of a node that has yet to join a cluster. IDs are never reused. */
-export function joiningIdentity(
-  { name, state, advertised }: Pick<Identity, "name" | "state" | "advertised">,
-  random: Random,
-): Identity {
+export function joiningIdentity({ name, advertised }: Pick<Identity, "name" | "advertised">, random: Random): Identity {
   const ids = { memberId: randomId(random), incarnation: randomId(random), clusterId: "" };
-  const optional = { ...(state === undefined ? {} : { state }), ...(advertised === undefined ? {} : { advertised }) };
+  const optional = advertised === undefined ? {} : { advertised };
   return { ...ids, name, bootstrap: undefined, phase: "joining", initialBase: undefined, ...optional };
 }
 
@@ -70,17 +67,10 @@ export function checkIdentity(
   options: {
     readonly name: string | undefined;
     readonly bootstrap: Readonly<Record<string, string>> | undefined;
-    readonly state?: "user" | undefined;
     /** Member names according to the log, for an active member. */
     readonly members?: readonly string[] | undefined;
   },
 ): void {
-  if (options.state !== identity.state) {
-    const kinds = { user: "a custom state machine (d-engine/raft)", data: "key-value data (Engine.open)" };
-    const found = kinds[identity.state ?? "data"];
-    const message = `the data directory contains the log of ${found}: open it with that API, or choose another directory`;
-    throw incompatibleError(message, "state machine", found, kinds[options.state ?? "data"]);
-  }
   if (options.name !== undefined && ![options.name, uniqueName(options.name, identity.memberId)].includes(identity.name)) {
     const message =
       `the data directory belongs to member ${identity.name}, not ${options.name}: ` +
@@ -88,9 +78,9 @@ export function checkIdentity(
     throw incompatibleError(message, "member name", identity.name, options.name);
   }
   const { bootstrap: configured } = options;
-  const { bootstrap: stored, state } = identity;
+  const { bootstrap: stored } = identity;
   if (configured === undefined || hasJoined(identity)) return;
-  if (stored !== undefined && listDigest(configured, state) === listDigest(stored, state)) return;
+  if (stored !== undefined && listDigest(configured) === listDigest(stored)) return;
   // Tolerate a changed list, because members join, leave and move. However, a list of only unknown members describes a
   // cluster that this directory will never be part of.
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;

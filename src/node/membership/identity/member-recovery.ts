@@ -47,9 +47,8 @@ export async function recoverMember(
   // One that discovery has prepared is admitted already, and announces a move like any member.
   const keepsStoredAddress = stored.phase === "active" || stored.generation !== undefined || options.peer === undefined;
   const identity = keepsStoredAddress ? stored : { ...stored, advertised: toAdvertised(options.peer, environment) };
-  const state = stateKind(options);
   const members = identity.phase === "active" ? log && lastConfiguration(log)?.members.map(({ name }) => name) : undefined;
-  checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, state, members });
+  checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, members });
   checkDiscovered(identity, log, options);
   if (identity.phase === "active") {
     if (log === undefined) throw incompleteDirectoryError("log", "the member was active, but its log is missing");
@@ -151,8 +150,7 @@ const NO_JOIN_TARGET =
 async function initializeIdentity(storage: Storage, options: NodeOptions, random: Random): Promise<Identity> {
   const { bootstrap, join, peer, defaultName } = options;
   const name = options.name === "" ? defaultName : options.name;
-  const state = stateKind(options);
-  let identity = join.length > 0 ? joiningIdentity({ name, state }, random) : createIdentity({ name, bootstrap, state }, random);
+  let identity = join.length > 0 ? joiningIdentity({ name }, random) : createIdentity({ name, bootstrap }, random);
   if (join.length === 0 && isSingleNodeList(bootstrap)) {
     if (options.replacesLostDisk && peer !== undefined) throw invalidArgument("ifWiped", NO_JOIN_TARGET);
     const initialBase = createInitialBase([initialRecord(identity, bootstrap?.[name] ?? peer?.advertise ?? "")]);
@@ -212,10 +210,6 @@ function unfinishedRestoreError({ lostCluster }: RestoredBackup): EngineError {
       ? "remove it and restore the backup again"
       : "recover it again (Engine.recover, `d-engine recover`)";
   return corruptDataError(`the data directory contains ${found}: ${advice}`, "log", RESTORED_LOG, found);
-}
-
-export function stateKind(options: NodeOptions): "user" | undefined {
-  return options.stateMachine === undefined ? undefined : "user";
 }
 
 function incompleteDirectoryError(path: string, found: string): EngineError {

@@ -62,8 +62,8 @@ export async function raiseRestoredState(context: NodeContext, { restored, initi
   const { state, storage, environment } = context;
   if (restored?.startRevision === undefined || restored.startRevision === state.revision) return;
   assert(restored.startRevision > state.revision, "a member's start revision never decreases");
-  const reader = readRaisedSnapshot(state.kv!, restored.startRevision);
-  const restorer = state.beginRestore(initialBase!);
+  const reader = readRaisedSnapshot(state.kv, restored.startRevision);
+  const restorer = state.beginRestore();
   const writer = new SnapshotStreamWriter(storage, initialBase!);
   const read = (maxBytes: number): Uint8Array | undefined => {
     const slice = reader.read(maxBytes);
@@ -78,5 +78,5 @@ export async function raiseRestoredState(context: NodeContext, { restored, initi
     reader.cancel();
     await writer.abandon();
   }
-  if (context.phase === "open") state.replace(restorer, initialBase!);
+  if (context.phase === "open") state.replace(restorer);
 }

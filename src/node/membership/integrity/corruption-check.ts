@@ -71,9 +71,7 @@ export class CorruptionCheck implements PolledComponent {
     this.#options = options;
   }
 
-  /** A custom state machine has no hash. */
   isIdle(raft: Raft): boolean {
-    if (this.#context.state.kv === undefined) return true;
     return this.#hasher === undefined && isSingleMember(raft);
   }
 
@@ -111,7 +109,6 @@ export class CorruptionCheck implements PolledComponent {
     this.#round = { term, round, index };
     this.#hashes.clear();
     const { kv } = this.#context.state;
-    if (kv === undefined) return;
     kv.onApplied = () => {
       if (kv.appliedIndex < index) return;
       kv.onApplied = undefined;
@@ -138,7 +135,7 @@ export class CorruptionCheck implements PolledComponent {
   }
 
   #hashSlice(raft: Raft, hasher: StateHasher): void {
-    const kv = this.#context.state.kv!;
+    const { kv } = this.#context.state;
     const { clock } = this.#context.environment;
     const startedAt = clock.now();
     const isDone = hasher.step(CORRUPTION_CHECK_SLICE_RECORDS);
@@ -158,8 +155,7 @@ export class CorruptionCheck implements PolledComponent {
   #abandonRound(): void {
     this.#hasher?.cancel();
     this.#hasher = undefined;
-    const { kv } = this.#context.state;
-    if (kv !== undefined) kv.onApplied = undefined;
+    this.#context.state.kv.onApplied = undefined;
   }
 
   /** Called when a snapshot has replaced the state, which invalidates the hash that this member reported. */
