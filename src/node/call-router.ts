@@ -13,7 +13,7 @@ import { getResponseId, type Call, type CallHandlers } from "../protocol/call-ta
 import type { NodeContext } from "./context/node-context.ts";
 import type { NodeComponent } from "./context/node-component.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
-import type { NodeCall, StateHandlers } from "./context/state-host.ts";
+import type { NodeCall, StateHandlers } from "./context/replicated-state.ts";
 import { nodeStoppedError, divergedError } from "./call-errors.ts";
 import { type InspectionSources, inspect } from "./inspection.ts";
 import type { DiagnosticsCalls } from "./diagnostics/diagnostics-calls.ts";

@@ -11,7 +11,7 @@ import type { CallId } from "../protocol/messages.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent } from "./context/node-component.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
-import type { MachineRestorer } from "./persistence/node-machine.ts";
+import type { MachineRestorer, NodeMachine } from "./persistence/node-machine.ts";
 import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_RESPONSE, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
 import {
   FRAME_FORWARD,
@@ -48,6 +48,8 @@ import { Applier } from "./consensus/applier.ts";
 /** What the components need from the node, besides its context. */
 export interface ComponentHost {
   readonly membership: Membership;
+  /** What the record store held when the node opened. */
+  readonly stored: NodeMachine["stored"];
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
   readonly install: (restored: MachineRestorer, meta: SnapshotMeta) => void;
@@ -87,7 +89,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const snapshots = new RaftSnapshots(context, {
     backedUpIndex: () => backup.discardableIndex,
     onSending: (index) => backup.onSendingSnapshot(index),
-    stored: state.stored,
+    stored: host.stored,
     isBetweenEntries,
     install: host.install,
     isTooNew: (from, level) => membership.levels.isTooNew(from, level),

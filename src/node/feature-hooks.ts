@@ -6,7 +6,7 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import type { Clock } from "../host/time/clock.ts";
 import type { NodeComponent } from "./context/node-component.ts";
 import type { NodeContext } from "./context/node-context.ts";
-import type { StateBatch } from "./context/state-host.ts";
+import type { StateBatch } from "./context/replicated-state.ts";
 import type { Listing } from "./listings/listing-page.ts";
 import type { UsageSource } from "./listings/space-findings.ts";
 import type { Call, CallHandlers, CallKind } from "../protocol/call-table.ts";

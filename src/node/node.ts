@@ -28,7 +28,7 @@ import type { Identity, LifecyclePhase, NodeContext } from "./context/node-conte
 import type { NodeOptions } from "./context/node-options.ts";
 import { earliestDeadline, type PolledComponent } from "./context/node-component.ts";
 import { createOpenProgressLogger } from "./context/open-progress.ts";
-import type { StateHost } from "./context/state-host.ts";
+import type { StateHost } from "./context/replicated-state.ts";
 import { KvState } from "./data/kv-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
 import { divergedError } from "./call-errors.ts";
@@ -140,6 +140,7 @@ export class Node {
     this.#state = new KvState({ machine, host, clock, random, options, onQuotaNeeded });
     this.#components = createComponents(this.#context, {
       membership: this.#membership,
+      stored: machine.stored,
       now: () => this.#iterationNow,
       install: (restored, meta) => this.#install(restored, meta),
       close: (timeoutMs) => this.#close(timeoutMs),
@@ -508,7 +509,7 @@ export class Node {
   /** Replaces the entire state with a snapshot. */
   #install(restored: MachineRestorer, meta: SnapshotMeta): void {
     assert(this.#raft !== undefined, "a snapshot is installed after Raft has started");
-    this.#state.replace(restored);
+    this.#state.replace(restored.machine);
     assert(this.#state.appliedIndex === meta.lastIncludedIndex, "an installed state ends at its snapshot's last entry");
     this.#components.monitor.events.add("info", `installed a snapshot at index ${meta.lastIncludedIndex}`);
     this.#membership.onStateReplaced();

@@ -11,7 +11,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { incompatibleError } from "../../errors.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { CheckpointLag } from "../persistence/checkpoint-lag.ts";
-import type { KvState } from "../data/kv-state.ts";
+import type { ReplicatedState } from "../context/replicated-state.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 import type { Proposals, PendingWrite } from "./proposals.ts";
 import { describeRecoverCommand, failedEntryError } from "./failed-entry.ts";
@@ -76,7 +76,7 @@ export function readCommands(entry: Entry): EntryCommands {
 export class Applier implements PolledComponent {
   readonly #context: NodeContext;
   readonly #options: ApplierOptions;
-  readonly #state: KvState;
+  readonly #state: ReplicatedState;
   /** Number of times a snapshot has replaced the state, used to discard entries read for an earlier state. */
   #stateGeneration = 0;
   #current: { readonly entry: Entry; readonly awaitedBatch: BatchHeader | undefined } | undefined;

@@ -1,5 +1,5 @@
 /** Computes with the sets of entries that no read lease can miss (read-leases.ts). */
-import type { Coverage } from "../context/state-host.ts";
+import type { Coverage } from "../context/replicated-state.ts";
 import { COVERAGE_EXCEPTIONS_MAX } from "../frames/read-lease-frames.ts";
 
 export const NO_COVERAGE: Coverage = { index: 0, except: [] };

@@ -32,7 +32,7 @@ import { decodeForwardAck, encodeForward, encodeForwardAck, FRAME_FORWARD_PROBE 
 import { FORWARDED_BYTES_MAX, PROPOSAL_PENDING_BYTES_DEFAULT } from "../limits.ts";
 import { ForwardedWrites, type ForwardedWritesOptions } from "./forwarded-writes.ts";
 import { WriteBackpressure } from "./write-backpressure.ts";
-import type { ResultDelivery } from "../context/state-host.ts";
+import type { ResultDelivery } from "../context/replicated-state.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import { TwoPriorityQueue } from "../../core/two-priority-queue.ts";
 
@@ -85,7 +85,7 @@ export interface ProposalsOptions extends ForwardedWritesOptions {
   readonly maxPendingBytes?: number;
   /** Assigns sequence numbers to commands. Default: unnumbered. */
   readonly session?: NodeSession | undefined;
-  /** Returns whether the state is holding back callers' writes (KvState.holdsCalls). */
+  /** Returns whether the state is holding back callers' writes (ReplicatedState.holdsCalls). */
   isHeld(): boolean;
   /** Returns whether the checkpoint is so far behind that a leader must stop proposing. Default: always false. */
   isCheckpointLagging?(): boolean;

@@ -23,7 +23,7 @@ import { EngineError, toWire } from "../../errors.ts";
 import type { CallId, ReadCall } from "../../protocol/messages.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { Coverage, ReadLease } from "../context/state-host.ts";
+import type { Coverage, ReadLease } from "../context/replicated-state.ts";
 import { decodeReadLeaseFrame, encodeReadLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-frames.ts";
 import { coversAll, exceedsCoverage, intersectCoverage, NO_COVERAGE } from "./lease-coverage.ts";
 import { READ_LEASE_RENEWAL_MS } from "../limits.ts";

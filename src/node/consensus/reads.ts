@@ -25,7 +25,7 @@ export interface ReadsOptions {
   readonly retryMs: number;
   applied(): { readonly index: number; readonly revision: number };
   fail(call: CallId, error: EngineError): void;
-  /** Returns whether the state is holding back all but eventual reads (KvState.holdsCalls). */
+  /** Returns whether the state is holding back all but eventual reads (ReplicatedState.holdsCalls). */
   isHeld(): boolean;
   /** A clock that keeps running while the machine is suspended. */
   wallNow(): number;

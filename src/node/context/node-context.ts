@@ -13,8 +13,7 @@ import type { FromNode } from "../../protocol/messages.ts";
 import type { Environment } from "./environment.ts";
 
 import type { NodeOptions } from "./node-options.ts";
-import type { StateHost } from "./state-host.ts";
-import type { KvState } from "../data/kv-state.ts";
+import type { ReplicatedState, StateHost } from "./replicated-state.ts";
 
 export type LifecyclePhase = "open" | "closing" | "failed" | "closed";
 
@@ -22,7 +21,7 @@ export interface NodeContext {
   readonly environment: Environment;
   readonly options: NodeOptions;
   readonly storage: Storage;
-  readonly state: KvState;
+  readonly state: ReplicatedState;
   readonly bootId: number;
   readonly identity: Identity;
   readonly phase: LifecyclePhase;

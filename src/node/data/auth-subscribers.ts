@@ -8,7 +8,7 @@ import { asciiJson } from "../../core/ascii-json.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { SHARED_AUTH_VERSION, type AuthStaleness, type AuthUpdate, type CallId } from "../../protocol/messages.ts";
 import type { Call } from "../../protocol/call-table.ts";
-import type { StateHost } from "../context/state-host.ts";
+import type { StateHost } from "../context/replicated-state.ts";
 import type { NodeMachine } from "../persistence/node-machine.ts";
 
 /** One per key-value node. */

@@ -8,7 +8,7 @@ import { EngineError } from "../../errors.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 import { isManualOnly, type RetentionPolicy } from "../context/retention-policy.ts";
 import { AutoCompactor } from "./auto-compaction.ts";
-import type { StateBatch } from "../context/state-host.ts";
+import type { StateBatch } from "../context/replicated-state.ts";
 
 const KEY = new Uint8Array([107]);
 const LIMITS = { maxHistoryRevisions: 100_000, maxHistoryBytes: 67_108_864 };

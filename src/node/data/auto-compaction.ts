@@ -14,7 +14,7 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { HOUR_MS } from "../../host/time/time-units.ts";
 import type { RetentionPolicy } from "../context/retention-policy.ts";
-import type { StateBatch } from "../context/state-host.ts";
+import type { StateBatch } from "../context/replicated-state.ts";
 import type { QuotaPolicy } from "./quota-policy.ts";
 import { HISTORY_SAMPLE_INTERVAL_MS_MIN } from "../limits.ts";
 

@@ -25,7 +25,7 @@ import * as leased from "../../protocol/leased-lookup.ts";
 import type { LeasedLookup } from "../../protocol/leased-lookup.ts";
 import type { CallId } from "../../protocol/messages.ts";
 import { READ_LEASE_MS } from "../consensus/read-leases.ts";
-import type { Coverage, ReadLease } from "../context/state-host.ts";
+import type { Coverage, LeaseClients, ReadLease } from "../context/replicated-state.ts";
 import type { FeatureLookups, LookupContext, LookupWait, LookupWaits } from "../feature-hooks.ts";
 import { ClientHolder, type HolderUsage, type HolderUser } from "./client-holder.ts";
 import { LeaseProbation, USER_PROBATION } from "./lease-probation.ts";
@@ -60,7 +60,7 @@ interface Target {
   readonly writerEpoch: number;
 }
 
-export class ClientLeases implements FeatureLookups<LeasedLookup>, LookupWaits<LeasedLookup> {
+export class ClientLeases implements LeaseClients, FeatureLookups<LeasedLookup>, LookupWaits<LeasedLookup> {
   readonly waits: LookupWaits<LeasedLookup> = this;
   readonly accepts: (query: object) => boolean = leased.isLeasedLookup;
   /** This member's own lease. */

@@ -1,11 +1,9 @@
 /**
- * A node's replicated state. One object lives for as long as the node is open, and installing a snapshot
- * replaces the data within it. It owns the state machine and its memory,
+ * The key-value store as a node's replicated state. It owns the state machine and its memory,
  * serves local callers' watches, ranges and point reads, and publishes what their threads read from
  * shared memory. Of Raft it sees only the progress.
  */
 import type { NodeOptions } from "../context/node-options.ts";
-import type { PendingCalls } from "../context/node-component.ts";
 import { assert } from "../../core/assert.ts";
 import { SUSPENSION_MS, RESULT_BYTES_MAX } from "../../core/limits.ts";
 import { zlibCrc32 } from "../../host/node-builtins.ts";
@@ -46,10 +44,18 @@ import { KeepAliveManager } from "../../protocol/leases/lease-keep-alive.ts";
 import { LeaseQueries, type LeaseCall } from "./lease-queries.ts";
 import { Lookups } from "./lookups.ts";
 import { MaintenanceCalls } from "./maintenance-calls.ts";
-import { MachineRestorer, type NodeMachine } from "../persistence/node-machine.ts";
+import type { NodeMachine } from "../persistence/node-machine.ts";
 import { RangeReads } from "./range-reads.ts";
 import { lookUpRevisions, findRevisionAt } from "./revision-queries.ts";
-import type { ResultDelivery, StateBatch, StateHandlers, StateHost, SnapshotSource, ReadLease } from "../context/state-host.ts";
+import type {
+  ReplicatedState,
+  ResultDelivery,
+  StateBatch,
+  StateHandlers,
+  StateHost,
+  SnapshotSource,
+  ReadLease,
+} from "../context/replicated-state.ts";
 import { LimitWarning } from "../../host/telemetry/limit-warning.ts";
 import { NodeWatches } from "./watches.ts";
 import { AuthSubscribers } from "./auth-subscribers.ts";
@@ -57,7 +63,6 @@ import { NODE_FEATURES } from "../../features/node.ts";
 import type { MachineEntry } from "../../core/kv/machine/entry-applier.ts";
 import type { ReadContext } from "./read-context.ts";
 import { UnreadResponses } from "./unread-responses.ts";
-import type { StoreProgress } from "../persistence/stored-state.ts";
 import { SettledSequence } from "./settled-sequence.ts";
 import { QuotaPolicy } from "./quota-policy.ts";
 
@@ -87,13 +92,12 @@ export interface KvStateOptions {
   readonly onQuotaNeeded?: ((bytes: number) => void) | undefined;
 }
 
-export class KvState implements PendingCalls {
+export class KvState implements ReplicatedState {
   readonly handlers: StateHandlers;
   readonly leaseClients: Lookups["clients"];
   readonly unread: UnreadResponses;
   readonly #host: StateHost;
   readonly #clock: Clock;
-  readonly #random: Random;
   readonly #watchLimit: LimitWarning;
   readonly #context: ReadContext;
   #machine: NodeMachine;
@@ -136,7 +140,6 @@ export class KvState implements PendingCalls {
     this.#compactor = new AutoCompactor(options, machine.kv, this.quota);
     this.#host = host;
     this.#clock = clock;
-    this.#random = random;
     this.#watchLimit = new LimitWarning(maxWatches);
     this.#watches = new NodeWatches(machine.kv, post, watchFragmentEvents);
     this.unread = new UnreadResponses(maxResponseBytes);
@@ -216,10 +219,6 @@ export class KvState implements PendingCalls {
     return this.#machine.kv;
   }
 
-  get stored(): StoreProgress | undefined {
-    return this.#machine.stored;
-  }
-
   get appliedIndex(): number {
     return this.#machine.kv.appliedIndex;
   }
@@ -232,7 +231,6 @@ export class KvState implements PendingCalls {
     return this.#machine.kv.clockMs;
   }
 
-  /** Starts applying an entry. Results are produced only if a `call` is waiting for them. */
   begin(entry: MachineEntry, call: CallId | undefined, delivery?: ResultDelivery): void {
     const { kv } = this.#machine;
     const { unread, maxResponseBytes } = this.#context;
@@ -246,7 +244,6 @@ export class KvState implements PendingCalls {
     kv.begin(entry, call !== undefined);
   }
 
-  /** Applies up to this many records or commands of the entry. Returns true when the entry is finished. */
   step(maxRecords: number): boolean {
     const { kv } = this.#machine;
     const isFinished = kv.step(maxRecords);
@@ -257,7 +254,6 @@ export class KvState implements PendingCalls {
     return true;
   }
 
-  /** Returns the results of the entry just finished. May be called only once. */
   results(): Uint8Array<ArrayBuffer> {
     return this.#machine.kv.results(this.#maxValueBytes);
   }
@@ -273,7 +269,6 @@ export class KvState implements PendingCalls {
     return kv.usedBytes + Math.max(0, kv.data.indexBytes - this.quota.indexBytesFree);
   }
 
-  /** Returns how much of a quota of this size only records may use. */
   reservedBytes(maxDataBytes: number): number {
     const { budget, unversioned } = this.#machine.kv.data;
     // The replicated quota is the leader's, which may be larger.
@@ -292,15 +287,10 @@ export class KvState implements PendingCalls {
     return this.#machine.table.keys;
   }
 
-  /** Returns an upper bound on what a batch adds to the state. Safe on arbitrary bytes. */
   growthCost(record: Uint8Array, commands: number): GrowthCost {
     return growthCost(record, commands, this.#machine.kv);
   }
 
-  /**
-   * Builds the batch with which a leader enforces history retention, or advances stored schedules, if any is due.
-   * Schedules wait while the disk is full, because they would use up its reserve.
-   */
   leaderBatch(clockMs: number, isDiskFull: boolean): StateBatch | undefined {
     const { kv } = this.#machine;
     if (this.quota.isLowering(kv)) {
@@ -317,7 +307,6 @@ export class KvState implements PendingCalls {
     return this.#compactor.oldestRevisionAgeMs(this.#machine.kv);
   }
 
-  /** The lease clock reading at which leaderBatch() will next have something to propose, absent other changes. */
   leaderBatchAt(isDiskFull: boolean): number {
     const { kv } = this.#machine;
     let dueAt = this.#compactor.dueAt(kv);
@@ -325,7 +314,6 @@ export class KvState implements PendingCalls {
     return dueAt;
   }
 
-  /** Builds a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is nothing to free. */
   compaction(bytes: number): StateBatch | undefined {
     const { kv } = this.#machine;
     // With manual compaction only, keep the history unless it has already been compacted up to the current revision.
@@ -338,20 +326,13 @@ export class KvState implements PendingCalls {
     return { record: batch.finish(), commands: 1, bytes: freedBytes };
   }
 
-  /** Returns the current state as a stream. Called between entries. */
   snapshot(): SnapshotSource {
     const serializer = readSnapshot(this.#machine.kv, { isHashed: false, crc32: zlibCrc32 });
     // Without the margin, a second slice would follow each full one, with the end of its last record.
     return { read: (maxBytes) => serializer.readView(maxBytes, maxBytes - maxBytes / 8), cancel: () => serializer.cancel() };
   }
 
-  /** Starts building a new state from a stream, alongside the current one. */
-  beginRestore(): MachineRestorer {
-    return new MachineRestorer(this.#random);
-  }
-
-  /** Replaces the current state with the restored one. The log already references its snapshot. */
-  replace({ machine }: MachineRestorer): void {
+  replace(machine: NodeMachine): void {
     this.#createDivergedError = undefined;
     this.#machine.table.setShared(SHARED_OPEN, 0);
     this.#machine = machine;
@@ -367,7 +348,6 @@ export class KvState implements PendingCalls {
     this.#host.post({ kind: "shared", shared: this.shared() });
   }
 
-  /** Diverged data is never served, and calls waiting for it fail. replace() also restores trust. */
   setTrusted(isTrusted: boolean, createError: (mayHaveApplied: boolean) => EngineError): void {
     this.#createDivergedError = isTrusted ? undefined : createError;
     if (isTrusted) return;
@@ -375,7 +355,6 @@ export class KvState implements PendingCalls {
     this.#keepAlives.markAllLost();
   }
 
-  /** Returns what a caller's thread needs to read without the node. Later additions arrive as separate messages. */
   shared(): SharedMemory {
     const { table } = this.#machine;
     const { records, evictable } = this.#sharedTables;
@@ -414,7 +393,6 @@ export class KvState implements PendingCalls {
     this.#host.post({ kind: "shared", shared: this.shared() });
   }
 
-  /** No read lease can miss the unversioned writes up to this sequence number any longer. */
   onPublished(sequence: number): void {
     this.#settled.settle(sequence);
     this.#machine.table.setShared(SHARED_SETTLED_SEQUENCE, this.#settled.at(this.#clock.now()));
@@ -426,7 +404,6 @@ export class KvState implements PendingCalls {
     table.setShared(SHARED_CLUSTER_TIME_OFFSET, clusterMs - this.#clock.now());
   }
 
-  /** Called when the commit index or the leader lease changes, before any message that depends on it is sent. */
   onRaftAdvanced(raft: Raft): void {
     const { table } = this.#machine;
     // Must precede any send. A response on another member may depend on the new commit index, and a
@@ -446,7 +423,6 @@ export class KvState implements PendingCalls {
     this.#settled.observe(this.#machine.kv.unversioned.sequence, this.#clock.now());
   }
 
-  /** Publishes what callers' threads read without the node. If `raft` is undefined, the node serves nothing. */
   publish(raft: Raft | undefined): void {
     const { table, kv } = this.#machine;
     if (raft === undefined || this.#createDivergedError !== undefined) {
@@ -476,7 +452,6 @@ export class KvState implements PendingCalls {
     return this.#deferredWatches.length > 0;
   }
 
-  /** Called once this node has applied all that was committed when it opened. Returns whether anything was waiting. */
   onCaughtUp(now: number): boolean {
     assert(!this.#caughtUp, "a node catches up for the first time only once");
     this.#caughtUp = true;
@@ -520,7 +495,6 @@ export class KvState implements PendingCalls {
     for (const reader of this.#readers) reader.cancel(call);
   }
 
-  /** Continues work that spans several iterations. Returns whether more can be done immediately. */
   pump(now: number): boolean {
     // Watches wait until the data is repaired. Operators can still request a hash.
     if (this.#createDivergedError !== undefined) return this.#maintenance.step(now);

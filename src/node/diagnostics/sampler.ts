@@ -4,7 +4,7 @@
  */
 import type { Clock } from "../../host/time/clock.ts";
 import type { EncodedMemberReport, EncodedMemberSample, ThreadDelay } from "../../protocol/diagnostics-messages.ts";
-import type { KvState } from "../data/kv-state.ts";
+import type { ReplicatedState } from "../context/replicated-state.ts";
 import { SAMPLE_INTERVAL_MS } from "../limits.ts";
 
 /** One hour of samples. */
@@ -20,7 +20,7 @@ export class Sampler {
   readonly writes: Percentiles = new Percentiles();
   readonly syncs: Percentiles = new Percentiles();
   readonly #clock: Clock;
-  readonly #state: Pick<KvState, "keys" | "usedBytes">;
+  readonly #state: Pick<ReplicatedState, "keys" | "usedBytes">;
   #samples: EncodedMemberSample[] = [];
   /** The longest delay per thread, in the current interval and in the ones before it, newest first. */
   readonly #delays: Map<string, number>[] = [new Map()];
@@ -30,7 +30,7 @@ export class Sampler {
   #endsAtMs: number;
   #endsAt = 0;
 
-  constructor(clock: Clock, state: Pick<KvState, "keys" | "usedBytes">) {
+  constructor(clock: Clock, state: Pick<ReplicatedState, "keys" | "usedBytes">) {
     this.#clock = clock;
     this.#state = state;
     this.#endsAtMs = nextBoundary(clock.wallNow());

@@ -22,8 +22,8 @@ import { CheckpointLag } from "./checkpoint-lag.ts";
 import { LogRetention } from "./log-retention.ts";
 import { Snapshotter, type CheckpointOptions } from "./snapshotter.ts";
 import { SnapshotReceiver, SnapshotSender } from "./snapshot-transfer.ts";
-import type { SnapshotSource } from "../context/state-host.ts";
-import type { MachineRestorer } from "./node-machine.ts";
+import type { SnapshotSource } from "../context/replicated-state.ts";
+import { MachineRestorer } from "./node-machine.ts";
 import { StateStream } from "./state-stream.ts";
 import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
@@ -350,7 +350,7 @@ export class RaftSnapshots implements PolledComponent {
   onBegin(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const begin = decodeSnapshotBegin(frame);
     if (begin === undefined || this.#options.isTooNew(from, begin.meta.configuration.featureLevel)) return;
-    const { identity, state, storage, send, defer } = this.#context;
+    const { identity, environment, storage, send, defer } = this.#context;
     raft.step({ kind: "InstallSnapshot", from, to: identity.memberId, term: begin.term, snapshot: begin.meta });
     const isExpected =
       raft.pendingSnapshot?.lastIncludedIndex === begin.meta.lastIncludedIndex &&
@@ -364,7 +364,7 @@ export class RaftSnapshots implements PolledComponent {
     const fields = { from, index: begin.meta.lastIncludedIndex };
     const log = (message: string): void => this.#context.log("info", message, fields);
     log("receiving snapshot");
-    const restorer = state.beginRestore();
+    const restorer = new MachineRestorer(environment.random);
     const sink = this.#createSink(begin.meta, restorer);
     const receiver: SnapshotReceiver = new SnapshotReceiver({
       from,

@@ -4,7 +4,7 @@
  * then discarded, except for entries that a follower still needs.
  */
 import { SnapshotStreamWriter } from "../../storage/snapshot-stream.ts";
-import type { SnapshotSource } from "../context/state-host.ts";
+import type { SnapshotSource } from "../context/replicated-state.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";

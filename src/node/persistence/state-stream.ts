@@ -5,7 +5,7 @@
  */
 import { SNAPSHOT_SLICE_BYTES } from "../../storage/limits.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import type { SnapshotSource } from "../context/state-host.ts";
+import type { SnapshotSource } from "../context/replicated-state.ts";
 import { assert } from "../../core/assert.ts";
 
 interface Slice {

@@ -347,7 +347,7 @@ export async function loadRecordStoreOpener(store: ModuleRef & { readonly module
   const { module, options } = store;
   let loaded: { readonly default?: unknown };
   try {
-    // The inline comments are for bundlers. See node/user-machine/load-state-machine.ts.
+    // The inline comments make bundlers leave this import alone.
     loaded = (await import(/* webpackIgnore: true */ /* @vite-ignore */ module)) as { readonly default?: unknown };
   } catch (error) {
     const details = { argument: "recordStore", reason: String(error) };

@@ -7,7 +7,7 @@ import { decodeSchedule, type StoredSchedule } from "../state/policies/stored-sc
 import { dateOf, type Clock } from "../../../host/time/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { occurrenceToRun, parseTimetableOrEmpty, toMisfirePolicy, type StoredTimetable } from "../../../host/time/timetable.ts";
-import type { StateBatch } from "../../../node/context/state-host.ts";
+import type { StateBatch } from "../../../node/context/replicated-state.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 
 /** Limits on the stored schedules that a leader advances with one entry. Parsing a cron expression takes up to a millisecond. */

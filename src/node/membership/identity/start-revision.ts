@@ -7,6 +7,7 @@
  * The members of one cluster restore at different times. Each therefore writes its own start
  * revision, and they agree on the highest when they bootstrap (bootstrap.ts).
  */
+import { MachineRestorer } from "../../persistence/node-machine.ts";
 import { assert } from "../../../core/assert.ts";
 import { isStartRevision } from "../../../core/kv/snapshots/bootstrap-state.ts";
 import { readRaisedSnapshot } from "../../../core/kv/snapshots/snapshot-serializer.ts";
@@ -63,7 +64,7 @@ export async function raiseRestoredState(context: NodeContext, { restored, initi
   if (restored?.startRevision === undefined || restored.startRevision === state.revision) return;
   assert(restored.startRevision > state.revision, "a member's start revision never decreases");
   const reader = readRaisedSnapshot(state.kv, restored.startRevision);
-  const restorer = state.beginRestore();
+  const restorer = new MachineRestorer(environment.random);
   const writer = new SnapshotStreamWriter(storage, initialBase!);
   const read = (maxBytes: number): Uint8Array | undefined => {
     const slice = reader.read(maxBytes);
@@ -78,5 +79,5 @@ export async function raiseRestoredState(context: NodeContext, { restored, initi
     reader.cancel();
     await writer.abandon();
   }
-  if (context.phase === "open") state.replace(restorer);
+  if (context.phase === "open") state.replace(restorer.machine);
 }
