@@ -270,6 +270,7 @@ export type {
   ScheduleOptions,
   Singleton,
   SingletonOptions,
+  WhileLeaderOptions,
   SkippedRun,
 } from "./features/tasks/api.ts";
 export type { ExportOptions, ImportOptions, ImportResult, RevertChange, RevertOptions, RevertPlan } from "./features/undo/api.ts";

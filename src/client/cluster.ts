@@ -24,12 +24,20 @@ export interface Member {
   readonly role: "voter" | "learner";
   /** Whether this learner will be promoted to voter once it has caught up. */
   readonly promotable: boolean;
+  /**
+   * Whether the member responds to the leader or, while there is none, to the member that reports this. It turns
+   * false two election timeouts after a failure, and true again after two of steady responses, or up to 32 if the member keeps
+   * failing. It describes the member's node, which runs even while its application is blocked. Undefined against etcd.
+   */
+  readonly isAlive: boolean | undefined;
+  /** Whether this member is the Raft leader. */
+  readonly isLeader: boolean;
 }
 
 export interface Members {
   readonly members: readonly Member[];
   readonly leader: MemberId | undefined;
-  /** The log index of this configuration. Increases with every change. */
+  /** The log index of this configuration. Increases with every change, but not with one of liveness or leadership. */
   readonly index: number;
 }
 
@@ -226,6 +234,7 @@ export interface HashResult {
 /** The Raft leader, as last known to this node. */
 export interface LeaderInfo {
   readonly id: MemberId;
+  readonly name: string;
   readonly term: number;
   readonly clientAddresses: readonly string[];
 }

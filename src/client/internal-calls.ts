@@ -23,6 +23,11 @@ import { LOOKUP_POLL_INTERVAL_MS } from "./limits.ts";
 
 /** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
 export const IS_FEATURE_LEASE: unique symbol = Symbol.for("d-engine.isFeatureLease");
+/**
+ * Another one: an outage extends this feature's lease, as it does the application's. By default it does not, because a holder
+ * that has reached its own deadline never resumes, so an extension would only delay its successor.
+ */
+export const OUTLASTS_OUTAGES: unique symbol = Symbol.for("d-engine.outlastsOutages");
 
 export interface ListingReadOptions extends CallOptions {
   /** "eventual" accepts any local state. Defaults to a linearizable read. */

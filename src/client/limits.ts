@@ -54,6 +54,10 @@ export const RESTART_DELAY_MS = 1_000;
 export const LOCK_OWNER_BYTES_MAX = 256;
 /** Delay before a lock, election, presence key or schedule retries a step that failed in an outage. */
 export const OUTAGE_RETRY_DELAY_MS = 250;
+/** How long a member may wait for the others before it first says so. */
+export const CLUSTER_WAIT_WARNING_DELAY_MS = 5_000;
+/** How often a client repeats that it is waiting for its cluster. */
+export const CLUSTER_WAIT_WARNING_INTERVAL_MS = 60_000;
 /** Maximum length of a name or an ID that is part of keys, such as a queue's, in UTF-16 code units. */
 export const NAME_LENGTH_MAX = 256;
 

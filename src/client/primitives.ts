@@ -123,7 +123,8 @@ export interface Primitives extends AsyncDisposable {
 
   /**
    * Grants a lease and keeps it alive until it is closed, revoked or abandoned. Attached keys are deleted when it
-   * ends. Deleting its last key does not end it.
+   * ends. Deleting its last key does not end it. It waits for an unavailable cluster, unless `timeoutMs` or `id` is set, or
+   * `keepAlive` is false.
    *
    * Rejects with OVERLOADED if the cluster has 1,000,000 leases or this client keeps 100,000 alive. If the response
    * is lost, an orphaned lease may remain until its TTL expires.
@@ -138,9 +139,12 @@ export interface Primitives extends AsyncDisposable {
   /** Manages users, roles and their limits. */
   readonly auth: Auth;
 
-  /** Returns the membership, with a linearizable read. */
+  /** Returns the membership, with a linearizable read, and says which members are alive and which one leads. */
   listMembers(options?: CallOptions): Promise<Members>;
-  /** Yields the current membership, then each committed change. A slow consumer sees only the latest. */
+  /**
+   * Yields the current membership, then each change of it, of a member's liveness or of the leader. It needs no quorum. A slow
+   * consumer sees only the latest. See docs/guides/membership.md.
+   */
   watchMembers(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Members>;
 
   /**

@@ -18,8 +18,8 @@ import { exposeInternals, internalsOf, loggerOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { gauge } from "./metrics/prometheus-format.ts";
 import { NodeClient, openNodeClient } from "./node-client.ts";
-import type { Client, Features } from "../client/client.ts";
-import { addFeatures } from "../features/client.ts";
+import type { Client, Features, MemberFeatures } from "../client/client.ts";
+import { addFeatures, addMemberFeatures } from "../features/client.ts";
 import type { FeatureHost, Scope } from "../client/scope/scope.ts";
 import { checkCloseOptions, CLOSE_OPTIONS } from "../client/shutdown.ts";
 import { createCaller } from "../core/kv/auth/caller.ts";
@@ -82,7 +82,7 @@ interface CloseHooks {
 }
 
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
-export interface EmbeddedEngine extends Operations, Features {}
+export interface EmbeddedEngine extends Operations, Features, MemberFeatures {}
 
 /** See the Engine interface for method documentation. */
 export class EmbeddedEngine extends NodeClient implements Engine {
@@ -204,6 +204,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     internalCalls.reads = reads;
     if (port.revision !== undefined) internalCalls.copies = new RecordCopies(internalCalls, context.calls, random);
     this.#scope = addFeatures(this, host, { internalCalls });
+    addMemberFeatures(this.#scope, status);
     exposeInternals(this, {
       settings,
       ...core,

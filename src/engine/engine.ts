@@ -2,7 +2,7 @@
 import type { CallOptions, ClusterId } from "../client/kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { CloseOptions, ShutdownHandler, ShutdownServer } from "../client/background-work.ts";
-import type { Client } from "../client/client.ts";
+import type { Client, MemberFeatures } from "../client/client.ts";
 import type { LeaderInfo, EngineState } from "../client/cluster.ts";
 
 export interface EngineCloseOptions extends CloseOptions {
@@ -12,11 +12,12 @@ export interface EngineCloseOptions extends CloseOptions {
 
 /**
  * A running node that is also a client of its cluster. Its pending calls, background work, held locks, watches and
- * subscriptions keep the process alive, but an idle engine does not. It installs signal handlers only with `handleSignals`.
+ * subscriptions keep the process alive. An idle engine does so only if it was given `bootstrap`, `join` or `peer`, and no
+ * `discovery`, because its peers depend on it. It installs signal handlers only with `handleSignals`.
  *
  * It has all methods of `Client`, such as `Client.put`, `Client.withLock` and `Client.schedule`.
  */
-export interface Engine extends Client {
+export interface Engine extends Client, MemberFeatures {
   /** This member's name. */
   readonly name: string;
   /** This member's ID, which is stored in its data directory. */
@@ -31,18 +32,19 @@ export interface Engine extends Client {
    */
   watchState(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
   /**
-   * Resolves once a leader has committed an entry in the current term. Other calls wait for this
-   * automatically, so it is meant for health checks.
+   * Resolves with the leader once this member serves. It waits without limit unless `timeoutMs` is set, as register(), view()
+   * and background work do. A read or a write waits only until its own timeout, so call this first if the other members may
+   * start later. Rejects with TIMEOUT, ABORTED, CLOSED, or UNAVAILABLE if the node has failed or was removed.
    */
   waitReady(options?: CallOptions): Promise<LeaderInfo>;
   /**
-   * Returns whether this node last knew itself to be the Raft leader. Suitable for load balancers
-   * and dashboards, but never for mutual exclusion.
+   * Returns whether leader() is this member. Suitable for load balancers and dashboards, but never for mutual exclusion,
+   * because a deposed leader learns of that late. Use whileLeader() for work.
    */
   isLeader(): boolean;
-  /** Returns the last Raft leader known to this node. */
+  /** Returns the last Raft leader known to this member. A member names itself only once it serves. */
   leader(): LeaderInfo | undefined;
-  /** Yields the result of leader() when the leader or its addresses change. */
+  /** Yields the result of leader(), first the current one and then each change. A slow consumer sees only the latest. */
   watchLeader(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
   /**
    * Returns liveness and readiness, for the application's /livez and /readyz endpoints. `live` is false if the node
@@ -96,7 +98,7 @@ export interface Engine extends Client {
    * The next start then needs this directory.
    */
   close(options?: EngineCloseOptions): Promise<void>;
-  /** Keeps the process alive even while the engine is idle, for a process whose only purpose is to be a member. */
+  /** Keeps the process alive even while the engine is idle. That is the default with `bootstrap`, `join` or `peer`. */
   ref(): this;
   /** Lets the process exit despite idle background work, watches and subscriptions. Pending calls still keep it alive. */
   unref(): this;

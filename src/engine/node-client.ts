@@ -54,8 +54,7 @@ export abstract class NodeClient {
   }
 
   isLeader(): boolean {
-    const { kind } = this.#status.state.value;
-    return this.#status.node.role === "leader" && (kind === "ready" || kind === "full");
+    return this.leader()?.id === this.memberId;
   }
 
   health(): ReturnType<Engine["health"]> {
@@ -91,11 +90,12 @@ export abstract class NodeClient {
   }
 
   async #waitReady(options: CallOptions): Promise<LeaderInfo> {
-    const { signal, timeoutMs } = this.#context.checkCall(options);
+    const { signal } = this.#context.checkCall(options);
+    const { timeoutMs = Number.POSITIVE_INFINITY } = options;
     const waitController = new AbortController();
     const { clock } = this.#context;
     const timer =
-      timeoutMs === Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => waitController.abort("timeout"));
+      timeoutMs >= Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => waitController.abort("timeout"));
     const undo = onAbort(signal, () => waitController.abort("signal"));
     try {
       for await (const state of this.#status.state.subscribe(waitController.signal)) {

@@ -14,7 +14,7 @@ import type { EmbeddedEngine } from "./embedded-engine.ts";
 import type { EngineOptions } from "./options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "./options/resolve-options.ts";
 import { internalsOf } from "./engine-internals.ts";
-import { warnOfErrors } from "./urgent-log.ts";
+import { warnOfErrors, warnWhileWaitingForPeers } from "./urgent-log.ts";
 import { withGitignore } from "./gitignore.ts";
 import { findMemoryShortage } from "../node/needed-quota-file.ts";
 
@@ -71,6 +71,7 @@ async function loadAndOpenEngine(resolved: ResolvedOptions): Promise<EmbeddedEng
       : (await import("../discovery/startup/open-replica.ts")).openReplica(resolved, open),
   );
   warnOfErrors(internalsOf(engine)!.status);
+  warnWhileWaitingForPeers(internalsOf(engine)!);
   return engine;
 }
 

@@ -3,6 +3,9 @@ import type { LogOption } from "../client/logger.ts";
 import { callLogger, type LogRecord } from "../client/settings.ts";
 import { emitProcessWarning } from "../host/process/node-process.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
+import type { ClientContext } from "../client/calls/client-context.ts";
+import { CLUSTER_WAIT_WARNING_DELAY_MS, CLUSTER_WAIT_WARNING_INTERVAL_MS } from "../client/limits.ts";
+import { withPeerProblems } from "../protocol/peer-problems.ts";
 
 /** Maximum number of distinct errors that an engine without a logger emits as process warnings. */
 const UNLOGGED_ERRORS_MAX = 32;
@@ -22,4 +25,25 @@ export function warnOfErrors(status: StatusTracker): void {
     const reason = fields["reason"] === undefined ? "" : `: ${fields["reason"]}`;
     logOrWarn(undefined, { level: "error", message, fields }, `member ${status.node.name}: ${message}${reason}`);
   };
+}
+
+/** Until the member has first caught up, names the peers that it cannot reach. All of its work waits for them. */
+export function warnWhileWaitingForPeers({
+  context,
+  status,
+}: {
+  readonly context: ClientContext;
+  readonly status: StatusTracker;
+}): void {
+  let warnAt = 0;
+  const check = (): void => {
+    const { hasCaughtUp, leader, peerProblems } = status.node;
+    if (hasCaughtUp === true || context.isClosed) return;
+    if (leader === undefined && peerProblems.length > 0 && context.clock.now() >= warnAt) {
+      warnAt = context.clock.now() + CLUSTER_WAIT_WARNING_INTERVAL_MS;
+      status.log("warn", withPeerProblems("waiting for the cluster: too few members are running", peerProblems), {}, true);
+    }
+    context.clock.setTimer(CLUSTER_WAIT_WARNING_DELAY_MS, check).unref?.();
+  };
+  context.clock.setTimer(CLUSTER_WAIT_WARNING_DELAY_MS, check).unref?.();
 }

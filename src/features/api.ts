@@ -44,6 +44,7 @@ import type {
   RegisterOptions,
   Presence,
   ScheduleInfo,
+  WhileLeaderOptions,
 } from "./tasks/api.ts";
 import type { RevertOptions, RevertPlan, ExportOptions, ImportOptions, ImportResult } from "./undo/api.ts";
 
@@ -85,8 +86,8 @@ export interface Features {
   ): Promise<PutResult | undefined>;
   /**
    * Creates an in-process copy of a range and keeps it up to date until it is closed. The copy initially includes
-   * every write acknowledged before the call. The options apply only to this call. Creating a view requires a
-   * quorum, and the whole range is held on the heap.
+   * every write acknowledged before the call. The options apply only to this call. Creating a view waits for a
+   * quorum, without limit unless `timeoutMs` is set. The whole range is held on the heap.
    */
   view(target: Target, options?: CallOptions): Promise<View>;
   /**
@@ -222,7 +223,7 @@ export interface Features {
   /**
    * Registers an ephemeral key that is deleted when this process dies and restored automatically
    * after an outage. Overwrites any current value. If another process later overwrites the key,
-   * this one waits until that key is gone.
+   * this one waits until that key is gone. It waits for an unavailable cluster, without limit unless `timeoutMs` is set.
    */
   register(key: Key, value: Value, options?: RegisterOptions): Promise<Presence>;
   /**
@@ -308,4 +309,30 @@ export interface Admin {
   pauseSchedule(name: string, options?: CallOptions): Promise<void>;
   /** Rejects with NOT_FOUND if there is no such schedule. */
   resumeSchedule(name: string, options?: CallOptions): Promise<void>;
+}
+
+/** The features that only an embedded member has. */
+export interface MemberFeatures {
+  /**
+   * Runs `fn` whenever this member becomes the Raft leader. Make the same call on every member: if the leader has not made it,
+   * `fn` runs nowhere. `peer.priority` chooses the preferred member.
+   *
+   * The signal aborts when the member stops leading or the work is closed, even if `fn` has already returned. If `fn` throws, its
+   * signal aborts and it restarts with a backoff. Each run has a higher `token` than all earlier ones, and its `txn()` commits
+   * only until a successor starts.
+   *
+   * A successor starts within a second if its predecessor's process was killed. Otherwise it waits for the predecessor's `fn` to
+   * settle, for up to five seconds, and for only as long as that member is alive and connected. Two runs overlap if the old one
+   * outlasts this wait, so fence any write that matters. See docs/guides/leadership.md.
+   *
+   * It is a singleton() that only the leader competes for, and uses the lock `name`. Throws INVALID_ARGUMENT or CLOSED; later
+   * errors go to `onError`.
+   *
+   * @example
+   * engine.whileLeader("tasks/reconcile", async ({ signal, txn }) => {
+   *   while (!signal.aborted) await reconcile(txn, signal);
+   * });
+   */
+  whileLeader(name: string, fn: (context: LockContext) => unknown): Singleton;
+  whileLeader(name: string, options: WhileLeaderOptions | undefined, fn: (context: LockContext) => unknown): Singleton;
 }

@@ -2,7 +2,7 @@
 import { optionsOrCallback, withOptions, type CallbackLast } from "../client/validation.ts";
 import type { Client, Features } from "../client/client.ts";
 import type { DistributeOptions, ItemHandler } from "./distributions/api.ts";
-import type { ScheduleContext, ScheduleOptions, SingletonOptions } from "./tasks/api.ts";
+import type { ScheduleContext, ScheduleOptions, SingletonOptions, WhileLeaderOptions } from "./tasks/api.ts";
 import type { LockContext, Lock, LockOptions } from "./locks/api.ts";
 import type { RateLimiterOptions, TokenBucketOptions } from "./rate-limits/api.ts";
 import { NamedCache } from "./cache/client/named-cache.ts";
@@ -17,6 +17,7 @@ import { ItemSet } from "./distributions/client/item-set.ts";
 import { registerKey } from "./tasks/client/presence.ts";
 import { ScheduledTask } from "./tasks/client/schedule.ts";
 import { startSingleton } from "./tasks/client/singleton.ts";
+import { startLeaderTask } from "./tasks/client/leader-task.ts";
 import { NamedElection } from "./locks/client/election.ts";
 import { acquireLock, tryLock, withLock, lockNamed } from "./locks/client/locks.ts";
 import { NamedSemaphore } from "./locks/client/semaphore.ts";
@@ -28,7 +29,8 @@ import { WORK_CONTROL } from "../client/work-control.ts";
 import { defineMethods } from "../client/define-methods.ts";
 import type { Primitives } from "../client/primitives.ts";
 import type { Recurrence } from "../client/recurrence.ts";
-import type { Inspection, Admin } from "./api.ts";
+import type { StatusTracker } from "../client/cluster/status-tracker.ts";
+import type { Inspection, Admin, MemberFeatures } from "./api.ts";
 import { loadInspector, loadJsonLines, loadRevert } from "./lazy-modules.ts";
 
 /**
@@ -41,6 +43,15 @@ export function addFeatures(client: Primitives, host: FeatureHost, options: Scop
   defineMethods(client, createFeatures(scope));
   Object.defineProperty(client, WORK_CONTROL, { value: scope, configurable: true });
   return scope;
+}
+
+/** Adds the methods that only an embedded member has to the client of `scope`. */
+export function addMemberFeatures(scope: Scope, status: StatusTracker): void {
+  const features: MemberFeatures = {
+    whileLeader: (name: string, ...rest: CallbackLast<WhileLeaderOptions, (context: LockContext) => unknown>) =>
+      startLeaderTask(scope, status, name, ...withOptions(rest)),
+  };
+  defineMethods(scope.client, features);
 }
 
 function createFeatures(scope: Scope): Features {

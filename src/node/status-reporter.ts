@@ -35,7 +35,7 @@ interface StatusSources {
   readonly spaceAlarms: { readonly fullPeers: readonly MemberId[] };
   readonly membership: Pick<
     Membership,
-    "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger" | "liveness" | "readiness" | "pairReadiness"
+    "peerProblems" | "divergedMembers" | "wasRemoved" | "ledger" | "liveness" | "reportedLiveness" | "readiness" | "pairReadiness"
   >;
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
@@ -102,6 +102,7 @@ export class StatusReporter {
     const spaceAlarms = this.#sources.spaceAlarms.fullPeers;
     const corruptMembers = membership.divergedMembers;
     const peerProblems = membership.peerProblems.messages;
+    const { alivePeers, downPeers } = membership.reportedLiveness;
     const { kv } = this.#context.state;
     const isAuthEnabled = kv.authStore.isEnabled;
     const { requests: ledgerRequests, problem: ledgerProblem } = membership.ledger;
@@ -127,6 +128,8 @@ export class StatusReporter {
     inputs.observe(spaceAlarms);
     inputs.observe(corruptMembers);
     inputs.observe(peerProblems);
+    inputs.observe(alivePeers);
+    inputs.observe(downPeers);
     inputs.observe(isAuthEnabled);
     inputs.observe(ledgerRequests);
     inputs.observe(ledgerProblem);
@@ -150,7 +153,7 @@ export class StatusReporter {
     }
     // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
     if (raft !== undefined && this.#reportedConfigurationIndex < 0) this.members = toMembersState(raft);
-    this.members = { ...this.members, leader };
+    this.members = { ...this.members, leader, alive: [identity.memberId, ...alivePeers] };
     assert(raft === undefined || raft.term >= (this.#status?.term ?? 0), "the reported term never decreases");
     assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
     const ancestorId = options.discovered?.ancestorId;
@@ -175,6 +178,7 @@ export class StatusReporter {
       corruptMembers,
       peerProblems,
       unreachableMembers: membership.peerProblems.unreachable,
+      ...(downPeers.length === 0 ? {} : { downPeers }),
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
       ...(ancestorId === undefined ? {} : { ancestorId }),

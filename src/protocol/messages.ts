@@ -279,6 +279,8 @@ export type AuthUpdate =
 export interface MembersState {
   readonly members: readonly (MemberRecord & { readonly role: "voter" | "learner" })[];
   readonly leader: string | undefined;
+  /** The members that are reported as alive. etcd does not say. */
+  readonly alive?: readonly string[];
   readonly index: number;
   /** The cluster's feature level (core/feature-levels.ts). */
   readonly featureLevel: number;
@@ -340,6 +342,8 @@ export interface NodeStatus {
   readonly peerProblems: readonly string[];
   /** The members that `peerProblems` describes. */
   readonly unreachableMembers?: readonly string[];
+  /** The peers that have stopped accepting connections, which suggests that their processes have exited. */
+  readonly downPeers?: readonly string[];
   /** Whether auth is enabled, as far as this member has applied the log. Not used for authorization. */
   readonly isAuthEnabled?: boolean;
   /** Present if the node was opened with a ledger. */

@@ -118,8 +118,10 @@ async function openInProcess(input: OpenOptions | undefined): Promise<Engine> {
       if (isNew && !isAttached && hasStore(directory!)) announceNewStore(directory!, completed.log);
       if (!isAttached && directory !== undefined) warnIfAlone(engine, completed, directory, surroundings);
       const scope = scopeOf(engine);
+      // Like a listening server, a member of a static cluster has peers that depend on it.
+      const hasPeers = resolved.discovery === undefined && (completed.peer ?? completed.bootstrap) !== undefined;
       // An engine that is returned again keeps its mode.
-      if (!isBuildStep(completed) && scope.references === 1) scope.host.processRef.setMode("whileInUse");
+      if (!isBuildStep(completed) && scope.references === 1) scope.host.processRef.setMode(hasPeers ? "always" : "whileInUse");
       return engine;
     });
   return await (handler?.open(input!.signal, (signal) => open({ ...input, signal })) ?? open(input));

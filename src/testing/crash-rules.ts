@@ -60,6 +60,7 @@ export type StreamMethod = NameOf<Methods<Extract<AnyHandle, Stream>>>;
 
 const ROOT_RULES: Rules<Omit<Engine & RemoteClient, keyof Client>> = {
   as: "handle",
+  whileLeader: "handle",
   watchState: "stream",
   watchLeader: "stream",
   onShutdown: "local",

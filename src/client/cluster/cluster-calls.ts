@@ -37,7 +37,16 @@ export class ClusterCalls implements Cluster {
     if (role !== "voter" && role !== "learner")
       throw invalidArgument("member.role", `must be "voter" or "learner", got ${describeValue(role)}`);
     const id = randomId(this.#random);
-    const added: Member = { id, name: "", peerAddress, clientAddresses: [], role: "learner", promotable: role === "voter" };
+    const added: Member = {
+      id,
+      name: "",
+      peerAddress,
+      clientAddresses: [],
+      role: "learner",
+      promotable: role === "voter",
+      isAlive: false,
+      isLeader: false,
+    };
     const { members } = await this.#changeMember({ what: "add", id, peerAddress, promotable: added.promotable }, options);
     // An earlier attempt may have added the member under a different ID.
     return members.find((other) => other.id === id) ?? members.find((other) => other.peerAddress === peerAddress) ?? added;

@@ -27,11 +27,6 @@ export class LatestValue<T> {
     this.#wake();
   }
 
-  /** Updates the value without notifying current subscribers. */
-  setSilently(value: T): void {
-    this.#value = value;
-  }
-
   close(): void {
     this.#isClosed = true;
     this.#wake();

@@ -4,7 +4,7 @@
  */
 import { AsyncResource } from "node:async_hooks";
 import { EngineError, fromWire, type AnyEngineError } from "../../errors.ts";
-import type { MembersState, NodeStatus } from "../../protocol/messages.ts";
+import type { MembersState, NodeState, NodeStatus } from "../../protocol/messages.ts";
 import { withMemberNames, withMemberNamesInFields } from "../../protocol/member-names.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { CallOptions } from "../kv.ts";
@@ -50,7 +50,7 @@ export class StatusTracker {
     this.#status = status;
     this.state = new LatestValue(toEngineState(status));
     this.leader = new LatestValue(toLeaderInfo(status));
-    this.members = new LatestValue<Members>(toMembers(status.members));
+    this.members = new LatestValue(toMembers(status.members, this.leader.value?.id));
   }
 
   /** The status last reported by the node. */
@@ -93,8 +93,9 @@ export class StatusTracker {
       state.kind === "noQuorum" && status.leader === undefined && status.term === previous.term && this.#hadLeader;
     this.#hadLeader ||= status.leader !== undefined;
     let failure: EngineError | undefined;
-    if ((!isClosing || state.kind === "closed") && previous.state.kind !== state.kind) {
-      this.state.set(toEngineState(status));
+    const isReported = !isClosing || state.kind === "closed";
+    if (isReported && !isSameState(previous.state, state)) this.state.set(toEngineState(status));
+    if (isReported && previous.state.kind !== state.kind) {
       const message = `state ${state.kind}`;
       if (state.kind === "failed") this.logStatus("error", message, { code: state.error.code, reason: state.error.message });
       else if (state.kind === "corrupt") this.logStatus("error", message, {});
@@ -108,7 +109,6 @@ export class StatusTracker {
       if (state.kind === "noQuorum" && this.#hadLeader && !hasLostLeader) this.#checkElection();
     }
     if (previous.leader !== status.leader || (status.leader !== undefined && previous.term !== status.term)) {
-      this.leader.set(toLeaderInfo(status));
       const fields = { term: status.term, leader: status.leader ?? "", self: status.leader === status.memberId };
       // A stopped node knows no leader, but the cluster may well have one.
       const hasStopped = state.kind === "closed" || state.kind === "failed";
@@ -116,13 +116,9 @@ export class StatusTracker {
     }
     if (previous.members.index > 0 && previous.members.featureLevel < status.members.featureLevel)
       this.logStatus("info", "raised cluster feature level", { featureLevel: status.members.featureLevel });
-    if (previous.members.index !== status.members.index || previous.clusterId !== status.clusterId) {
-      this.members.set(toMembers(status.members));
+    this.#publishCluster(toLeaderInfo(status));
+    if (previous.members.index !== status.members.index || previous.clusterId !== status.clusterId)
       this.#isMembershipLogDue ||= previous.members.index > 0 && formatRoles(status.members) !== formatRoles(previous.members);
-      const leader = toLeaderInfo(status);
-      // Same leader, new addresses.
-      if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
-    } else if (previous.leader !== status.leader) this.members.setSilently(toMembers(status.members));
     // A member that catches up replays past memberships, which would read as current events.
     if (this.#isMembershipLogDue && status.hasCaughtUp === true) {
       this.#isMembershipLogDue = false;
@@ -130,6 +126,13 @@ export class StatusTracker {
     }
     this.onUpdate?.();
     return failure;
+  }
+
+  /** The getters return the last published values, so each of their changes has an event. */
+  #publishCluster(leader: LeaderInfo | undefined): void {
+    const members = toMembers(this.#status.members, leader?.id);
+    if (JSON.stringify(leader) !== JSON.stringify(this.leader.value)) this.leader.set(leader);
+    if (JSON.stringify(members) !== JSON.stringify(this.members.value)) this.members.set(members);
   }
 
   #checkElection(): void {
@@ -156,28 +159,37 @@ export class StatusTracker {
   }
 
   async readMembers(options: CallOptions = {}): Promise<Members> {
-    return toMembers((await this.#context.request<"members">(this.#context.checkCall(options), { kind: "members" })).members);
+    const { members } = await this.#context.request<"members">(this.#context.checkCall(options), { kind: "members" });
+    return toMembers(members, members.leader);
   }
 
   /** Reports a failure on behalf of a node whose thread has exited. */
   fail(error: EngineError): void {
     this.state.set({ kind: "failed", error: error as AnyEngineError });
+    this.#publishCluster(undefined);
   }
 
   /** Ends all subscriptions. */
   close(): void {
     this.#electionTimer?.cancel();
     if (this.state.value.kind !== "closed") this.state.set({ kind: "closed" });
+    if (this.leader.value !== undefined) this.#publishCluster(undefined);
     this.state.close();
     this.leader.close();
     this.members.close();
   }
 }
 
-function toLeaderInfo(status: NodeStatus): LeaderInfo | undefined {
-  const { leader, term, members } = status;
-  if (leader === undefined) return undefined;
-  return { id: leader, term, clientAddresses: members.members.find(({ id }) => id === leader)?.clientAddresses ?? [] };
+/** A member names itself only once it serves, so that the leader's getters agree with that event. */
+function toLeaderInfo({ leader, memberId, state, term, members }: NodeStatus): LeaderInfo | undefined {
+  if (leader === undefined || (leader === memberId && state.kind !== "ready" && state.kind !== "full")) return undefined;
+  const { name = "", clientAddresses = [] } = members.members.find(({ id }) => id === leader) ?? {};
+  return { id: leader, name, term, clientAddresses };
+}
+
+function isSameState(previous: NodeState, next: NodeState): boolean {
+  if (previous.kind === "starting" && next.kind === "starting") return previous.phase === next.phase;
+  return previous.kind === next.kind;
 }
 
 function toEngineState(status: NodeStatus): EngineState {
@@ -187,12 +199,11 @@ function toEngineState(status: NodeStatus): EngineState {
   return state;
 }
 
-function toMembers({ members, leader, index }: MembersState): Members {
+function toMembers({ members, alive, index }: MembersState, leader: string | undefined): Members {
+  const toMember = ({ id, name, peerAddress, clientAddresses, role, promotable }: MembersState["members"][number]): Member => {
+    return { id, name, peerAddress, clientAddresses, role, promotable, isAlive: alive?.includes(id), isLeader: id === leader };
+  };
   return { members: members.map(toMember), leader, index };
-}
-
-function toMember({ id, name, peerAddress, clientAddresses, role, promotable }: MembersState["members"][number]): Member {
-  return { id, name, peerAddress, clientAddresses, role, promotable };
 }
 
 /** Returns a summary such as "n1 voter, n2 learner". */

@@ -13,7 +13,8 @@ import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { HeldLeases } from "./held-leases.ts";
-import { IS_FEATURE_LEASE } from "../internal-calls.ts";
+import { IS_FEATURE_LEASE, OUTLASTS_OUTAGES } from "../internal-calls.ts";
+import { waitForCluster } from "../cluster/cluster-wait.ts";
 import type { FeatureLease } from "./feature-leases.ts";
 import { APP_LAG_MS_DEFAULT } from "../limits.ts";
 
@@ -32,6 +33,7 @@ interface Grant {
 
 interface InternalLeaseOptions {
   readonly [IS_FEATURE_LEASE]?: true;
+  readonly [OUTLASTS_OUTAGES]?: true;
 }
 
 /** One per engine and one per user client. */
@@ -50,6 +52,13 @@ export class LocalLeases implements Leases {
 
   async lease(options: Partial<LeaseOptions> & InternalLeaseOptions = {}): Promise<Lease> {
     checkOptions(options, KNOWN_LEASE, "options");
+    // Features retry by themselves, and a second grant of a chosen ID could collide with the first.
+    if (options.keepAlive === false || options.id !== undefined) return await this.#lease(options);
+    const { clock, settings } = this.#context;
+    return await waitForCluster({ clock, log: settings.log }, "lease()", options, () => this.#lease(options));
+  }
+
+  async #lease(options: Partial<LeaseOptions> & InternalLeaseOptions): Promise<Lease> {
     const { ttlMs, keepAlive = true, maxAppLagMs = APP_LAG_MS_DEFAULT, signal } = options;
     const isFeatureLease = options[IS_FEATURE_LEASE] === true;
     const requestedId = options.id === undefined ? undefined : toLeaseId(options.id);
@@ -70,7 +79,8 @@ export class LocalLeases implements Leases {
     const onEnded = entry === undefined ? () => {} : this.#heldLeases.ofFeatures.add(entry);
     try {
       // Pass the full timeout rather than the remaining time, because writes share a batch only if their timeouts are equal.
-      const granted = await this.#grant(requestedId, ttlMs, timeoutMs, signal);
+      const countsOutages = isFeatureLease && options[OUTLASTS_OUTAGES] !== true;
+      const granted = await this.#grant(requestedId, { ttlMs, countsOutages }, timeoutMs, signal);
       slot.extend(granted.sentAt, ttlMs);
       let { sentAt } = granted;
       if (slot.remainingMs(readClocks(clock)) < ttlMs / 3) {
@@ -96,7 +106,7 @@ export class LocalLeases implements Leases {
 
   async #grant(
     requestedId: LeaseId | undefined,
-    ttlMs: number,
+    { ttlMs, countsOutages }: { readonly ttlMs: number; readonly countsOutages: boolean },
     timeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<Grant> {
@@ -105,7 +115,7 @@ export class LocalLeases implements Leases {
       const id = requestedId ?? randomLeaseId(this.#random);
       const sentAt = readClocks(clock);
       try {
-        await this.#context.command({ signal, timeoutMs }, (batch) => batch.grantLease(id, ttlMs));
+        await this.#context.command({ signal, timeoutMs }, (batch) => batch.grantLease(id, ttlMs, { countsOutages }));
         return { id, sentAt };
       } catch (error) {
         if (requestedId !== undefined || attempt === CLIENT_LEASE_ID_ATTEMPTS_MAX || !EngineError.is(error, "ALREADY_EXISTS"))

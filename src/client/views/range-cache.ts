@@ -16,6 +16,7 @@ import type { ViewChange } from "../view.ts";
 import type { Watch, WatchEvent } from "../watch.ts";
 import { Cancellation } from "../../host/async/cancellation.ts";
 import { closedError } from "../scope/feature-errors.ts";
+import { waitForCluster } from "../cluster/cluster-wait.ts";
 import type { Scope } from "../scope/scope.ts";
 import { SortedKeyValues } from "./sorted-key-values.ts";
 import { closingIterator } from "./closing-iterator.ts";
@@ -56,9 +57,17 @@ export class RangeCache {
       // Start the watch after the first response, so that its reset is recent enough. Otherwise
       // opening would depend on progress notifications, which older etcd versions cannot provide.
       const watchTarget = isKey(target) ? cache.#firstKey : { ...target };
-      await cache.#confirmFreshness(options, () => {
-        cache.#runWatch(watchTarget, prepare).catch((error: unknown) => cache.#stop(() => asEngineError(error)));
+      let requestedAt = 0;
+      const revision = await waitForCluster(scope.host, "view()", options, () => {
+        cache.#cancellation.throwIfCancelled();
+        requestedAt = cache.#elapsedNow();
+        return cache.#readRevision(options);
       });
+      cache.#runWatch(watchTarget, prepare).catch((error: unknown) => cache.#stop(() => asEngineError(error)));
+      const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
+      await cache.waitForRevision(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (cache.#elapsedNow() - requestedAt)) });
+      cache.#confirmedAt = requestedAt;
+      cache.#scheduleConfirm();
       return cache;
     } catch (error) {
       await cache.close();
@@ -181,16 +190,17 @@ export class RangeCache {
     this.#progressTimer = this.#scope.host.clock.setTimer(VIEW_PROGRESS_INTERVAL_MS, () => this.#requestProgress());
   }
 
-  async #confirmFreshness(options: CallOptions, onResponse?: () => void): Promise<void> {
-    const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
+  /** A transaction is linearizable regardless of the client's default, and this one fetches no value. */
+  async #readRevision(options: CallOptions): Promise<Revision> {
+    return (await this.#scope.client.txn({ compare: [{ key: this.#firstKey, version: 0 }] }, options)).revision;
+  }
+
+  async #confirmFreshness(): Promise<void> {
+    const { timeoutMs } = this.#scope.host;
     const requestedAt = this.#elapsedNow();
     try {
-      // A transaction is linearizable regardless of the client's default, and this one fetches no
-      // value.
-      const compare = [{ key: this.#firstKey, version: 0 }];
-      const { revision } = await this.#scope.client.txn({ compare }, { signal, timeoutMs });
-      onResponse?.();
-      await this.waitForRevision(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - requestedAt)) });
+      const revision = await this.#readRevision({ timeoutMs });
+      await this.waitForRevision(revision, { timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - requestedAt)) });
       this.#confirmedAt = requestedAt;
     } finally {
       this.#scheduleConfirm();
@@ -200,7 +210,7 @@ export class RangeCache {
   #scheduleConfirm(): void {
     if (this.#cancellation.isCancelled()) return;
     // A failed read shows up in stalenessMs().
-    const confirm = (): void => void this.#confirmFreshness({}).catch(() => {});
+    const confirm = (): void => void this.#confirmFreshness().catch(() => {});
     this.#confirmTimer = this.#scope.host.clock.setTimer(VIEW_STALENESS_CHECK_MS, confirm);
     this.#confirmTimer.unref?.();
   }

@@ -6,14 +6,17 @@
  * clock has counted since, which never exceeds the real elapsed time. A leader change can therefore
  * put the lease clock behind by one message delay, but never ahead. Leaders include their reading
  * in every heartbeat so that a restarted member learns it too.
+ *
+ * The clock keeps running through an *outage*, in which no leader serves. The leader that ends one
+ * records its length in the log, so that the state machine can extend the leases that nobody could renew.
  */
 import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
 import { WALL_MS_MAX } from "../limits.ts";
 
 /** Limit on the name of a clock origin that is read from a log entry. Every real name is shorter. */
 const CLOCK_ORIGIN_BYTES_MAX = 1_024;
-/** Size of the two timestamps in the payload of a term's first entry. */
-const TIMES_BYTES = 16;
+/** Size of the outage and the two timestamps in the payload of a term's first entry. */
+const TIMES_BYTES = 24;
 /** Size of the payload of a time mark. */
 const TIME_MARK_BYTES = 8;
 
@@ -24,11 +27,14 @@ export class LeaseClock {
   #readAt: number;
   /** The reading in the last entry of the log. */
   #lastEntryMs: number;
+  /** The latest reading at which a leader is known to have served. */
+  #servedMs: number;
 
   constructor(reading: number, now: number) {
     this.#reading = reading;
     this.#readAt = now;
     this.#lastEntryMs = reading;
+    this.#servedMs = reading;
   }
 
   /** Returns the reading for an entry proposed now. */
@@ -36,9 +42,17 @@ export class LeaseClock {
     return Math.max(this.#lastEntryMs, Math.floor(this.#reading + Math.max(0, now - this.#readAt)));
   }
 
-  /** Returns the reading for a leader's heartbeats, rounded down so that it is never ahead of the clock. */
+  /** Records that this leader sends a heartbeat. Returns its reading, rounded down so that it is never ahead of the clock. */
   heartbeatReading(now: number): number {
-    return Math.floor(this.now(now));
+    return (this.#servedMs = Math.floor(this.now(now)));
+  }
+
+  /**
+   * Returns the time since a leader is known to have served. After a restart, that is the time since the last entry, which
+   * also includes any time for which the cluster was idle.
+   */
+  outageMs(now: number): number {
+    return Math.max(0, Math.floor(this.now(now) - this.#servedMs));
   }
 
   /**
@@ -50,6 +64,12 @@ export class LeaseClock {
    * different rates do not drift apart.
    */
   onLeaderReading(clockMs: number, now: number): void {
+    this.resume(clockMs, now);
+    this.#servedMs = Math.max(clockMs, this.#lastEntryMs);
+  }
+
+  /** Continues from a reading, unless it is behind the log. */
+  resume(clockMs: number, now: number): void {
     if (clockMs < this.#lastEntryMs) return;
     this.#reading = clockMs;
     this.#readAt = now;
@@ -60,6 +80,7 @@ export class LeaseClock {
     this.#reading = clockMs;
     this.#readAt = now;
     this.#lastEntryMs = clockMs;
+    this.#servedMs = clockMs;
   }
 
   /**
@@ -68,6 +89,7 @@ export class LeaseClock {
    */
   onProposed(clockMs: number): void {
     this.#lastEntryMs = clockMs;
+    this.#servedMs = clockMs;
   }
 }
 
@@ -107,18 +129,17 @@ export function readingSince(mark: ClockMark, term: number, localTime: MachineTi
 }
 
 /**
- * Creates the record for a leader's first entry of its term. The entry header already holds the
- * mark's term and lease clock reading, and the payload holds the rest. `origin` is ASCII. If it is
- * empty, the record has no payload.
+ * Creates the record for a leader's first entry of its term, or its first after a pause. The entry header
+ * already holds the mark's term and lease clock reading, and the payload holds the rest. `origin` is ASCII.
  *
- *   f64 monotonic milliseconds | f64 wall-clock milliseconds | origin
+ *   f64 monotonic milliseconds | f64 wall-clock milliseconds | f64 outage milliseconds | origin
  */
-export function termStartRecord({ now, wallNow, origin }: MachineTime): Uint8Array {
-  if (origin === "") return new Uint8Array(ENTRY_HEADER_BYTES);
+export function termStartRecord({ now, wallNow, origin }: MachineTime, outageMs: number): Uint8Array {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + TIMES_BYTES + origin.length);
   const view = new DataView(record.buffer, ENTRY_HEADER_BYTES);
   view.setFloat64(0, now, true);
   view.setFloat64(8, wallNow, true);
+  view.setFloat64(16, outageMs, true);
   for (let at = 0; at < origin.length; at++) view.setUint8(TIMES_BYTES + at, origin.charCodeAt(at));
   return record;
 }
@@ -131,6 +152,13 @@ export function decodeClockMark(termStart: Entry): ClockMark | undefined {
   const view = new DataView(payload.buffer, payload.byteOffset);
   const origin = String.fromCharCode(...payload.subarray(TIMES_BYTES, TIMES_BYTES + CLOCK_ORIGIN_BYTES_MAX));
   return { term, clockMs, now: view.getFloat64(0, true), wallNow: view.getFloat64(8, true), origin };
+}
+
+/** Returns the length of the outage that this entry ends, or 0 if it ends none. */
+export function decodeOutageMs({ kind, record }: Entry): number {
+  if (kind !== "empty" || record.length < ENTRY_HEADER_BYTES + TIMES_BYTES) return 0;
+  const outageMs = new DataView(record.buffer, record.byteOffset).getFloat64(ENTRY_HEADER_BYTES + 16, true);
+  return Number.isSafeInteger(outageMs) && outageMs > 0 ? outageMs : 0;
 }
 
 /** Returns whether the value is a valid wall-clock time, in milliseconds since the Unix epoch. */

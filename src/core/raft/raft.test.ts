@@ -408,7 +408,7 @@ test("a restarted member learns the lease clock from heartbeats and continues it
 
 test("a restarted member counts elapsed time on the same machine, but not on another", () => {
   const atTermStart = { now: 1_000.5, wallNow: 9_000_000, origin: "one start" };
-  const termStart = sealEntry(termStartRecord(atTermStart), {
+  const termStart = sealEntry(termStartRecord(atTermStart, 0), {
     index: 7,
     term: 3,
     clockMs: 40_000,
@@ -448,7 +448,7 @@ test("a restarted member counts elapsed time on the same machine, but not on ano
   );
   assert.equal(
     decodeClockMark(
-      sealEntry(termStartRecord({ ...atTermStart, origin: "" }), {
+      sealEntry(termStartRecord({ ...atTermStart, origin: "" }, 0), {
         index: 7,
         term: 3,
         clockMs: 40_000,
@@ -460,7 +460,7 @@ test("a restarted member counts elapsed time on the same machine, but not on ano
   );
   assert.equal(
     decodeClockMark(
-      sealEntry(termStartRecord(atTermStart), { index: 7, term: 3, clockMs: 40_000, kind: "command", featureLevel: 1 }),
+      sealEntry(termStartRecord(atTermStart, 0), { index: 7, term: 3, clockMs: 40_000, kind: "command", featureLevel: 1 }),
     ),
     undefined,
   );

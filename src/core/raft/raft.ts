@@ -59,7 +59,7 @@ import {
   sendDeadline,
   retryDeadline,
 } from "./replication.ts";
-import { appendAsLeader, becomeFollower } from "./roles.ts";
+import { appendAsLeader, appendOutageEnd, becomeFollower } from "./roles.ts";
 import { onLeaderDown, shortenElectionTimer, resetElectionTimer } from "./election-timer.ts";
 import { beginSnapshotInstall, isSnapshotNeeded, onInstallSnapshot, onSnapshotInstalled } from "./snapshot.ts";
 import { RaftState } from "./state.ts";
@@ -231,6 +231,9 @@ export class Raft {
       checkQuorum(state);
     }
     if (state.role === "leader") {
+      // Only a sole voter still leads after such a pause of its process.
+      const wasPaused = state.now >= state.heartbeatDue + state.timing.electionTimeoutMs;
+      if (wasPaused && this.proposalRejection() === undefined) appendOutageEnd(state);
       if (state.now >= state.heartbeatDue) startRound(state);
       if (state.now >= state.retryDue) {
         state.retryDue = state.now + state.timing.heartbeatMs;

@@ -58,12 +58,17 @@ export function becomeLeader(state: RaftState): void {
   syncProgress(state);
   // A leader never commits entries from earlier terms by counting replicas (Raft 5.4.2, 8). It
   // appends an empty entry in its own term, and committing that commits the earlier ones.
-  const entry = appendAsLeader(state, termStartRecord(state.machineTime), "empty", undefined);
+  const entry = appendOutageEnd(state);
   state.termStartIndex = entry.index;
   state.minReadIndex = Math.min(state.minReadIndex, entry.index);
   state.electedAt = state.now;
   state.retryDue = state.now + state.timing.heartbeatMs;
   startRound(state);
+}
+
+/** Appends the empty entry with which a leader starts or resumes serving. No other entry may carry a reading before it. */
+export function appendOutageEnd(state: RaftState): Entry {
+  return appendAsLeader(state, termStartRecord(state.machineTime, state.leaseClock.outageMs(state.now)), "empty", undefined);
 }
 
 /**

@@ -195,7 +195,7 @@ export class RaftState {
     this.wallNow = options.wallNow ?? 0;
     const { clockMark } = options;
     const reading = clockMark === undefined ? undefined : readingSince(clockMark, this.log.lastTerm, this.machineTime);
-    if (reading !== undefined) this.leaseClock.onLeaderReading(reading, now);
+    if (reading !== undefined) this.leaseClock.resume(reading, now);
     const promisedMs = Math.max(this.timing.electionTimeoutMs, promiseMs(options.previousTimeoutMs ?? 0));
     this.election = new ElectionState(now + promisedMs);
     this.reads = new ReadQueue(options.random);

@@ -1,9 +1,5 @@
 /** The defaults, intervals and shared limits of this feature. */
 
-// adapters/outbox-deployment.ts
-/** An outbox opens as its process starts, when the members may still have to elect a leader and then replay their logs. */
-export const OUTBOX_OPEN_TIMEOUT_MS = 30_000;
-
 // adapters/outbox.ts
 /** Delay between the passes over the held rows. */
 export const OUTBOX_RETRY_MS = 1_000;

@@ -33,6 +33,9 @@ export interface SingletonOptions extends TaskOptions {
   readonly restartDelayMs?: number | undefined;
 }
 
+/** `restartDelayMs` applies after the function has thrown. */
+export type WhileLeaderOptions = Omit<SingletonOptions, "rebalance" | "ifReturned" | "maxHoldMs">;
+
 /** "running" while the function runs on this replica. The lock passes on only once it has settled, even after close(). */
 export type Singleton = BackgroundWork;
 

@@ -6,7 +6,7 @@
 import { assert } from "../../core/assert.ts";
 import { BATCH_HEADER_BYTES, BATCH_VERSION, readBatchCallers, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
 import { entryPayload, type Entry } from "../../core/raft/entry.ts";
-import { decodeTimeMark } from "../../core/raft/lease-clock.ts";
+import { decodeOutageMs, decodeTimeMark } from "../../core/raft/lease-clock.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { incompatibleError } from "../../errors.ts";
 import type { PolledComponent } from "../context/node-component.ts";
@@ -43,7 +43,7 @@ export interface ApplierOptions {
 /** The commands that an entry carries for the state machine. `header` is undefined if it has none. */
 export interface EntryCommands extends Pick<
   MachineEntry,
-  "commands" | "count" | "session" | "callers" | "featureLevel" | "wallMs"
+  "commands" | "count" | "session" | "callers" | "featureLevel" | "wallMs" | "outageMs"
 > {
   readonly header: BatchHeader | undefined;
 }
@@ -52,8 +52,8 @@ export interface EntryCommands extends Pick<
 export function readCommands(entry: Entry): EntryCommands {
   const { featureLevel } = entry;
   if (entry.kind !== "command") {
-    const wallMs = decodeTimeMark(entry);
-    return { header: undefined, commands: undefined, count: 0, session: undefined, callers: undefined, featureLevel, wallMs };
+    const times = { wallMs: decodeTimeMark(entry), outageMs: decodeOutageMs(entry) };
+    return { header: undefined, commands: undefined, count: 0, session: undefined, callers: undefined, featureLevel, ...times };
   }
   const payload = entryPayload(entry);
   const header = readBatchHeader(payload);
@@ -70,6 +70,7 @@ export function readCommands(entry: Entry): EntryCommands {
     callers: readBatchCallers(payload),
     featureLevel,
     wallMs: undefined,
+    outageMs: 0,
   };
 }
 
@@ -207,11 +208,11 @@ export class Applier implements PolledComponent {
       this.#term = entry.term;
       proposals.onTermApplied(entry.term);
     }
-    const { header, commands, count, session, callers, featureLevel, wallMs } = readCommands(entry);
+    const { header, commands, count, session, callers, featureLevel, wallMs, outageMs } = readCommands(entry);
     const call = header === undefined ? undefined : proposals.findCall(header)?.call;
     if (call !== undefined) this.#options.onLocalWrite();
     const { index, term } = entry;
-    const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs };
+    const stateEntry = { index, term, clockMs: entry.clockMs, commands, count, session, callers, featureLevel, wallMs, outageMs };
     this.#supersededBefore = this.#state.kv.supersededBytes;
     this.#recordWritesBefore = this.#recordWrites;
     try {

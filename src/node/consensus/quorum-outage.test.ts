@@ -21,7 +21,7 @@ test("a call fails fast with UNAVAILABLE if quorum has been lost for longer than
     () => engine.get("a", { consistency: "lease" }),
     () => engine.get("a", { consistency: "eventual", maxStalenessMs: 100 }),
     () => engine.range({ all: true }),
-    () => engine.lease({ ttlMs: 5_000 }),
+    () => engine.lease({ ttlMs: 5_000, keepAlive: false }),
     () => engine.leases.list(),
     () => engine.listMembers(),
     () => engine.cluster.moveLeader(),

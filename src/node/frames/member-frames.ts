@@ -3,6 +3,7 @@ import { decodeText, encodeText } from "../../host/text.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { decodeJsonFrame, encodeJsonFrame, jsonFrame, isOneOf, type JsonFrame } from "./json-frame.ts";
 import { isCount } from "../../core/count.ts";
+import { MEMBERS_MAX } from "../../core/limits.ts";
 import { isFeatureLevel, isMemberId, isMemberName, isTiebreaker } from "../../core/raft/configuration-codec.ts";
 import { isWallMs } from "../../core/raft/lease-clock.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
@@ -20,6 +21,7 @@ export const FRAME_PLACEMENT = 50;
 export const FRAME_LINK_CHECK = 54;
 export const FRAME_RENEW_TIEBREAKER = 55;
 export const FRAME_RELAY = 56;
+export const FRAME_RESPONDING_PEERS = 58;
 const RELAY_HEADER_BYTES = 19;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
@@ -133,6 +135,11 @@ export const renewTiebreakerFrame: JsonFrame<{ readonly tiebreaker: string }> = 
  */
 export const linkCheckFrame: JsonFrame<{ readonly step: "request" | "echo" | "report" }> = jsonFrame(FRAME_LINK_CHECK, {
   step: isOneOf(["request", "echo", "report"] as const),
+});
+
+/** The peers that the leader has recently heard from. */
+export const respondingPeersFrame: JsonFrame<{ readonly peers: readonly MemberId[] }> = jsonFrame(FRAME_RESPONDING_PEERS, {
+  peers: (value): value is readonly MemberId[] => Array.isArray(value) && value.length <= MEMBERS_MAX && value.every(isMemberId),
 });
 
 /** `member` is the recipient on the way to the relay, and the sender once the frame is forwarded. */

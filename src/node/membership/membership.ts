@@ -24,6 +24,7 @@ import {
   FRAME_PLACEMENT,
   FRAME_RENEW_TIEBREAKER,
   FRAME_REPAIRED,
+  FRAME_RESPONDING_PEERS,
 } from "../frames/member-frames.ts";
 import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
 import { Admission } from "./connections/admission.ts";
@@ -49,6 +50,7 @@ import { Relay } from "./connections/relay.ts";
 import { TiebreakDetector } from "../../discovery/node/tiebreak-detector.ts";
 import { copyError, TWIN_REJECTION } from "../../discovery/node/twins.ts";
 import { PeerLiveness } from "./liveness/peer-liveness.ts";
+import { ReportedLiveness } from "./liveness/reported-liveness.ts";
 import { Probation } from "../../discovery/node/probation.ts";
 import { LostDisks } from "./formation/lost-disks.ts";
 import { MemberChanges } from "./changes/member-changes.ts";
@@ -90,6 +92,7 @@ export class Membership {
   readonly levels: FeatureLevels;
   readonly laggingLearners: LaggingLearners;
   readonly liveness: PeerLiveness;
+  readonly reportedLiveness: ReportedLiveness;
   readonly ledger: LedgerLink;
   readonly readiness: Readiness;
   readonly pairReadiness: PairReadiness;
@@ -118,6 +121,7 @@ export class Membership {
     const lostDisks = new LostDisks(context);
     this.peerProblems = new PeerProblems(context, () => this.ledger.describeWait());
     const liveness = (this.liveness = new PeerLiveness(context, (peer) => options.hasFullDisk(peer)));
+    this.reportedLiveness = new ReportedLiveness(context, liveness);
     this.levels = new FeatureLevels(context, liveness);
     this.formation = new ClusterFormation(context, {
       logger,
@@ -182,6 +186,7 @@ export class Membership {
       oneWayProbe,
       this.leaderProbe,
       new AckTimer(context, liveness),
+      this.reportedLiveness,
       ledger,
       this.#probation,
       // A dead voter is replaced before any other change, which would count on its vote.
@@ -205,6 +210,7 @@ export class Membership {
         oneWayProbe.onLinkCheck(from, bytes, now);
         ledger.recheck();
       },
+      [FRAME_RESPONDING_PEERS]: (from, bytes, raft) => this.reportedLiveness.onRespondingPeers(from, bytes, raft),
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
       [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
     };

@@ -104,8 +104,12 @@ export function raftClientService(context: ServiceContext): ServiceHandlers<"d_e
     async WatchMembership(_request, call) {
       const stop = new AbortController();
       context.onEnd(call, () => stop.abort());
+      let sentIndex: number | undefined;
       try {
         for await (const { members, index } of context.backend.client.watchMembers({ signal: stop.signal })) {
+          // This message carries neither liveness nor the leader.
+          if (index === sentIndex) continue;
+          sentIndex = index;
           const idsWithRole = (role: "voter" | "learner"): number[] =>
             members.filter((member) => member.role === role).map(({ id }) => shortId(id));
           const isWritable = call.send({

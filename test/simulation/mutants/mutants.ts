@@ -759,7 +759,7 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "core/raft/state.ts",
-        find: "if (reading !== undefined) this.leaseClock.onLeaderReading(reading, now);",
+        find: "if (reading !== undefined) this.leaseClock.resume(reading, now);",
         replace: "",
       },
     ],

@@ -62,6 +62,8 @@ export const FLAG_TTL = 4;
 export const FLAG_COMMAND_LEASE = 8;
 /** Range deletion: the interval has no upper bound. */
 export const FLAG_NO_END = 16;
+/** Lease grant: an outage does not extend the lease. */
+export const FLAG_COUNTS_OUTAGES = 16;
 /** Put: the key keeps its value, and the command carries none. */
 export const FLAG_IGNORE_VALUE = 32;
 /** Put: the key keeps its lease, if it has one. */

@@ -59,12 +59,12 @@ export function sessionLayout(size: number): CommandLayout {
     flags !== 0 ? "unsupported" : keyBytes === 0 && expectedBytes === 0 && valueBytes === size ? undefined : "malformed";
 }
 
-/** A command for a lease, which has exactly these flags, and neither a key nor a value. */
-export function leaseLayout(requiredFlags: number): CommandLayout {
+/** A command for a lease, which has these flags, and neither a key nor a value. */
+export function leaseLayout(requiredFlags: number, optionalFlags = 0): CommandLayout {
   return ({ flags, length, keyBytes, valueBytes, expectedBytes, lease, ttlMs }) => {
-    if ((flags & ~requiredFlags) !== 0) return "unsupported";
+    if ((flags & ~(requiredFlags | optionalFlags)) !== 0) return "unsupported";
     if (length > COMMAND_BYTES_MAX) return "requestBytes";
-    if (flags !== requiredFlags || keyBytes + valueBytes + expectedBytes > 0) return "malformed";
+    if ((flags & requiredFlags) !== requiredFlags || keyBytes + valueBytes + expectedBytes > 0) return "malformed";
     if (lease === undefined) return "leaseId";
     return (flags & header.FLAG_TTL) !== 0 && !isTtl(ttlMs) ? "ttlMs" : undefined;
   };

@@ -141,7 +141,7 @@ const KERNEL_COMMANDS: Readonly<Record<KernelOpcode, CommandDeclaration>> = {
     ...ADDS_NOTHING,
     name: "leaseGrant",
     featureLevel: 1,
-    layout: leaseLayout(EXPIRY_FLAGS),
+    layout: leaseLayout(EXPIRY_FLAGS, header.FLAG_COUNTS_OUTAGES),
     result: "none",
     permissions: () => REQUIRES_USER,
     audit: { operation: "LeaseGrant" },

@@ -222,8 +222,9 @@ export class CommandBatch {
   }
 
   /** Adds a lease grant. The caller chooses the ID, and a collision is detected only at apply time. */
-  grantLease(id: string, ttlMs: number): void {
-    this.#append(header.OP_LEASE_GRANT, 0, EMPTY_BYTES, EMPTY_BYTES, EMPTY_BYTES, ttlMs, id);
+  grantLease(id: string, ttlMs: number, { countsOutages = false }: { readonly countsOutages?: boolean } = {}): void {
+    const flags = countsOutages ? header.FLAG_COUNTS_OUTAGES : 0;
+    this.#append(header.OP_LEASE_GRANT, flags, EMPTY_BYTES, EMPTY_BYTES, EMPTY_BYTES, ttlMs, id);
   }
 
   /** Adds a renewal of 1 to RENEWED_LEASES_MAX leases. */

@@ -5,7 +5,7 @@ import { NO_PRINCIPAL, principalOf, type Caller } from "../auth/caller.ts";
 import { getUserQuota } from "../auth/user-quota.ts";
 import { readNoSpace } from "../commands/no-space.ts";
 import { areValidSessionParams, CLIENT_SESSION_POSITION } from "../limit-checks.ts";
-import { leaseDeadline, LEASE_GRANTED } from "../state/lease-table.ts";
+import { leaseDeadline, LEASE_COUNTS_OUTAGES, LEASE_GRANTED } from "../state/lease-table.ts";
 import { areValidHistoryLimits } from "../table/history-tracker.ts";
 import { commandIdWords } from "../table/lease-id.ts";
 import type { CommandContext } from "./command-context.ts";
@@ -15,6 +15,7 @@ import {
   OP_FREE_HISTORY,
   OP_HISTORY_LIMITS,
   OP_LEASE_DRAIN,
+  FLAG_COUNTS_OUTAGES,
   OP_LEASE_GRANT,
   OP_SESSION_CLOSE,
   OP_STORAGE_QUOTA,
@@ -105,7 +106,8 @@ export function applyLeaseGrant(context: CommandContext): void {
   const quota = getUserQuota(data.authStore, context.caller, "maxLeases");
   const rejection = checkNewLease(data, id, quota, 1);
   if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
-  data.leases.add({ id, ttlMs, dueMs: leaseDeadline(context.clockMs, ttlMs), kind: LEASE_GRANTED, principal: quota?.owner });
+  const kind = (commands.flags & FLAG_COUNTS_OUTAGES) === 0 ? LEASE_GRANTED : LEASE_COUNTS_OUTAGES;
+  data.leases.add({ id, ttlMs, dueMs: leaseDeadline(context.clockMs, ttlMs), kind, principal: quota?.owner });
   context.complete(OP_LEASE_GRANT);
 }
 

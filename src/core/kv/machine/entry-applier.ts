@@ -56,6 +56,8 @@ export interface MachineEntry {
   readonly callers?: Uint8Array | undefined;
   /** Set if the entry is a time mark: the wall-clock time at `clockMs` (state/revision-times.ts). */
   readonly wallMs?: number | undefined;
+  /** The length of the outage that the entry ends, if any. Leases are extended before any of them expires. */
+  readonly outageMs?: number | undefined;
 }
 
 /** One per state machine. Call begin(), then step() until it returns true. */
@@ -123,6 +125,7 @@ export class EntryApplier {
     context.featureLevel = entry.featureLevel;
     context.clockMs = Math.max(context.clockMs, entry.clockMs);
     if (entry.wallMs !== undefined) context.data.markTime(entry.wallMs, context.clockMs, context.revision);
+    this.#leaseChanges.beginExtension(entry.outageMs ?? 0);
     context.wantsResult = wantsResults;
     context.beginEntry();
     context.results.beginEntry();
@@ -140,6 +143,8 @@ export class EntryApplier {
       if (this.#unchargedCost > 0) {
         budget -= this.#unchargedCost;
         this.#unchargedCost = 0;
+      } else if (this.#leaseChanges.isExtending) {
+        budget = this.#leaseChanges.stepExtension(budget);
       } else if (this.#leaseChanges.isRemoving) {
         budget = this.#removeLease(budget);
       } else if (this.#leaseChanges.isRenewing) {

@@ -1,6 +1,6 @@
 /**
  * Applies an entry's lease changes in slices. A change either removes one expired or revoked lease
- * with all its keys, or renews a list of leases. Only one change is in progress at a time.
+ * with all its keys, renews a list of leases, or extends them all after an outage. Only one change is in progress at a time.
  *
  * A lease's keys are deleted in byte order, all at one revision. The state machine decides when
  * that happens and assigns the revisions.
@@ -37,6 +37,9 @@ export class LeaseChanges {
   #renewalIds: Uint8Array | undefined = undefined;
   #deniedLeases: ReadonlySet<string> | undefined = undefined;
   #renewalIndex = 0;
+  #outageMs = 0;
+  /** The number of slots of the lease table that the current extension has yet to visit. */
+  #slotsToExtend = 0;
   /** Why the current or last lease was removed, and how many of its keys have been deleted so far. */
   cause: DeletionCause = "expiry";
   deleted = 0;
@@ -51,6 +54,24 @@ export class LeaseChanges {
 
   get isRenewing(): boolean {
     return this.#renewalIds !== undefined;
+  }
+
+  get isExtending(): boolean {
+    return this.#slotsToExtend > 0;
+  }
+
+  /** Starts to extend the leases after an outage. Does nothing if its length is 0. */
+  beginExtension(outageMs: number): void {
+    this.#outageMs = outageMs;
+    this.#slotsToExtend = outageMs > 0 ? this.#data.leases.slotCount : 0;
+  }
+
+  /** Extends up to `budget` leases and returns the remaining budget. */
+  stepExtension(budget: number): number {
+    let remaining = budget;
+    for (; remaining > 0 && this.#slotsToExtend > 0; remaining--)
+      this.#data.leases.extendAt(--this.#slotsToExtend, this.#outageMs);
+    return remaining;
   }
 
   /**

@@ -19,7 +19,7 @@
 import { AuthStore, RESTORE_REVISION_STEP } from "../auth/auth-store.ts";
 import { parseAsciiJson } from "../../ascii-json.ts";
 import { SEQUENCE_BUMP_PER_REVISION } from "../../limits.ts";
-import { leaseDeadline } from "../state/lease-table.ts";
+import { leaseDeadline, outageExtensionMs } from "../state/lease-table.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";
 
 /** A restore advances the sequence by at least this much, which is months of writes at the highest throughput. Replicated. */
@@ -81,7 +81,10 @@ export function createBootstrapState(
   const dueMs =
     sealedMs === undefined
       ? leases.ttlMs.map((ttlMs) => leaseDeadline(clockMs, ttlMs))
-      : leases.dueMs.map((deadline) => Math.max(0, deadline - sealedMs));
+      : leases.dueMs.map((deadline, at) => {
+          const countedMs = sealedMs - outageExtensionMs(leases.kind[at]!, leases.ttlMs[at]!, sealedMs);
+          return Math.max(0, deadline - countedMs);
+        });
   const state = {
     ...source,
     leases: { ...leases, dueMs },

@@ -16,7 +16,7 @@ import {
   SESSIONS_MAX,
 } from "../../limits.ts";
 import { leaseFromWords } from "../table/lease-id.ts";
-import { LEASE_DRAINING, LEASE_GRANTED, LEASE_IMPLICIT } from "../state/lease-table.ts";
+import { LEASE_COUNTS_OUTAGES } from "../state/lease-table.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { decodeKv, KV_HEADER_BYTES, packedKvBytes, type UnpackedKv } from "../table/packed-kv.ts";
 import { MvccStore } from "../state/mvcc-store.ts";
@@ -350,7 +350,7 @@ export class SnapshotRestorer {
     const dueMs = view.getFloat64(at + 18, true);
     if (this.#leasesRemaining-- === 0 || this.#hasKeys()) return "order";
     if (id === undefined || leases.has(id) || !isValidTime(ttlMs) || !isValidTime(dueMs)) return "lease";
-    if (kind !== LEASE_GRANTED && kind !== LEASE_IMPLICIT && kind !== LEASE_DRAINING) return "lease";
+    if (kind > LEASE_COUNTS_OUTAGES) return "lease";
     leases.add({ id, ttlMs, dueMs, kind, principal: this.#leasePrincipal });
     return undefined;
   }

@@ -27,12 +27,20 @@ export const LEASE_GRANTED = 0;
 export const LEASE_IMPLICIT = 1;
 /** A granted lease that can no longer be renewed. */
 export const LEASE_DRAINING = 2;
+/** A granted lease that an outage does not extend, because its holder gives it up at its own deadline in any case. */
+export const LEASE_COUNTS_OUTAGES = 3;
+
+/**
+ * Each outage counts against a lease for up to its TTL divided by this. A restarted member cannot tell an outage from the
+ * idle time before it, so without this, frequent restarts would keep an abandoned lease alive. Replicated.
+ */
+const OUTAGE_TTL_DIVISOR = 10;
 
 export interface NewLease {
   readonly id: string;
   readonly ttlMs: number;
   readonly dueMs: number;
-  /** LEASE_GRANTED or LEASE_IMPLICIT. */
+  /** One of the kinds above. */
   readonly kind: number;
   /** The user who created it (auth/user-quota.ts), if any. */
   readonly principal?: string | undefined;
@@ -165,6 +173,15 @@ export class LeaseTable {
     this.#dueMs[slot] = leaseDeadline(clockMs, ttlMs);
     this.#siftDown(this.#siftUp(this.#heapIndex[slot]!));
     return ttlMs;
+  }
+
+  /** Extends the lease in this slot, if there is one, after an outage. */
+  extendAt(slot: number, outageMs: number): void {
+    if (this.#heapIndex[slot] === NO_SLOT) return;
+    const extensionMs = outageExtensionMs(this.#kinds[slot]!, this.#ttlMs[slot]!, outageMs);
+    if (extensionMs === 0) return;
+    this.#dueMs[slot] = leaseDeadline(this.#dueMs[slot]!, extensionMs);
+    this.#siftDown(this.#heapIndex[slot]!);
   }
 
   /** Stops the renewals of a granted lease. Returns false if there is no such lease. */
@@ -408,6 +425,11 @@ export class LeaseTable {
     }
     this.#setHeapSlot(slot, at);
   }
+}
+
+/** Returns how much of an outage does not count against a lease. */
+export function outageExtensionMs(kind: number, ttlMs: number, outageMs: number): number {
+  return kind === LEASE_GRANTED ? Math.max(0, outageMs - Math.ceil(ttlMs / OUTAGE_TTL_DIVISOR)) : 0;
 }
 
 /** Returns the deadline of a lease that is granted or renewed now. */

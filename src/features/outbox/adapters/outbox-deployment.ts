@@ -3,10 +3,9 @@
  * it passes from a cluster to its successors with the backup.
  */
 import type { Client } from "../../../client/client.ts";
-import type { CallOptions } from "../../../client/common-types.ts";
+import { waitForCluster } from "../../../client/cluster/cluster-wait.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import { randomUuid } from "../../../host/node-builtins.ts";
-import { OUTBOX_OPEN_TIMEOUT_MS } from "../limits.ts";
 
 export interface Deployment {
   readonly id: string;
@@ -16,39 +15,35 @@ export interface Deployment {
 
 /** Creates the deployment's key if it is missing, or if it was copied from a deployment at another location. */
 export function claimDeployment(client: Client, prefix: string, location: string | undefined): Promise<Deployment> {
-  const { timeoutMs } = scopeOf(scopeOf(client).client).internalCalls.context.settings;
-  return update(client, prefix, { timeoutMs: Math.max(timeoutMs, OUTBOX_OPEN_TIMEOUT_MS) }, (stored) => {
+  const claim = (stored: Deployment | undefined): Deployment => {
     if (stored === undefined) return { id: randomUuid(), location };
     if (location === undefined || location === stored.location) return stored;
     return stored.location === undefined ? { ...stored, location } : { id: randomUuid(), location };
-  });
+  };
+  return waitForCluster(scopeOf(client).host, "openOutbox()", {}, () => update(client, prefix, claim));
 }
 
 /** Returns what the key says now. If it is gone, as after a restore of an early backup, it gets `known` back. */
 export function refreshDeployment(client: Client, prefix: string, known: Deployment): Promise<Deployment> {
-  return update(client, prefix, {}, (stored) => stored ?? known);
+  return update(client, prefix, (stored) => stored ?? known);
 }
 
 async function update(
   client: Client,
   prefix: string,
-  options: CallOptions,
   choose: (stored: Deployment | undefined) => Deployment,
 ): Promise<Deployment> {
   const key = `${prefix}deployment`;
   // Each repetition means that another replica has written the key, after which all agree.
-  for (let kv = await client.get(key, options); ;) {
+  for (let kv = await client.get(key); ;) {
     const stored = parseDeployment(kv?.text());
     const chosen = choose(stored);
     if (chosen === stored) return chosen;
-    const { succeeded, results } = await client.txn(
-      {
-        compare: [{ key, modRevision: kv?.modRevision ?? 0 }],
-        success: [{ put: key, value: JSON.stringify(chosen) }],
-        failure: [{ get: key }],
-      },
-      options,
-    );
+    const { succeeded, results } = await client.txn({
+      compare: [{ key, modRevision: kv?.modRevision ?? 0 }],
+      success: [{ put: key, value: JSON.stringify(chosen) }],
+      failure: [{ get: key }],
+    });
     if (succeeded) return chosen;
     [kv] = results;
   }

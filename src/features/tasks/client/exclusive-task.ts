@@ -13,6 +13,9 @@ import { BACKGROUND_OPTIONS, Supervisor, type StepResult } from "../../../client
 import { TaskBalancer, type BalancedTask } from "./task-balancer.ts";
 import { TaskTenure } from "./task-tenure.ts";
 import type { LockContext } from "../../locks/api.ts";
+import type { Value } from "../../../client/kv.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
 import { inSpan } from "../../../host/telemetry/tracing.ts";
 
 export const TASK_OPTIONS: readonly string[] = [...HOLD_OPTIONS, ...BACKGROUND_OPTIONS, "rebalance"];
@@ -23,6 +26,11 @@ export interface TaskStrategy {
   readonly kind: "singleton" | "schedule";
   readonly rebalancesByDefault: boolean;
   isMovable(tenure: TaskTenure): boolean;
+  /**
+   * For a task that not every replica may run. Resolves once this one may, with the value for its key, and cancels `tenure` when
+   * it no longer may. Rejects if `tenure` is canceled first.
+   */
+  waitUntilEligible?(tenure: Cancellation, owner: Value): Promise<Value>;
   /** `hasStoodBy` is true if this replica has ever waited for another holder. */
   runWhileHeld(tenure: TaskTenure, hasStoodBy: boolean): Promise<StepResult>;
 }
@@ -70,14 +78,26 @@ export class ExclusiveTask extends Supervisor {
   }
 
   protected async runTenure(): Promise<StepResult> {
+    const tenure = new Cancellation();
+    tenure.onCancel(tenure.cancelWith(this.shutdown.stopping));
+    try {
+      let { value } = this.#request;
+      if (this.#strategy.waitUntilEligible !== undefined) value = await this.#strategy.waitUntilEligible(tenure, value);
+      return await this.#compete({ ...this.#request, value }, tenure);
+    } finally {
+      tenure.cancel(() => closedError("tenure"));
+    }
+  }
+
+  async #compete(request: LockRequest, until: Cancellation): Promise<StepResult> {
     assert(this.#tenure === undefined, "the tenures of a task do not overlap");
     if (this.#mustJoinBalancer) this.#balancer.add(this.#balanced);
     this.#mustJoinBalancer = false;
     const { stopping, aborting } = this.shutdown;
     const unlimited = Number.POSITIVE_INFINITY;
     const waitOptions = { timeoutMs: unlimited, onRetry: (error: unknown) => this.noteOutage(error) };
-    const acquisition = new Acquisition(this.scope, { ...this.#request, maxHoldMs: unlimited }, waitOptions);
-    const undo = acquisition.cancellation.cancelWith(stopping);
+    const acquisition = new Acquisition(this.scope, { ...request, maxHoldMs: unlimited }, waitOptions);
+    const undo = acquisition.cancellation.cancelWith(until);
     try {
       const holder = (await acquisition.run().finally(() => (this.#hasStoodBy ||= acquisition.hasWaited)))!;
       // A replica that could not requeue keeps the task. If all of them passed it on, it would have no candidate left.

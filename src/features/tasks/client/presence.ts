@@ -3,6 +3,9 @@
  * existing value, so that a restarted process need not wait for its predecessor's lease. Later puts
  * succeed only if the key is absent or attached to this process's lease, so two processes never
  * fight over a key.
+ *
+ * The cluster extends the lease through an outage that this process has given up on. The key then
+ * moves to a new lease before the old one is revoked, so that watchers never see it deleted.
  */
 import { timeoutClock } from "../../../host/time/clock.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
@@ -16,6 +19,8 @@ import type { WatchBatch } from "../../../client/watch.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
+import { waitForCluster } from "../../../client/cluster/cluster-wait.ts";
+import { OUTLASTS_OUTAGES } from "../../../client/internal-calls.ts";
 import { Supervisor } from "../../../client/supervision/supervisor.ts";
 import { toFeatureLease, type Scope } from "../../../client/scope/scope.ts";
 
@@ -27,18 +32,21 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
   const { leaseTtlMs: ttlMs = host.leaseTtlMs, maxAppLagMs, onError } = options;
   if (onError !== undefined) checkCallback(onError, "onError");
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
+  const leaseOptions = { ttlMs, maxAppLagMs, [OUTLASTS_OUTAGES]: true };
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
   const clock = timeoutClock(host.clock, timeoutMs);
-  const deadline = clock.now() + timeoutMs;
-  const lease = await client.lease(toFeatureLease(host, { ttlMs, maxAppLagMs, timeoutMs, signal }));
-  try {
-    const remainingMs = Math.max(1, Math.ceil(deadline - clock.now()));
-    const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
-    return new PresenceKey(scope, { ...entry, lease, leaseOptions: { ttlMs, maxAppLagMs }, revision }, onError);
-  } catch (error) {
-    await lease.close();
-    throw error;
-  }
+  return await waitForCluster(host, `register("${Buffer.from(entry.key).toString()}")`, options, async () => {
+    const deadline = clock.now() + timeoutMs;
+    const lease = await client.lease(toFeatureLease(host, { ...leaseOptions, timeoutMs, signal }));
+    try {
+      const remainingMs = Math.max(1, Math.ceil(deadline - clock.now()));
+      const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
+      return new PresenceKey(scope, { ...entry, lease, leaseOptions, revision }, onError);
+    } catch (error) {
+      await lease.close();
+      throw error;
+    }
+  });
 }
 
 interface InitialPut {
@@ -56,6 +64,8 @@ class PresenceKey extends Supervisor implements Presence {
   #initialRevision: Revision | undefined;
   #value: Uint8Array;
   #lease: Lease;
+  /** A lost lease to which the key may still be attached. */
+  #previousLease: Lease | undefined;
   #ownsKey = true;
 
   constructor(scope: Scope, initial: InitialPut, onError: RegisterOptions["onError"]) {
@@ -107,8 +117,8 @@ class PresenceKey extends Supervisor implements Presence {
     }
   }
 
-  protected override cleanUp(): Promise<void> {
-    return this.#lease.close();
+  protected override async cleanUp(): Promise<void> {
+    await Promise.all([this.#lease.close(), this.#previousLease?.close()]);
   }
 
   /** Restores the key if allowed. Resolves with the revision at which it checked. */
@@ -116,11 +126,14 @@ class PresenceKey extends Supervisor implements Presence {
     const { signal } = this.shutdown.stopping;
     if (this.#lease.remainingMs() === 0) {
       this.#ownsKey = false;
-      await this.#lease.close();
+      this.#lease.abandon();
+      this.#previousLease ??= this.#lease;
       this.#lease = await this.scope.client.lease(toFeatureLease(this.scope.host, { ...this.#leaseOptions, signal }));
     }
     const { isOurs, revision } = await this.#put({ signal });
     this.#ownsKey = isOurs;
+    void this.#previousLease?.close();
+    this.#previousLease = undefined;
     return revision;
   }
 
@@ -135,6 +148,9 @@ class PresenceKey extends Supervisor implements Presence {
       const lease = this.#lease.id;
       const success = [{ put: key, value, lease }] as const;
       const ifFree = { compare: [{ key, exists: false }], success };
+      const previous = this.#previousLease?.id;
+      // After this move, the transaction below finds the key on the current lease.
+      if (previous !== undefined) await this.scope.client.txn({ compare: [{ key, lease: previous }], success }, options);
       const result = await this.scope.client.txn({ compare: [{ key, lease }], success, failure: [{ txn: ifFree }] }, options);
       if (value === this.#value) return { isOurs: result.succeeded || result.results[0].succeeded, revision: result.revision };
     }

@@ -3,7 +3,7 @@ import { checkChoice, checkNumber, checkOptions, checkCallback } from "../../../
 import type { Singleton, SingletonOptions } from "../api.ts";
 import type { LockContext } from "../../locks/api.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { ExclusiveTask, TASK_OPTIONS, traceRuns } from "./exclusive-task.ts";
+import { ExclusiveTask, TASK_OPTIONS, traceRuns, type TaskStrategy } from "./exclusive-task.ts";
 import type { TaskTenure, RunResult } from "./task-tenure.ts";
 import { RunLog } from "./run-log.ts";
 import { RESTART_DELAY_MS } from "../../../client/limits.ts";
@@ -15,6 +15,7 @@ export function startSingleton(
   name: string,
   options: SingletonOptions,
   work: (context: LockContext) => unknown,
+  eligibility: Pick<TaskStrategy, "waitUntilEligible"> = {},
 ): Singleton {
   checkOptions(options, KNOWN_OPTIONS, "options");
   const { ifReturned = "restart", restartDelayMs = RESTART_DELAY_MS } = options;
@@ -23,6 +24,7 @@ export function startSingleton(
   checkCallback(work, "fn");
   const run = traceRuns(scope.host, "singleton", name, work);
   const task: Singleton = new ExclusiveTask(scope, name, options, {
+    ...eligibility,
     kind: "singleton",
     rebalancesByDefault: ifReturned === "restart",
     isMovable: () => true,

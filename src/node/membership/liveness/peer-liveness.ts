@@ -5,6 +5,7 @@
  *   source                 known to        shows                                          questions
  *   ---------------------  --------------  ---------------------------------------------  --------------------------------
  *   connections            every member    an exit, within a round trip                   isConnected, isDown, hasExited
+ *   frames                 leader          silence for an election timeout                isHeard
  *   frames and pongs       leader, pair    a connection that works in one direction only  isInboundBlocked, isOutboundBlocked
  *   Raft's messages        pair            silence, in any role                           isPartnerAlive
  *   Raft's progress        leader          silence for an election timeout, or longer     isActive, isReachable, unreachableMs
@@ -151,6 +152,12 @@ export class PeerLiveness {
   /** Records the peer's report that none of this member's frames arrive. */
   onOutboundBlocked(peer: MemberId, now: number): void {
     this.#stateOf(peer).outboundBlockedUntil = now + this.#validMs;
+  }
+
+  /** Returns whether a frame has arrived from the peer within an election timeout. */
+  isHeard(peer: MemberId, now: number): boolean {
+    const heardAt = this.#peers.get(peer)?.heardAt ?? Number.POSITIVE_INFINITY;
+    return Number.isFinite(heardAt) && now < heardAt + this.#context.options.electionTimeoutMs;
   }
 
   /** Returns the peers whose frames have stopped arriving. */

@@ -1,0 +1,67 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";
+import { unlessShort } from "../../../../test/support/depth.ts";
+import { Replicas } from "../../../client/test/replicas.ts";
+import { whenAborted } from "../../../client/test/wait-helpers.ts";
+import { SCENARIO_NAMES, simulate } from "../test/leader-task-scenarios.ts";
+
+for (const name of SCENARIO_NAMES) test(name, (context) => simulate(context, name));
+
+test("a function that returns runs once per leadership and keeps its signal, and one that throws restarts", async (context) => {
+  const sim = await Replicas.open(context);
+  const [follower, , leader] = sim.engines;
+  const signals: AbortSignal[] = [];
+  const errors: unknown[] = [];
+  const work = leader.whileLeader("returns", ({ signal }) => signals.push(signal));
+  leader.whileLeader("throws", { onError: (error) => errors.push(error) }, () => Promise.reject(new Error("again")));
+  await sim.advance(5_000);
+  assert.deepEqual([signals.length, signals[0]!.aborted, work.state, errors.length], [1, false, "running", 3]);
+  await sim.wait(leader.cluster.moveLeader(follower.memberId));
+  await sim.advance(100);
+  assert.deepEqual([signals[0]!.reason.code, work.state], ["LOST", "waiting"]);
+  await sim.wait(work.close());
+});
+
+test("during a deployment that replaces a singleton, the leader waits for it as for any holder", async (context) => {
+  const sim = await Replicas.open(context);
+  const old = sim.engines[0].singleton("job", ({ signal }) => whenAborted(signal));
+  await sim.advance(500);
+  const next = sim.engines[2].whileLeader("job", () => {});
+  await sim.advance(20_000);
+  assert.deepEqual([old.state, next.state], ["running", "waiting"]);
+  await sim.wait(old.close());
+  await sim.advance(100);
+  assert.equal(next.state, "running");
+});
+
+const MUTANTS: Readonly<Record<string, Edit & { readonly scenario: number; readonly failure: RegExp }>> = {
+  "a new leader waits for its predecessor's lease": {
+    file: "features/tasks/client/leader-task.ts",
+    find: "claim.term >= own.term",
+    replace: "true",
+    scenario: 0,
+    failure: /a successor has started/,
+  },
+  "a new leader does not wait for a live predecessor": {
+    file: "features/tasks/client/leader-task.ts",
+    find: "if (mayBeStopping(claim))",
+    replace: "if (false)",
+    scenario: 1,
+    failure: /the runs do not overlap/,
+  },
+  "a deposed leader keeps working": {
+    file: "features/tasks/client/leader-task.ts",
+    find: "tenure.cancel(lostError)",
+    replace: "undefined",
+    scenario: 3,
+    failure: /the runs do not overlap/,
+  },
+};
+
+for (const [name, { scenario, failure, ...edit }] of unlessShort(Object.entries(MUTANTS)))
+  test(`detects the mutant: ${name}`, async (context) => {
+    const built = await buildSimulator<typeof simulate>([edit], "src/features/tasks/test/leader-task-scenarios.ts");
+    context.after(built.close);
+    await assert.rejects(built.simulate(context, SCENARIO_NAMES[scenario]!), failure);
+  });

@@ -1,0 +1,101 @@
+/** Scenarios of whileLeader() on three simulated members, for the shipped code and for mutants. */
+import assert from "node:assert/strict";
+import type { TestContext } from "node:test";
+import { Replicas } from "../../../client/test/replicas.ts";
+import { whenAborted } from "../../../client/test/wait-helpers.ts";
+import type { Engine } from "../../../engine/engine.ts";
+import type { LockContext } from "../../locks/api.ts";
+
+interface Run {
+  readonly member: string;
+  readonly context: LockContext;
+  readonly startedAt: number;
+  endedAt?: number;
+}
+
+/** Declares the task on every member. n3 leads at first. Each run takes `stopMs` to end after its signal. */
+async function start(context: TestContext, stopMs = 0): Promise<{ sim: Replicas; runs: Run[]; declare(engine: Engine): void }> {
+  const sim = await Replicas.open(context);
+  const runs: Run[] = [];
+  const declare = (engine: Engine): void =>
+    void engine.whileLeader("tasks/lead", { onError: () => {} }, async (lock) => {
+      const run: Run = { member: engine.name, context: lock, startedAt: sim.now };
+      runs.push(run);
+      await whenAborted(lock.signal);
+      await sim.sleep(stopMs);
+      run.endedAt = sim.now;
+    });
+  for (const engine of sim.engines) declare(engine);
+  await sim.advance(3_000);
+  assert.deepEqual(
+    runs.map(({ member }) => member),
+    ["n3"],
+    "only the leader runs the function",
+  );
+  return { sim, runs, declare };
+}
+
+async function assertFenced(sim: Replicas, [old, next]: readonly Run[]): Promise<void> {
+  assert.ok(next!.context.token > old!.context.token, "the successor has a higher token");
+  const write = { success: [{ put: "owner", value: "" }] } as const;
+  await assert.rejects(sim.wait(old!.context.txn(write)), { code: "LOST" }, "the old run is fenced");
+  await sim.wait(next!.context.txn(write));
+}
+
+const SCENARIOS = {
+  "a successor starts within a second of a kill, and the preferred member takes the work back": async (context) => {
+    const { sim, runs, declare } = await start(context);
+    sim.kill(sim.node("n3"));
+    await sim.advance(1_000);
+    assert.equal(runs.length, 2, "a successor has started");
+    sim.start(sim.node("n3"));
+    await sim.advance(1_000);
+    declare(sim.engines[2]);
+    await sim.advance(20_000);
+    assert.deepEqual([runs.length, runs[2]!.member], [3, "n3"]);
+    await assertFenced(sim, runs.slice(1));
+  },
+
+  "after a transfer, the successor waits until the old function has settled": async (context) => {
+    const { sim, runs } = await start(context, 2_000);
+    await sim.wait(sim.engines[2].cluster.moveLeader(sim.engines[0].memberId));
+    await sim.advance(100);
+    assert.ok(runs[0]!.context.signal.aborted, "the deposed leader is told to stop");
+    await sim.advance(2_200);
+    assert.ok(runs[1]!.startedAt >= runs[0]!.endedAt!, "the runs do not overlap");
+  },
+
+  "a function that ignores its signal delays the successor for five seconds, and is fenced": async (context) => {
+    const { sim, runs } = await start(context, 60_000);
+    await sim.wait(sim.engines[2].cluster.moveLeader(sim.engines[0].memberId));
+    await sim.advance(4_500);
+    assert.equal(runs.length, 1, "the runs do not overlap yet");
+    await sim.advance(1_000);
+    assert.equal(runs.length, 2, "a successor has started");
+    await assertFenced(sim, runs);
+  },
+
+  "a leader that is cut off stops before its successor starts": async (context) => {
+    const { sim, runs } = await start(context);
+    sim.isolate("n3");
+    await sim.advance(3_500);
+    assert.equal(runs.length, 2, "a successor has started");
+    assert.ok(runs[1]!.startedAt >= runs[0]!.endedAt!, "the runs do not overlap");
+  },
+
+  "a paused leader wakes up fenced": async (context) => {
+    const { sim, runs } = await start(context);
+    sim.pause(sim.node("n3"));
+    await sim.advance(3_500);
+    assert.equal(runs.length, 2, "a successor has started");
+    sim.resume(sim.node("n3"));
+    await assertFenced(sim, runs);
+    assert.ok(runs[0]!.context.signal.aborted);
+  },
+} satisfies Record<string, (context: TestContext) => Promise<void>>;
+
+export const SCENARIO_NAMES: readonly string[] = Object.keys(SCENARIOS);
+
+export function simulate(context: TestContext, name: string): Promise<void> {
+  return SCENARIOS[name as keyof typeof SCENARIOS](context);
+}
