@@ -13,7 +13,7 @@ export default {
     "scripts/{bundle,check-layers,check-mutants,check-width,codecs,kubernetes-schema,schema,test-group}.mjs",
     "scripts/executable/{build,main,thread-files}.mjs",
     "examples/*.ts",
-    "examples/{bank,bundle}/*.ts",
+    "examples/{bundle,coordination}/*.ts",
     "examples/service/{main,replica}.ts",
     "examples/demo/{main,node}.ts",
     "bench/page/main.ts",

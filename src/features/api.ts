@@ -93,8 +93,6 @@ export interface Features {
   /**
    * Returns typed access to the documents under `name/`. Sends no request and does not need to be closed. Keep lock
    * names outside that prefix, or their keys appear in the collection's watches.
-   *
-   * @experimental
    */
   collection<In, Out>(name: string, options: CollectionOptions<In, Out>): Collection<In, Out>;
   /**

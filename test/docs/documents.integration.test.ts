@@ -16,7 +16,7 @@ import {
 
 const PAGES = DOCUMENTS.filter((name) => !PAGES_WITH_KEYV.includes(name));
 /** The short form compiles every page, but runs only these. */
-const MAIN_PAGES = /\/(?:tutorial|queues|bullmq|cache|sessions|locks|backups|deploy|web-and-worker|stopping)\.md$/;
+const MAIN_PAGES = /\/(?:queues|bullmq|cache|sessions|locks|backups|deploy|web-and-worker|stopping)\.md$/;
 
 test("every TypeScript block in the documentation compiles", () => {
   assertCompiles(PAGES.flatMap(extractBlocks));

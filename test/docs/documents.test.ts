@@ -1,6 +1,6 @@
 /** Tests that the documentation's code can be run, its links resolve, and every error code has a heading. */
 import assert from "node:assert/strict";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
@@ -24,14 +24,34 @@ test("these tests run every TypeScript block of a guide", () => {
 const visibleText = (page: string): string =>
   readText(page).replaceAll(/<!-- \w+: written by [^]*?<!-- end of \w+ -->|<!--[^]*?-->/g, "");
 
-test("at most five pages lead from the README to a deployed pair, each ending with a link to the next", () => {
-  const pages = ["README.md"];
-  while (pages.at(-1) !== "docs/guides/deploy.md") {
-    const page = pages.at(-1)!;
+test("the README leads to the tutorial, and four pages lead from the one without Redis to a deployed pair", () => {
+  const nextOf = (page: string): string => {
     const [, next] = /\*\*Next: \[[^\]]+\]\(([^)]+)\)\.\*\*\n$/.exec(readText(page)) ?? [];
     assert.ok(next !== undefined, `${page} does not end with a link to the next page`);
-    assert.ok(pages.push(path.posix.join(path.posix.dirname(page), next)) <= 5, pages.join(", "));
-  }
+    return path.posix.join(path.posix.dirname(page), next);
+  };
+  assert.equal(nextOf("README.md"), "docs/tutorial.md");
+  const pages = ["docs/redis-tutorial.md"];
+  assert.ok(linkTargets("README.md").includes(pages[0]!));
+  while (pages.at(-1) !== "docs/guides/deploy.md") assert.ok(pages.push(nextOf(pages.at(-1)!)) <= 4, pages.join(", "));
+});
+
+test("the index of docs/ names every page, and that of examples/ every example", () => {
+  const index = "docs/README.md";
+  const linked = new Set([index, ...linkTargets(index)]);
+  const pages = DOCUMENTS.filter((name) => /^docs\/(?!decisions\/)/.test(name));
+  assert.deepEqual(
+    pages.filter((page) => !linked.has(page) && !readText(index).includes(`\`${page}\``)),
+    [],
+  );
+  const examples = ["examples", "examples/coordination"].flatMap((directory) => readdirSync(path.join(ROOT, directory)));
+  assert.deepEqual(
+    examples.filter(
+      (name) => !/^(?:README\.md|coordination|.*\.env)$/.test(name) && !readText("examples/README.md").includes(`\`${name}\``),
+    ),
+    [],
+  );
+  for (const target of linkTargets("examples/README.md")) assert.ok(existsSync(path.join(ROOT, target)), target);
 });
 
 /** What the site's column shows without scrolling, in a window that is 1,280 pixels wide. */

@@ -1,5 +1,5 @@
 /**
- * Follows the README, the tutorial and the server page in a fresh clone, running every command exactly as written.
+ * Follows the README, the tutorials and the server page in a fresh clone, running every command exactly as written.
  * Requires the npm registry for dependencies, and the default ports, which no other test file may
  * use.
  */
@@ -12,7 +12,8 @@ import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { isPortFree } from "../../src/host/network/node-free-ports.ts";
-import { COMMANDS, Tutorial } from "./walkthrough.ts";
+import { followClusterTutorial } from "./cluster-tutorial.ts";
+import { COMMANDS, RedisTutorial } from "./walkthrough.ts";
 import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { NO_POSIX_SHELL } from "../support/platform.ts";
@@ -30,7 +31,7 @@ const NO_ETCDCTL =
   "etcdctl is not installed: run scripts/install-peers.sh etcd-3.4";
 
 test(
-  "the README, the tutorial and the server page work as written in a fresh clone",
+  "the README, the tutorials and the server page work as written in a fresh clone",
   { skip: NO_POSIX_SHELL, timeout: 600_000 },
   async (context) => {
     assert.ok(await isPortFree(2379), "this test needs port 2379: stop the server that listens there");
@@ -93,7 +94,7 @@ test(
     }
 
     async function checkTutorial(): Promise<void> {
-      const tutorial = await Tutorial.create(context, cwd, pathToFileURL(path.join(home, "bucket")).href);
+      const tutorial = await RedisTutorial.create(context, cwd, pathToFileURL(path.join(home, "bucket")).href);
       await tutorial.runAlone();
       await tutorial.restartFromBackup(await tutorial.crashOneOfTwo());
     }
@@ -104,6 +105,8 @@ test(
       if (command.startsWith("npm test")) continue;
       if (command.startsWith("npm start")) await checkStart(command);
       else if (command.startsWith("cd ")) cwd = (await runToCompletion(`${command} && pwd`)).trimEnd();
+      else if (command.endsWith("n1.env member.mjs")) await followClusterTutorial(context, cwd);
+      else if (/ member(?:\.mjs$| remove )/.test(command)) continue;
       else if (command.endsWith(" server.mjs")) {
         // The first of these commands stands for all.
         if (output !== undefined) await checkTutorial();

@@ -13,6 +13,31 @@ test("the performance page and its charts show exactly the recorded results", ()
   assert.deepEqual(outdated, [], "run npm run bench -- page --render");
 });
 
+test("each row of the README's measurements is on the performance page, with the better figure in bold", () => {
+  const recorded = readText("docs/performance.md").match(/^\|.*/gm)!;
+  const rows = readText("README.md").split("## How fast is it?")[1]!.split("\n## ")[0]!.match(/^\|.*/gm)!.slice(2);
+  assert.ok(rows.length > 5);
+  for (const row of rows) {
+    const cells = row
+      .split("|")
+      .slice(2)
+      .map((cell) => cell.trim())
+      .filter(Boolean);
+    const figures = cells.map((cell) => cell.replaceAll("*", ""));
+    assert.ok(
+      recorded.some((line) => figures.every((figure) => line.includes(`| ${figure} |`))),
+      row,
+    );
+    const [ours, theirs] = figures.map((figure) => Number(figure.replaceAll(/[^\d.]/g, ""))) as [number, number];
+    const isWin = ours > theirs === row.includes("/s");
+    assert.deepEqual(
+      cells.map((cell) => cell.startsWith("**")),
+      [isWin, !isWin],
+      row,
+    );
+  }
+});
+
 test("a chart shows a higher throughput as a win, and a higher cost as a loss", () => {
   const figures = new Figures({ ...RECORDING, parts: { part: { work: { ours: [4, 8, 400], theirs: [1, 2, 1] } } } });
   for (const [unit, ratio] of [

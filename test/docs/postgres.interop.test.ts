@@ -8,7 +8,7 @@ import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { repoPath } from "../support/paths.ts";
 import { POSTGRES_PASSWORD, PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { createApplication } from "./documents.ts";
-import { Tutorial } from "./walkthrough.ts";
+import { RedisTutorial } from "./walkthrough.ts";
 
 test("with PostgreSQL and no bucket", { skip: WITHOUT_POSTGRES, timeout: 300_000 }, async (context) => {
   const database = await PostgresServer.start();
@@ -27,7 +27,7 @@ test("with PostgreSQL and no bucket", { skip: WITHOUT_POSTGRES, timeout: 300_000
   });
 
   await context.test("the tutorial's pair survives a crash, and the loss of both disks after a stop", async (inner) => {
-    const tutorial = await Tutorial.create(inner, createApplication(), `${database.url}?prefix=tutorial`);
+    const tutorial = await RedisTutorial.create(inner, createApplication(), `${database.url}?prefix=tutorial`);
     await tutorial.runAlone();
     await tutorial.restartFromBackup(await tutorial.crashOneOfTwo());
   });

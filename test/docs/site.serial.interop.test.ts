@@ -50,7 +50,7 @@ async function checkFiles(context: TestContext): Promise<void> {
   await context.test("every document is in the sidebar and in llms.txt", () => {
     const [sidebar = ""] = /<nav class="sidebar[^]*?<\/nav>/.exec(files.get("/tutorial/")!) ?? [];
     for (const document of DOCUMENTS.filter((name) => /^docs\/(?!decisions)/.test(name))) {
-      const slug = document.slice("docs/".length, -".md".length);
+      const slug = document.slice("docs/".length, -".md".length).toLowerCase();
       assert.ok(sidebar.includes(`href="/${slug}/"`), document);
       assert.ok(files.get("/llms.txt")!.includes(`](${slug}.md)`), document);
     }
@@ -131,7 +131,7 @@ test("the documentation site", { timeout: 1_100_000 }, async (context) => {
 
     await inner.test("copying a terminal transcript omits its prompt and output", async () => {
       await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
-      await page.goto("/tutorial/");
+      await page.goto("/redis-tutorial/");
       await page.locator("figure", { hasText: "$ node --env-file=.env server.mjs" }).getByRole("button").click();
       await page.getByText("Copied!").waitFor();
       assert.equal(await page.evaluate("navigator.clipboard.readText()"), "node --env-file=.env server.mjs");
@@ -149,7 +149,7 @@ test("the documentation site", { timeout: 1_100_000 }, async (context) => {
         assert.equal(await page.evaluate("document.documentElement.scrollWidth"), 375, url);
       }
       await page.getByRole("button", { name: "Menu" }).click();
-      await page.getByRole("link", { name: "Tutorial: survive a crash" }).click();
+      await page.getByRole("link", { name: "Tutorial: run a cluster of three" }).click();
       await page.waitForURL("/tutorial/");
     });
     assert.deepEqual(problems, []);

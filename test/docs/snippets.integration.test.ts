@@ -37,7 +37,7 @@ declare const encryptionKey: string, secret: string, user: string, order: string
 declare const pool: PostgresConnection & { end(): Promise<void> }, AzureStore: new (container: string) => ObjectStore;
 declare const db: { transaction(work: (tx: SqlExecutor) => Promise<unknown>): Promise<unknown> };
 declare const outbox: Outbox, tx: { run(text: string, values: unknown[]): Promise<object[]> };
-declare const transfer: Work, exportCatalog: Work, runExport: Work, sync: Work, send: Work, backUp: Work;
+declare const transfer: Work, exportCatalog: Work, runExport: Work, sync: Work, send: Work, backUp: Work, reconcile: Work;
 `;
 const EXPRESS = `import { rateLimit } from "express-rate-limit"; import session from "express-session";
 import { createExpressSessionStore } from "d-engine/express-session"; declare const app: import("express").Express;`;

@@ -10,7 +10,7 @@ import { pathToFileURL } from "node:url";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { VERSION } from "../../src/version.ts";
 import { DOCUMENTS, extractBlocks, createApplication, runBlocks } from "./documents.ts";
-import { COMMANDS, Tutorial } from "./walkthrough.ts";
+import { COMMANDS, RedisTutorial } from "./walkthrough.ts";
 import { readText, repoPath } from "../support/paths.ts";
 
 const options = { timeout: 280_000 };
@@ -27,7 +27,7 @@ test("the code in README.md runs", options, (context) => runBlocks(context, runn
 
 test("the tutorial's replicas share sessions, a limit and jobs, and one survives the other's crash", options, async (context) => {
   const cwd = createApplication();
-  const tutorial = await Tutorial.create(context, cwd, pathToFileURL(path.join(cwd, "bucket")).href);
+  const tutorial = await RedisTutorial.create(context, cwd, pathToFileURL(path.join(cwd, "bucket")).href);
   await tutorial.crashOneOfTwo();
 });
 

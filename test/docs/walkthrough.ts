@@ -1,4 +1,4 @@
-/** Extracts the commands and programs of the README, the tutorial and the server page for the tests that run them. */
+/** Extracts the commands and programs of the README, the tutorials and the server page for the tests that run them. */
 import assert from "node:assert/strict";
 import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -9,7 +9,9 @@ import { until } from "../../src/host/test/until.ts";
 import { readText } from "../support/paths.ts";
 
 /** The pages in the order in which a new user follows them. */
-const TEXT: string = ["README.md", "docs/tutorial.md", "docs/server.md"].map((page) => readText(page)).join("");
+const TEXT: string = ["README.md", "docs/tutorial.md", "docs/redis-tutorial.md", "docs/server.md"]
+  .map((page) => readText(page))
+  .join("");
 
 export interface ShellCommand {
   readonly command: string;
@@ -33,8 +35,8 @@ export const FILES: ReadonlyMap<string, string> = new Map(
   ]),
 );
 
-/** The tutorial's application in a directory that has its dependencies, and a browser that visits it. */
-export class Tutorial {
+/** The application of the tutorial without Redis, in a directory that has its dependencies, and a browser that visits it. */
+export class RedisTutorial {
   readonly #context: TestContext;
   readonly #cwd: string;
   #cookie = "";
@@ -46,14 +48,14 @@ export class Tutorial {
   }
 
   /** Saves its files, with free ports and with `url` as the reader's database. */
-  static async create(context: TestContext, cwd: string, url: string): Promise<Tutorial> {
+  static async create(context: TestContext, cwd: string, url: string): Promise<RedisTutorial> {
     const ports = new Map((await freePorts(4)).map((port, at) => [["8080", "8082", "7381", "7382"][at]!, String(port)]));
     for (const [name, text] of FILES)
       writeFileSync(
         path.join(cwd, name),
         text.replaceAll(/\b(?:808[02]|738[12])\b/g, (port) => ports.get(port)!).replaceAll(/postgres:\S+/g, url),
       );
-    return new Tutorial(context, cwd);
+    return new RedisTutorial(context, cwd);
   }
 
   /** Step 2. */

@@ -49,7 +49,7 @@ for (const [name, { command, creates }] of Object.entries(MANAGERS)) {
     const scripts = { example: `${name === "Bun" ? command : "node"} app.mjs`, cli: "d-engine --version" };
     write(directory, {
       "package.json": JSON.stringify({ name: "application", private: true, scripts }),
-      "app.mjs": transformSync(extractBlocks("README.md").at(-1)!.code, { loader: "ts" }).code,
+      "app.mjs": transformSync(extractBlocks("README.md")[0]!.code, { loader: "ts" }).code,
     });
     cpSync(path.join(tools!, TARBALL), path.join(directory, TARBALL));
     const environment = environmentIn(temporaryDirectory());
@@ -60,7 +60,7 @@ for (const [name, { command, creates }] of Object.entries(MANAGERS)) {
     };
     manage("add", `./${TARBALL}`);
     assert.ok(existsSync(path.join(directory, creates)), creates);
-    assert.match(manage("run", "example"), /^invoicing$[^]*^mailing /m);
+    assert.match(manage("run", "example"), /^active\nreset$/m);
     assert.ok(manage("run", "cli").includes(`\nd-engine: ${VERSION}\n`));
   });
 }

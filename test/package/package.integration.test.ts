@@ -150,6 +150,9 @@ test("the published package contains the library, types and documentation, but n
     "dist/index.js",
     "dist/types/index.d.mts",
     "docs/errors.md",
+    "examples/README.md",
+    "examples/coordination/election.ts",
+    "examples/coordination/n1.env",
   ])
     assert.ok(files.includes(file), `${file} is published`);
   const manifest = JSON.parse(readFileSync(path.join(installed, "package.json"), "utf8")) as {
