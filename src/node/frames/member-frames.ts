@@ -21,7 +21,7 @@ export const FRAME_PLACEMENT = 50;
 export const FRAME_LINK_CHECK = 54;
 export const FRAME_RENEW_TIEBREAKER = 55;
 export const FRAME_RELAY = 56;
-export const FRAME_RESPONDING_PEERS = 58;
+export const FRAME_SILENT_PEERS = 58;
 const RELAY_HEADER_BYTES = 19;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
@@ -137,8 +137,8 @@ export const linkCheckFrame: JsonFrame<{ readonly step: "request" | "echo" | "re
   step: isOneOf(["request", "echo", "report"] as const),
 });
 
-/** The peers that the leader has recently heard from. */
-export const respondingPeersFrame: JsonFrame<{ readonly peers: readonly MemberId[] }> = jsonFrame(FRAME_RESPONDING_PEERS, {
+/** The peers that the leader has not heard from for an election timeout. */
+export const silentPeersFrame: JsonFrame<{ readonly peers: readonly MemberId[] }> = jsonFrame(FRAME_SILENT_PEERS, {
   peers: (value): value is readonly MemberId[] => Array.isArray(value) && value.length <= MEMBERS_MAX && value.every(isMemberId),
 });
 

@@ -24,7 +24,7 @@ import {
   FRAME_PLACEMENT,
   FRAME_RENEW_TIEBREAKER,
   FRAME_REPAIRED,
-  FRAME_RESPONDING_PEERS,
+  FRAME_SILENT_PEERS,
 } from "../frames/member-frames.ts";
 import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
 import { Admission } from "./connections/admission.ts";
@@ -210,7 +210,7 @@ export class Membership {
         oneWayProbe.onLinkCheck(from, bytes, now);
         ledger.recheck();
       },
-      [FRAME_RESPONDING_PEERS]: (from, bytes, raft) => this.reportedLiveness.onRespondingPeers(from, bytes, raft),
+      [FRAME_SILENT_PEERS]: (from, bytes, raft, now) => this.reportedLiveness.onSilentPeers(from, bytes, raft, now),
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
       [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
     };

@@ -1,7 +1,7 @@
 /**
  * Decides which members listMembers() and watchMembers() report as alive (decision 230). The cluster does not act on it.
  *
- * Only the leader hears from every member, so it tells the others which ones respond. Without a leader, a member asks its peers
+ * Only the leader hears from every member, so it tells the others which ones are silent. Without a leader, a member asks its peers
  * itself. Each member then applies hysteresis, so that a quick restart or an election causes no event, and a member that
  * keeps failing does not flap.
  */
@@ -9,7 +9,7 @@ import type { MemberId } from "../../../core/raft/configuration.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import type { NodeContext } from "../../context/node-context.ts";
-import { linkCheckFrame, respondingPeersFrame } from "../../frames/member-frames.ts";
+import { linkCheckFrame, silentPeersFrame } from "../../frames/member-frames.ts";
 import type { PeerLiveness } from "./peer-liveness.ts";
 
 /** Election timeouts for which a peer must not respond before it is reported as dead. Noticing its silence takes one more. */
@@ -20,11 +20,14 @@ const RECOVERY_TIMEOUTS_MAX = 32;
 /** A failure is a relapse if it comes within this many election timeouts of a recovery. */
 const RELAPSE_TIMEOUTS = 30;
 
+/** The leader's list of silent peers is valid for this many, in case the frame that empties it is lost. */
+const LIST_TIMEOUTS = 3;
+
 class PeerReport {
   isAlive = false;
   /** When `isAlive` changes, unless the peer contradicts that first. */
   changesAt: number = Number.POSITIVE_INFINITY;
-  /** 0 until the first failure, so that a peer is alive from its first response. */
+  /** 0 until the first failure, so that a peer is alive from its first connection. */
   recoveryTimeouts = 0;
   recoveredAt: number = Number.NEGATIVE_INFINITY;
 }
@@ -38,9 +41,9 @@ export class ReportedLiveness implements PolledComponent {
   readonly #liveness: PeerLiveness;
   readonly #reports = new Map<MemberId, PeerReport>();
   /** The last list that this member has sent as the leader, or has received from one. */
-  #responding: readonly MemberId[] | undefined;
-  #sent = { term: 0, at: 0 };
-  #probeAt = 0;
+  #silent = { peers: [] as readonly MemberId[], term: 0, at: 0 };
+  /** Infinity until this member has had a leader. Its connections are new until then, so they need no test. */
+  #probeAt = Number.POSITIVE_INFINITY;
 
   constructor(context: NodeContext, liveness: PeerLiveness) {
     this.#context = context;
@@ -68,21 +71,20 @@ export class ReportedLiveness implements PolledComponent {
     return deadline;
   }
 
-  onRespondingPeers(from: MemberId, frame: Uint8Array, raft: Raft): void {
-    if (from === raft.leader) this.#responding = respondingPeersFrame.decode(frame)?.peers ?? this.#responding;
+  onSilentPeers(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
+    const peers = silentPeersFrame.decode(frame)?.peers;
+    if (from === raft.leader && peers !== undefined) this.#silent = { peers, term: raft.term, at: now };
   }
 
-  /** Frames can be lost, so an unchanged list is repeated once per election timeout. */
+  /** Frames can be lost, so a list that is not empty is repeated once per election timeout. A healthy cluster sends nothing. */
   #broadcast({ term }: Raft, peers: readonly MemberId[], now: number): void {
     const { options, send } = this.#context;
-    const responding = peers.filter((peer) => this.#liveness.isHeard(peer, now));
-    const isRecent = term === this.#sent.term && now < this.#sent.at + options.electionTimeoutMs;
-    if (isRecent && areEqual(responding, this.#responding ?? [])) return;
-    this.#responding = responding;
-    this.#sent = { term, at: now };
-    // A lone follower has no peer but the leader to learn about.
-    if (peers.length === 1) return;
-    for (const peer of responding) send(peer, "urgent", respondingPeersFrame.encode({ peers: responding }));
+    const last = this.#silent;
+    const silent = peers.filter((peer) => !this.#liveness.isHeard(peer, now));
+    const isRecent = term === last.term && now < last.at + options.electionTimeoutMs;
+    if (areEqual(silent, last.peers) && (isRecent || silent.length === 0)) return;
+    this.#silent = { peers: silent, term, at: now };
+    for (const peer of peers) if (!silent.includes(peer)) send(peer, "urgent", silentPeersFrame.encode({ peers: silent }));
   }
 
   /** Requests an echo from every peer twice per election timeout, once that long has passed without a leader. */
@@ -93,9 +95,11 @@ export class ReportedLiveness implements PolledComponent {
     if (leader === undefined) for (const peer of peers) send(peer, "urgent", linkCheckFrame.encode({ step: "request" }));
   }
 
-  #responds({ leader }: Raft, peer: MemberId, now: number): boolean {
-    if (peer === leader || leader === undefined || this.#responding === undefined) return this.#liveness.isHeard(peer, now);
-    return this.#responding.includes(peer);
+  #responds({ id, leader }: Raft, peer: MemberId, now: number): boolean {
+    if (this.#probeAt === Number.POSITIVE_INFINITY) return this.#liveness.isConnected(peer);
+    if (leader === undefined || leader === id || leader === peer) return this.#liveness.isHeard(peer, now);
+    const { peers, at } = this.#silent;
+    return !peers.includes(peer) || now >= at + LIST_TIMEOUTS * this.#context.options.electionTimeoutMs;
   }
 
   /** Returns whether the peer is now reported as alive. */
@@ -107,7 +111,9 @@ export class ReportedLiveness implements PolledComponent {
       report.changesAt = Number.POSITIVE_INFINITY;
       return responds;
     }
-    const timeouts = responds ? report.recoveryTimeouts : FAILURE_TIMEOUTS;
+    // Without a connection, the only evidence may be that the leader's list has yet to arrive.
+    const recoveryTimeouts = Math.max(report.recoveryTimeouts, this.#liveness.isConnected(peer) ? 0 : RECOVERY_TIMEOUTS_MIN);
+    const timeouts = responds ? recoveryTimeouts : FAILURE_TIMEOUTS;
     report.changesAt = Math.min(report.changesAt, now + timeouts * electionTimeoutMs);
     if (now < report.changesAt) return report.isAlive;
 
