@@ -91,7 +91,7 @@ export class Operator {
   }
 
   async #move(engine: Engine, to: string | undefined): Promise<void> {
-    const before = engine.leader();
+    const before = knownLeader(engine);
     const electionsBefore = this.#leaders.size;
     const target = this.#cluster.nodes.find(({ memberId }) => memberId === to);
     try {
@@ -102,7 +102,7 @@ export class Operator {
       return;
     }
     this.counts.moved++;
-    const after = engine.leader();
+    const after = knownLeader(engine);
     // A caller that was suspended may learn of the transfer and of later elections at the same time.
     const wasSucceeded = [...this.#leaders]
       .slice(electionsBefore)
@@ -114,6 +114,12 @@ export class Operator {
         `to ${to ?? "anyone"} from ${JSON.stringify(before)}: ${JSON.stringify(after)}`,
       );
   }
+}
+
+/** Unlike leader(), this includes a member that has won its election and is still catching up. */
+function knownLeader(engine: Engine): { readonly id: string; readonly term: number } | undefined {
+  const { leader, term } = internalsOf(engine)!.status.node;
+  return leader === undefined ? undefined : { id: leader, term };
 }
 
 function knowsAddresses(engine: Engine, urls: ReadonlyMap<string, readonly string[]>): boolean {

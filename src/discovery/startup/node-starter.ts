@@ -207,7 +207,7 @@ export class NodeStarter {
       if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
       waits.checkJoinKey(this.#inspect(attempt));
       this.#monitor.isLearner = !replica.isVoter;
-      if (engine.leader() !== undefined) this.#monitor.onLeader();
+      if (internalsOf(engine)!.status.node.leader !== undefined) this.#monitor.onLeader();
       else if (await this.#isOutdated(attempt)) return false;
     }
   }
@@ -246,12 +246,12 @@ export class NodeStarter {
     try {
       const newest = await this.#monitor.readNewest(ledger);
       if (newest?.number !== generation.number || newest.sealedIndex !== undefined) return true;
-      if (engine.leader() !== undefined) return false;
+      if (internalsOf(engine)!.status.node.leader !== undefined) return false;
       const phase = await this.#monitor.readPhase(ledger, newest);
       if (hasEnded(phase)) return true;
       const addresses = await this.#monitor.findAddresses(newest);
       // The leader may have connected meanwhile. A new address is then just that of another replica that is joining.
-      if (engine.leader() !== undefined) return false;
+      if (internalsOf(engine)!.status.node.leader !== undefined) return false;
       if (addresses.some((address) => !join.includes(address)) || (isLedgerStale && !this.#monitor.isLedgerStale)) return true;
       await this.#monitor.updateAdvice(ledger, newest, phase);
     } catch (error) {
