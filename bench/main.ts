@@ -41,6 +41,7 @@ import { measureDashboard } from "./dashboard.ts";
 import { measureInspection } from "./inspection.ts";
 import { measureTakeover } from "./takeover.ts";
 import { measureTombstones } from "./tombstones.ts";
+import { measureBackends } from "./backends.ts";
 import { measureLocks } from "./locks.ts";
 import { measureChannels } from "./channels.ts";
 import { measureJobGroups } from "./job-groups.ts";
@@ -543,6 +544,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   growth: () => measureGrowth(context),
   transfer: () => measureTransferLatency(context),
   store: compareStores,
+  backends: () => measureBackends(context),
   keys: measureManyKeys,
   increment: () => measureIncrements(context),
   view: () => measureViewReads(context),

@@ -56,6 +56,7 @@ bullmq      npm
 bullmq-5    npm
 shutdown    npm
 keyv        npm
+rocksdb     npm
 nextjs      npm
 tinyproxy   apt-get
 dnsmasq     apt-get
@@ -174,6 +175,12 @@ install_keyv() {
     cacheable@2.6.0 better-auth@1.7.30
   npm install --prefix 6 --ignore-scripts --no-audit --no-fund keyv@6.2.0 @keyv/redis@6.2.0
   provide "KEYV_LIBRARIES=$PWD"
+}
+
+# npm skips the binding's prebuilt library unless Node.js is new enough, or --force is given.
+install_rocksdb() {
+  npm install --prefix . --ignore-scripts --force --no-audit --no-fund @harperfast/rocksdb-js@2.15.0
+  provide "ROCKSDB_LIBRARIES=$PWD"
 }
 
 # The previous major version, whose queues importFromRedis() reads.

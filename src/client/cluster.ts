@@ -151,6 +151,11 @@ export interface Status {
   readonly cacheBytes: number;
   /** Size of this node's files: WAL, record store and snapshots. 0 if it has no files. */
   readonly diskBytes: number;
+  /**
+   * The storage backend that holds this node's log and state: "segments", "sqlite", or a module's `name`, which defaults to its
+   * URL. Undefined if the node has no files, and for etcd.
+   */
+  readonly recordStore: string | undefined;
   /** False if a power failure can lose acknowledged writes, as with `unsafeNoFsync` or "memory:". */
   readonly durable: boolean;
   /**

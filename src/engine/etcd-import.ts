@@ -14,6 +14,7 @@ import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "../storage/data-directory-lock.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
+import { BACKEND_FILE } from "../storage/backends/backend-file.ts";
 import { parseSegmentNumber } from "../storage/log/segment.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { restoreEngine } from "./restore.ts";
@@ -34,7 +35,7 @@ export async function importEtcdDirectory(
     const staged = join(directory, "import");
     let result: RestoreResult | undefined;
     if (!existsSync(staged)) {
-      if (readdirSync(directory).some((name) => parseSegmentNumber(name) !== undefined))
+      if (readdirSync(directory).some((name) => parseSegmentNumber(name) !== undefined || name === BACKEND_FILE.name))
         throw invalidArgument(
           "dataDir",
           `${directory} was imported before and has lost its identity file; keep it, and restore a backup elsewhere`,

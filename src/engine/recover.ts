@@ -83,7 +83,8 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
     const { name } = source.identity;
     const { bumpRevision, warnings } = chooseRevisionBump(source.kv, createNodeClock().wallNow());
     const backup = { ...source, isReserved: true };
-    const revision = await createMemberDirectory(directory, { backup, name, bootstrap: undefined, bumpRevision, signal });
+    const member = { backup, name, bootstrap: undefined, bumpRevision, signal, store: source.backend?.setting };
+    const revision = await createMemberDirectory(directory, member);
     const { clusterId } = readMemberIdentity(directory)!;
     const oldDataDir = inPlace ? installStagedMember(from) : from;
     const { keys, leftOut } = source;

@@ -15,6 +15,7 @@ import { PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { writeRestoredMember, type InitialState } from "../node/membership/identity/restored-member.ts";
 import { chooseRevisionBump } from "../node/membership/identity/start-revision.ts";
+import type { BackendSetting } from "../storage/storage.ts";
 import { LOCK_FILE } from "../storage/data-directory-lock.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import { diskThreadFile, hasThreadFile } from "../thread-files.ts";
@@ -123,6 +124,8 @@ export function checkRestore(options: RestoreOptions): RestoredMember & { readon
 interface MemberSeed extends RestoredMember {
   readonly bumpRevision: number;
   readonly backup: InitialState;
+  /** Default: the built-in backend. */
+  readonly store?: BackendSetting | undefined;
 }
 
 /** Returns whether the directory exists. Throws if it is not empty. */
@@ -140,9 +143,9 @@ function listContents(directory: string): string[] {
   return readdirSync(directory).filter((name) => ![PROCESSES_DIRECTORY, LOCK_FILE, GITIGNORE_FILE].includes(name));
 }
 
-async function writeMember(directory: string, { signal, ...member }: MemberSeed): Promise<Revision> {
+async function writeMember(directory: string, { signal, store, ...member }: MemberSeed): Promise<Revision> {
   const isThreaded = member.backup.kv.usedBytes >= DISK_THREAD_BYTES_MIN && hasThreadFile(diskThreadFile());
-  const storage = await openDiskStorage({ directory, unsafeNoFsync: false, thread: isThreaded ? "worker" : "inline" });
+  const storage = await openDiskStorage({ directory, unsafeNoFsync: false, store, thread: isThreaded ? "worker" : "inline" });
   try {
     const { identity, log } = storage.recovered;
     // The directory was empty when it was checked, so these files were written concurrently.

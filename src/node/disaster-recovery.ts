@@ -26,6 +26,7 @@ const RECOVERY_READ_BYTES_MAX = 1 << 20;
 
 export interface SurvivingMember extends InitialState {
   readonly identity: Identity;
+  readonly backend: Storage["backend"];
   /** The last configuration in the log. */
   readonly configuration: Configuration;
   /** The last entry in the log. */
@@ -80,6 +81,7 @@ export async function readSurvivingMember(
   const configuration = lastConfiguration(log) ?? log.base.configuration;
   return {
     identity,
+    backend: storage.backend,
     configuration,
     last: { index: log.lastIndex, term: log.terms.at(-1)!.term },
     stored,

@@ -43,6 +43,7 @@ export function inspect(
     cacheBytes: state.kv.data.evictable.bytes,
     poolIndexBytes: state.kv.data.budget.poolIndexBytes,
     diskBytes: storage.diskBytes,
+    recordStore: storage.backend?.name,
     isFull: quota.rejection !== undefined,
     leaderChanges: status.leaderChanges,
     proposalsPending: proposals.pending,

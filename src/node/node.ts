@@ -27,7 +27,7 @@ import { Inbox, type PeerFrame } from "./context/inbox.ts";
 import type { Identity, LifecyclePhase, NodeContext } from "./context/node-context.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import { earliestDeadline, type PolledComponent } from "./context/node-component.ts";
-import { createOpenProgressLogger } from "./context/open-progress.ts";
+import { createMoveLogger, createOpenProgressLogger } from "./context/open-progress.ts";
 import type { StateHost } from "./context/replicated-state.ts";
 import { KvState } from "./data/kv-state.ts";
 import { IterationTimer } from "./context/iteration-timer.ts";
@@ -213,7 +213,9 @@ export class Node {
     corruption: Corruption | undefined,
   ): Promise<Node> {
     const reportProgress = createOpenProgressLogger(environment.clock, deliver);
-    const onProgress = ({ bytes, maxBytes, expectedBytes }: DiskProgress): void => {
+    const reportMove = createMoveLogger(environment.clock, deliver);
+    const onProgress = ({ bytes, maxBytes, expectedBytes, move }: DiskProgress): void => {
+      if (move !== undefined) return reportMove(move);
       reportProgress("replaying", maxBytes === 0 ? 1 : bytes / maxBytes);
       if (expectedBytes !== undefined) prefaultSlabs(expectedBytes);
     };

@@ -17,7 +17,7 @@ import { PeerRequester } from "../transport/peer-requester.ts";
 import { PeerResolver } from "../transport/peer-resolver.ts";
 import { createTcpTransport } from "../transport/tcp-transport.ts";
 import type { Environment } from "./context/environment.ts";
-import type { NodeOptions } from "./context/node-options.ts";
+import { backendSettingOf, type NodeOptions } from "./context/node-options.ts";
 import { SNAPSHOT_WINDOW_BYTES_MAX } from "./limits.ts";
 import { COMMAND_BYTES_MAX, RAFT_LIMITS_DEFAULT } from "../core/limits.ts";
 import { createNeededQuotaWriter } from "./needed-quota-file.ts";
@@ -67,7 +67,7 @@ function createEnvironment(options: NodeOptions, openDisk: (options: DiskOptions
     openStorage: async ({ unsafeNoFsync, isCorrupt, onProgress }) => {
       const { directory, waitForDirMs, logSegmentBytes: segmentBytes } = options;
       if (directory === undefined) return createMemoryStorage();
-      const store = typeof options.store === "object" ? options.store : undefined;
+      const store = backendSettingOf(options);
       const port = await openDisk({ directory, unsafeNoFsync, waitForDirMs, segmentBytes, store });
       const maxTailBytes = Math.min(options.maxLogMemoryBytes, OPEN_LOG_TAIL_BYTES_MAX);
       return openStorageOn(port, { directory, unsafeNoFsync, isCorrupt, onProgress, maxTailBytes });

@@ -87,6 +87,8 @@ export interface MemberReport {
   readonly reservedBytes?: number;
   readonly diskBytes: number;
   /** As in `Status`. */
+  readonly recordStore?: string | undefined;
+  /** As in `Status`. */
   readonly alarms: readonly string[];
   readonly warnings: readonly string[];
   readonly peerProblems: readonly string[];

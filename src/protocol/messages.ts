@@ -376,6 +376,8 @@ export interface NodeInspection {
   readonly poolIndexBytes?: number | undefined;
   /** Total size of the log and state files. */
   readonly diskBytes: number;
+  /** The name of the storage backend. Undefined without a disk, and for etcd. */
+  readonly recordStore?: string | undefined;
   readonly isFull: boolean;
   /** Number of new leaders seen since the node was opened. */
   readonly leaderChanges: number;

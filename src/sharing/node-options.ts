@@ -46,7 +46,7 @@ const IDENTITY_OR_SECURITY: ReadonlySet<string> = new Set([
 ]);
 const GROUPS: ReadonlySet<string> = new Set(["peer", "limits", "backup"]);
 /** Values that mean the same as an omitted option. */
-const DEFAULTS: ReadonlySet<unknown> = new Set([undefined, false, "voter", "segments", "fail", "wait"]);
+const DEFAULTS: ReadonlySet<unknown> = new Set([undefined, false, "voter", "fail", "wait"]);
 
 /** The options must be valid. */
 export function describeNodeOptions(options: EngineOptions): NodeOptionValues {
@@ -84,8 +84,12 @@ export interface OptionsOfProcess {
 /** Throws INVALID_ARGUMENT if they conflict, and otherwise returns a warning if they differ. Neither reveals a value. */
 export function compareNodeOptions(own: OptionsOfProcess, host: OptionsOfProcess, pid: number): LogRecord | undefined {
   const names = [...new Set([...Object.keys(own.options), ...Object.keys(host.options)])].sort();
-  const differing = names.filter((name) => own.options[name] !== host.options[name]);
-  const conflicts = differing.filter((name) => IDENTITY_OR_SECURITY.has(name));
+  // A process without `recordStore` keeps whichever the directory has, so it agrees with any.
+  const isInherited = (name: string): boolean => name === "recordStore" && own.options[name] === undefined;
+  const differing = names.filter((name) => own.options[name] !== host.options[name] && !isInherited(name));
+  const conflicts = differing.filter(
+    (name) => IDENTITY_OR_SECURITY.has(name) && (name !== "recordStore" || name in host.options),
+  );
   // Discovery adds a suffix to a name that another replica has.
   if (own.name !== undefined && own.name !== host.name && own.name !== host.name?.replace(/-[0-9a-f]{6}$/, ""))
     conflicts.unshift("name");

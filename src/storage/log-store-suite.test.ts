@@ -22,6 +22,8 @@ const STORES: Readonly<Record<string, () => Promise<LogStore>>> = {
   "the memory storage": () => bootstrapped(createMemoryStorage()),
   "the disk storage inline": () => onDisk("inline"),
   "the disk storage in its thread": () => onDisk("worker"),
+  "a module's log on a simulated disk": async () =>
+    bootstrapped((await openSim(createSimFileSystem(), { backend: { module: "a" } })).storage),
   "the disk storage on a simulated disk": async () => bootstrapped((await openSim(createSimFileSystem())).storage),
 };
 

@@ -6,11 +6,14 @@
  *   data/NEXT/identity, *.log, store-...   the new member; afterward this directory is gone
  *   data/KEPT/identity, *.log, store-...   afterward the old member, complete
  *
+ * With another backend, the file `backend` takes the place of the segments, and the log that it names moves with the stores.
+ *
  * The identity is replaced first, atomically. The new identity specifies the entry at which its log
  * starts, which the old log does not match. After a crash midway, the directory therefore fails to
  * open until the replacement is run again and completes.
  */
 import type { FileSystem } from "../host/files/file-system.ts";
+import { BACKEND_FILE, LOG_STORE_NAME } from "./backends/backend-file.ts";
 import { IDENTITY_FILE, loadIdentity, saveIdentity } from "./identity-file.ts";
 import { STORE_NAME } from "./log/log-state.ts";
 import { parseSegmentNumber } from "./log/segment.ts";
@@ -26,7 +29,9 @@ export interface Replacement {
 }
 
 const isSegment = (name: string): boolean => parseSegmentNumber(name) !== undefined;
-const isStore = (name: string): boolean => STORE_NAME.test(name);
+const isBackendFile = (name: string): boolean => name === BACKEND_FILE.name;
+const isLog = (name: string): boolean => isSegment(name) || isBackendFile(name);
+const isStore = (name: string): boolean => STORE_NAME.test(name) || LOG_STORE_NAME.test(name);
 
 type Archival = Omit<Replacement, "next"> & { readonly identity: Uint8Array };
 
@@ -35,14 +40,14 @@ type Archival = Omit<Replacement, "next"> & { readonly identity: Uint8Array };
  * replacement. Throws a FileError, or CORRUPT if an identity is unreadable.
  */
 export function replaceMember(fileSystem: FileSystem, { directory, next, archive }: Replacement): void {
-  const hasLog = (path: string): boolean => fileSystem.list(path).some(isSegment);
+  const hasLog = (path: string): boolean => fileSystem.list(path).some(isLog);
   fileSystem.makeDirectory(archive);
   if (loadIdentity(fileSystem, archive) === undefined) copySmallFile(fileSystem, directory, archive, IDENTITY_FILE);
   copySmallFile(fileSystem, next, directory, IDENTITY_FILE);
   // The new log is a single file and moves before its store, so as long as `next` has a log, the
   // one in the directory is the old one. The old log moves after its store.
   if (hasLog(next) && hasLog(directory)) moveData(fileSystem, directory, archive);
-  move(fileSystem, next, directory, isSegment);
+  move(fileSystem, next, directory, isLog);
   move(fileSystem, next, directory, isStore);
   fileSystem.removeDirectory(next);
   fileSystem.syncDirectory(directory);
@@ -71,10 +76,14 @@ export function archiveCorruptMember(fileSystem: FileSystem, { directory, archiv
   moveData(fileSystem, directory, archive);
 }
 
-/** The shutdown record moves before its log, so that it is never compared with another log. */
+/**
+ * The shutdown record moves before its log, so that it is never compared with another log. The backend file moves last, because
+ * without it, segments that an interrupted move has left would count as the log.
+ */
 function moveData(fileSystem: FileSystem, from: string, to: string): void {
   move(fileSystem, from, to, (name) => isStore(name) || name === SHUTDOWN_FILE.name);
   move(fileSystem, from, to, isSegment);
+  if (fileSystem.exists(`${from}/${BACKEND_FILE.name}`)) move(fileSystem, from, to, isBackendFile);
 }
 
 function move(fileSystem: FileSystem, from: string, to: string, isMoved: (name: string) => boolean): void {

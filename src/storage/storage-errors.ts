@@ -11,14 +11,15 @@ export const ACCESS_HINT = " (give the data directory, or the volume that holds 
  * otherwise. The failed write may still have reached the disk, so `mayHaveApplied` is true.
  */
 export function diskError(error: FileError, usedBytes: number): EngineError {
-  const { operation, path, errno } = error;
+  const { operation, path, errno, reason } = error;
   const options = { mayHaveApplied: true, cause: error };
   if (isNoSpace(error)) {
     const details = { resource: "disk", used: usedBytes, max: usedBytes } as const;
     return new EngineError("NO_SPACE", `no space left on device: ${operation} ${path}`, details, options);
   }
   let hint = "";
-  if (errno === "ENOENT") hint = " (the file is missing; was the data directory deleted while the node was running?)";
+  if (reason !== undefined) hint = ` (${reason})`;
+  else if (errno === "ENOENT") hint = " (the file is missing; was the data directory deleted while the node was running?)";
   else if (errno === "EACCES") hint = ACCESS_HINT;
   else if (errno === "EBUSY")
     hint = " (another program holds the file; exclude the data directory from virus scans and file synchronization)";

@@ -11,6 +11,9 @@ import type { RecoveredLog, Vote } from "../core/raft/ready.ts";
 import type { EngineError } from "../errors.ts";
 import type { DiscardedTail } from "./storage-errors.ts";
 
+/** The value of the option `recordStore`, with a module as a specifier that import() accepts. It is valid JSON. */
+export type BackendSetting = "segments" | "sqlite" | { readonly module: string; readonly options?: unknown };
+
 /** One log write, all of which becomes durable together. */
 export interface LogWrite {
   readonly vote: Vote | undefined;
@@ -123,6 +126,8 @@ export interface Recovered {
 
 export interface Storage extends LogStore {
   readonly recovered: Recovered;
+  /** The backend that holds the log and the stores. Undefined without a disk. */
+  readonly backend?: { readonly name: string; readonly setting: BackendSetting } | undefined;
   /** See DataDirectoryLock.isFallback. */
   readonly hasFallbackLock?: boolean;
   /**
@@ -185,8 +190,8 @@ export interface Storage extends LogStore {
    */
   restoreReserve(): Promise<boolean>;
   /**
-   * Releases a quarter of `reserveBytes` on a full disk, so that the store has space for a batch.
-   * This happens only once until `full` clears. Once the store has caught up with the current log,
+   * Releases a part of `reserveBytes` on a full disk, so that the store has space for a batch. The built-in
+   * log does so only once until `full` clears. Once the store has caught up with the current log,
    * discard() can remove those entries. Do not call restoreReserve() before then, because it would take
    * the space back.
    */

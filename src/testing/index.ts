@@ -4,7 +4,7 @@
  */
 export { createTestCluster } from "./test-cluster.ts";
 export { objectStoreSuite } from "./object-store-suite.ts";
-export { recordStoreSuite } from "../storage/records/record-store-suite.ts";
+export { recordStoreSuite } from "./record-store-suite.ts";
 export type { SuiteCase } from "../storage/log-store-suite.ts";
-export type { RecordStoreCapabilities } from "../storage/records/record-store-suite.ts";
+export type { RecordStoreCapabilities } from "./record-store-suite.ts";
 export type { LinkFault, TestCluster, TestClusterOptions, TestMessage, TestNodeState } from "./test-cluster.ts";

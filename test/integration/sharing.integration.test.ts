@@ -320,14 +320,14 @@ test(
   },
 );
 
-test("store options that JSON cannot represent are compared, or rejected with a typed error", TIMEOUT, async (t) => {
+test("store options that JSON cannot represent are rejected with a typed error", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   await open(t, dataDir);
   const openWith = (options: unknown): Promise<Engine> => open(t, dataDir, { recordStore: { module: "store", options } });
-  await assert.rejects(openWith({ size: 1n }), { code: "INVALID_ARGUMENT", message: /different recordStore;/ });
+  await assert.rejects(openWith({ size: 1n }), { code: "INVALID_ARGUMENT", message: /must be plain JSON/ });
   const circular: unknown[] = [];
   circular.push(circular);
-  await assert.rejects(openWith(circular), { code: "INVALID_ARGUMENT", message: /circular/ });
+  await assert.rejects(openWith(circular), { code: "INVALID_ARGUMENT", message: /must be plain JSON/ });
 });
 
 test("with discovery, an engine attaches only to the node that stays", TIMEOUT, async (t) => {

@@ -33,7 +33,7 @@ import {
   type WatchEvent,
 } from "d-engine";
 import { connect } from "d-engine/client";
-import { openMemoryRecordStore, openSegmentRecordStore, type OpenRecordStore } from "d-engine/storage";
+import { openMemoryRecordStore, openSegmentRecordStore, openSqliteRecordStore, type OpenRecordStore } from "d-engine/storage";
 
 // Opening an engine.
 
@@ -371,7 +371,7 @@ export async function coordination(client: Client): Promise<number> {
 // d-engine/storage.
 
 export function recordStores(): readonly OpenRecordStore[] {
-  return [openMemoryRecordStore, openSegmentRecordStore];
+  return [openMemoryRecordStore, openSegmentRecordStore, openSqliteRecordStore];
 }
 
 export async function remoteClient(): Promise<Client> {

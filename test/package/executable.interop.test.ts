@@ -314,6 +314,18 @@ test("it serves on a read-only file system with a volume", { ...OPTIONS, skip: C
   await stop(server);
 });
 
+test("it moves a directory to SQLite, and recovers from it", OPTIONS, async (t) => {
+  for (const recordStore of ["segments", "sqlite"]) {
+    const { server, ready, cli } = await serve(t, "moved", `--record-store ${recordStore}`);
+    await ready();
+    await cli(`put ${recordStore} kept`);
+    assert.match(await cli("get segments"), /kept/);
+    assert.match(await cli("status"), new RegExp(`record store +${recordStore}`));
+    await stop(server);
+  }
+  assert.match(await createCli(t)(`recover --from-survivor ${file("moved")} --yes`), /with 2 keys/);
+});
+
 test("every command has run, and none has written beside the executable", async (t) => {
   await createCli(t)("version");
   assert.deepEqual([...untried], []);

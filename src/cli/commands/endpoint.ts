@@ -99,6 +99,7 @@ export function statusJson(response: Status): object {
     version: response.version,
     dataBytes: response.dbSizeInUse,
     diskBytes: response.diskBytes || response.dbSize,
+    ...(response.recordStore === "" ? {} : { recordStore: response.recordStore }),
     maxDataBytes: response.dbSizeQuota,
     role: roleOf(response),
     leader: response.leader,

@@ -78,6 +78,7 @@ export const status: CliCommand = remoteCommand("status")
       ["keys", keys?.count ?? unknownText ?? "unknown (permission denied)"],
       ["data", unknownText ?? `${formatSize(response.dbSizeInUse)}${quota}`],
       ["on disk", formatSize(response.diskBytes || response.dbSize)],
+      ...(response.recordStore === "" ? [] : [["record store", response.recordStore]]),
       ["alarms", response.errors.length === 0 ? "none" : response.errors.join(", ")],
       ...(backup === undefined ? [] : [["backup", formatBackup(backup)]]),
       ...featureLevelRows(response.featureLevels),

@@ -60,6 +60,7 @@ export class LocalMaintenance implements Maintenance {
       maxDataBytes,
       cacheBytes: inspection.cacheBytes ?? 0,
       diskBytes,
+      recordStore: inspection.recordStore,
       durable,
       alarms: collectAlarms(this.#status.node, inspection),
       peerProblems,

@@ -2,6 +2,7 @@
  * Log entries and their encoding (docs/formats.md). The leader encodes an entry once, and the same
  * bytes are sent to the other members and written to every log.
  */
+import { assert } from "../assert.ts";
 
 /** The kind of an entry. A leader appends an "empty" entry at the start of its term. */
 export type EntryKind = "command" | "configuration" | "empty";
@@ -83,4 +84,16 @@ export function decodeEntry(bytes: Uint8Array, offset: number): Entry | undefine
   if (!Number.isSafeInteger(index) || index < 1 || !Number.isSafeInteger(term) || term < 1) return undefined;
   if (!(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return undefined;
   return { index, term, clockMs, kind, featureLevel, record: bytes.subarray(offset, end) };
+}
+
+/** Decodes concatenated entries that have been verified. Their records are views into `bytes`. */
+export function decodeEntries(bytes: Uint8Array): Entry[] {
+  const entries: Entry[] = [];
+  for (let offset = 0; offset < bytes.byteLength;) {
+    const entry = decodeEntry(bytes, offset);
+    assert(entry !== undefined, "verified entries decode");
+    entries.push(entry);
+    offset += entry.record.byteLength;
+  }
+  return entries;
 }

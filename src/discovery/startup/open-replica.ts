@@ -7,6 +7,7 @@ import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { isOnVolume } from "../platform/volume.ts";
 import type { Random } from "../../host/random.ts";
+import { backendSettingOf } from "../../node/context/node-options.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
 import type { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../../engine/certificates/runtime-certificate.ts";
@@ -83,7 +84,9 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
   const closeBuckets = (): void => [regions, bucket, backup?.bucket].forEach((each) => each?.close());
   const openStorage = async (): Promise<Storage> => {
     const { openDiskStorage } = await import("../../storage/thread/disk-storage.ts");
-    return openDiskStorage({ directory, unsafeNoFsync, waitForDirMs, thread: "inline" });
+    // The node moves existing data to another backend, on its disk thread.
+    const store = backendSettingOf(node);
+    return openDiskStorage({ directory, unsafeNoFsync, waitForDirMs, store, keepsBackend: true, thread: "inline" });
   };
   // Only a replica that has to wait needs it.
   let requester: Promise<PeerRequester> | undefined;

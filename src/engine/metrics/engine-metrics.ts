@@ -137,6 +137,12 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
     ),
     gauge("etcd_debugging_mvcc_watcher_total", "The number of watches.", node?.watches),
     gauge("d_engine_disk_bytes", "Size of the WAL and the record store on disk in bytes.", node?.diskBytes),
+    metric(
+      "gauge",
+      "d_engine_record_store_info",
+      "The storage backend that holds the log and the state.",
+      node?.recordStore === undefined ? [] : [{ labels: { name: node.recordStore }, value: 1 }],
+    ),
     diskHistogram("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fdatasync calls.", "sync"),
     diskHistogram("etcd_disk_backend_commit_duration_seconds", "Latency of batch writes to the record store.", "commit"),
   ];

@@ -87,13 +87,12 @@ export function resolveDiscovery(
   };
 }
 
-function checkCombination({ dataDir, bootstrap, join, ifWiped, recordStore: store, peer }: EngineOptions): void {
+function checkCombination({ dataDir, bootstrap, join, ifWiped, peer }: EngineOptions): void {
   const conflicts = {
     "`bootstrap`": bootstrap !== undefined,
     "`join`": join !== undefined,
     'an ifWiped other than "replace"': ifWiped !== undefined && ifWiped !== "replace",
     'dataDir "memory:"': dataDir === "memory:",
-    "a custom recordStore": typeof store === "object",
   };
   for (const [what, isSet] of Object.entries(conflicts))
     if (isSet) throw invalidArgument("discovery", `cannot be combined with ${what}`);

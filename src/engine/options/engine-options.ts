@@ -160,7 +160,7 @@ export interface EngineOptions {
    * Lets identical replicas form one cluster: "s3://bucket/prefix", "postgres://…", "file:///directory" or
    * "dns:name[:port]", or a `pg` pool, a postgres.js instance or an ObjectStore, as in `backup.store`. It
    * replaces `bootstrap` and `join`. Engine.open then resolves only once this replica is ready, and close() leaves
-   * the cluster. See docs/guides/discovery.md. Not available with "memory:" or a custom `recordStore`.
+   * the cluster. See docs/guides/discovery.md. Not available with "memory:".
    */
   readonly discovery?: StoreSource | undefined;
   /**
@@ -210,16 +210,18 @@ export interface EngineOptions {
   /** Acknowledges writes without fsync, so a power failure loses acknowledged writes. For tests only. */
   readonly unsafeNoFsync?: boolean | undefined;
   /**
-   * Where data is stored besides the WAL. "segments" (the default) is a record store in plain
-   * files. "memory" keeps the data in memory and writes periodic snapshots. A module provides a
-   * custom store (RecordStore in d-engine/storage).
+   * The storage backend, which holds the member's log and state: "segments" (built in), "sqlite" (Node.js 22.13 or later), or a
+   * module whose default export opens a `RecordStore` of d-engine/storage. See docs/guides/storage.md.
    *
-   * "memory" writes less to disk but is slower to open. The backend can change at the next open, but only a custom
-   * module can read the data that it wrote.
+   * If the directory uses another backend, opening first moves its data, which needs disk space for a second copy. If omitted,
+   * the directory keeps its backend, and a new one gets "segments". A module's `options` must be JSON, and are stored on disk.
    *
-   * @experimental
+   * "memory" is experimental. It is "segments" with periodic snapshots in place of records, which writes less but opens slowly.
+   *
+   * @example
+   * const engine = await Engine.open({ dataDir: "./data", recordStore: "sqlite" });
    */
-  readonly recordStore?: "segments" | "memory" | ModuleRef | undefined;
+  readonly recordStore?: "segments" | "sqlite" | "memory" | ModuleRef | undefined;
   /**
    * A member starts an election after one to two times this long without a leader, or after a quarter of it (at
    * least 250 ms) if the leader's process has exited. Defaults to 1,000. From 10 to 600,000, and at least three

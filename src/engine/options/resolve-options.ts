@@ -2,7 +2,7 @@
 import { LEADER_PRIORITY_MAX } from "../../node/limits.ts";
 import { existsSync, statSync } from "node:fs";
 import { hostname } from "node:os";
-import { dirname, isAbsolute, resolve } from "node:path";
+import { dirname, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import {
   DATA_BYTES_MAX,
@@ -75,6 +75,7 @@ import { toLogFunction } from "../../client/logger.ts";
 import type { CertificateSettings } from "../certificates/certificate-manager.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 import { HOUR_MS } from "../../host/time/time-units.ts";
+import { toModuleSetting } from "../../storage/backends/module-setting.ts";
 import { WAL_SEGMENT_BYTES_DEFAULT } from "../../storage/limits.ts";
 
 /** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
@@ -267,7 +268,7 @@ export function resolveOptions(
       // Without a directory, the whole log is held in memory.
       minSnapshotLogBytes: directory === undefined ? memory.maxLogMemoryBytes : SNAPSHOT_LOG_BYTES,
       logSegmentBytes: WAL_SEGMENT_BYTES_DEFAULT,
-      store: resolveStore(options.recordStore),
+      store: resolveStore(options.recordStore, directory),
       searchDomains: peer === undefined ? [] : readSearchDomains(),
     },
     settings: {
@@ -516,15 +517,12 @@ function readSearchDomains(): readonly string[] {
   return search?.trim().split(/\s+/).slice(1) ?? [];
 }
 
-/** A module is normalized to a specifier that import() accepts. */
-function resolveStore(store: EngineOptions["recordStore"] = "segments"): NodeOptions["store"] {
-  if (store === "segments" || store === "memory") return store;
-  if (typeof store !== "object" || store === null)
-    throw invalidArgument("recordStore", `must be "segments", "memory" or { module }, got ${describeValue(store)}`);
+function resolveStore(store: EngineOptions["recordStore"], directory: string | undefined): NodeOptions["store"] {
+  if (store === undefined || store === "segments" || store === "memory") return store;
+  if (store !== "sqlite" && (typeof store !== "object" || store === null))
+    throw invalidArgument("recordStore", `must be "segments", "sqlite" or { module }, got ${describeValue(store)}`);
+  if (directory === undefined) throw invalidArgument("recordStore", 'needs a data directory, but dataDir is "memory:"');
+  if (store === "sqlite") return store;
   checkOptions(store, new Set(["module", "options"]), "recordStore");
-  const { module, options } = store;
-  if (module instanceof URL) return { module: module.href, options };
-  if (typeof module !== "string" || module === "" || module.startsWith("."))
-    throw invalidArgument("recordStore.module", "must be a file: URL, an absolute path or a package name");
-  return { module: isAbsolute(module) ? pathToFileURL(module).href : module, options };
+  return toModuleSetting(store);
 }

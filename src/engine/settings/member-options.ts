@@ -1,4 +1,5 @@
 /** Maps settings to the options of Engine.open, except for those in peer-settings.ts. */
+import { resolve } from "node:path";
 import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/limits.ts";
 import { HOUR_MS } from "../../host/time/time-units.ts";
 import { HISTORY_REVISIONS_MIN_DEFAULT, WATCHERS_CEILING, AUDIT_BUFFER_BYTES_MIN, AUDIT_BUFFER_BYTES_MAX } from "../limits.ts";
@@ -30,6 +31,7 @@ export function parseMemberOptions(
     waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
     closeTimeoutMs: settings.number("close-timeout", { max: HOUR_MS }),
     unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
+    recordStore: parseRecordStore(settings),
     audit: parseAuditOptions(settings),
     backup: parseBackupOptions(settings),
     limits: {
@@ -41,6 +43,15 @@ export function parseMemberOptions(
       maxWatches: settings.number("limits-max-watches", { max: WATCHERS_CEILING }),
     },
   };
+}
+
+/** A module must look like a file, so that a mistyped name is not imported as a package. */
+function parseRecordStore(settings: SettingsReader): EngineOptions["recordStore"] {
+  const text = settings.text("record-store") || undefined;
+  if (text === undefined || text === "segments" || text === "sqlite") return text;
+  if (text.startsWith("file:")) return { module: text };
+  if (/\.[cm]?[jt]s$/.test(text)) return { module: resolve(text) };
+  throw new SettingError(`record-store must be segments, sqlite or the path of a JavaScript file, not ${JSON.stringify(text)}`);
 }
 
 /** As in etcd, 0 means the default and a negative number disables the quota. */

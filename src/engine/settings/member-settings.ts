@@ -197,6 +197,12 @@ const OPTION_SETTINGS: readonly Setting[] = [
     "close-timeout",
     "Deadline for stopping, a little less than the time until the kill. Default: by platform, or else 10s, or 28s to seal",
   ),
+  text(
+    "record-store",
+    "BACKEND",
+    "Storage backend: segments, sqlite, or the path of a module. Existing data is moved to it. " +
+      "Default: that of data-dir, or segments",
+  ),
   flag("unsafe-no-fsync", "Acknowledge writes before they are synced to disk. Acknowledged writes are lost on power failure"),
 ];
 

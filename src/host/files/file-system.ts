@@ -55,9 +55,12 @@ export class FileError extends Error {
   readonly path: string;
   /** The error code, such as "ENOSPC" or "EIO". */
   readonly errno: string;
+  /** A backend's own message, if the code alone does not explain the failure. */
+  readonly reason: string | undefined;
 
-  constructor(failure: { readonly operation: string; readonly path: string; readonly errno: string; readonly cause?: unknown }) {
+  constructor(failure: Pick<FileError, "operation" | "path" | "errno"> & { readonly reason?: string; readonly cause?: unknown }) {
     super(`${failure.operation} ${failure.path}: ${failure.errno}`, { cause: failure.cause });
+    this.reason = failure.reason;
     this.name = "FileError";
     this.operation = failure.operation;
     this.path = failure.path;

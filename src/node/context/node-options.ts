@@ -1,6 +1,6 @@
 /** Node options: validated, with defaults applied, and plain data that can be sent to another thread. */
 import type { Consistency } from "../../protocol/messages.ts";
-import type { ModuleRef } from "../../storage/records/record-store.ts";
+import type { BackendSetting } from "../../storage/storage.ts";
 import type { PeerSecurity } from "../../transport/peer-tls.ts";
 import type { RetentionPolicy } from "./retention-policy.ts";
 
@@ -108,11 +108,8 @@ export interface NodeOptions extends RetentionPolicy {
    * it because their revisions are small.
    */
   readonly watchFragmentEvents?: number;
-  /**
-   * Where the key-value data is stored: the built-in record store, a module's record store, or
-   * memory with snapshots.
-   */
-  readonly store: "segments" | "memory" | (ModuleRef & { readonly module: string });
+  /** The storage backend, or undefined to keep the directory's. "memory" is the built-in one with only snapshots. */
+  readonly store: BackendSetting | "memory" | undefined;
   /** Search domains for peer hostnames that contain no dot. */
   readonly searchDomains: readonly string[];
 }
@@ -127,4 +124,8 @@ export interface QuotaCapacity {
   readonly safeBytes: number;
   /** Only for data that already needs it. */
   readonly maxBytes: number;
+}
+
+export function backendSettingOf({ store }: Pick<NodeOptions, "store">): BackendSetting | undefined {
+  return store === "memory" ? "segments" : store;
 }

@@ -170,6 +170,7 @@ export class DiagnosticsCalls implements PendingCalls {
       maxDataBytes,
       ...(reservedBytes === 0 ? {} : { reservedBytes }),
       diskBytes,
+      ...(inspection.recordStore === undefined ? {} : { recordStore: inspection.recordStore }),
       alarms: collectAlarms(status, inspection),
       warnings: collectWarnings(status, inspection),
       peerProblems: status.peerProblems,

@@ -44,8 +44,7 @@ export async function restoreMachine(
   if (store === undefined) return createMachine(random);
   const { machine, stored } = await loadStoredState(store, random, pause, onProgress);
   if (stored === undefined) return machine;
-  if (options !== undefined && usesStore(options) && store.file.startsWith("module-") === (typeof options.store === "object"))
-    return { ...machine, stored };
+  if (options !== undefined && usesStore(options)) return { ...machine, stored };
   stored.pin.release();
   return machine;
 }

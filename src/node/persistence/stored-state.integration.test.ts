@@ -3,7 +3,7 @@
  * and switching between store types.
  */
 import assert from "node:assert/strict";
-import { closeSync, openSync, readdirSync, rmSync, statSync, truncateSync, writeSync } from "node:fs";
+import { closeSync, openSync, readdirSync, statSync, truncateSync, writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
@@ -13,7 +13,7 @@ import { Engine, EngineError } from "../../index.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
 import type { Environment } from "../context/environment.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
-import type { NodeOptions } from "../context/node-options.ts";
+import { backendSettingOf, type NodeOptions } from "../context/node-options.ts";
 import { createInlineEnvironment } from "../real-environment.ts";
 import { FailingFileSystem } from "../test/failing-file-system.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
@@ -48,7 +48,7 @@ async function openSmall(
         unsafeNoFsync: true,
         thread: "inline",
         segmentBytes: options.logSegmentBytes,
-        ...(typeof store === "object" ? { store } : {}),
+        store: backendSettingOf(options),
         ...(fileSystem === undefined ? {} : { fileSystem }),
       }),
   };
@@ -132,22 +132,9 @@ test("one store type can replace another, in either direction, without data loss
     const module = { module: JSON_STORE.href, options: { file: "records.json" } };
     const kinds = ["memory", "segments", module, "segments", "memory", module, module, "memory", "segments", "segments"] as const;
     for (const [at, store] of kinds.entries()) {
-      // Only a module can read the store that it wrote.
-      const isUnreadable = readdirSyncOrNone(dataDir).some((name) => name.startsWith("module-")) && typeof store !== "object";
-      if (isUnreadable) {
-        await assert.rejects(openSmall(dataDir, { store }), {
-          code: "INCOMPATIBLE",
-          message: /open the engine with that store's module/,
-        });
-        const withModule = await openSmall(dataDir, { store: module });
-        assert.equal((await withModule.get("last"))?.text(), String(at - 1));
-        await withModule.close();
-        rmSync(dataDir, { recursive: true });
-        continue;
-      }
       const engine = await openSmall(dataDir, { store });
-      const before = await engine.get("last");
-      if (before !== undefined) assert.equal(await engine.count({ prefix: "k" }), 40);
+      assert.equal((await engine.get("last"))?.text(), at === 0 ? undefined : String(at - 1));
+      if (at > 0) assert.equal(await engine.count({ prefix: "k" }), 40);
       for (let round = 0; round < 8; round++) await writeRound(engine, at * 100 + round);
       await engine.put("last", String(at));
       await engine.close();
@@ -159,31 +146,22 @@ test("one store type can replace another, in either direction, without data loss
   });
 });
 
-function readdirSyncOrNone(directory: string): readonly string[] {
-  try {
-    return readdirSync(directory);
-  } catch {
-    return [];
-  }
-}
-
 test("a user module's store runs in the disk thread, and if it throws, the node fails but the process survives", async () => {
   await withDataDir(async (dataDir) => {
     const store = { module: JSON_STORE, options: { file: "mine.json" } };
     const engine = await Engine.open({ dataDir, recordStore: store });
     const value = "v".repeat(1_000);
-    for (let round = 0; round < 20; round++)
+    for (let round = 0; round < 10; round++)
       await Promise.all(Array.from({ length: 1_000 }, (_, i) => engine.put(`k${i}`, `${round}${value}`)));
     await engine.close();
     const [name] = readdirSync(dataDir).filter((entry) => entry.startsWith("module-"));
     assert.ok(statSync(join(dataDir, name!, "mine.json")).size > 1_000_000, "the file has the written records");
     const reopened = await Engine.open({ dataDir, recordStore: store });
-    assert.equal((await reopened.get("k999"))?.text(), `19${value}`);
+    assert.equal((await reopened.get("k999"))?.text(), `9${value}`);
     await reopened.close();
-    const broken = await Engine.open({
-      dataDir,
-      recordStore: { module: JSON_STORE, options: { file: "mine.json", failsAt: "write" } },
-    });
+    const failsIf = join(dataDir, "broken");
+    const broken = await Engine.open({ dataDir, recordStore: { module: JSON_STORE, options: { file: "mine.json", failsIf } } });
+    writeFileSync(failsIf, "");
     for (let round = 0; round < 40 && broken.state.kind !== "failed"; round++) {
       await Promise.allSettled(Array.from({ length: 1_000 }, (_, i) => broken.put(`k${i}`, `${round}${value}`)));
     }

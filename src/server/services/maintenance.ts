@@ -124,6 +124,7 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
     dbSizeInUse: dbSize,
     dbSizeQuota: report.maxDataBytes,
     diskBytes: report.diskBytes,
+    recordStore: report.recordStore,
     featureLevels: report.featureLevels,
   };
 }

@@ -5,6 +5,7 @@
  * files.
  */
 import { decodeJson, encodeText } from "../../host/text.ts";
+import { assert } from "../../core/assert.ts";
 import { isCount } from "../../core/count.ts";
 import { entryFeatureLevel } from "../../core/raft/entry.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -12,7 +13,7 @@ import type { Vote } from "../../core/raft/ready.ts";
 import { TermRuns } from "./term-runs.ts";
 import { RECORD_BASE, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES, RECORD_VOTE, writeRecordHeader } from "./log-format.ts";
 
-/** Matches record store names. Built-in stores start with "store", and custom stores with "module". */
+/** Matches record store names. Built-in stores start with "store", and those of other backends with "module". */
 export const STORE_NAME: RegExp = /^(?:store|module)-[0-9a-f]{16}$/;
 
 /**
@@ -53,12 +54,37 @@ export class LogState {
   terms: TermRuns;
   #entryFeatureLevel = 0;
 
-  constructor(head: SegmentHead) {
+  constructor(head: Pick<SegmentHead, "base" | "lastIndex" | "lastTerm" | "vote">) {
     this.base = head.base;
     this.firstIndex = head.lastIndex + 1;
     this.lastIndex = head.lastIndex;
     this.terms = new TermRuns([{ index: head.lastIndex, term: head.lastTerm }]);
     this.vote = { term: head.vote.term, votedFor: head.vote.votedFor ?? undefined };
+  }
+
+  /** Returns the state of a log without entries. */
+  static startingAt(base: LogBase, { term, votedFor }: Vote): LogState {
+    const { lastIncludedIndex: lastIndex, lastIncludedTerm: lastTerm } = base.meta;
+    return new LogState({ base, lastIndex, lastTerm, vote: { term, votedFor: votedFor ?? null } });
+  }
+
+  /** Whether nothing has been written since bootstrap. */
+  get isFresh(): boolean {
+    const { base, lastIndex, vote } = this;
+    return base.store === null && lastIndex === base.meta.lastIncludedIndex && vote.votedFor === undefined && vote.term === 0;
+  }
+
+  /** Asserts that the log contains a new base's last index, with the same term. */
+  checkBase({ meta: { lastIncludedIndex, lastIncludedTerm } }: LogBase): void {
+    assert(
+      lastIncludedIndex >= this.firstIndex - 1 && lastIncludedIndex <= this.lastIndex,
+      "a base that keeps the log is within the log",
+    );
+    assert(
+      this.terms.at(lastIncludedIndex) === lastIncludedTerm,
+      "a base that keeps the log matches the log's term at its last index",
+    );
+    assert(lastIncludedIndex >= this.base.meta.lastIncludedIndex, "a new base is not older than the previous base");
   }
 
   /**
@@ -166,7 +192,7 @@ function readVote(bytes: Uint8Array): Vote | undefined {
   return isCount(term) ? { term, votedFor: votedFor === "" ? undefined : votedFor } : undefined;
 }
 
-function readBase(value: unknown): LogBase | undefined {
+export function readBase(value: unknown): LogBase | undefined {
   const base = value as { meta?: unknown; store?: unknown } | undefined;
   if (typeof base !== "object" || base === null || !isSnapshotMeta(base.meta)) return undefined;
   if (base.store !== null && (typeof base.store !== "string" || !STORE_NAME.test(base.store))) return undefined;

@@ -27,6 +27,9 @@
 import type { Vote } from "../../core/raft/ready.ts";
 import { FileError, type FileHandle } from "../../host/files/file-system.ts";
 import { assert } from "../../core/assert.ts";
+import type { DiskLog, EntryRange } from "./disk-log.ts";
+import { checkLogRange } from "./log-bounds.ts";
+import { saveShutdownRecord } from "./shutdown-record.ts";
 import { GroupIndex } from "./group-index.ts";
 import { GroupReader } from "./group-reader.ts";
 import * as format from "./log-format.ts";
@@ -80,7 +83,7 @@ export const SPARE_NAME = "spare";
  */
 export const SPARE_NEXT_NAME = "spare-next";
 
-export class SegmentLog {
+export class SegmentLog implements DiskLog {
   readonly #options: SegmentLogOptions;
   #state: LogState;
   readonly #index: GroupIndex;
@@ -91,6 +94,7 @@ export class SegmentLog {
   /** Scratch buffer in which read() collects entries, and into which inline-appended groups are read. */
   #scratch = new Uint8Array(0);
   readonly #buffer = new format.GroupBuffer();
+  /** The number of the last group. It never decreases, even across restarts. */
   #groupNumber: number;
   /** The last segment's file is written up to this offset, with groups or zeros. */
   #zeroedTo: number;
@@ -153,17 +157,6 @@ export class SegmentLog {
 
   get #activeSegment(): Segment {
     return this.#segments[this.#segments.length - 1]!;
-  }
-
-  /** The number of the last group. It never decreases, even across restarts. */
-  get groupNumber(): number {
-    return this.#groupNumber;
-  }
-
-  /** Whether nothing has been written since bootstrap. */
-  get isFresh(): boolean {
-    const { base, lastIndex, vote } = this.#state;
-    return base.store === null && lastIndex === base.meta.lastIncludedIndex && vote.votedFor === undefined && vote.term === 0;
   }
 
   /** Whether the disk ran out of space and restoreReserve() has not yet reserved a new spare. */
@@ -288,16 +281,7 @@ export class SegmentLog {
    * with the same term.
    */
   setBase(base: LogBase): void {
-    const { lastIncludedIndex, lastIncludedTerm } = base.meta;
-    assert(
-      lastIncludedIndex >= this.#state.firstIndex - 1 && lastIncludedIndex <= this.#state.lastIndex,
-      "a base that keeps the log is within the log",
-    );
-    assert(
-      this.#state.terms.at(lastIncludedIndex) === lastIncludedTerm,
-      "a base that keeps the log matches the log's term at its last index",
-    );
-    assert(lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex, "a new base is not older than the previous base");
+    this.#state.checkBase(base);
     this.#writeGroup([format.createJsonGroup(format.RECORD_BASE, base)]);
   }
 
@@ -313,11 +297,9 @@ export class SegmentLog {
     this.#removeSegments(this.#segments.length - 1);
   }
 
-  /**
-   * Returns at least one entry, encoded and concatenated. The caller must have checked that the
-   * range is in the log.
-   */
-  read(range: { readonly from: number; readonly through: number; readonly maxBytes: number }): Uint8Array {
+  /** Returns at least one entry, encoded and concatenated. */
+  read(range: EntryRange): Uint8Array {
+    checkLogRange(this.#state, range.from, range.through);
     const limit = Math.min(range.maxBytes, WAL_SLICE_BYTES);
     const slice = this.#getScratch(WAL_SLICE_BYTES);
     let bytes = 0;
@@ -509,6 +491,10 @@ export class SegmentLog {
   close(): void {
     for (const segment of this.#segments) segment.file?.close();
     this.#spareFile?.close();
+  }
+
+  recordShutdown(): void {
+    saveShutdownRecord(this.#options.fileSystem, this.#options.directory, this.#groupNumber);
   }
 
   #writeGroup(parts: readonly Uint8Array[]): void {

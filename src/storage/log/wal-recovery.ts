@@ -26,6 +26,7 @@
  */
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
 import { withOpenFile, type FileHandle, type FileSystem } from "../../host/files/file-system.ts";
+import type { LogRecovery } from "./disk-log.ts";
 import { GroupIndex } from "./group-index.ts";
 import {
   GROUP_HEADER_BYTES,
@@ -54,20 +55,6 @@ import { corruptFileError, checkFeatureLevel, unlessNoSpace } from "../storage-e
 
 /** A last segment up to this size is copied whole, so that frequent restarts do not leave many small files. */
 const WAL_RECOVERY_COPY_BYTES_MAX = 1 << 20;
-
-export interface LogRecovery {
-  /** The opened log, or undefined if the directory has none yet. */
-  readonly log: SegmentLog | undefined;
-  /** Size of the spare segment, which may be incomplete. */
-  readonly spareBytes: number;
-  /**
-   * First index of the longest log suffix that fits in `maxTailBytes`. The last entry is always
-   * included, if there is one after the base.
-   */
-  readonly tailFrom: number;
-  /** All configuration entries above the base. */
-  readonly configurationEntries: readonly Entry[];
-}
 
 /** A segment whose head has been read, and the number of that group. */
 interface ChainSegment {
@@ -393,7 +380,7 @@ function copyGroups(
  * Finds the log suffix that fits in `maxBytes`, and collects every configuration entry that was not
  * replaced.
  */
-class EntryCollector implements RecordObserver {
+export class EntryCollector implements RecordObserver {
   readonly configurations: Entry[] = [];
   malformed = false;
   readonly #maxBytes: number;

@@ -7,7 +7,7 @@ import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 /** Number of records that the in-memory store's entries() yields at a time. */
 const MEMORY_STORE_PAGE_RECORDS = 256;
 
-/** @experimental */
+/** Opens an empty store that loses its records when it is closed. It is for tests of code that wraps a store. */
 export async function openMemoryRecordStore(): Promise<RecordStore> {
   return new MemoryRecordStore();
 }
@@ -26,10 +26,9 @@ class MemoryRecordStore implements RecordStore {
 
   entries(range: RecordRange): AsyncIterable<readonly (readonly [key: Uint8Array, value: Uint8Array])[]> {
     this.#checkOpen();
-    const { start, end, reverse } = range;
+    const { start, end } = range;
     const matches = [...this.#records.values()].filter(([key]) => contains({ start, end }, key));
     matches.sort(([a], [b]) => compareBytes(a, b));
-    if (reverse === true) matches.reverse();
     return (async function* () {
       for (let i = 0; i < matches.length; i += MEMORY_STORE_PAGE_RECORDS) {
         yield matches.slice(i, i + MEMORY_STORE_PAGE_RECORDS).map(([key, value]) => [key.slice(), value.slice()] as const);

@@ -384,35 +384,31 @@ export interface FrozenPositions {
   release(): void;
 }
 
-/** Yields, in the range's order, all entries of the chunks that overlap it. */
+/** Yields, in order, all entries of the chunks that overlap it. */
 function* numberEntries(
   chunks: readonly { readonly tag: number; readonly chunk: Chunk }[],
-  { start, end, reverse = false }: RecordRange,
+  { start, end }: RecordRange,
 ): Generator<KeyedEntry, undefined> {
-  for (const { tag, chunk } of reverse ? chunks.toReversed() : chunks) {
+  for (const { tag, chunk } of chunks) {
     assert(chunk.count > 0, "no chunk is empty");
     const keyAt = (slot: number): Uint8Array => numberKey(tag, chunk.high(slot), chunk.low(slot));
     const last = chunk.count - 1;
     if (compareBytes(keyAt(last), start) < 0 || (end !== undefined && compareBytes(keyAt(0), end) >= 0)) continue;
-    for (let i = 0; i <= last; i++) {
-      const slot = reverse ? last - i : i;
-      yield { key: keyAt(slot), ...chunk.entry(slot) };
-    }
+    for (let slot = 0; slot <= last; slot++) yield { key: keyAt(slot), ...chunk.entry(slot) };
   }
 }
 
-/** Yields the entries that are in the range. `numbers` are in its order, and `others` are ascending. */
+/** Yields the entries that are in the range. Both inputs are in ascending order. */
 function* mergeEntries(
   numbers: Iterable<KeyedEntry>,
   others: readonly KeyedEntry[],
-  { start, end, reverse = false }: RecordRange,
+  { start, end }: RecordRange,
 ): Generator<KeyedEntry, undefined> {
   const interval = { start, end };
-  const sign = reverse ? -1 : 1;
-  const matches = (reverse ? others.toReversed() : others).filter(({ key }) => contains(interval, key));
+  const matches = others.filter(({ key }) => contains(interval, key));
   let next = 0;
   for (const entry of numbers) {
-    while (next < matches.length && sign * compareBytes(matches[next]!.key, entry.key) < 0) yield matches[next++]!;
+    while (next < matches.length && compareBytes(matches[next]!.key, entry.key) < 0) yield matches[next++]!;
     if (contains(interval, entry.key)) yield entry;
   }
   yield* matches.slice(next);

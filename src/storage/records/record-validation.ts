@@ -1,4 +1,4 @@
-/** Validation that every store performs before changing anything. */
+/** Validation that our own stores perform before changing anything. */
 import { invalidArgument } from "../../errors.ts";
 import { RECORD_KEY_BYTES_MAX, type RecordBatch } from "./record-store.ts";
 import { mapKey } from "../../core/bytes.ts";

@@ -22,9 +22,8 @@ export interface SegmentRecordStoreOptions {
 }
 
 /**
- * Opens or creates the store in a directory. Rejects with CORRUPT, INCOMPATIBLE or a FileError.
- *
- * @experimental
+ * Opens or creates a store in plain files, as the built-in backend uses for its state. Call it to build your own store on it. It
+ * holds at most 65,536 keys besides those that the engine writes. Rejects with CORRUPT, INCOMPATIBLE or the file system's error.
  */
 export function openSegmentRecordStore(path: string): Promise<RecordStore> {
   return openSegmentRecordStoreWith(path, {});

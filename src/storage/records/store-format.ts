@@ -108,7 +108,11 @@ export function readRecords(bytes: Uint8Array, reader: PartReader): string | und
  * own checksum so that it can be read and verified alone.
  */
 export function putChecksum(view: DataView, offset: number, end: number): number {
-  const from = offset + LOG_RECORD_HEADER_BYTES + 4;
+  return rangeChecksum(view, offset + LOG_RECORD_HEADER_BYTES + 4, end);
+}
+
+/** Returns the CRC-32 of a part of a view. */
+export function rangeChecksum(view: DataView, from: number, end: number): number {
   if (end - from <= PUT_INLINE_CRC_BYTES_MAX) return crc32Between(view, from, end);
   return zlibCrc32(new Uint8Array(view.buffer, view.byteOffset + from, end - from));
 }
@@ -238,12 +242,13 @@ export class BatchReader {
   readonly puts: [Uint8Array, Uint8Array][] = [];
   readonly deletes: Uint8Array[] = [];
 
-  /** Copies the records of a part. Returns undefined on success, or a description of the problem. */
+  /** Adds views into a copy of the part. Returns undefined on success, or a description of the problem. */
   add(part: Uint8Array): string | undefined {
-    return readRecords(part, {
+    const copy = new Uint8Array(part);
+    return readRecords(copy, {
       put: (keyOffset, keyBytes, _offset, end) =>
-        this.puts.push([part.slice(keyOffset, keyOffset + keyBytes), part.slice(keyOffset + keyBytes, end)]),
-      delete: (keyOffset, keyBytes) => this.deletes.push(part.slice(keyOffset, keyOffset + keyBytes)),
+        this.puts.push([copy.subarray(keyOffset, keyOffset + keyBytes), copy.subarray(keyOffset + keyBytes, end)]),
+      delete: (keyOffset, keyBytes) => this.deletes.push(copy.subarray(keyOffset, keyOffset + keyBytes)),
     });
   }
 }

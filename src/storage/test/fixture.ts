@@ -8,12 +8,16 @@ import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../../core/raft/entry
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Random } from "../../host/random.ts";
 import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
-import type { DiskPort, DiskReply, DiskRequest } from "../thread/disk-protocol.ts";
+import type { DiskPort, DiskProgress, DiskReply, DiskRequest } from "../thread/disk-protocol.ts";
+import { BUILT_IN_BACKEND, type StorageBackend } from "../backends/storage-backend.ts";
+import type { BackendChoice } from "../backends/open-data.ts";
+import type { RecordStore } from "../records/record-store.ts";
+import { openSegmentRecordStoreWith } from "../records/segment-store-adapter.ts";
 import { DiskServer } from "../thread/disk-server.ts";
 import { DiskQueue } from "../thread/disk-queue.ts";
 import { openStorage } from "../thread/disk-client.ts";
 import { SnapshotStreamWriter, readPages } from "../snapshot-stream.ts";
-import type { LogStore, Storage } from "../storage.ts";
+import type { BackendSetting, LogStore, Storage } from "../storage.ts";
 import type { InlineAppendHost } from "../log/inline-appender.ts";
 import { FaultyFileSystem } from "../../testing/test/faulty-file-system.ts";
 
@@ -73,7 +77,11 @@ export class DirectPort implements DiskPort {
 
   constructor(server: DiskServer, options: { readonly background?: boolean } = {}) {
     this.server = server;
-    this.#queue = new DiskQueue(server, (reply) => this.#callback(reply));
+    this.#queue = new DiskQueue(
+      server,
+      (reply) => this.#respond(reply),
+      () => this.#runGuarded(() => this.#drain()),
+    );
     this.#background = options.background ?? true;
   }
 
@@ -85,23 +93,56 @@ export class DirectPort implements DiskPort {
 
   post(request: DiskRequest): void {
     this.#queue.push(request);
-    queueMicrotask(() => {
-      if (this.crashed) return;
-      try {
+    queueMicrotask(() =>
+      this.#runGuarded(() => {
         if (this.#queue.runOne() && this.#background) this.#queue.runIdle();
         // Requests that waited for space have used up their turns.
-        if (request.kind === "restoreReserve") while (this.#queue.runOne());
-      } catch (error) {
-        if (!(error instanceof SimulatedCrash)) throw error;
-        this.crashed = true;
-        this.#onCrash();
-      }
-    });
+        if (request.kind === "restoreReserve") this.#drain();
+      }),
+    );
+  }
+
+  /** The server reports whatever a backend throws, which may be the crash. */
+  #respond(reply: DiskReply): void {
+    if (reply.error?.message.includes(new SimulatedCrash().message) === true) this.#crash();
+    else if (!this.crashed) this.#callback(reply);
+  }
+
+  #drain(): void {
+    while (this.#queue.runOne());
+  }
+
+  #runGuarded(run: () => void): void {
+    if (this.crashed) return;
+    try {
+      run();
+    } catch (error) {
+      if (!(error instanceof SimulatedCrash)) throw error;
+      this.#crash();
+    }
+  }
+
+  #crash(): void {
+    this.crashed = true;
+    this.#onCrash();
   }
 
   async close(): Promise<void> {
     await Promise.resolve();
+    while (this.#queue.isWaiting) await new Promise((resolve) => setImmediate(resolve));
   }
+}
+
+/** Loads backends whose stores are segment stores on a simulated disk. Each uses a subdirectory of its own name. */
+export function simBackends(fileSystem: FaultyFileSystem, setting: BackendSetting | undefined, seed = 1): BackendChoice {
+  const random = seededRandom(seed);
+  const load = (loaded: BackendSetting): StorageBackend => {
+    if (typeof loaded === "string") return BUILT_IN_BACKEND;
+    const open = (path: string): Promise<RecordStore> =>
+      openSegmentRecordStoreWith(`${path}/${loaded.module}`, { fileSystem, random, segmentBytes: SEGMENT_BYTES });
+    return { name: loaded.module, setting: loaded, open };
+  };
+  return { configured: setting === undefined ? undefined : load(setting), load: async (loaded) => load(loaded) };
 }
 
 export interface OpenedSim {
@@ -122,10 +163,17 @@ export async function openSim(
     readonly maxTailBytes?: number;
     readonly maxBatchedBytes?: number;
     readonly inlineHost?: InlineAppendHost;
+    /** See simBackends(). */
+    readonly backend?: BackendSetting | undefined;
+    readonly backends?: BackendChoice;
+    readonly onProgress?: (progress: DiskProgress) => void;
   } = {},
 ): Promise<OpenedSim> {
+  const seed = options.seed ?? ++openCount;
   const server = new DiskServer(fileSystem, DIRECTORY, {
-    random: seededRandom(options.seed ?? ++openCount),
+    random: seededRandom(seed),
+    backends: options.backends ?? simBackends(fileSystem, options.backend, seed),
+    onProgress: (progress) => options.onProgress?.(progress),
     segmentBytes: options.segmentBytes ?? SEGMENT_BYTES,
   });
   const port = new DirectPort(server, { background: options.background ?? true });

@@ -10,9 +10,11 @@ import type { Vote } from "../../core/raft/ready.ts";
 import type { FileHandle } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
+import { STORE_NAME } from "../log/log-state.ts";
 import { SnapshotStreamWriter } from "../snapshot-stream.ts";
-import type { LogWrite, Storage } from "../storage.ts";
+import type { BackendSetting, LogWrite, Storage } from "../storage.ts";
 import {
+  DIRECTORY,
   type DirectPort,
   entry,
   meta,
@@ -187,11 +189,12 @@ async function randomWorkload(model: Model, reopen: Reopen, random: Random): Pro
   }
 }
 
-/** Runs the calls until they finish or power fails. */
+/** Runs the calls until they finish or power fails. Each open uses the next of `backends`, and moves the data to it. */
 async function run(
   fileSystem: FaultyFileSystem,
   seed: number,
   workload: (model: Model, reopen: Reopen) => Promise<void> = fixedWorkload,
+  backends: readonly BackendSetting[] = ["segments"],
 ): Promise<Model> {
   const model = new Model();
   let rejectWithCrash!: (crash: SimulatedCrash) => void;
@@ -201,8 +204,13 @@ async function run(
   const reopen = async (): Promise<Storage> => {
     // If power failed while the previous storage was closing, the next one must not open.
     if (previousPort?.crashed === true) throw new SimulatedCrash();
+    const backend = backends[openCount++ % backends.length];
     // Each open has its own seed, so that its stores get new names.
-    const { storage, port } = await openSim(fileSystem, { seed: seed + 10_000 * ++openCount, segmentBytes: SEGMENT_BYTES });
+    const { storage, port } = await openSim(fileSystem, {
+      seed: seed + 10_000 * openCount,
+      segmentBytes: SEGMENT_BYTES,
+      backend,
+    });
     previousPort = port;
     void port.whenCrashed.then(() => rejectWithCrash(new SimulatedCrash()));
     return storage;
@@ -212,6 +220,8 @@ async function run(
   } catch (error) {
     if (!(error instanceof SimulatedCrash)) throw error;
   }
+  // A backend's promises must settle before the power returns.
+  await new Promise((resolve) => setImmediate(resolve));
   return model;
 }
 
@@ -253,9 +263,9 @@ async function checkRecovered(storage: Storage, model: Model): Promise<void> {
   }
 }
 
-async function countWorkloadOperations(): Promise<number> {
+async function countWorkloadOperations(backends?: readonly BackendSetting[]): Promise<number> {
   const fileSystem = createSimFileSystem();
-  const model = await run(fileSystem, 1);
+  const model = await run(fileSystem, 1, fixedWorkload, backends);
   assert.equal(model.acknowledged, model.states.length - 1);
   return countFileOperations(fileSystem);
 }
@@ -355,6 +365,60 @@ describe("a crash at any file operation loses nothing acknowledged and exposes n
     }
   });
 });
+
+const [A, B] = [{ module: "a" }, { module: "b" }];
+const BACKEND_SEQUENCES: Readonly<Record<string, readonly BackendSetting[]>> = {
+  "a module": [A],
+  "moves to a module and back": ["segments", A, "segments"],
+  "moves between modules": [A, B, A],
+};
+
+for (const [name, backends] of Object.entries(BACKEND_SEQUENCES)) {
+  describe(`the same holds for ${name}`, () => {
+    /** Checks the directory in its own backend or after another move, and again after a power failure. */
+    async function checkDirectory(fileSystem: FaultyFileSystem, model: Model, variant: number): Promise<void> {
+      const backend = ([undefined, "segments", A, undefined, B] as const)[variant % 5];
+      const { storage } = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES, backend });
+      await checkRecovered(storage, model);
+      if (storage.recovered.log === undefined) return;
+      const topLevel = fileSystem.list(DIRECTORY);
+      const logs =
+        topLevel.filter((each) => each.startsWith("log-")).length + Number(topLevel.some((each) => each.endsWith(".log")));
+      assert.equal(logs, 1, `one log remains: ${topLevel.join()}`);
+      assert.equal(topLevel.filter((each) => STORE_NAME.test(each)).length, storage.store === undefined ? 0 : 1);
+      const seen = [storage.recovered.log.vote, storage.lastIndex, formatEntries(await readAll(storage)).at(-1)];
+      fileSystem.crash();
+      const { storage: after } = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
+      await checkRecovered(after, model);
+      assert.deepEqual([after.recovered.log!.vote, after.lastIndex, formatEntries(await readAll(after)).at(-1)], seen);
+    }
+
+    for (const ending of ["crash", "endProcess"] as const) {
+      test(`${ending === "crash" ? "a power failure" : "a kill"} at any operation`, async () => {
+        const operations = await countWorkloadOperations(backends);
+        for (let crashPoint = 0; crashPoint < operations; crashPoint++) {
+          const fileSystem = createSimFileSystem(crashPoint);
+          fileSystem.crashAfterOperations(crashPoint);
+          const model = await run(fileSystem, 1, fixedWorkload, backends);
+          fileSystem[ending]();
+          await checkDirectory(fileSystem, model, crashPoint).catch((error: Error) =>
+            assert.fail(`at operation ${crashPoint}: ${error.stack}`),
+          );
+        }
+      });
+    }
+
+    test("a crash in each of many random runs", async () => {
+      for (const seed of seeds(40)) {
+        const fileSystem = createSimFileSystem(seed);
+        if (seed % 4 !== 0) fileSystem.crashAfterOperations(seededRandom(seed ^ 0x5555).uint32() % 400);
+        const model = await run(fileSystem, seed, (each, reopen) => randomWorkload(each, reopen, seededRandom(seed)), backends);
+        fileSystem.crash();
+        await checkDirectory(fileSystem, model, seed).catch((error: Error) => assert.fail(`seed ${seed}: ${error.stack}`));
+      }
+    });
+  });
+}
 
 /** A disk that reports syncs without performing them. The checks above must detect this. */
 class LyingFileSystem extends FaultyFileSystem {

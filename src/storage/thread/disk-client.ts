@@ -5,7 +5,7 @@
  * runs it unchanged.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
-import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
+import { type Entry, decodeEntries } from "../../core/raft/entry.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, fromWire, invalidArgument, overLimitError } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
@@ -68,7 +68,7 @@ class DiskClient implements Storage {
   readonly #batcher = new AppendBatcher();
   readonly #pending = new Map<number, { resolve(value: protocol.DiskValue): void; reject(error: Error): void }>();
   readonly #appendsInFlight = new Map<number, AppendBatch>();
-  readonly #inlineAppender: InlineAppender | undefined;
+  #inlineAppender: InlineAppender | undefined;
   /** Set if appendInline() had no space granted, so that the next append requests a grant. */
   #wantsGrant = false;
   /** Syncs performed by this thread, which the disk's gauges do not include. */
@@ -78,6 +78,7 @@ class DiskClient implements Storage {
   #nextId = 1;
   #terminalError: EngineError | undefined;
   #closing: Promise<void> | undefined;
+  backend: Storage["backend"];
   recovered: Recovered = { identity: undefined, log: undefined };
   readonly #discarded: DiscardedTail[] = [];
   readonly #log = new LogBounds();
@@ -115,7 +116,11 @@ class DiskClient implements Storage {
   }
 
   async open(maxTailBytes: number, isCorrupt: boolean | undefined): Promise<void> {
-    const { identity, log } = (await this.request({ kind: "open", maxTailBytes, isCorrupt })) as protocol.RecoveredWire;
+    const recovered = (await this.request({ kind: "open", maxTailBytes, isCorrupt })) as protocol.RecoveredWire;
+    const { identity, log, backend: name, setting } = recovered;
+    this.backend = { name, setting };
+    // Only the built-in log has files that this thread can append to.
+    if (setting !== "segments") this.#inlineAppender = undefined;
     if (log === undefined) {
       this.recovered = { identity, log: undefined };
       return;
@@ -520,16 +525,4 @@ function readStoreHeader(bytes: Uint8Array | undefined): StoreHeader | undefined
   const header = bytes === undefined ? undefined : (decodeJson(bytes) as Partial<StoreHeader> | undefined);
   if (header === undefined || !isSnapshotMeta(header.meta) || !Number.isSafeInteger(header.pageBytes)) return undefined;
   return header as StoreHeader;
-}
-
-function decodeEntries(bytes: Uint8Array): Entry[] {
-  const entries: Entry[] = [];
-  for (let offset = 0; offset < bytes.byteLength;) {
-    const entry = decodeEntry(bytes, offset);
-    if (entry === undefined)
-      throw new EngineError("INTERNAL", "the disk thread returned a malformed entry", { invariant: "verified entries decode" });
-    entries.push(entry);
-    offset += entry.record.byteLength;
-  }
-  return entries;
 }

@@ -6,6 +6,8 @@
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import type { WireError } from "../../errors.ts";
+import type { BackendSetting } from "../storage.ts";
+import type { MoveProgress } from "../backends/open-data.ts";
 import type { StoreRequestBody } from "../records/store-manager.ts";
 import type { InlineGrant, InlineReport } from "../log/inline-appender.ts";
 import type { DiscardedTail } from "../storage-errors.ts";
@@ -54,6 +56,9 @@ export function isLogRequest(request: DiskRequest): request is LogRequest {
 export interface RecoveredWire {
   readonly identity: Uint8Array | undefined;
   readonly log: RecoveredLogWire | undefined;
+  /** The name of the backend in use, and the setting that selects it. */
+  readonly backend: string;
+  readonly setting: BackendSetting;
 }
 
 export interface RecoveredLogWire extends Omit<RecoveredLog, "configurationEntries" | "tail"> {
@@ -103,6 +108,8 @@ export interface DiskProgress {
   readonly maxBytes: number;
   /** The size of the store's small records, if it is known before recovery. Only the first report has it. */
   readonly expectedBytes?: number;
+  /** Set while the data is moved to another backend. The other fields are then 0. */
+  readonly move?: MoveProgress;
 }
 
 /** Connects a storage to its disk server, in whichever thread that runs. */

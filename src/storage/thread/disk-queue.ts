@@ -18,6 +18,7 @@ import {
   type LogWrites,
   type OtherRequest,
 } from "./disk-protocol.ts";
+import type { Eventually } from "../eventually.ts";
 import type { DiskServer } from "./disk-server.ts";
 
 /**
@@ -27,8 +28,8 @@ import type { DiskServer } from "./disk-server.ts";
 const GROUP_COMMIT_BYTES_MAX = 4 * 1024 * 1024;
 
 export class DiskQueue {
-  /** Whether an asynchronous request is in flight. Log requests continue in the meantime. */
-  isWaiting = false;
+  /** Whether an asynchronous request of each kind is in flight. Those of the other kind continue in the meantime. */
+  readonly #inFlight = { log: false, other: false };
   readonly #server: DiskServer;
   readonly #respond: (reply: DiskReply) => void;
   #logRequests: LogRequest[] = [];
@@ -51,6 +52,11 @@ export class DiskQueue {
     else this.#otherRequests.push(request);
   }
 
+  /** Whether a backend needs the event loop to finish a request. */
+  get isWaiting(): boolean {
+    return this.#inFlight.log || this.#inFlight.other;
+  }
+
   /** Whether there is nothing to run. Requests that wait for space do not count. */
   get isEmpty(): boolean {
     return (this.#logRequests.length === 0 || this.#blocked !== undefined) && this.#otherRequests.length === 0;
@@ -65,39 +71,43 @@ export class DiskQueue {
       this.#runBackgroundSlice(true);
       return true;
     }
-    const other = this.isWaiting ? undefined : this.#otherRequests.shift();
-    if (other === undefined) return false;
+    const other = this.#otherRequests[0];
+    // Closing must follow every append, and a write that waits for space is repeated only once the last attempt has ended.
+    const needsIdleLog = other?.kind === "close" || (other?.kind === "restoreReserve" && this.#blocked !== undefined);
+    if (other === undefined || this.#inFlight.other || (needsIdleLog && this.#inFlight.log)) return false;
+    this.#otherRequests.shift();
     if (other.kind === "restoreReserve" && this.#blocked !== undefined) this.#write(this.#blocked);
-    this.#deliver(this.#server.handle(other));
+    this.#whenDone("other", this.#server.handle(other), this.#respond);
     return true;
   }
 
   /** Handles the queued appends or one other log request. Returns false if there was none. */
   runLogRequest(): boolean {
     const first = this.#logRequests[0];
-    if (first === undefined || this.#blocked !== undefined) return false;
+    if (first === undefined || this.#blocked !== undefined || this.#inFlight.log) return false;
     if (first.kind === "append") {
       this.#write(this.#takeAppends());
       return true;
     }
     this.#logRequests.shift();
     if (first.kind === "activateStore") this.#write([first]);
-    else this.#deliver(this.#server.handle(first));
+    else this.#whenDone("log", this.#server.handle(first), this.#respond);
     return true;
   }
 
   #write(requests: LogWrites): void {
-    const replies = this.#server.handleLogWrites(requests);
-    this.#blocked = replies === undefined ? requests : undefined;
-    for (const reply of replies ?? [{ id: 0, gauges: this.#server.gauges }]) this.#respond(reply);
+    this.#whenDone("log", this.#server.handleLogWrites(requests), (replies) => {
+      this.#blocked = replies === undefined ? requests : undefined;
+      for (const reply of replies ?? [{ id: 0, gauges: this.#server.gauges }]) this.#respond(reply);
+    });
   }
 
-  #deliver(reply: DiskReply | Promise<DiskReply>): void {
-    if (!(reply instanceof Promise)) return this.#respond(reply);
-    this.isWaiting = true;
-    void reply.then((settled) => {
-      this.isWaiting = false;
-      this.#respond(settled);
+  #whenDone<T>(kind: "log" | "other", result: Eventually<T>, respond: (result: T) => void): void {
+    if (!(result instanceof Promise)) return respond(result);
+    this.#inFlight[kind] = true;
+    void result.then((settled) => {
+      this.#inFlight[kind] = false;
+      respond(settled);
       this.#onSettled();
     });
   }

@@ -6,7 +6,7 @@
  * A log write for which even the reserve has no space is not an error. It has no reply, and blocks
  * the log until the queue repeats it with success.
  */
-import { decodeEntry } from "../../core/raft/entry.ts";
+import { decodeEntries } from "../../core/raft/entry.ts";
 import { EngineError, invalidArgument, toWire, type WireError, asEngineError } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
@@ -19,18 +19,22 @@ import type {
   DiskRequest,
   DiskValue,
   LogWrites,
+  RecoveredLogWire,
   RecoveredWire,
 } from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
-import { SegmentLog } from "../log/segment-log.ts";
+import { saveBackendRecord } from "../backends/backend-file.ts";
+import { BUILT_IN_BACKEND } from "../backends/storage-backend.ts";
+import { STORE_WRITE_OPERATION } from "../records/checked-store.ts";
+import { createLog, emptyData, recordOf, type MemberData } from "../backends/member-data.ts";
+import { openData, type BackendChoice, type OpenDataOptions } from "../backends/open-data.ts";
+import { andThen, orElse, type Eventually } from "../eventually.ts";
+import type { DiskLog } from "../log/disk-log.ts";
+import type { LogBase } from "../log/log-state.ts";
 import { SEGMENT_BYTES_MIN, WAL_SLICE_BYTES, WAL_SEGMENT_BYTES_DEFAULT } from "../limits.ts";
-import type { SegmentLogOptions } from "../log/segment-creation.ts";
-import { checkLogRange } from "../log/log-bounds.ts";
-import { recoverLog } from "../log/wal-recovery.ts";
-import { saveShutdownRecord } from "../log/shutdown-record.ts";
 import { archiveCorruptMember } from "../member-replacement.ts";
 import { diskError, isNoSpace, ignoreFileError, unlessNoSpace, type DiscardedTail } from "../storage-errors.ts";
-import { StoreManager, orElse, andThen, type Eventually, type StoreOpener } from "../records/store-manager.ts";
+import type { StoreManager } from "../records/store-manager.ts";
 import { retryWhileBusy, withPatience } from "../../host/files/node-busy-files.ts";
 
 /** Bytes read between progress reports while a directory is opened. Each report wakes the node's thread. */
@@ -43,25 +47,27 @@ export interface DiskServerOptions {
   readonly segmentBytes?: number | undefined;
   /** Returns monotonic milliseconds, for measuring sync latency. If absent, all durations are 0. */
   now?(): number;
-  /** Opens a custom record store in a directory. Default: the built-in store. */
-  readonly openStore?: StoreOpener | undefined;
+  /** Without it, only the built-in backend is available. */
+  readonly backends?: BackendChoice | undefined;
+  /** Lets the event loop run during a backend's long work. */
+  pause?(): Promise<void>;
   /** Called while the directory is being opened, at most once per slice of the log. */
   onProgress?(progress: DiskProgress): void;
 }
 
 /** A failure of one of these leaves at most a torn write. After any other, the disk's contents are unknown. */
-const ALLOCATING_OPERATIONS: ReadonlySet<string> = new Set(["create", "open", "write"]);
+const ALLOCATING_OPERATIONS: ReadonlySet<string> = new Set(["create", "open", "write", STORE_WRITE_OPERATION]);
 
 export class DiskServer {
   readonly #fileSystem: FileSystem;
   readonly #directory: string;
   readonly #options: DiskServerOptions;
-  readonly #logOptions: SegmentLogOptions;
-  readonly #stores: StoreManager;
+  readonly #logOptions: OpenDataOptions;
+  /** What was found on opening. A log that is created later is only in `#log`. */
+  #data: MemberData;
   #commits = 0;
   #commitMs = 0;
-  #log: SegmentLog | undefined;
-  #spareBytes = 0;
+  #log: DiskLog | undefined;
   #identityBytes = 0;
   /** The newest identity, if the disk had no space for it. */
   #unsavedIdentity: Uint8Array | undefined;
@@ -93,30 +99,38 @@ export class DiskServer {
       hasLog: () => this.#log !== undefined,
       onProgress: (bytes, maxBytes) => this.#reportProgress(bytes, maxBytes),
       onDiscarded: (tail) => this.#discarded.push(tail),
+      backends: options.backends,
+      pause: options.pause ?? (async (): Promise<void> => {}),
+      onMoveProgress: (move) => options.onProgress?.({ bytes: 0, maxBytes: 0, move }),
     };
-    this.#stores = new StoreManager({ ...this.#logOptions, openStore: options.openStore });
+    this.#data = emptyData(this.#logOptions, BUILT_IN_BACKEND);
+  }
+
+  get #stores(): StoreManager {
+    return this.#data.stores;
   }
 
   /**
-   * Handles one request other than an append. Returns a promise only for asynchronous custom record stores. That promise
-   * never rejects, and only one such request may be in flight.
+   * Handles one request other than an append. Returns a promise only for a backend other than the built-in one. That promise
+   * never rejects. One log request and one other request may be in flight at a time.
    */
   handle(request: Exclude<DiskRequest, AppendRequest>): DiskReply | Promise<DiskReply> {
     const { id } = request;
     if (request.kind === "close") {
       const closing = this.#close();
-      return closing === undefined ? { id } : closing.then(() => ({ id }));
+      if (closing === undefined) return { id };
+      return closing.then(
+        () => ({ id }),
+        (error: unknown) => this.#toErrorReply(id, asReportable(error)),
+      );
     }
     if (this.failure !== undefined) return { id, error: this.failure, fatal: true };
     try {
       const value = request.kind === "writeStore" ? this.#commit(request) : this.#execute(request);
-      if (!(value instanceof Promise)) {
-        const reply = { id, value, gauges: this.gauges };
-        return this.#discarded.length === 0 ? reply : { ...reply, discarded: this.#discarded.splice(0) };
-      }
+      if (!(value instanceof Promise)) return this.#toReply(id, value);
       return value.then(
-        (settled) => ({ id, value: settled, gauges: this.gauges }),
-        (error: unknown) => this.#toErrorReply(id, error, request),
+        (settled) => this.#toReply(id, settled),
+        (error: unknown) => this.#toErrorReply(id, asReportable(error), request),
       );
     } catch (error) {
       return this.#toErrorReply(id, error, request);
@@ -128,21 +142,34 @@ export class DiskServer {
    * fail together. Returns undefined if there is no space. The same call must then be repeated before
    * any other log request.
    */
-  handleLogWrites(requests: LogWrites): DiskReply[] | undefined {
+  handleLogWrites(requests: LogWrites): Eventually<DiskReply[] | undefined> {
     if (this.failure !== undefined) return requests.map(({ id }) => ({ id, error: this.failure!, fatal: true }));
-    this.#isLogBlocked = false;
     try {
-      if (requests[0]!.kind === "activateStore") void this.#execute(requests[0]);
-      else this.#requireLog().append((requests as readonly AppendRequest[]).map((request) => request.records));
-      const gauges = this.gauges;
-      return requests.map(({ id }) => ({ id, gauges }));
+      const written =
+        requests[0]!.kind === "activateStore"
+          ? this.#execute(requests[0])
+          : this.#requireLog().append((requests as readonly AppendRequest[]).map((request) => request.records));
+      if (!(written instanceof Promise)) return this.#onWritten(requests);
+      return written.then(
+        () => this.#onWritten(requests),
+        (error: unknown) => this.#onWriteFailed(requests, asReportable(error)),
+      );
     } catch (error) {
-      if (this.#log === undefined || !isNoSpace(error) || !ALLOCATING_OPERATIONS.has(error.operation))
-        return requests.map(({ id }) => this.#toErrorReply(id, error));
-      this.#log.markFull();
-      this.#isLogBlocked = true;
-      return undefined;
+      return this.#onWriteFailed(requests, error);
     }
+  }
+
+  #onWritten(requests: LogWrites): DiskReply[] {
+    this.#isLogBlocked = false;
+    const gauges = this.gauges;
+    return requests.map(({ id }) => ({ id, gauges }));
+  }
+
+  #onWriteFailed(requests: LogWrites, error: unknown): DiskReply[] | undefined {
+    this.#isLogBlocked = this.#log !== undefined && isNoSpace(error) && ALLOCATING_OPERATIONS.has(error.operation);
+    if (!this.#isLogBlocked) return requests.map(({ id }) => this.#toErrorReply(id, error));
+    this.#requireLog().markFull();
+    return undefined;
   }
 
   /**
@@ -171,27 +198,21 @@ export class DiskServer {
         const archive = `${this.#directory}/${request.name}`;
         archiveCorruptMember(this.#fileSystem, { directory: this.#directory, archive, identity: request.identity });
         this.#isCorrupt = false;
-        this.#open(0);
-        return undefined;
+        return andThen(this.#open(0), () => undefined);
       }
       case "tail":
-        return this.#requireLog().grantInlineAppend(request);
+        return this.#requireLog().grantInlineAppend?.(request);
       case "bootstrap":
-      case "activateStore": {
-        const base = { meta: request.meta, store: request.kind === "bootstrap" ? null : request.store };
-        if (this.#log === undefined) this.#log = SegmentLog.create(this.#logOptions, base, this.#spareBytes);
-        else if (request.kind === "bootstrap" ? this.#log.isFresh : request.resetLog) this.#log.reset(base);
-        else if (request.kind === "activateStore") this.#log.setBase(base);
-        else throw invalidArgument("bootstrap", "log already contains a vote, entries or a snapshot");
-        return undefined;
-      }
+      case "activateStore":
+        return andThen(this.#writeBase(request), () => undefined);
       case "read":
         // Each attempt starts over, because appends in between may replace entries.
-        return this.#besideLog(() => retryWhileBusy(() => this.#read(request)));
+        return this.#besideLog(() => retryWhileBusy(() => this.#requireLog().read(request)));
       case "discard":
-        this.#requireLog().discard(request.through);
-        if (this.#requireLog().full) this.#stores.reclaim();
-        return undefined;
+        return andThen(this.#requireLog().discard(request.through), () => {
+          if (this.full) this.#stores.reclaim();
+          return undefined;
+        });
       case "saveIdentity":
         this.#saveIdentity(request.bytes);
         return undefined;
@@ -205,6 +226,25 @@ export class DiskServer {
       default:
         return this.#besideLog(() => this.#stores.handle(request));
     }
+  }
+
+  #writeBase(request: DiskRequest & { readonly kind: "bootstrap" | "activateStore" }): Eventually<void> {
+    const log = this.#log;
+    const base = { meta: request.meta, store: request.kind === "bootstrap" ? null : request.store };
+    if (log === undefined) return this.#createLog(base);
+    if (request.kind === "bootstrap" ? log.state.isFresh : request.resetLog) return log.reset(base);
+    if (request.kind === "activateStore") return log.setBase(base);
+    throw invalidArgument("bootstrap", "log already contains a vote, entries or a snapshot");
+  }
+
+  #createLog(base: LogBase): Eventually<void> {
+    return andThen(createLog(this.#logOptions, this.#data, base), (log) => {
+      // close() must close the log even if the backend file cannot be written.
+      this.#data = { ...this.#data, log };
+      const record = recordOf(log);
+      if (record !== undefined) saveBackendRecord(this.#fileSystem, this.#directory, record);
+      this.#log = log;
+    });
   }
 
   /** On a full disk, takes the space from the log's reserve. If there is none left, throws ENOSPC and tries again later. */
@@ -234,12 +274,6 @@ export class DiskServer {
     return withPatience({ meanwhile: this.serveLog }, work);
   }
 
-  #read({ from, through, maxBytes }: DiskRequest & { readonly kind: "read" }): Uint8Array {
-    const log = this.#requireLog();
-    checkLogRange(log.state, from, through);
-    return log.read({ from, through, maxBytes });
-  }
-
   /**
    * Opens the store that the log references, which may rewrite the store's tail. On a full disk,
    * the log releases some of its reserved space for this and reserves what is left again afterward.
@@ -260,15 +294,16 @@ export class DiskServer {
 
   #openCorrupt(): RecoveredWire {
     this.#isCorrupt = true;
+    const { name: backend, setting } = this.#options.backends?.configured ?? BUILT_IN_BACKEND;
     try {
-      return { identity: loadIdentity(this.#fileSystem, this.#directory), log: undefined };
+      return { identity: loadIdentity(this.#fileSystem, this.#directory), log: undefined, backend, setting };
     } catch (error) {
       if (!EngineError.is(error, "CORRUPT")) throw error;
-      return { identity: undefined, log: undefined };
+      return { identity: undefined, log: undefined, backend, setting };
     }
   }
 
-  #open(maxTailBytes: number): RecoveredWire {
+  #open(maxTailBytes: number): Eventually<RecoveredWire> {
     if (this.#opened) throw invalidArgument("open", "storage is already open");
     this.#opened = true;
     this.#fileSystem.makeDirectory(this.#directory);
@@ -276,31 +311,15 @@ export class DiskServer {
     this.#identityBytes = identityFileBytes(identity);
     const expectedBytes = this.#stores.peekExpectedBytes();
     if (expectedBytes > 0) this.#options.onProgress?.({ bytes: 0, maxBytes: expectedBytes, expectedBytes });
-    const { log, spareBytes, tailFrom, configurationEntries } = recoverLog(this.#logOptions, maxTailBytes);
-    this.#log = log;
-    this.#spareBytes = spareBytes;
-    const activeStore = log?.state.base.store ?? null;
-    // If the log or its store is missing, another store may be the only copy of the data.
-    if (log !== undefined && (activeStore === null || this.#fileSystem.exists(`${this.#directory}/${activeStore}`)))
-      this.#stores.removeOthers(activeStore);
-    if (log === undefined) return { identity, log: undefined };
-    const { state } = log;
-    return {
-      identity,
-      log: {
-        vote: state.vote,
-        base: state.base.meta,
-        store: activeStore,
-        firstIndex: state.firstIndex,
-        lastIndex: state.lastIndex,
-        terms: state.terms.runs,
-        configurationEntries: configurationEntries.map((entry) => entry.record),
-        tail: readTail(log, tailFrom),
-      },
-    };
+    return andThen(openData(this.#logOptions, maxTailBytes), (data) => {
+      this.#data = data;
+      this.#log = data.log;
+      const { name: backend, setting } = data.backend;
+      return andThen(describeLog(data), (log) => ({ identity, log, backend, setting }));
+    });
   }
 
-  #requireLog(): SegmentLog {
+  #requireLog(): DiskLog {
     if (this.#log === undefined) throw invalidArgument("log", "has no base yet");
     return this.#log;
   }
@@ -313,10 +332,11 @@ export class DiskServer {
   /** Writes one part of a batch to the store, and times it. */
   #commit(request: DiskRequest & { readonly kind: "writeStore" }): Eventually<DiskValue> {
     const startedAt = this.#logOptions.now();
-    const value = this.#execute(request);
-    this.#commitMs += this.#logOptions.now() - startedAt;
-    if (request.last) this.#commits++;
-    return value;
+    return andThen(this.#execute(request), (value) => {
+      this.#commitMs += this.#logOptions.now() - startedAt;
+      if (request.last) this.#commits++;
+      return value;
+    });
   }
 
   get gauges(): DiskGauges {
@@ -334,6 +354,11 @@ export class DiskServer {
       full: this.full,
       reserveBytes: log === undefined || this.#isLogBlocked ? 0 : log.reserveBytes,
     };
+  }
+
+  #toReply(id: number, value: DiskValue): DiskReply {
+    const reply = { id, value, gauges: this.gauges };
+    return this.#discarded.length === 0 ? reply : { ...reply, discarded: this.#discarded.splice(0) };
   }
 
   #toErrorReply(id: number, error: unknown, request?: DiskRequest): DiskReply {
@@ -363,14 +388,14 @@ export class DiskServer {
   #close(): void | Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
-    const log = this.#log;
     const isClean = this.failure === undefined;
     // Everything acknowledged is already synced, so errors here are harmless.
-    const closing = ignoreFileError(() => this.#stores.close(isClean));
-    ignoreFileError(() => log?.close());
-    if (log !== undefined && isClean)
-      ignoreFileError(() => saveShutdownRecord(this.#fileSystem, this.#directory, log.groupNumber));
-    return closing?.catch(() => {});
+    const attempt = (close: () => Eventually<void>): Eventually<void> => ignoreFileError(close)?.catch(() => {});
+    const storesClosed = attempt(() => this.#stores.close(isClean));
+    const logClosed = andThen(storesClosed, () => attempt(() => this.#data.log?.close()));
+    return andThen(logClosed, () => {
+      if (isClean) ignoreFileError(() => this.#log?.recordShutdown());
+    });
   }
 
   #reportProgress(bytes: number, maxBytes: number): void {
@@ -380,17 +405,35 @@ export class DiskServer {
   }
 }
 
+/** An unexpected rejection must fail the storage, and not the process. */
+function asReportable(error: unknown): unknown {
+  return FileError.is(error) ? error : asEngineError(error);
+}
+
+function describeLog({ log, tailFrom, configurationEntries }: MemberData): Eventually<RecoveredLogWire | undefined> {
+  if (log === undefined) return undefined;
+  const { vote, base, firstIndex, lastIndex, terms } = log.state;
+  return andThen(readTail(log, tailFrom, []), (tail) => ({
+    vote,
+    base: base.meta,
+    store: base.store,
+    firstIndex,
+    lastIndex,
+    terms: terms.runs,
+    configurationEntries: configurationEntries.map((entry) => entry.record),
+    tail,
+  }));
+}
+
 /**
- * Returns the trailing entries in several buffers, so that retaining a few entries later pins only
+ * Adds the trailing entries to `tail` in several buffers, so that retaining a few entries later pins only
  * their buffers.
  */
-function readTail(log: SegmentLog, from: number): Uint8Array[] {
+function readTail(log: DiskLog, from: number, tail: Uint8Array[]): Eventually<Uint8Array[]> {
   const { lastIndex } = log.state;
-  const tail: Uint8Array[] = [];
-  for (let nextIndex = from; nextIndex <= lastIndex;) {
-    const entries = log.read({ from: nextIndex, through: lastIndex, maxBytes: WAL_SLICE_BYTES });
+  if (from > lastIndex) return tail;
+  return andThen(log.read({ from, through: lastIndex, maxBytes: WAL_SLICE_BYTES }), (entries) => {
     tail.push(entries);
-    for (let offset = 0; offset < entries.byteLength; nextIndex++) offset += decodeEntry(entries, offset)!.record.byteLength;
-  }
-  return tail;
+    return readTail(log, from + decodeEntries(entries).length, tail);
+  });
 }

@@ -3,7 +3,7 @@ import type { FileSystem } from "../../host/files/file-system.ts";
 import type { DiskPort, DiskProgress } from "./disk-protocol.ts";
 import { openDiskThread, openInlineDisk } from "./disk-thread.ts";
 import { openStorage } from "./disk-client.ts";
-import type { ModuleRef } from "../records/record-store.ts";
+import type { BackendOptions } from "../backends/node-backends.ts";
 import type { Storage } from "../storage.ts";
 import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
@@ -17,16 +17,14 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "workerUrl",
   "segmentBytes",
   "store",
+  "keepsBackend",
   "fileSystem",
   "maxTailBytes",
   "isCorrupt",
   "onProgress",
 ]);
 
-export interface DiskStorageOptions {
-  readonly directory: string;
-  /** Skips all syncs. Acknowledged writes may then be lost if the machine goes down. */
-  readonly unsafeNoFsync: boolean;
+export interface DiskStorageOptions extends BackendOptions {
   /**
    * How long to wait for another process to release the directory before rejecting with IN_USE, in
    * milliseconds. Default 0.
@@ -41,8 +39,6 @@ export interface DiskStorageOptions {
   readonly workerUrl?: URL | string | undefined;
   /** Largest size of a log segment. Default 64 MiB. Under light load, segments are at most 8 MiB. */
   readonly segmentBytes?: number | undefined;
-  /** A custom record store. Default: the built-in store. */
-  readonly store?: (ModuleRef & { readonly module: string }) | undefined;
   /** The file system to use. Only for "inline". */
   readonly fileSystem?: FileSystem | undefined;
   /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */

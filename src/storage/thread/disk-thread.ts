@@ -38,12 +38,13 @@ export async function openDiskThread(
   options: DiskOptions & { readonly workerUrl?: URL | string | undefined },
   standby?: StandbyThread,
 ): Promise<DiskPort> {
-  const { directory, unsafeNoFsync, waitForDirMs, segmentBytes, store, workerUrl } = options;
+  const { directory, unsafeNoFsync, waitForDirMs, segmentBytes, store, keepsBackend, workerUrl } = options;
   const file = workerUrl === undefined ? diskThreadFile() : new URL(workerUrl);
   checkThreadFile(file);
   const memory = createRingMemory();
   const { port1: requestPort, port2: requests } = new MessageChannel();
-  const workerData = { version: VERSION, directory, unsafeNoFsync, waitForDirMs, segmentBytes, memory, requests, store };
+  const disk = { directory, unsafeNoFsync, waitForDirMs, segmentBytes, store, keepsBackend };
+  const workerData = { ...disk, version: VERSION, memory, requests };
   const worker = standby?.activate(workerData, [requests]) ?? spawnDiskThread(file, workerData);
   worker.once("exit", () => requestPort.close());
   const sender = new RequestSender(memory, (message) => requestPort.postMessage(message, getTransferList(message)));

@@ -72,11 +72,12 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
   const { server, lock } = opened;
   const respond = (reply: DiskReply): void => port.postMessage(packReply(reply), getTransferList(reply.value));
   const queue = new DiskQueue(server, respond, () => {
-    if (!scheduled) run();
+    if (!scheduled) resume();
   });
   let closed = false;
   let scheduled = false;
   let idleWorkAt = 0;
+  let yieldAt = 0;
 
   const requests = new RequestReceiver({
     memory: data.memory,
@@ -93,16 +94,20 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
       if (!queue.runLogRequest()) requests.wait(ms);
     }
   };
-  const run = (): void => withPatience({ waitMs: DISK_BUSY_FILE_WAIT_MS }, runRequests);
+  const run = (): void => {
+    yieldAt = performance.now() + DISK_THREAD_BUSY_MS_MAX;
+    resume();
+  };
+  // A synchronous backend settles in a microtask, so the event loop may not have run since the last call.
+  const resume = (): void => withPatience({ waitMs: DISK_BUSY_FILE_WAIT_MS }, runRequests);
   const runRequests = (): void => {
     scheduled = false;
-    const deadline = performance.now() + DISK_THREAD_BUSY_MS_MAX;
     for (let idle = false; ;) {
       requests.receive();
       if (queue.runOne()) {
         idle = false;
       } else if (queue.isWaiting) {
-        // A custom store needs the event loop to make progress. The next message wakes this loop
+        // A backend needs the event loop to make progress. The next message wakes this loop
         // again.
         if (requests.tryStopWaiting()) return;
       } else if (closed) {
@@ -116,7 +121,7 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
         idleWorkAt = performance.now() + DISK_THREAD_IDLE_RECHECK_MS;
         if (!requests.wait(DISK_FUTEX_WAIT_MS) && requests.tryStopWaiting()) return;
       }
-      if (performance.now() > deadline) {
+      if (performance.now() > yieldAt) {
         scheduled = true;
         setImmediate(run);
         return;

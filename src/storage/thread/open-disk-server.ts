@@ -2,21 +2,15 @@
 import { FileError, type FileSystem } from "../../host/files/file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { lockDataDirectory, type DataDirectoryLock } from "../data-directory-lock.ts";
-import { loadRecordStoreOpener } from "../records/store-manager.ts";
-import type { ModuleRef } from "../records/record-store.ts";
+import { chooseBackends, type BackendOptions } from "../backends/node-backends.ts";
 import { diskError } from "../storage-errors.ts";
 import type { DiskProgress } from "./disk-protocol.ts";
 import { DiskServer } from "./disk-server.ts";
 
-export interface DiskOptions {
-  readonly directory: string;
-  /** Skips all syncs. Acknowledged writes may then be lost if the machine goes down. */
-  readonly unsafeNoFsync: boolean;
+export interface DiskOptions extends BackendOptions {
   /** How long to wait for another process to release the directory, in milliseconds. Default 0. */
   readonly waitForDirMs?: number | undefined;
   readonly segmentBytes?: number | undefined;
-  /** A custom record store, loaded in the thread that performs the file I/O. Default: the built-in store. */
-  readonly store?: (ModuleRef & { readonly module: string }) | undefined;
 }
 
 /**
@@ -34,9 +28,10 @@ export async function openDiskServer(
   try {
     fileSystem.makeDirectory(directory);
     if (options.isLocked !== true) lock = await lockDataDirectory(directory, random, options.waitForDirMs);
-    const openStore = await (options.store && loadRecordStoreOpener(options.store));
+    const backends = await chooseBackends(options);
+    const pause = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
     const now = (): number => performance.now();
-    return { server: new DiskServer(fileSystem, directory, { random, segmentBytes, now, openStore, onProgress }), lock };
+    return { server: new DiskServer(fileSystem, directory, { random, segmentBytes, now, backends, pause, onProgress }), lock };
   } catch (error) {
     lock.release();
     throw FileError.is(error) ? diskError(error, 0) : error;

@@ -27,7 +27,16 @@ import { Slot } from "../components/slot.tsx";
 
 const POWERS_OF_TWO = Array.from({ length: 36 }, (_, power) => 2 ** power);
 const ERROR_LABELS = { unreachable: "unreachable", timeout: "not responding", notStarted: "not started" };
-const REPORT_COLUMNS = ["#Lag", "#Sync p99", "#Event-loop delay", "#On disk", "#Uptime", "Version", "Certificate expiry"];
+const REPORT_COLUMNS = [
+  "#Lag",
+  "#Sync p99",
+  "#Event-loop delay",
+  "#On disk",
+  "#Uptime",
+  "Version",
+  "Record store",
+  "Certificate expiry",
+];
 const EVENT_TONES = { info: "neutral", warn: "warn", error: "bad" } as const;
 
 export const ClusterScreen = () => (useSession().isAdmin ? <Overview /> : <Membership />);
@@ -178,6 +187,7 @@ function MemberRow({ id, name, role, peerAddress, report, error, errorKind }: Cl
             <RelativeTime time={Date.parse(report.startedAt) - report.clockOffsetMs} isElapsed />
           </Num>
           <td>{report.version}</td>
+          <td>{report.recordStore ?? "–"}</td>
           <td>
             {certificate === undefined ? (
               <span class="muted">No certificate</span>

@@ -6,7 +6,7 @@ import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "
 import { join } from "node:path";
 import type { OpenRecordStore, RecordStore } from "../../../storage/records/record-store.ts";
 
-const openJsonStore: OpenRecordStore<{ readonly file: string; readonly failsAt?: string }> = async (path, { file, failsAt }) => {
+const openJsonStore: OpenRecordStore<{ readonly file: string; readonly failsIf?: string }> = async (path, { file, failsIf }) => {
   mkdirSync(path, { recursive: true });
   const filePath = join(path, file);
   const records = new Map<string, string>(
@@ -14,8 +14,8 @@ const openJsonStore: OpenRecordStore<{ readonly file: string; readonly failsAt?:
   );
   const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
   const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "hex"));
-  const injectFault = (operation: string): void => {
-    if (failsAt === operation) throw Object.assign(new Error("it broke"), { code: "EBROKEN" });
+  const injectFault = (): void => {
+    if (failsIf !== undefined && existsSync(failsIf)) throw Object.assign(new Error("it broke"), { code: "EBROKEN" });
   };
   const save = (): void => {
     writeFileSync(`${filePath}.tmp`, JSON.stringify([...records]));
@@ -26,21 +26,20 @@ const openJsonStore: OpenRecordStore<{ readonly file: string; readonly failsAt?:
       const value = records.get(hex(key));
       return value === undefined ? undefined : bytes(value);
     },
-    entries: async function* ({ start, end, reverse }) {
+    entries: async function* ({ start, end }) {
       const from = hex(start);
       const names = [...records.keys()].filter((name) => name >= from && (end === undefined || name < hex(end))).sort();
-      if (reverse === true) names.reverse();
       const pairs = names.map((name) => [bytes(name), bytes(records.get(name)!)] as const);
       for (let at = 0; at < pairs.length; at += 100) yield pairs.slice(at, at + 100);
     },
     write: async ({ puts, deletes }) => {
-      injectFault("write");
+      injectFault();
       await new Promise((resolve) => setTimeout(resolve, 1));
       for (const key of deletes) records.delete(hex(key));
       for (const [key, value] of puts) records.set(hex(key), hex(value));
     },
     sync: async () => {
-      injectFault("sync");
+      injectFault();
       save();
     },
     bytes: () => ({ used: records.size, free: 0 }),

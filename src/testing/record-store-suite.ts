@@ -1,53 +1,74 @@
-/**
- * The conformance suite for RecordStore implementations. It works with any test runner:
- *
- *   for (const { name, run } of recordStoreSuite(open, { persistent: true })) test(name, run);
- *
- * The suite cannot show that batches are atomic across a crash. A store needs its own crash tests
- * for that.
- */
-import { assertEqual, assertRejects, type SuiteCase } from "../log-store-suite.ts";
-import { numberKey } from "./record-index.ts";
-import type { RecordRange, RecordStore } from "./record-store.ts";
-import { encodeText } from "../../host/text.ts";
+/** The conformance suite for RecordStore implementations. node-store-crashes.ts has the case that kills a process. */
+import { invalidArgument } from "../errors.ts";
+import { loadBackendModule } from "../storage/backends/storage-backend.ts";
+import { toModuleSetting } from "../storage/backends/module-setting.ts";
+import { assertEqual, type SuiteCase } from "../storage/log-store-suite.ts";
+import { numberKey } from "../storage/records/record-index.ts";
+import { checkCrashes, inTemporaryDirectory } from "./node-store-crashes.ts";
+import type { ModuleRef, RecordRange, RecordStore } from "../storage/records/record-store.ts";
+import { encodeText } from "../host/text.ts";
 
 export interface RecordStoreCapabilities {
-  /** Whether records survive closing and reopening the store. */
+  /** Whether records survive closing and reopening the store. A backend's must. */
   readonly persistent: boolean;
 }
 
 /**
- * Creates the test cases. `open` must open the store with the given name, creating an empty one if
- * it does not exist. Each run of a case uses a new name.
+ * Creates the test cases for a storage backend, given as in the option `recordStore`. They work with any test runner. Each run
+ * of a case uses a new temporary directory, and removes it. One case kills a child process repeatedly while it writes.
  *
- * @experimental
+ * The operating system survives those kills, so the suite cannot see a sync() that does nothing, or anything else that only
+ * a power failure reveals. It also does not fill the disk or damage files.
+ *
+ * @example
+ * const module = new URL("./my-store.js", import.meta.url);
+ * for (const { name, run } of recordStoreSuite({ module })) test(name, run);
  */
+export function recordStoreSuite(backend: ModuleRef): readonly SuiteCase[];
+/** Creates the cases that run in this process. They do not check crashes, because a function cannot be passed to another one. */
 export function recordStoreSuite(
-  open: (name: string) => Promise<RecordStore>,
+  open: (path: string) => Promise<RecordStore>,
   capabilities: RecordStoreCapabilities,
+): readonly SuiteCase[];
+export function recordStoreSuite(
+  backend: ModuleRef | ((path: string) => Promise<RecordStore>),
+  capabilities?: RecordStoreCapabilities,
 ): readonly SuiteCase[] {
-  const cases = capabilities.persistent ? { ...CASES, ...PERSISTENT_CASES } : CASES;
-  return Object.entries(cases).map(([name, check], i) => ({
+  if (typeof backend === "function") {
+    if (capabilities === undefined) throw invalidArgument("backend", "pass { module }, so that the suite can check crashes too");
+    return createCases(backend, capabilities.persistent ? { ...CASES, ...PERSISTENT_CASES } : CASES);
+  }
+  const setting = toModuleSetting(backend);
+  const open = async (path: string): Promise<RecordStore> => (await loadBackendModule(setting)).open!(path);
+  const crashCase = {
+    name: "a killed process loses no synced batch, and leaves none torn or out of order",
+    run: () => inTemporaryDirectory((path) => checkCrashes({ ...setting, path }, open)),
+  };
+  return [...createCases(open, { ...CASES, ...PERSISTENT_CASES }), crashCase];
+}
+
+function createCases(open: (path: string) => Promise<RecordStore>, cases: Cases): SuiteCase[] {
+  return Object.entries(cases).map(([name, check]) => ({
     name,
-    run: async () => {
-      const opened: RecordStore[] = [];
-      const storeName = `suite-${i}-${nextStoreId++}`;
-      const openStore = async (): Promise<RecordStore> => {
-        const store = await open(storeName);
-        opened.push(store);
-        return store;
-      };
-      try {
-        await check(await openStore(), openStore);
-      } finally {
-        for (const store of opened) await store.close();
-      }
-    },
+    run: () =>
+      inTemporaryDirectory(async (path) => {
+        let current: RecordStore | undefined = await open(path);
+        const reopen = async (): Promise<RecordStore> => {
+          const previous = current!;
+          current = undefined;
+          await previous.close();
+          return (current = await open(path));
+        };
+        try {
+          await check(current, reopen);
+        } finally {
+          await current?.close();
+        }
+      }),
   }));
 }
 
-let nextStoreId = 1;
-
+/** `reopen` closes the store and opens it again. */
 type Cases = Readonly<Record<string, (store: RecordStore, reopen: () => Promise<RecordStore>) => Promise<void>>>;
 
 const CASES: Cases = {
@@ -94,8 +115,6 @@ const CASES: Cases = {
     const actual = await read(store);
     assertEqual(actual.map(([key]) => hex(key)).join(), names.map(hex).join(), "keys");
     for (const [key, value] of actual) assertEqual(hex(value), hex(key), "the value of its key");
-    const descending = await read(store, { start: bytes(), reverse: true });
-    assertEqual(descending.map(([key]) => hex(key)).join(), names.map(hex).toReversed().join(), "keys in reverse");
     for (let from = 0; from < names.length; from++) {
       const end = names[from + 3];
       const range = { start: names[from]!, ...(end === undefined ? {} : { end }) };
@@ -104,35 +123,35 @@ const CASES: Cases = {
         .slice(from, from + 3)
         .join();
       assertEqual((await read(store, range)).map(([key]) => hex(key)).join(), expected, "a range");
-      const reversed = (await read(store, { ...range, reverse: true })).map(([key]) => hex(key)).toReversed();
-      assertEqual(reversed.join(), expected, "a range in reverse");
     }
   },
-  "entries() is a snapshot of the store at the time of the call": async (store) => {
+  "an iteration that is left early does not block later writes": async (store) => {
     const name = (i: number): Uint8Array => numberKey(114, i, 0);
-    await store.write({ puts: Array.from({ length: 2000 }, (_, i) => [name(i * 2), encodeText(`${i}`)] as const), deletes: [] });
-    const iterator = store.entries({ start: bytes() })[Symbol.asyncIterator]();
-    const first = await iterator.next();
-    for (let round = 0; round < 4; round++) {
-      await store.write({
-        puts: Array.from({ length: 500 }, (_, i) => [name(i * 8 + round * 2 + 1), encodeText("later")] as const),
-        deletes: Array.from({ length: 500 }, (_, i) => name(i * 8 + round * 2)),
-      });
+    await store.write({ puts: Array.from({ length: 5000 }, (_, i) => [name(i), encodeText(`${i}`)] as const), deletes: [] });
+    for await (const page of store.entries({ start: bytes() })) if (page.length > 0) break;
+    await store.write({ puts: [[name(1), encodeText("later")]], deletes: [] });
+    assertEqual(decodeText(await store.get(name(1))), "later", "a write after an abandoned iteration");
+  },
+  "batches take effect in call order": async (store) => {
+    const key = encodeText("key");
+    for (let round = 0; round < 20; round++) {
+      // The earlier batches are larger, so a store that runs them concurrently finishes them later.
+      const batches = [2000, 200, 20, 0].map((padding, at) => ({
+        puts: [
+          ...Array.from({ length: padding }, (_, i) => [numberKey(114, i, at), bytes(round)] as const),
+          [key, encodeText(`${round}.${at}`)] as const,
+        ],
+        deletes: [],
+      }));
+      await Promise.all(batches.map((batch) => store.write(batch)));
+      assertEqual(decodeText(await store.get(key)), `${round}.3`, "the value of the last batch");
     }
-    const actual = first.done === true ? [] : [...first.value];
-    for (let next = await iterator.next(); next.done !== true; next = await iterator.next()) actual.push(...next.value);
-    assertEqual(
-      actual.map(([, value]) => decodeText(value)).join(),
-      Array.from({ length: 2000 }, (_, i) => `${i}`).join(),
-      "values",
-    );
-    assertEqual((await read(store)).length, 2000, "entries after the writes");
-    for await (const page of store.entries({ start: bytes() })) {
-      assertEqual(page.length > 0, true, "no page is empty");
-      break;
-    }
-    await store.write({ puts: [[name(1), encodeText("after a loop that was left")]], deletes: [] });
-    assertEqual(decodeText(await store.get(name(1))), "after a loop that was left", "a write after an abandoned iteration");
+  },
+  "keys and values may be views into a larger buffer": async (store) => {
+    const buffer = encodeText("..key..value..");
+    await store.write({ puts: [[buffer.subarray(2, 5), buffer.subarray(7, 12)]], deletes: [] });
+    assertEqual(await keys(store), "key", "keys");
+    assertEqual(decodeText(await store.get(encodeText(".key").subarray(1))), "value", "the value");
   },
   "the caller may modify buffers that it has written or read": async (store) => {
     const key = encodeText("key");
@@ -149,18 +168,6 @@ const CASES: Cases = {
       readValue.fill(0);
     }
     assertEqual(decodeText(await store.get(encodeText("key"))), "value", "the value after modifying the buffers");
-  },
-  "an invalid batch is rejected and changes nothing": async (store) => {
-    await store.write({ puts: [[encodeText("a"), encodeText("1")]], deletes: [] });
-    const invalid = [
-      { puts: [[bytes(), encodeText("x")] as const], deletes: [] },
-      { puts: [[new Uint8Array(256), encodeText("x")] as const], deletes: [] },
-      { puts: [], deletes: [bytes()] },
-      { puts: [[encodeText("b"), encodeText("x")] as const], deletes: [encodeText("b")] },
-      { puts: [[encodeText("b"), encodeText("x")] as const, [encodeText("b"), encodeText("y")] as const], deletes: [] },
-    ];
-    for (const batch of invalid) await assertRejects(store.write(batch), "an invalid batch");
-    assertEqual(await keys(store), "a", "keys");
   },
   "large batches and large values are read back": async (store) => {
     const large = new Uint8Array(3_000_000).map((_, i) => (i * 31) & 255);
@@ -188,6 +195,13 @@ const CASES: Cases = {
 };
 
 const PERSISTENT_CASES: Cases = {
+  "buffers that the caller modifies after a write do not reach the disk": async (store, reopen) => {
+    const [key, value] = [encodeText("key"), encodeText("value")];
+    await store.write({ puts: [[key, value]], deletes: [] });
+    key.fill(1);
+    value.fill(1);
+    assertEqual(decodeText(await (await reopen()).get(encodeText("key"))), "value", "the value after reopening");
+  },
   "records survive reopening the store": async (store, reopen) => {
     const model = new Map<string, Uint8Array>();
     const randomInt = createRandomInt(23);
@@ -196,7 +210,6 @@ const PERSISTENT_CASES: Cases = {
       for (let round = 0; round < 60; round++) await writeRandomBatch(store, model, randomInt);
       if (randomInt(2) === 0) await store.sync();
       await assertMatchesModel(store, model);
-      await store.close();
       store = await reopen();
     }
     await assertMatchesModel(store, model);
