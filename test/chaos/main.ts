@@ -7,6 +7,7 @@ import { parseArgs } from "node:util";
 import type { Operation } from "../simulation/checkers/history.ts";
 import type { FaultRecord } from "./nemesis.ts";
 import { namespacesUnavailableReason } from "./namespace-network.ts";
+import type { Storage } from "./members.ts";
 import type { NetworkKind } from "./network.ts";
 import { runPairRounds } from "./pair/rounds.ts";
 import { runChaos, RunFailure, type RunResult } from "./run.ts";
@@ -21,6 +22,8 @@ const USAGE = [
   "                 determines the faults, their durations and their targets",
   "  --seconds N    duration of fault injection per cluster (default 30)",
   "  --megabytes N  size of the data, and thus of each snapshot (default 16)",
+  "  --storage S    segments (default), sqlite, or mixed, in which members also swap",
+  "                 their record stores and are killed while they do",
   "  --proxy        use the proxy even if network namespaces are available",
   "  --pair         test two replicas and a bucket instead; see --pair --help",
   "  --help         print this help",
@@ -43,6 +46,7 @@ interface Arguments {
   readonly seed: number;
   readonly seconds: number;
   readonly megabytes: number;
+  readonly storage: Storage;
   readonly forceProxy: boolean;
 }
 
@@ -55,6 +59,7 @@ function parseArguments(args: readonly string[]): Arguments | undefined {
       seed: { type: "string", default: String(Math.floor(Math.random() * 1e6)) },
       seconds: { type: "string", default: "30" },
       megabytes: { type: "string", default: "16" },
+      storage: { type: "string", default: "segments" },
       proxy: { type: "boolean", default: false },
       help: { type: "boolean", default: false },
     },
@@ -65,7 +70,10 @@ function parseArguments(args: readonly string[]): Arguments | undefined {
     if (!(value >= 0) || values[name] === "") throw new RangeError(`--${name} must be a number, not "${values[name]}"`);
     return value;
   };
+  const storage = (["segments", "sqlite", "mixed"] as const).find((each) => each === values.storage);
+  if (storage === undefined) throw new RangeError(`--storage must be segments, sqlite or mixed, not "${values.storage}"`);
   return {
+    storage,
     minutes: parseNumber("minutes"),
     seed: parseNumber("seed"),
     seconds: parseNumber("seconds"),
@@ -74,7 +82,7 @@ function parseArguments(args: readonly string[]): Arguments | undefined {
   };
 }
 
-function formatRun(seed: number, { history, changes, faults, snapshots, isCrossChecked }: RunResult): string {
+function formatRun(seed: number, { history, changes, faults, snapshots, moves, isCrossChecked }: RunResult): string {
   const { operations, watches } = history;
   const outcomes = (["ok", "rejected", "unknown"] satisfies Operation["outcome"][]).map(
     (outcome) => `${operations.filter((operation) => operation.outcome === outcome).length} ${outcome}`,
@@ -84,6 +92,7 @@ function formatRun(seed: number, { history, changes, faults, snapshots, isCrossC
     `seed ${seed}: all guarantees held`,
     `  ${operations.length} operations (${outcomes.join(", ")}), ${changes.length} revisions, ${batches} watch batches`,
     `  ${faults.length} faults, ${snapshots.begun} snapshot transfers (${snapshots.installed} installed)`,
+    ...(moves.begun === 0 ? [] : [`  ${moves.done} swaps of a record store completed`]),
     ...(isCrossChecked ? [] : ["  the per-key linearizability check reached its step limit"]),
   ].join("\n");
 }
@@ -122,13 +131,13 @@ async function main(args: readonly string[]): Promise<number> {
     process.stdout.write(USAGE);
     return 0;
   }
-  const { minutes, seed: first, seconds, megabytes } = options;
+  const { minutes, seed: first, seconds, megabytes, storage } = options;
   const network = await chooseNetwork(options.forceProxy);
   const faults: FaultRecord[] = [];
   const deadline = performance.now() + minutes * 60_000;
   for (let seed = first; seed === first || performance.now() < deadline; seed++) {
     try {
-      const result = await runChaos({ seed, network, seconds, megabytes });
+      const result = await runChaos({ seed, network, seconds, megabytes, storage });
       faults.push(...result.faults);
       process.stdout.write(`${formatRun(seed, result)}\n`);
     } catch (error) {

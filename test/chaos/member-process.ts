@@ -16,13 +16,16 @@ import type {
   MemberOptions,
   MemberCommand,
   MemberStatus,
+  MoveNotification,
   WatchNotification,
   SnapshotNotification,
 } from "./member-protocol.ts";
 import { runQueueLoadCommand } from "./queue-load.ts";
 
-/** Log messages that report snapshot progress. */
-const SNAPSHOT_LOG_MESSAGES: Readonly<Record<string, SnapshotNotification>> = {
+/** Log messages that report the progress of a snapshot or a move. */
+const NOTIFICATIONS: Readonly<Record<string, SnapshotNotification | MoveNotification>> = {
+  "moving data to another record store": { move: "begun" },
+  "moved data to another record store": { move: "done" },
   "receiving snapshot": { snapshot: "begun" },
   "installed snapshot": { snapshot: "installed" },
   "aborted snapshot transfer": { snapshot: "givenUp" },
@@ -38,7 +41,7 @@ async function open(): Promise<Engine> {
   const opened = await Engine.open({
     ...options,
     log: ({ level, message, fields }) => {
-      if (message in SNAPSHOT_LOG_MESSAGES) tell(SNAPSHOT_LOG_MESSAGES[message]);
+      if (message in NOTIFICATIONS) tell(NOTIFICATIONS[message]);
       appendFileSync(logFile, `${new Date().toISOString()} ${process.pid} ${level} ${message} ${JSON.stringify(fields)}\n`);
     },
   });
@@ -79,7 +82,14 @@ async function execute(command: MemberCommand): Promise<unknown> {
     case "status": {
       const { state } = engine;
       const failure = state.kind === "failed" ? { code: state.error.code, message: state.error.message } : undefined;
-      return { isLeader: engine.isLeader(), isReady: engine.health().ready, state: state.kind, failure } satisfies MemberStatus;
+      const { memberId } = engine;
+      return {
+        memberId,
+        isLeader: engine.isLeader(),
+        isReady: engine.health().ready,
+        state: state.kind,
+        failure,
+      } satisfies MemberStatus;
     }
     case "members":
       return {

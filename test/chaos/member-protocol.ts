@@ -17,6 +17,7 @@ export interface MemberOptions {
 }
 
 export interface MemberStatus {
+  readonly memberId: string;
   readonly isLeader: boolean;
   readonly isReady: boolean;
   readonly state: string;
@@ -70,3 +71,8 @@ export interface SnapshotNotification {
 }
 
 export type MemberNode = NodeProcess<MemberCommand>;
+
+/** Reports that a starting member is moving its data to another record store, or has moved it. */
+export interface MoveNotification {
+  readonly move: "begun" | "done";
+}

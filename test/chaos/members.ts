@@ -11,6 +11,7 @@ import type {
   MemberOptions,
   MemberCommand,
   MemberStatus,
+  MoveNotification,
   WatchNotification,
   SnapshotNotification,
 } from "./member-protocol.ts";
@@ -27,12 +28,18 @@ const LOG_BYTES = 128 << 10;
 /** A disk fault, as understood by ../faulty/disk-worker.ts. */
 export type DiskFault = "stall" | "slow" | "full" | "failing";
 
+/** The members' record stores. In a mixed cluster they alternate at first, and swaps are among the faults. */
+export type Storage = "segments" | "sqlite" | "mixed";
+
+type Notification = WatchNotification | SnapshotNotification | MoveNotification;
+
 /** Context shared by all members. */
 interface ChaosContext {
   readonly directory: string;
   readonly network: ChaosNetwork;
   readonly names: readonly string[];
   readonly initialMembers: readonly string[];
+  readonly storage?: Storage | undefined;
   readonly log: (text: string) => void;
   readonly onNotification: (notification: WatchNotification) => void;
   readonly onViolation: (violation: string) => void;
@@ -58,12 +65,18 @@ export class ChaosMember {
   isReceiving = false;
   /** Number of incoming snapshots started and installed. */
   readonly snapshots: { begun: number; installed: number } = { begun: 0, installed: 0 };
+  /** The record store for the next start. */
+  recordStore: "segments" | "sqlite";
+  /** Number of moves to another record store that have started and finished. */
+  readonly moves: { begun: number; done: number } = { begun: 0, done: 0 };
 
   constructor(name: string, context: ChaosContext) {
     this.name = name;
     this.#context = context;
     this.#isInitialMember = context.initialMembers.includes(name);
     this.isWanted = this.#isInitialMember;
+    const { storage = "segments", names } = context;
+    this.recordStore = storage !== "mixed" ? storage : names.indexOf(name) % 2 === 0 ? "sqlite" : "segments";
   }
 
   get dataDir(): string {
@@ -105,6 +118,7 @@ export class ChaosMember {
           ? { bootstrap: Object.fromEntries(this.#context.initialMembers.map((name) => [name, addressOf(name)])) }
           : { join: others }),
         ifWiped: "replace",
+        recordStore: this.recordStore,
         history: "forever",
         timeoutMs: CALL_TIMEOUT_MS,
         workerUrl: compiledUrl("test/support/faulty/worker.ts"),
@@ -117,7 +131,7 @@ export class ChaosMember {
       program: new URL("member-process.js", import.meta.url),
       args: [JSON.stringify(options)],
       launcher: endpoint.launcher,
-      onNotification: (_, notification) => this.#onNotification(notification as WatchNotification | SnapshotNotification),
+      onNotification: (_, notification) => this.#onNotification(notification as Notification),
     });
     this.#node = node;
     this.#isPaused = false;
@@ -133,7 +147,8 @@ export class ChaosMember {
     }
   }
 
-  #onNotification(notification: WatchNotification | SnapshotNotification): void {
+  #onNotification(notification: Notification): void {
+    if ("move" in notification) return void (this.moves[notification.move] += 1);
     if (!("snapshot" in notification)) return this.#context.onNotification(notification);
     this.isReceiving = notification.snapshot === "begun";
     if (notification.snapshot !== "givenUp") this.snapshots[notification.snapshot] += 1;
@@ -144,6 +159,26 @@ export class ChaosMember {
     this.status = undefined;
     await this.#node?.kill();
     this.isReceiving = false;
+  }
+
+  /** Restarts with the other record store. If `interrupt` resolves first, the member is killed and restarted again. */
+  async swapRecordStore(interrupt: () => Promise<"segments" | "sqlite" | undefined>): Promise<void> {
+    const before = this.status;
+    await this.kill();
+    this.recordStore = this.recordStore === "sqlite" ? "segments" : "sqlite";
+    const [started, interrupted] = [this.start(), interrupt()];
+    const next = await Promise.race([started.then(() => undefined), interrupted]);
+    if (next !== undefined) {
+      await this.kill();
+      await started;
+      this.recordStore = next;
+    }
+    await started;
+    await this.start();
+    // With ifWiped: "replace", a swap that damaged the data would otherwise go unnoticed.
+    const after = await this.pollStatus();
+    if (before?.isReady === true && after !== undefined && after.memberId !== before.memberId)
+      this.#context.onViolation(`${this.name} has lost its identity in a swap of its record store`);
   }
 
   pause(): void {

@@ -1,7 +1,8 @@
 /**
  * Injects faults into a multi-process cluster. Three nemeses run concurrently, so that their faults
  * overlap: one targets processes and disks, one targets the network, and one changes the
- * membership, which sends snapshots to new members. Because snapshot transfers are brief, half of
+ * membership, which sends snapshots to new members. In a mixed cluster, a fourth swaps record stores.
+ * Because snapshot transfers are brief, half of
  * the faults wait for one to start.
  *
  * The seed determines the faults, their durations and their targets. Client and OS scheduling still
@@ -23,6 +24,8 @@ const FAULT_MS_MAX = 4_000;
 const CATCH_UP_MS = 15_000;
 /** Removals never shrink the cluster below this size. */
 const MEMBERS_MIN = 3;
+/** A kill comes up to this long after a move has begun. */
+const SWAP_KILL_MS_MAX = 150;
 const POLL_INTERVAL_MS = 20;
 
 /** Injects a fault, waits, and heals it. Resolves to false if it could not be injected. */
@@ -94,17 +97,23 @@ export class Nemesis {
     "move of the leader": async (random) => this.#change("moveLeader", random.pick(this.#members.wanted)),
   };
 
+  readonly #swapFaults: Readonly<Record<string, Fault>> = {
+    swap: async (random) => this.#swap(random, false),
+    "swap with a kill -9": async (random) => this.#swap(random, true),
+  };
+
   constructor(members: ChaosMembers, { random, log }: { readonly random: SimRandom; readonly log: (text: string) => void }) {
     this.#members = members;
     this.#random = random;
     this.#log = log;
   }
 
-  start(): void {
+  start({ hasSwaps = false }: { readonly hasSwaps?: boolean } = {}): void {
     this.#running = Promise.all([
       this.#runLoop(this.#processFaults),
       this.#runLoop(this.#networkFaults),
       this.#runLoop(this.#membershipFaults),
+      hasSwaps && this.#runLoop(this.#swapFaults),
     ]);
   }
 
@@ -201,6 +210,23 @@ export class Nemesis {
       await Promise.all(members.map((member) => member.kill()));
       await this.#wait(ms);
       await Promise.all(members.map((member) => member.start()));
+      return true;
+    });
+  }
+
+  /** After a kill, the member may be told to go back to its old record store. */
+  #swap(random: SimRandom, isKilled: boolean): Promise<boolean> {
+    const victim = random.shuffle(this.#members.wanted).find(({ node, isReserved }) => node !== undefined && !isReserved);
+    return this.#withExclusive(victim === undefined ? [] : [victim], async ([member]) => {
+      const { name, moves } = member!;
+      const { begun } = moves;
+      this.#log(`swapping the record store of ${name}`);
+      await member!.swapRecordStore(async () => {
+        if (!isKilled) return undefined;
+        await this.#wait(TRIGGER_WAIT_MS_MAX, () => moves.begun > begun);
+        await sleep(random.below(SWAP_KILL_MS_MAX));
+        return random.pick(["segments", "sqlite"] as const);
+      });
       return true;
     });
   }

@@ -11,7 +11,7 @@ import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
 import { checkHashes, checkHistory, commonHistory } from "./checks.ts";
 import { ChaosClients, LEASE_PREFIX, LOCK_PREFIX, type History } from "./clients.ts";
 import { Nemesis, type FaultRecord } from "./nemesis.ts";
-import { ChaosMembers, type ChaosMember } from "./members.ts";
+import { ChaosMembers, type ChaosMember, type Storage } from "./members.ts";
 import { NamespaceNetwork } from "./namespace-network.ts";
 import type { NetworkKind } from "./network.ts";
 import { ProxyNetwork } from "./proxy-network.ts";
@@ -30,6 +30,8 @@ export interface RunOptions {
   readonly seconds: number;
   /** Minimum size of each snapshot. */
   readonly megabytes: number;
+  /** Default: "segments". */
+  readonly storage?: Storage;
 }
 
 export interface RunResult {
@@ -37,6 +39,8 @@ export interface RunResult {
   readonly changes: readonly DataChange[];
   readonly faults: readonly FaultRecord[];
   readonly snapshots: { readonly begun: number; readonly installed: number };
+  /** Moves to another record store. */
+  readonly moves: { readonly begun: number; readonly done: number };
   /** False if the per-key linearizability check reached its step limit. */
   readonly isCrossChecked: boolean;
 }
@@ -91,7 +95,7 @@ class ChaosRun {
     appendFileSync(path.join(this.#directory, "run.log"), `${new Date().toISOString()} ${text}\n`);
   };
 
-  async run({ network, seconds, megabytes }: RunOptions): Promise<RunResult> {
+  async run({ network, seconds, megabytes, storage }: RunOptions): Promise<RunResult> {
     const initialCount = 3 + this.#random.below(3);
     const names = Array.from({ length: initialCount + EXTRA_MEMBERS }, (_, i) => `n${i + 1}`);
     const members = new ChaosMembers({
@@ -99,6 +103,7 @@ class ChaosRun {
       network: await (network === "proxy" ? ProxyNetwork.open(names) : NamespaceNetwork.open(names, this.#directory)),
       names,
       initialMembers: names.slice(0, initialCount),
+      storage,
       log: this.log,
       onNotification: (notification) => this.#clients?.onNotification(notification),
       onViolation: (violation) => {
@@ -114,7 +119,7 @@ class ChaosRun {
     await this.#verifyPartition(members);
     clients.start();
     const nemesis = new Nemesis(members, { random: this.#random.split("faults"), log: this.log });
-    nemesis.start();
+    nemesis.start({ hasSwaps: storage === "mixed" });
     for (const deadline = performance.now() + seconds * 1_000; performance.now() < deadline && this.#violations.length === 0;)
       await sleep(POLL_INTERVAL_MS);
     await nemesis.stop();
@@ -125,7 +130,9 @@ class ChaosRun {
     this.#throwOnViolation();
     const isCrossChecked = checkHistory(clients.history, changes);
     const snapshots = { begun: members.snapshots("begun"), installed: members.snapshots("installed") };
-    return { history: clients.history, changes, faults: nemesis.injected, snapshots, isCrossChecked };
+    const countMoves = (stage: "begun" | "done"): number => members.all.reduce((sum, { moves }) => sum + moves[stage], 0);
+    const moves = { begun: countMoves("begun"), done: countMoves("done") };
+    return { history: clients.history, changes, faults: nemesis.injected, snapshots, moves, isCrossChecked };
   }
 
   async close(): Promise<void> {

@@ -10,12 +10,15 @@
  *   crash 0      the next fsync kills its thread with an uncaught error, and removes the file
  *   crash 1      the same, but a listener in that thread handles the error
  *
+ * SQLite does not use `node:fs`, so its commits stand in for both its writes and its syncs.
+ *
  * Each thread has its own `node:fs`, so both threads that write to the log call this.
  */
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 
 const HELD_POLL_INTERVAL_MS = 5;
+const SQLITE_FULL = 13;
 
 const pause = new Int32Array(new SharedArrayBuffer(4));
 const { existsSync, fdatasyncSync, fstatSync, ftruncateSync, readFileSync, rmSync, writeFileSync, writeSync } = fs;
@@ -49,16 +52,39 @@ function waitIfHeld(directory: string, bytes: Uint8Array): void {
   while (existsSync(faultFile)) Atomics.wait(pause, 0, 0, HELD_POLL_INTERVAL_MS);
 }
 
+function beforeSync(faultFile: string): void {
+  const [kind, argument] = readFault(faultFile);
+  if (kind === "stall" || kind === "crash") rmSync(faultFile, { force: true });
+  // Not once(): a worker may emit this event twice for one error.
+  if (kind === "crash" && argument === "1") process.on("uncaughtException", () => {});
+  if (kind === "crash") process.nextTick(crash);
+  if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, Number(argument));
+  if (kind === "failing") throw injectedError("EIO");
+}
+
+function installSqliteFaults(faultFile: string): void {
+  type Database = { prepare: (this: unknown, sql: string) => { run(): unknown } };
+  const sqlite = process.getBuiltinModule("node:sqlite") as { DatabaseSync: { prototype: Database } } | undefined;
+  if (sqlite === undefined) return;
+  const { prototype } = sqlite.DatabaseSync;
+  const { prepare } = prototype;
+  prototype.prepare = function (sql) {
+    const statement = prepare.call(this, sql);
+    if (sql !== "COMMIT") return statement;
+    return {
+      run: () => {
+        if (readFault(faultFile)[0] === "full") throw Object.assign(injectedError("ERR_SQLITE_ERROR"), { errcode: SQLITE_FULL });
+        beforeSync(faultFile);
+        return statement.run();
+      },
+    };
+  };
+}
+
 export function installDiskFaults(directory: string): void {
   const faultFile = `${directory}.fault`;
   fs.fdatasyncSync = (file) => {
-    const [kind, argument] = readFault(faultFile);
-    if (kind === "stall" || kind === "crash") rmSync(faultFile, { force: true });
-    // Not once(): a worker may emit this event twice for one error.
-    if (kind === "crash" && argument === "1") process.on("uncaughtException", () => {});
-    if (kind === "crash") process.nextTick(crash);
-    if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, Number(argument));
-    if (kind === "failing") throw injectedError("EIO");
+    beforeSync(faultFile);
     fdatasyncSync(file);
   };
   fs.ftruncateSync = (file, bytes) => {
@@ -71,4 +97,5 @@ export function installDiskFaults(directory: string): void {
     return writeSync(file, bytes, offset, length, position);
   }) as typeof writeSync;
   syncBuiltinESMExports();
+  installSqliteFaults(faultFile);
 }
