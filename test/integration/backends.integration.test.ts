@@ -1,6 +1,16 @@
 /** Storage backends through the public API and the CLI, on real files. */
 import assert from "node:assert/strict";
-import { chownSync, closeSync, openSync, readFileSync, readdirSync, renameSync, writeFileSync, writeSync } from "node:fs";
+import {
+  chownSync,
+  closeSync,
+  openSync,
+  readFileSync,
+  readdirSync,
+  renameSync,
+  symlinkSync,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -10,9 +20,9 @@ import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
-import { CLI, ROOT, repoPath } from "../support/paths.ts";
+import { CLI, ROOT, readText, repoPath } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { run as runProgram, runNode } from "../support/toolchain.ts";
+import { run as runProgram, runNode, write } from "../support/toolchain.ts";
 
 const TIMEOUT = { timeout: 120_000 };
 const newDirectory = (): string => path.join(temporaryDirectory(), "data");
@@ -274,4 +284,13 @@ test("a bundled application uses SQLite and a module", TIMEOUT, async () => {
   for (const name of ["worker.mjs", "disk-worker.mjs"])
     writeFileSync(path.join(outdir, name), readFileSync(repoPath(`dist/${name}`)));
   assert.equal(runNode(outdir, outfile), "1 sqlite\n2 a\n");
+});
+
+test("the guide's adapter runs, and passes the conformance suite", TIMEOUT, () => {
+  const directory = temporaryDirectory();
+  const blocks = readText("docs/guides/storage.md").matchAll(/^```js\n\/\/ (\S+)\n([^]*?)^```/gm);
+  write(directory, { ...Object.fromEntries([...blocks].map(([, name, code]) => [name!, code!])), "node_modules/.keep": "" });
+  symlinkSync(ROOT, path.join(directory, "node_modules/d-engine"), "junction");
+  assert.match(runNode(directory, "main.mjs"), /^compressed-sqlite$/m);
+  runNode(directory, "compressed-store.test.mjs");
 });

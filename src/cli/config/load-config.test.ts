@@ -440,6 +440,7 @@ const EFFECTS: Readonly<
   debug: [["--debug"], ({ logLevel }) => logLevel, "debug"],
   "log-format": [["--log-format", "json"], ({ logFormat }) => logFormat, "json"],
   "log-outputs": [["--log-outputs", "stdout,/d/log"], ({ logOutputs }) => logOutputs, ["stdout", "/d/log"]],
+  "record-store": [["--record-store", "sqlite"], ({ engine }) => engine.recordStore, "sqlite"],
   "unsafe-no-fsync": [["--unsafe-no-fsync"], ({ engine }) => engine.unsafeNoFsync, true],
   ...Object.fromEntries(
     [

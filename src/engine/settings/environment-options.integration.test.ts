@@ -77,6 +77,7 @@ test("Engine.open and serve derive the same options from every variable, whose n
     D_ENGINE_AUDIT_MAX_REJECTIONS_PER_SECOND: "9",
     D_ENGINE_WAIT_FOR_DIR: "15s",
     D_ENGINE_CLOSE_TIMEOUT: "58s",
+    D_ENGINE_RECORD_STORE: "sqlite",
     D_ENGINE_UNSAFE_NO_FSYNC: "1",
   };
   const tls = {
