@@ -78,6 +78,7 @@ const CHUNKS = {
     ...["latency-histogram", "raft/configuration-codec", "raft/entry"].map((name) => `core/${name}`),
     ...["backoff", "node-clock", "time-text", "time-units"].map((name) => `host/time/${name}`),
     ...["certificate-rules", "der", "node-pem"].map((name) => `host/tls/${name}`),
+    "features/machines/client/define-machine",
     "host/async/awaited-promise",
     "host/files/node-file-system",
     "host/ipc/node-private-pipe",

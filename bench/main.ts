@@ -42,6 +42,7 @@ import { measureInspection } from "./inspection.ts";
 import { measureTakeover } from "./takeover.ts";
 import { measureTombstones } from "./tombstones.ts";
 import { measureBackends } from "./backends.ts";
+import { measureMachineEndurance, measureMachines } from "./machines/comparison.ts";
 import { measureLocks } from "./locks.ts";
 import { measureChannels } from "./channels.ts";
 import { measureJobGroups } from "./job-groups.ts";
@@ -543,6 +544,9 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   cacheflood: () => measureCacheFlood(context),
   growth: () => measureGrowth(context),
   transfer: () => measureTransferLatency(context),
+  machines: () => measureMachines(context, "machine"),
+  hashicorp: () => measureMachines(context, "keys"),
+  endurance: () => measureMachineEndurance(context),
   store: compareStores,
   backends: () => measureBackends(context),
   keys: measureManyKeys,

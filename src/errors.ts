@@ -40,7 +40,7 @@ export interface ErrorDetails {
   COMPACTED: { readonly compactRevision: number };
   FUTURE_REVISION: { readonly currentRevision: number };
   NOT_FOUND: {
-    readonly resource: "key" | "lease" | "member" | "user" | "role" | "permission" | "job" | "schedule" | "backup";
+    readonly resource: "key" | "lease" | "member" | "user" | "role" | "permission" | "job" | "schedule" | "backup" | "machine";
     readonly id: string;
   };
   ALREADY_EXISTS: { readonly resource: "key" | "lease" | "member" | "user" | "role"; readonly id: string };

@@ -57,6 +57,7 @@ export const Engine: {
 });
 
 export { connect } from "./remote/connect.ts";
+export { defineMachine } from "./features/machines/client/define-machine.ts";
 export { EngineError } from "./errors.ts";
 
 // Each name is a promise (docs/stability.md), so none is exported by a wildcard.
@@ -218,6 +219,20 @@ export type {
   SemaphoreOptions,
   TaskRun,
 } from "./features/locks/api.ts";
+export type {
+  AnyDefinedMachine,
+  DefinedMachine,
+  ExecuteOptions,
+  Machine,
+  MachineCodec,
+  MachineContext,
+  MachineDefinition,
+  MachineEvent,
+  MachineInfo,
+  MachineOptions,
+  MachineQueryOptions,
+  ReadonlyState,
+} from "./features/machines/api.ts";
 export type {
   AddOptions,
   BulkOptions,

@@ -24,7 +24,7 @@ export interface ShutdownServer {
 
 /** Where an error in background work occurred. */
 export interface ErrorContext {
-  readonly kind: "singleton" | "schedule" | "distribution" | "queue" | "scheduleSet" | "outbox" | "presence";
+  readonly kind: "singleton" | "schedule" | "distribution" | "queue" | "scheduleSet" | "outbox" | "presence" | "machine";
   readonly name: string;
   /** Set if the error concerns one job of a queue. */
   readonly jobId?: string;

@@ -40,7 +40,7 @@ function listCalls(client: Client): readonly Call[] {
     ...callsOf("maintenance", client.maintenance, { compact: [1], status: [], getDiagnostics: [] }),
     ...callsOf("leases", client.leases, { list: [], get: [id], renew: [id], revoke: [id] }),
     ...callsOf("inspect", client.inspect, { listChildren: [""], search: [all, "a"], listLocks: [], listLeases: [] }),
-    ...callsOf("inspect", client.inspect, { listSchedules: [], listQueues: [], listRateLimiters: [] }),
+    ...callsOf("inspect", client.inspect, { listSchedules: [], listQueues: [], listRateLimiters: [], listMachines: [] }),
     ...callsOf("cache", client.cache("c"), { get: ["k"], getMany: [["k"]], set: ["k", 1], delete: ["k"], getAndDelete: ["k"] }),
     ...callsOf("cache", client.cache("c"), { increment: ["k", 1], getTtl: ["k"], setTtl: ["k", 5], list: [], clear: [] }),
     ...callsOf("channel", client.channel("c"), { publish: [1] }),

@@ -13,6 +13,12 @@ export const LOCK_STATE_SEGMENT = ".__d-engine-lock/";
 /** Follows the name of a task in the key of its run log. */
 export const RUN_LOG_SUFFIX: string = `${LOCK_STATE_SEGMENT}runs`;
 
+/** Follows the name of a state machine in the key of its manifest. */
+export const MACHINE_MANIFEST_SUFFIX = "/control/machine-manifest";
+
+/** Longer keys with one of these suffixes are not indexed (suffix-index.ts), so that each index stays below 32 MiB. */
+export const INDEXED_KEY_BYTES_MAX = 512;
+
 /**
  * Returns the key of a candidate's stamp, which a holder that keeps its lock for a while puts under the same lease. The
  * stamp records when the lock was acquired, which history no longer shows once it is compacted.

@@ -1,6 +1,6 @@
 /** Loads the features' metrics at the first scrape. */
 import type { Scope } from "../client/scope/scope.ts";
-import { loadInspector } from "../features/lazy-modules.ts";
+import { loadInspector, loadMachines } from "../features/lazy-modules.ts";
 import { loadFeatureMetrics } from "./lazy-imports.ts";
 import { metric } from "./metrics/prometheus-format.ts";
 import type { FeatureMetric } from "./metrics/scrape.ts";
@@ -26,5 +26,5 @@ export async function featureMetrics(scope: Scope): Promise<ScrapedMetrics> {
 
 /** For test clusters, whose virtual time would pass while a module loads. */
 export async function preloadInspection(): Promise<void> {
-  await Promise.all([loadFeatureMetrics(), loadInspector()]);
+  await Promise.all([loadFeatureMetrics(), loadInspector(), loadMachines()]);
 }

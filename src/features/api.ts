@@ -27,6 +27,7 @@ import type {
   LockInfo,
   ForceReleaseOptions,
 } from "./locks/api.ts";
+import type { AnyDefinedMachine, Machine, MachineInfo, MachineOptions } from "./machines/api.ts";
 import type { QueueOptions, Queue, QueueInfo } from "./queues/api.ts";
 import type {
   TokenBucketOptions,
@@ -63,7 +64,7 @@ export interface Features {
    */
   readonly inspect: Inspection;
   /**
-   * Lets an operator take a lock from its holder, and run, pause or resume a schedule.
+   * Lets an operator take a lock from its holder, run, pause or resume a schedule, and delete a state machine.
    *
    * @experimental
    */
@@ -95,6 +96,19 @@ export interface Features {
    * names outside that prefix, or their keys appear in the collection's watches.
    */
   collection<In, Out>(name: string, options: CollectionOptions<In, Out>): Collection<In, Out>;
+  /**
+   * Opens a replicated state machine in this process, and creates it if it does not exist. Resolves once the local state
+   * includes every command acknowledged before the call. Does not work against etcd.
+   *
+   * Rejects with INCOMPATIBLE if the definition lacks a version that the machine needs, and with UNAVAILABLE if its
+   * commands do not reproduce the recorded state.
+   *
+   * @experimental
+   * @example
+   * const machine = await client.machine(counter);
+   * await machine.execute("add", 5);
+   */
+  machine<D extends AnyDefinedMachine>(definition: D, options?: MachineOptions): Promise<Machine<D>>;
   /**
    * Returns a client that prepends `prefix` to all keys and names and strips it from all results. Its `cluster`,
    * `maintenance` and `auth` calls reject with PERMISSION_DENIED. Closing it closes only what it created. In-flight
@@ -282,6 +296,8 @@ export interface Inspection {
   listLeases(options?: PageOptions): Promise<Page & { readonly leases: readonly LeaseSummary[] }>;
   /** Lists schedules by name, including those that no replica runs any more. */
   listSchedules(options?: ListingOptions): Promise<InspectionPage & { readonly schedules: readonly ScheduleInfo[] }>;
+  /** Lists state machines, in all namespaces. `prefix` applies to the name. */
+  listMachines(options?: ListingOptions): Promise<InspectionPage & { readonly machines: readonly MachineInfo[] }>;
   /** Lists the queues that have any keys, in all namespaces. `prefix` applies to the queue's key prefix. */
   listQueues(options?: ListingOptions): Promise<InspectionPage & { readonly queues: readonly QueueInfo[] }>;
   /** Lists the rate limiters that are counting any keys, in all namespaces. `prefix` applies to the limiter's prefix. */
@@ -298,6 +314,11 @@ export interface Admin {
    * Requires write permission on all keys of the holder's lease.
    */
   forceRelease(name: string, options?: ForceReleaseOptions): Promise<boolean>;
+  /**
+   * Deletes a state machine with its state. Wherever it is open, its calls reject with NOT_FOUND from then on, and opening
+   * it again starts from the initial state. Rejects with NOT_FOUND if there is no such machine.
+   */
+  deleteMachine(name: string, options?: CallOptions): Promise<void>;
   /**
    * Asks the replica that owns a schedule to run it once now, even if it is paused. Resolves once the request is
    * stored. Rejects with NOT_FOUND if there is no such schedule, and with REJECTED if no replica runs it.

@@ -4,6 +4,7 @@ import { cachesCli } from "./cache/cli/feature.ts";
 import { channelsCli } from "./channels/cli/feature.ts";
 import { distributionsCli } from "./distributions/cli/feature.ts";
 import { locksCli } from "./locks/cli/feature.ts";
+import { machinesCli } from "./machines/cli/feature.ts";
 import { queuesCli } from "./queues/cli/feature.ts";
 import { rateLimitsCli } from "./rate-limits/cli/feature.ts";
 import { tasksCli } from "./tasks/cli/feature.ts";
@@ -15,6 +16,7 @@ export const FEATURE_CLIS: readonly FeatureCli[] = [
   locksCli,
   tasksCli,
   distributionsCli,
+  machinesCli,
   queuesCli,
   rateLimitsCli,
   webSessionsCli,

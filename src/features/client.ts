@@ -31,7 +31,7 @@ import type { Primitives } from "../client/primitives.ts";
 import type { Recurrence } from "../client/recurrence.ts";
 import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 import type { Inspection, Admin, MemberFeatures } from "./api.ts";
-import { loadInspector, loadJsonLines, loadRevert } from "./lazy-modules.ts";
+import { loadInspector, loadJsonLines, loadMachines, loadRevert } from "./lazy-modules.ts";
 
 /**
  * Adds the methods of Features to `client`, which must close the returned scope before shutting down
@@ -101,6 +101,8 @@ function createFeatures(scope: Scope): Features {
         : new WindowLimiter(scope, name, options)) as never,
     cache: (name, ...rest) => new NamedCache(scope, name, optionsOrCallback(...rest)),
     channel: (name, ...rest) => new NamedChannel(scope, name, optionsOrCallback(...rest)),
+    machine: async (definition, ...rest) =>
+      (await loadMachines()).openMachine(scope, definition as never, optionsOrCallback(...rest)) as never,
     register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
   };
 }
@@ -114,11 +116,13 @@ function createLazyInspection(scope: Scope): { readonly inspect: Inspection; rea
     listLocks: async (...args) => (await load()).listLocks(...args),
     listLeases: async (...args) => (await load()).listLeases(...args),
     listSchedules: async (...args) => (await load()).listSchedules(...args),
+    listMachines: async (...args) => (await load()).listMachines(...args),
     listQueues: async (...args) => (await load()).listQueues(...args),
     listRateLimiters: async (...args) => (await load()).listRateLimiters(...args),
   };
   const admin: Admin = {
     forceRelease: async (...args) => (await load()).forceRelease(...args),
+    deleteMachine: async (...args) => (await load()).deleteMachine(...args),
     runSchedule: async (...args) => (await load()).runSchedule(...args),
     pauseSchedule: async (...args) => (await load()).pauseSchedule(...args),
     resumeSchedule: async (...args) => (await load()).resumeSchedule(...args),

@@ -2,6 +2,7 @@
 import type { AnyDashboardFeature } from "../dashboard/calls/handler.ts";
 import { CACHE_DASHBOARD, type CacheReads, type CacheWrites } from "./cache/dashboard/feature.ts";
 import { LOCK_DASHBOARD, type LockReads, type LockWrites } from "./locks/dashboard/feature.ts";
+import { MACHINE_DASHBOARD, type MachineReads, type MachineWrites } from "./machines/dashboard/feature.ts";
 import { QUEUE_DASHBOARD } from "./queues/dashboard/feature.ts";
 import type { QueueReads, QueueWrites } from "./queues/dashboard/protocol.ts";
 import { TASK_DASHBOARD, type TaskReads, type TaskWrites } from "./tasks/dashboard/feature.ts";
@@ -12,6 +13,7 @@ import { WEB_SESSION_DASHBOARD, type WebSessionReads } from "./web-sessions/dash
 export const DASHBOARD_FEATURES: readonly AnyDashboardFeature[] = [
   LOCK_DASHBOARD,
   TASK_DASHBOARD,
+  MACHINE_DASHBOARD,
   QUEUE_DASHBOARD,
   RATE_LIMIT_DASHBOARD,
   WEB_SESSION_DASHBOARD,
@@ -19,5 +21,12 @@ export const DASHBOARD_FEATURES: readonly AnyDashboardFeature[] = [
   UNDO_DASHBOARD,
 ];
 
-export type FeatureReads = LockReads & TaskReads & QueueReads & RateLimitReads & WebSessionReads & CacheReads & UndoReads;
-export type FeatureWrites = LockWrites & TaskWrites & QueueWrites & CacheWrites & UndoWrites;
+export type FeatureReads = LockReads &
+  TaskReads &
+  MachineReads &
+  QueueReads &
+  RateLimitReads &
+  WebSessionReads &
+  CacheReads &
+  UndoReads;
+export type FeatureWrites = LockWrites & TaskWrites & MachineWrites & QueueWrites & CacheWrites & UndoWrites;

@@ -13,3 +13,10 @@ let inspector: Promise<typeof import("./inspection.ts")> | undefined;
 export function loadInspector(): NonNullable<typeof inspector> {
   return (inspector ??= import("./inspection.ts"));
 }
+
+let machines: Promise<typeof import("./machines/client/machine-handle.ts")> | undefined;
+
+/** Test clusters call this in advance too. */
+export function loadMachines(): NonNullable<typeof machines> {
+  return (machines ??= import("./machines/client/machine-handle.ts"));
+}

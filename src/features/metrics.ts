@@ -5,6 +5,7 @@ import type { FeatureMetric } from "../engine/metrics/scrape.ts";
 import { cacheMetrics } from "./cache/metrics.ts";
 import { distributionMetrics } from "./distributions/metrics.ts";
 import { lockMetrics, localLockMetrics } from "./locks/metrics.ts";
+import { localMachineMetrics, machineMetrics } from "./machines/metrics.ts";
 import { queueMetrics, localQueueMetrics } from "./queues/metrics.ts";
 import { rateLimitMetrics } from "./rate-limits/metrics.ts";
 import { scrapeRunLogs, taskMetrics } from "./tasks/metrics.ts";
@@ -24,5 +25,7 @@ export function scrapeFeatures(scope: Scope): readonly (FeatureMetric[] | Promis
     localQueueMetrics(lister),
     localLockMetrics(lister),
     distributionMetrics(lister),
+    machineMetrics(lister),
+    localMachineMetrics(lister),
   ];
 }

@@ -101,6 +101,7 @@ const RULES: Rules<Exclude<AnyHandle, AnyView>> = {
   snapshot: "stream",
   subscribe: "stream",
   watch: "stream",
+  watchCommands: "stream",
   watchJob: "stream",
   watchLeader: "stream",
   watchMembers: "stream",

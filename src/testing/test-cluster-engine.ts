@@ -11,7 +11,7 @@ import { EngineError } from "../errors.ts";
 import { WORK_CONTROL } from "../client/work-control.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 import { isResolvedHandle, isService, findCrashRule, type StreamMethod, type CrashRule } from "./crash-rules.ts";
-import type { Scope } from "../client/scope/scope.ts";
+import { scopeOf, type Scope } from "../client/scope/scope.ts";
 
 /** The path from a client to the calls of a session store, which no public type describes. */
 const INTERNAL_SERVICES: ReadonlySet<string | symbol> = new Set([WORK_CONTROL, "internalCalls"]);
@@ -22,6 +22,8 @@ const CLOSING_METHODS: ReadonlySet<string | symbol> = new Set<keyof (Client & Sc
   "closeWork",
   Symbol.asyncDispose,
 ]);
+/** More than fit in a millisecond. A test may have stopped the clock. */
+const CLOCK_READS_MAX = 100_000;
 
 export interface DrivenEngine<C extends Client = Engine> {
   readonly engine: C;
@@ -35,7 +37,15 @@ function rethrowToCaller(error: unknown): PromiseLike<never> {
   throw error;
 }
 
+function awaitClockTick(): void {
+  // oxlint-disable-next-line no-restricted-globals -- this is the clock that a command must not read
+  const readClock = (): number => Date.now();
+  const startedAt = readClock();
+  for (let reads = 0; reads < CLOCK_READS_MAX && readClock() === startedAt;) reads++;
+}
+
 export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriver): DrivenEngine<C> {
+  scopeOf(target).host.awaitClockTick = awaitClockTick;
   const rejects = new Set<(error: Error) => void>();
   let hasCrashed = false;
   const crashError = (): EngineError => new EngineError("CLOSED", "the machine crashed", {}, { mayHaveApplied: true });

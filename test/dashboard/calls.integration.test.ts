@@ -86,6 +86,7 @@ const READS: ParamsOf<DashboardReads> = {
   rateLimiters: {},
   heaviestKeys: QUEUE,
   sessionStores: {},
+  machines: {},
   caches: {},
   cacheEntries: { ...QUEUE, prefix: "" },
 };
@@ -100,6 +101,7 @@ const WRITES: ParamsOf<DashboardWrites> = {
   runSchedule: { name: "z/job" },
   pauseSchedule: { name: "z/job", isPaused: true },
   pauseQueue: { ...QUEUE, isPaused: true },
+  deleteMachine: QUEUE,
   clearCache: QUEUE,
   deleteCacheEntry: { ...QUEUE, key: "a" },
   pauseGroup: { ...QUEUE, group: "a", forMs: 1 },

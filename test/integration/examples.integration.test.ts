@@ -14,6 +14,7 @@ const expectedOutput: Readonly<Record<string, RegExp>> = {
   "three-nodes.js": /^a leader was elected true\nhello\nhello\n\[ 'n1 voter', 'n2 voter', 'n3 voter' \]\nstill here\n$/,
   "watch-config.js": /revision 5: \{ 'config\/log-level': 'debug' \}\n$/,
   "counter.js": /^incremented by 20\n$/,
+  "ledger.js": /^ann has 70\nthe leader is closed\nann still has 70\nrejected: ann has only 70\n\{ ann: 70, bob: 80 \}\n$/,
   "errors.js": /^rejected: prefix\nin use: dataDir\nAbortError did not happen\n$/,
 };
 

@@ -36,7 +36,11 @@ import {
   type ChildrenOptions,
   type ForceReleaseOptions,
   type ListingOptions,
+  type ExecuteOptions,
   type ListJobsOptions,
+  type MachineOptions,
+  type MachineQueryOptions,
+  defineMachine,
   type PageOptions,
   type SearchOptions,
   type ImportOptions,
@@ -479,6 +483,23 @@ test("certificates ignore undefined options", async () => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await assert.rejects(serve(engine, { listen: "127.0.0.1:0", tls: { ...serverTls, ...missing } }), isMissing);
   await engine.close();
+});
+
+test("state machines ignore undefined options", async () => {
+  await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const open: Undefined<MachineOptions> = { ...call, onError: undefined, ifDiverged: undefined };
+  const execute: Undefined<ExecuteOptions> = { ...call, idempotencyKey: undefined };
+  const query: Undefined<MachineQueryOptions> = {
+    ...call,
+    consistency: undefined,
+    minRevision: undefined,
+    maxStalenessMs: undefined,
+  };
+  const machine = await engine.machine(
+    defineMachine({ name: "m", initial: { n: 0 }, commands: { add: (state) => ++state.n } }),
+    open,
+  );
+  assert.equal(await machine.execute("add", undefined, execute), await machine.query(query, ({ n }) => n));
 });
 
 test("the other entry points ignore undefined options", async () => {

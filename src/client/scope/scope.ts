@@ -67,6 +67,8 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   readonly newLeaseId?: () => LeaseId | undefined;
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
   readonly declarations?: Declarations | undefined;
+  /** Set by a test cluster, which checks state machines for determinism. Returns once the real clock has advanced. */
+  awaitClockTick?: () => void;
   readonly deadline?: CloseDeadline;
   readonly processRef: ProcessRef;
 }

@@ -166,7 +166,12 @@ function engineErrorToRpc(error: AnyEngineError): RpcError {
     case "FUTURE_REVISION":
       return etcdError("futureRevision");
     case "NOT_FOUND":
-      if (error.details.resource === "job" || error.details.resource === "schedule" || error.details.resource === "backup")
+      if (
+        error.details.resource === "machine" ||
+        error.details.resource === "job" ||
+        error.details.resource === "schedule" ||
+        error.details.resource === "backup"
+      )
         return withOwnText(GrpcStatus.NOT_FOUND);
       return etcdError(error.details.resource === "permission" ? "permissionNotGranted" : `${error.details.resource}NotFound`);
     case "ALREADY_EXISTS":

@@ -16,7 +16,8 @@ import { leaseFromWords, leaseHigh, leaseLow, implicitLeaseId } from "../table/l
 import { LeaseWriterCache } from "../auth/lease-writer-cache.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } from "./usage-counters.ts";
-import { RunLogIndex } from "./run-log-index.ts";
+import { SuffixIndex } from "./suffix-index.ts";
+import { MACHINE_MANIFEST_SUFFIX, RUN_LOG_SUFFIX } from "../../feature-keys.ts";
 import { SpaceBudget } from "../unversioned/space-budget.ts";
 import { UnversionedStore } from "../unversioned/unversioned-store.ts";
 
@@ -35,7 +36,8 @@ export class MvccStore {
   readonly leaseWriters: LeaseWriterCache = new LeaseWriterCache(this.authStore);
   readonly history: HistoryTracker;
   readonly usageCounters: UsageCounters;
-  readonly runLogs: RunLogIndex;
+  readonly runLogs: SuffixIndex;
+  readonly machineManifests: SuffixIndex;
   readonly unversioned: UnversionedStore;
   /**
    * The records that may be lost: those of caches (decision 183). They count toward no quota and are in no backup, so nothing
@@ -55,7 +57,8 @@ export class MvccStore {
     this.unversioned = new UnversionedStore({ hashSeed, isTemporary }, this.usageCounters);
     this.evictable = new UnversionedStore({ hashSeed, isTemporary });
     this.budget = new SpaceBudget(this.unversioned, this);
-    this.runLogs = new RunLogIndex(table);
+    this.runLogs = new SuffixIndex(table, RUN_LOG_SUFFIX);
+    this.machineManifests = new SuffixIndex(table, MACHINE_MANIFEST_SUFFIX);
     this.history = new HistoryTracker(limits, compactRevision);
   }
 
@@ -144,7 +147,7 @@ export class MvccStore {
 
   /** Accounts for a record that was restored into the table. */
   onRestored(key: Uint8Array, value: Uint8Array): void {
-    this.runLogs.onKeyCreated(key);
+    this.#indexKey(key);
     this.liveBytes += RECORD_OVERHEAD_BYTES + key.length + value.length;
     if (this.usageCounters.isActive) this.usageCounters.record(key, 1, key.length + value.length);
   }
@@ -161,7 +164,7 @@ export class MvccStore {
       const superseded = RECORD_OVERHEAD_BYTES + key.length + table.valueBytes(previous);
       bytes += superseded;
       this.liveBytes -= superseded;
-    } else this.runLogs.onKeyCreated(key);
+    } else this.#indexKey(key);
     this.history.add(revision, bytes);
     if (this.usageCounters.isActive) {
       if (previous === 0) this.usageCounters.record(key, 1, key.length + value.length);
@@ -194,5 +197,10 @@ export class MvccStore {
     const lease = this.table.lease(ref);
     if (lease !== undefined) this.leases.detach(lease, ref);
     return lease !== undefined;
+  }
+
+  #indexKey(key: Uint8Array): void {
+    this.runLogs.onKeyCreated(key);
+    this.machineManifests.onKeyCreated(key);
   }
 }

@@ -10,6 +10,7 @@ const PATHS = {
   lock: "M4.5 9h11v8h-11zM7 9V6.5a3 3 0 0 1 6 0V9",
   hourglass: "M5 3h10M5 17h10M6.5 3v3l7 8v3M13.5 3v3l-7 8v3",
   calendar: "M3 5h14v12H3zM3 9h14M7 3v3M13 3v3",
+  machine: `${circle(5, 13.5, 2.6)}${circle(15, 13.5, 2.6)}M5 10.9a5 6.5 0 0 1 10-1M12.8 8.2L15 10.4l2-2.4`,
   queue: "M3 5h14M3 10h14M3 15h8",
   gauge: "M4 15.5a7.5 7.5 0 1 1 12 0M10 11.5l3-4",
   bolt: "M11 2.5L4.5 11H10l-1 6.5L15.5 9H10z",

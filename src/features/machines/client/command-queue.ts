@@ -1,0 +1,338 @@
+/**
+ * Validates a handle's calls, and sends them in batches, each of which is one log entry. A batch is sent once the one before
+ * has been applied here. That keeps the calls in order, and keeps a process from sending faster than it applies.
+ *
+ * The engine applies the batch's transaction at most once, also across a failover, so nothing here retries a write.
+ */
+import type { Revision } from "../../../client/kv.ts";
+import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
+import { CALL_OPTIONS, checkName, checkOptions, checkSignal, checkTimeout, describeValue } from "../../../client/validation.ts";
+import {
+  asEngineError,
+  blameArgument,
+  EngineError,
+  invalidArgument,
+  invalidValue,
+  overLimitError,
+  withOverallTimeout,
+} from "../../../errors.ts";
+import type { Undo } from "../../../host/async/cancellation.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
+import { createHash } from "../../../host/node-builtins.ts";
+import type { ExecuteOptions } from "../api.ts";
+import { MACHINE_WAITERS_MAX } from "../limits.ts";
+import type { MachineOutcome } from "./idempotency-table.ts";
+import { encodeLogEntry, machineNotFoundError, type DecodedEntry, type LoggedCommand } from "./machine-format.ts";
+import type { MachineReplica } from "./machine-replica.ts";
+import type { MachineRules } from "./machine-rules.ts";
+import type { MachineRuntime } from "./machine-runtime.ts";
+import { copyValue, encodeInput, JsonCopier } from "./machine-values.ts";
+import { failOnAbort, recreateError, type CreateCallError, type TimedWaiter } from "./machine-waits.ts";
+
+const KNOWN_EXECUTE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "idempotencyKey"]);
+/** A snapshot can be taken only between batches, so this limits the tail when commands are slow. */
+const BATCH_COMMANDS_MAX = 1_024;
+const BATCH_CHARACTERS_MAX = 128 << 10;
+/** The longest escape of JSON. */
+const CHARACTER_BYTES_MAX = 6;
+const QUEUED_CHARACTERS_MAX = 64 << 20;
+/** A batch's transaction reports its own timeout, and knows better whether it may have been applied. */
+const TXN_TIMEOUT_GRACE_MS = 1_000;
+
+export interface QueueHost {
+  /** Returns the replica, if commands may be sent now. */
+  sender(): MachineReplica | undefined;
+  /** The rules that were last in effect. */
+  rules(): MachineRules;
+}
+
+class Call implements TimedWaiter {
+  deadline: number;
+  readonly timeoutMs: number;
+  readonly name: string;
+  /** A copy of the input, if it may have to be validated again for the next version. */
+  kept: { readonly input: unknown } | undefined;
+  idempotency: { readonly key: string; readonly fingerprint: string } | undefined;
+  /** The command, and the version for which it was validated. Undefined while a schema is at work. */
+  command: LoggedCommand | undefined;
+  version = 0;
+  characters = 0;
+  isSent = false;
+  isSettled = false;
+  undo: Undo | undefined;
+  resolve!: (value: unknown) => void;
+  reject!: (error: unknown) => void;
+  readonly #queue: CommandQueue;
+
+  constructor(queue: CommandQueue, name: string, timeoutMs: number, now: number) {
+    this.#queue = queue;
+    this.name = name;
+    this.timeoutMs = timeoutMs;
+    this.deadline = now + timeoutMs;
+  }
+
+  fail(createError: CreateCallError): void {
+    this.#queue.settle(this, true, createError(this.isSent));
+  }
+}
+
+interface Batch {
+  readonly key: string;
+  readonly calls: readonly Call[];
+  /** Until it is applied, which may change the inputs. */
+  decoded: DecodedEntry | undefined;
+  /** Set once the entry is committed. */
+  revision?: Revision;
+}
+
+export class CommandQueue {
+  readonly #runtime: MachineRuntime;
+  readonly #host: QueueHost;
+  readonly #maxCommandBytes: number;
+  readonly #json = new JsonCopier();
+  /** May still contain calls that have timed out. */
+  #queued: Call[] = [];
+  #pendingCalls = 0;
+  #pendingCharacters = 0;
+  #batch: Batch | undefined;
+  #isFlushScheduled = false;
+
+  constructor(runtime: MachineRuntime, host: QueueHost) {
+    this.#runtime = runtime;
+    this.#host = host;
+    runtime.waits.listCalls = () => (this.#pendingCalls === 0 ? [] : this.#unsettled);
+    this.#maxCommandBytes = runtime.log.keys.maxValueBytes(runtime.host.maxRequestBytes);
+  }
+
+  /** Throws if the call is rejected at once. */
+  add(name: string, input: unknown, options: ExecuteOptions | undefined): Promise<unknown> {
+    const { code, host, waits } = this.#runtime;
+    if (!code.newest.commands.has(name)) {
+      const known = [...code.newest.commands.keys()].join(", ");
+      throw invalidArgument("name", `must be a command of machine ${code.name} (${known}), got ${describeValue(name)}`);
+    }
+    this.#checkLimits();
+    const call = new Call(this, name, options?.timeoutMs ?? host.timeoutMs, waits.now);
+    if (options !== undefined) this.#applyOptions(call, input, options);
+    const rules = this.#host.rules();
+    if (rules !== code.newest) call.kept = { input: blameArgument("input", () => copyValue(input)) };
+    this.#prepare(call, input, rules);
+    const result = new Promise((resolve, reject) => {
+      call.resolve = resolve;
+      call.reject = reject;
+    });
+    this.#pendingCalls++;
+    this.#queued.push(call);
+    waits.startSweeping();
+    call.undo = failOnAbort(call, options?.signal);
+    this.flushSoon();
+    return result;
+  }
+
+  #checkLimits(): void {
+    if (this.#queued.length >= 2 * this.#pendingCalls + BATCH_COMMANDS_MAX)
+      this.#queued = this.#queued.filter(({ isSettled }) => !isSettled);
+    if (this.#pendingCalls < MACHINE_WAITERS_MAX && this.#pendingCharacters < QUEUED_CHARACTERS_MAX) return;
+    const [limit, max] =
+      this.#pendingCalls < MACHINE_WAITERS_MAX ? ["Bytes", QUEUED_CHARACTERS_MAX] : ["Calls", MACHINE_WAITERS_MAX];
+    const message = `too many commands are waiting for machine ${this.#runtime.code.name} (limit ${max} ${limit.toLowerCase()})`;
+    throw overLimitError(message, `machine${limit}`, max, RETRY_AFTER_QUEUE_MS);
+  }
+
+  #applyOptions(call: Call, input: unknown, options: ExecuteOptions): void {
+    checkOptions(options, KNOWN_EXECUTE, "options");
+    checkSignal(options.signal);
+    checkTimeout(options.timeoutMs);
+    const { idempotencyKey: key } = options;
+    if (key === undefined) return;
+    checkName(key, "idempotencyKey");
+    // This precedes the schema, whose defaults may differ between attempts.
+    const json = this.#json.copy(input);
+    const text = this.#json.isJson ? JSON.stringify(json) : `~${blameArgument("input", () => encodeInput(input))}`;
+    call.idempotency = { key, fingerprint: createHash("sha256").update(`${call.name} ${text}`).digest("base64url").slice(0, 16) };
+  }
+
+  /** Throws, unless an asynchronous schema fails, in which case it rejects the call. */
+  #prepare(call: Call, input: unknown, { version, commands, schemas }: MachineRules): void {
+    if (!commands.has(call.name)) {
+      const { name, newest } = this.#runtime.code;
+      const message =
+        `machine ${name} is still at version ${version}, which has no command ${call.name}. ` +
+        `Version ${newest.version} takes effect once all processes with older code have closed the machine`;
+      throw new EngineError("UNSUPPORTED", message, { feature: call.name, server: `version ${version}` });
+    }
+    call.version = version;
+    const schema = schemas.get(call.name);
+    if (schema === undefined) return this.#encode(call, input);
+    const accept = ({ value, issues }: SchemaResult): void => {
+      if (issues !== undefined) throw invalidInputError(call.name, toValueIssues(issues));
+      this.#encode(call, value);
+    };
+    const result = schema["~standard"].validate(blameArgument("input", () => copyValue(input)));
+    if (!("then" in result)) return accept(result);
+    void result
+      .then((resolved) => (call.isSettled ? undefined : accept(resolved)))
+      .catch((error: unknown) => this.settle(call, true, error))
+      .finally(() => this.flushSoon());
+  }
+
+  #encode(call: Call, input: unknown): void {
+    const { name, idempotency } = call;
+    const json = this.#json.copy(input);
+    const { isJson } = this.#json;
+    const encoded = isJson || input === undefined ? undefined : blameArgument("input", () => encodeInput(input));
+    let command: LoggedCommand;
+    if (isJson) command = idempotency === undefined ? [name, json] : [name, json, idempotency];
+    else if (idempotency === undefined && input === undefined) command = [name];
+    else command = [name, null, { ...idempotency, encoded: encoded ?? encodeInput(undefined) }];
+    const extras = idempotency === undefined ? 0 : idempotency.key.length + idempotency.fingerprint.length;
+    const characters = name.length + (encoded?.length ?? this.#json.characters) + extras + 8;
+    const max = this.#maxCommandBytes;
+    const bytes = CHARACTER_BYTES_MAX * characters > max ? Buffer.byteLength(JSON.stringify(command)) : 0;
+    if (bytes > max)
+      throw invalidArgument("input", `must be at most ${max} bytes when encoded (limits.maxRequestBytes), got ${bytes}`);
+    call.command = command;
+    call.characters = characters;
+    this.#pendingCharacters += characters;
+  }
+
+  settle(call: Call, isError: boolean, value: unknown): void {
+    if (call.isSettled) return;
+    call.isSettled = true;
+    this.#pendingCalls--;
+    this.#dropCommand(call);
+    call.undo?.();
+    if (isError) call.reject(value);
+    else call.resolve(value);
+    // The calls behind one whose schema never returns must go on.
+    if (!call.isSent) this.flushSoon();
+  }
+
+  #dropCommand(call: Call): void {
+    this.#pendingCharacters -= call.characters;
+    call.characters = 0;
+    call.command = undefined;
+  }
+
+  flushSoon(): void {
+    if (this.#isFlushScheduled || this.#batch !== undefined || this.#queued.length === 0) return;
+    this.#isFlushScheduled = true;
+    this.#runtime.host.clock.defer(this.#flush);
+  }
+
+  readonly #flush = (): void => {
+    this.#isFlushScheduled = false;
+    const replica = this.#host.sender();
+    if (replica === undefined || this.#batch !== undefined) return;
+    const { log, waits } = this.#runtime;
+    const calls = this.#takeBatch(replica.rules!);
+    if (calls.length === 0) return;
+    let deadline = 0;
+    for (const call of calls) deadline = Math.max(deadline, call.deadline);
+    for (const call of calls) {
+      call.isSent = true;
+      if (call.deadline === deadline) call.deadline += TXN_TIMEOUT_GRACE_MS;
+    }
+    const { version, revision } = replica.position;
+    const entry = { kind: "commands", version, atMs: log.clusterNow(), commands: calls.map(({ command }) => command!) } as const;
+    const bytes = encodeLogEntry(entry);
+    const batch: Batch = { key: log.nextKey(revision), calls, decoded: { entry, bytes: bytes.length } };
+    this.#batch = batch;
+    log.append(batch.key, bytes, { timeoutMs: Math.max(1, Math.round(deadline - waits.now)) }).then(
+      (committedAt) => {
+        if (committedAt === undefined) return this.#failBatch(batch, machineNotFoundError(log.keys.name));
+        batch.revision = committedAt;
+        this.checkForLostResults();
+      },
+      (error: unknown) => this.#failBatch(batch, asEngineError(error)),
+    );
+  };
+
+  #takeBatch(rules: MachineRules): Call[] {
+    const calls: Call[] = [];
+    let remaining = Math.min(BATCH_CHARACTERS_MAX, this.#maxCommandBytes / CHARACTER_BYTES_MAX);
+    let taken = 0;
+    for (; taken < this.#queued.length && calls.length < BATCH_COMMANDS_MAX; taken++) {
+      const call = this.#queued[taken]!;
+      if (call.command !== undefined && call.version !== rules.version) this.#prepareAgain(call, rules);
+      if (call.isSettled) continue;
+      if (call.command === undefined || (calls.length > 0 && call.characters > remaining)) break;
+      remaining -= call.characters;
+      calls.push(call);
+    }
+    this.#queued = this.#queued.slice(taken);
+    return calls;
+  }
+
+  #prepareAgain(call: Call, rules: MachineRules): void {
+    this.#dropCommand(call);
+    try {
+      // Only the restore of a backup takes a machine back from the newest version.
+      if (call.kept === undefined) throw new EngineError("UNAVAILABLE", "the machine has been restored", { reason: "starting" });
+      this.#prepare(call, call.kept.input, rules);
+    } catch (error) {
+      this.settle(call, true, error);
+    }
+  }
+
+  #failBatch(batch: Batch, error: EngineError): void {
+    if (this.#batch !== batch) return;
+    this.#batch = undefined;
+    for (const call of batch.calls)
+      call.fail(() => recreateError(withOverallTimeout(error, call.timeoutMs) as EngineError)(error.mayHaveApplied));
+    this.flushSoon();
+  }
+
+  /** Returns the entry with this key, if it was sent from here and so need not be decoded. */
+  takeDecoded(key: string): DecodedEntry | undefined {
+    if (this.#batch?.key !== key) return undefined;
+    const { decoded } = this.#batch;
+    this.#batch.decoded = undefined;
+    return decoded;
+  }
+
+  awaitsEntry(key: string): boolean {
+    return this.#batch?.key === key;
+  }
+
+  /** Without outcomes, a new version has overtaken the batch, and its calls are sent again. */
+  onApplied(outcomes: readonly MachineOutcome[] | undefined): void {
+    const { calls } = this.#batch!;
+    this.#batch = undefined;
+    if (outcomes === undefined) {
+      for (const call of calls) call.isSent = false;
+      this.#queued = calls.concat(this.#queued);
+    } else for (let at = 0; at < calls.length; at++) this.settle(calls[at]!, outcomes[at]!.isError, outcomes[at]!.value);
+    this.flushSoon();
+  }
+
+  /** A process that was far behind may have loaded a snapshot that includes its own batch. */
+  checkForLostResults(): void {
+    const batch = this.#batch;
+    const revision = this.#host.sender()?.position.revision;
+    if (batch?.revision === undefined || revision === undefined || revision < batch.revision) return;
+    this.#batch = undefined;
+    const message =
+      "this process fell so far behind that the command's result is gone; a call with an idempotencyKey would get it";
+    const error = new EngineError("COMPACTED", message, { compactRevision: revision });
+    for (const call of batch.calls) if (call.idempotency === undefined) call.fail(recreateError(error));
+    this.#queued = batch.calls.concat(this.#queued);
+    this.flushSoon();
+  }
+
+  get #unsettled(): Call[] {
+    return (this.#batch?.calls ?? []).concat(this.#queued).filter(({ isSettled }) => !isSettled);
+  }
+
+  failAll(error: EngineError): void {
+    const calls = this.#unsettled;
+    this.#batch = undefined;
+    this.#queued = [];
+    for (const call of calls) call.fail(recreateError(error));
+  }
+}
+
+function invalidInputError(command: string, issues: Parameters<typeof invalidValue>[1]): EngineError {
+  const { message, details } = invalidValue(command, issues);
+  return new EngineError("INVALID_VALUE", message.replace("the value of", "the input of"), details);
+}

@@ -1,0 +1,302 @@
+/**
+ * Implements Machine, and connects its parts (decision 240):
+ *
+ *   execute() -> command-queue -> machine-log -> the store -> log-follower -> machine-replica <- query()
+ *
+ * Beside them, the process-registry knows who else has the machine open, and the checkpointer compares digests, stores
+ * snapshots and changes versions.
+ */
+import type { CloseOptions } from "../../../client/background-work.ts";
+import { waitForCluster } from "../../../client/cluster/cluster-wait.ts";
+import type { Revision } from "../../../client/kv.ts";
+import { closedError, rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
+import { usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
+import {
+  CALL_OPTIONS,
+  checkCallback,
+  checkChoice,
+  checkOptions,
+  checkSignal,
+  checkSubscribeOptions,
+  checkTimeout,
+  withOptions,
+  type CallbackLast,
+} from "../../../client/validation.ts";
+import { INDEXED_KEY_BYTES_MAX } from "../../../core/feature-keys.ts";
+import { blameArgument, EngineError, invalidArgument, overLimitError } from "../../../errors.ts";
+import { Cancellation, onAbort } from "../../../host/async/cancellation.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
+import type { ExecuteOptions, Machine, MachineDefinition, MachineOptions, MachineQueryOptions } from "../api.ts";
+import { MACHINE_WAITERS_MAX } from "../limits.ts";
+import { Checkpointer } from "./checkpointer.ts";
+import { CommandFeed } from "./command-feed.ts";
+import { CommandQueue } from "./command-queue.ts";
+import { LogFollower } from "./log-follower.ts";
+import { corruptMachineError, machineNotFoundError } from "./machine-format.ts";
+import { encodeState } from "./machine-replica.ts";
+import { resolveMachineCode, type MachineRules } from "./machine-rules.ts";
+import { MachineRuntime } from "./machine-runtime.ts";
+import { writeMachineSnapshot } from "./machine-snapshots.ts";
+import { copyValue, DEFAULT_CODEC } from "./machine-values.ts";
+import { recreateError } from "./machine-waits.ts";
+import { ProcessRegistry } from "./process-registry.ts";
+
+const KNOWN_OPEN: ReadonlySet<string> = new Set([...CALL_OPTIONS, "onError", "ifDiverged"]);
+const KNOWN_QUERY: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "minRevision", "maxStalenessMs"]);
+/** A process that opens and cannot serve waits this long, beyond the TTL of their leases, for others to help or to leave. */
+const HELP_TIMEOUT_MS = 5_000;
+
+export async function openMachine(scope: Scope, definition: MachineDefinition, options: MachineOptions = {}): Promise<Machine> {
+  checkOptions(options, KNOWN_OPEN, "options");
+  checkSignal(options.signal);
+  checkTimeout(options.timeoutMs);
+  checkChoice(options.ifDiverged, "ifDiverged", ["reject", "accept"]);
+  if (options.onError !== undefined) checkCallback(options.onError, "onError");
+  rejectIfEtcd(scope.host, "machine", "state machines do not work against etcd");
+  const runtime = new MachineRuntime(scope, resolveMachineCode(definition), options.onError);
+  if (Buffer.byteLength(runtime.log.keys.manifest) > INDEXED_KEY_BYTES_MAX)
+    throw invalidArgument(
+      "name",
+      `is too long: with its namespace, the keys of a machine must fit in ${INDEXED_KEY_BYTES_MAX} bytes`,
+    );
+  const handle = new MachineHandle(scope, runtime);
+  await scope.host.processRef.retainUntil(handle.open(options));
+  return handle as unknown as Machine;
+}
+
+class MachineHandle {
+  readonly #scope: Scope;
+  readonly #runtime: MachineRuntime;
+  readonly #registry: ProcessRegistry;
+  readonly #follower: LogFollower;
+  readonly #checkpointer: Checkpointer;
+  readonly #queue: CommandQueue;
+  readonly #feed = new CommandFeed();
+  /** Rejects all calls. When the handle is closed, the background work goes on until the last snapshot is stored. */
+  readonly #ended = new Cancellation();
+  /** The rules that were last in effect, and the position that was last served. They outlast a reload. */
+  #rules: MachineRules;
+  #revision: Revision = 0;
+  #isOpen = false;
+  #closing: Promise<void> | undefined;
+
+  constructor(scope: Scope, runtime: MachineRuntime) {
+    this.#scope = scope;
+    this.#runtime = runtime;
+    this.#rules = runtime.code.newest;
+    this.#registry = new ProcessRegistry(runtime);
+    this.#queue = new CommandQueue(runtime, {
+      sender: () => (this.#checkpointer.holdsCommands ? undefined : this.#follower.serving),
+      rules: () => this.#rules,
+    });
+    this.#follower = new LogFollower(runtime, this.#registry, this.#feed, {
+      takeDecoded: (key) => this.#queue.takeDecoded(key),
+      awaitsEntry: (key) => this.#queue.awaitsEntry(key),
+      onOwnEntry: (outcomes) => this.#queue.onApplied(outcomes),
+      onApplied: (revision) => {
+        this.#revision = Math.max(this.#revision, revision);
+        this.#checkpointer.onApplied();
+      },
+      onStatus: () => this.#onStatus(),
+    });
+    this.#checkpointer = new Checkpointer(runtime, this.#registry, this.#follower, () => this.#resumeQueue());
+    this.#registry.onChange = () => this.#checkpointer.notify();
+    this.#ended.onCancel(() => {
+      this.#queue.failAll(this.#ended.reason!);
+      runtime.waits.notify();
+    });
+    runtime.stopped.onCancel(() => this.#onStopped(runtime.stopped.reason!));
+  }
+
+  get name(): string {
+    return this.#runtime.code.name;
+  }
+
+  get version(): number {
+    return this.#rules.version;
+  }
+
+  get revision(): Revision {
+    return this.#revision;
+  }
+
+  async open({ signal, timeoutMs, ifDiverged }: MachineOptions): Promise<void> {
+    const { host, stopped, waits } = this.#runtime;
+    const registry = this.#registry;
+    const follower = this.#follower;
+    this.#scope.register(this);
+    const message = `timed out after ${timeoutMs} ms opening machine ${this.name}`;
+    const undos = [
+      stopped.cancelOnAbort(signal),
+      stopped.cancelAfter(host.clock, timeoutMs ?? Number.POSITIVE_INFINITY, () => {
+        return follower.problem ?? new EngineError("TIMEOUT", message, { timeoutMs: timeoutMs!, waitedFor: "quorum" });
+      }),
+    ];
+    const until = (isMet: () => boolean, ms?: number): Promise<void> => stopped.race(waits.until(isMet, ms));
+    try {
+      const call = { signal: stopped.signal };
+      await stopped.race(waitForCluster(host, `machine(${this.name})`, call, () => this.#createIfMissing()));
+      // Once this process is registered, no version that it lacks can take effect.
+      registry.start();
+      await until(
+        () => registry.manifest !== undefined && ((registry.hasPublished && registry.isRegistered) || registry.isRejected),
+      );
+      follower.acceptsDivergence = ifDiverged === "accept";
+      follower.start();
+      this.#checkpointer.start();
+      const isReady = (): boolean => follower.serving !== undefined && !this.#checkpointer.isUpgrading;
+      const isStuck = (): boolean => follower.needsHelp && !this.#checkpointer.isUpgrading;
+      await until(() => isReady() || isStuck());
+      const isHopeless = (): boolean => isStuck() && registry.others.every(({ status }) => status === "stuck");
+      await until(() => isReady() || isHopeless(), host.leaseTtlMs + HELP_TIMEOUT_MS).catch(() => stopped.throwIfCancelled());
+      await until(() => isReady() || isStuck());
+      if (!isReady()) throw this.#checkpointer.upgradeError ?? follower.problem!;
+    } catch (error) {
+      await this.close();
+      throw error;
+    } finally {
+      follower.acceptsDivergence = false;
+      for (const undo of undos) undo();
+    }
+    this.#isOpen = true;
+    const sources = usageSourcesOf(host);
+    const sample = (): UsageSample => this.#sample();
+    sources.add(sample);
+    stopped.onCancel(() => sources.delete(sample));
+  }
+
+  async #createIfMissing(): Promise<void> {
+    const { code, log, host, stopped } = this.#runtime;
+    const { signal } = stopped;
+    for (;;) {
+      const { results } = await log.client.txn({ success: [{ get: log.keys.head }, { get: log.keys.manifest }] }, { signal });
+      const [head, manifest] = results;
+      if (head !== undefined || manifest !== undefined) {
+        if (head?.createRevision !== manifest?.createRevision)
+          throw corruptMachineError(log.keys, "a head and a manifest of the same age", "only one of them");
+        log.createdAt = head!.createRevision;
+        return;
+      }
+      const { newest, initial } = code;
+      const startedAt = host.clock.now();
+      const state = blameArgument("initial", () =>
+        encodeState(newest, newest.codec === DEFAULT_CODEC ? copyValue(initial) : initial),
+      );
+      const position = { revision: 0, version: newest.version, entries: 0, logBytes: 0, atMs: 0, writesHash: 0 };
+      const write = { encodeMs: host.clock.now() - startedAt, maxRequestBytes: host.maxRequestBytes, current: undefined, signal };
+      const also = [{ put: log.keys.head, value: "" }];
+      await writeMachineSnapshot(log, { position, state, idempotencyKeys: new Uint8Array(0) }, { ...write, also });
+    }
+  }
+
+  #sample(): UsageSample {
+    const values = { ...this.#runtime.counts, open: 1, serving: Number(this.#follower.serving !== undefined) };
+    return { kind: "machine", name: this.#scope.namespace + this.name, values };
+  }
+
+  #onStatus(): void {
+    const { serving, problem } = this.#follower;
+    if (problem !== undefined) this.#queue.failAll(problem);
+    if (serving !== undefined) {
+      this.#rules = serving.rules!;
+      this.#revision = serving.position.revision;
+    }
+    this.#resumeQueue();
+    this.#checkpointer.onApplied();
+    this.#checkpointer.notify();
+  }
+
+  #resumeQueue(): void {
+    this.#queue.checkForLostResults();
+    this.#queue.flushSoon();
+  }
+
+  #onStopped(reason: EngineError): void {
+    if (this.#isOpen && reason.code !== "CLOSED") this.#runtime.report(reason);
+    this.#ended.cancel(() => reason);
+    this.#runtime.waits.failConditions(recreateError(reason));
+    // Release the state, which the application may keep this handle for much longer than.
+    [this.#follower.replica, this.#follower.serving] = [undefined, undefined];
+    void this.close();
+  }
+
+  #throwUnlessUsable(): void {
+    const problem = this.#ended.reason ?? this.#follower.problem;
+    if (problem !== undefined) throw recreateError(problem)(false);
+  }
+
+  execute(name: string, input?: unknown, options?: ExecuteOptions): Promise<unknown> {
+    try {
+      this.#throwUnlessUsable();
+      return this.#queue.add(name, input, options);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  async query<T>(...rest: CallbackLast<MachineQueryOptions, (state: object) => T>): Promise<T> {
+    const [options, read] = withOptions(rest);
+    checkOptions(options, KNOWN_QUERY, "options");
+    checkCallback(read, "read");
+    this.#throwUnlessUsable();
+    const { serving } = this.#follower;
+    if (serving !== undefined && this.#isLocalQuery(options)) return serving.query(read);
+    const { log, host, waits } = this.#runtime;
+    const startedAt = host.clock.now();
+    // The head is as recent as the consistency requires, and has the revision of the last entry.
+    const head = await log.client.get(log.keys.head, options);
+    if (head?.createRevision !== log.createdAt) await this.#confirmExistence(options);
+    const revision = head?.modRevision ?? 0;
+    const isCurrent = (): boolean => (this.#follower.serving?.position.revision ?? -1) >= revision;
+    const isOver = (): boolean => isCurrent() || this.#ended.isCancelled() || this.#follower.problem !== undefined;
+    while (!isOver()) {
+      if (waits.conditionCount >= MACHINE_WAITERS_MAX) {
+        const message = `too many queries are waiting for machine ${this.name} (limit ${MACHINE_WAITERS_MAX})`;
+        throw overLimitError(message, "machineQueries", MACHINE_WAITERS_MAX, RETRY_AFTER_QUEUE_MS);
+      }
+      await waits.until(isOver, options.timeoutMs ?? host.timeoutMs, options.signal, host.clock.now() - startedAt);
+    }
+    this.#throwUnlessUsable();
+    return this.#follower.serving!.query(read);
+  }
+
+  /** Returns whether the replica satisfies the options as it is. Those that need validation take the long way. */
+  #isLocalQuery({ consistency, minRevision, maxStalenessMs, signal, timeoutMs }: MachineQueryOptions): boolean {
+    if (consistency !== "eventual" || this.#runtime.host.cheapestConsistency === undefined) return false;
+    return minRevision === undefined && maxStalenessMs === undefined && signal === undefined && timeoutMs === undefined;
+  }
+
+  /** A stale read may precede the machine's creation. */
+  async #confirmExistence({ signal, timeoutMs }: MachineQueryOptions): Promise<void> {
+    const { log } = this.#runtime;
+    if (!(await log.client.txn({ compare: [log.exists] }, { signal, timeoutMs })).succeeded)
+      throw machineNotFoundError(this.name);
+  }
+
+  watchCommands(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<unknown> {
+    return this.#feed.subscribe(this.#ended, checkSubscribeOptions(options));
+  }
+
+  /** The client passes a signal, which aborts when its time to close is up. */
+  close({ signal }: CloseOptions = {}): Promise<void> {
+    const undo = onAbort(signal, () => this.#stop());
+    this.#ended.cancel(() => closedError(`machine ${this.name}`));
+    this.#closing ??= Promise.resolve().then(() => this.#close());
+    return this.#closing.finally(undo);
+  }
+
+  async #close(): Promise<void> {
+    if (this.#isOpen && !this.#runtime.stopped.isCancelled()) await this.#checkpointer.flush();
+    this.#stop();
+    await this.#registry.close();
+    this.#scope.unregister(this);
+  }
+
+  #stop(): void {
+    this.#runtime.stopped.cancel(() => closedError(`machine ${this.name}`));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

@@ -1,0 +1,64 @@
+/** Implements inspect.listMachines() and admin.deleteMachine(). Neither needs a machine's code. */
+import type { InspectionPage } from "../../../client/inspection.ts";
+import type { CallOptions } from "../../../client/kv.ts";
+import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
+import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
+import { CALL_OPTIONS, checkOptions, checkSegment } from "../../../client/validation.ts";
+import { MACHINE_MANIFEST_SUFFIX, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
+import type { ListedChild, ListingResult } from "../../../core/listings.ts";
+import { EngineError } from "../../../errors.ts";
+import type { MachineInfo } from "../api.ts";
+import { MACHINES_DIRECTORY } from "../limits.ts";
+import { MachineKeys, machineNotFoundError, parseManifest, parseProcessRecord } from "./machine-format.ts";
+
+const MARKER = RESERVED_SEGMENT + MACHINES_DIRECTORY;
+/** More than a machine has under its prefix. */
+const DIRECTORIES_MAX = 16;
+
+export async function readMachines(
+  lister: Lister,
+  { prefix, from, limit, read }: ListRequest,
+): Promise<InspectionPage & { readonly machines: readonly MachineInfo[] }> {
+  const page: ListingResult<string> = await lister.list(lister.spanOf(""), { kind: "machines", from, limit }, read);
+  const named = page.items.flatMap((key) => {
+    const path = lister.decodeName(key.slice(0, -MACHINE_MANIFEST_SUFFIX.length)) ?? "";
+    const at = path.lastIndexOf(MARKER);
+    const name = path.slice(at + MARKER.length);
+    return at >= 0 && name.startsWith(prefix) ? [{ namespace: path.slice(0, at), name }] : [];
+  });
+  const machines = await mapInBatches(named, INSPECT_CONCURRENT_READS, (each) => describeMachine(lister, each, read));
+  return { machines: machines.flat(), cursor: cursorOf("machines", page.next), isIncomplete: page.isIncomplete };
+}
+
+async function describeMachine(
+  lister: Lister,
+  { namespace, name }: Pick<MachineInfo, "namespace" | "name">,
+  read: ListRequest["read"],
+): Promise<MachineInfo[]> {
+  const keys = new MachineKeys(namespace, name);
+  // The head sorts right after the control keys.
+  const range = lister.scope.client.range({ start: keys.control, end: `${keys.head}\0` }, read);
+  const { kvs } = await range.catch((error: unknown) => {
+    if (!EngineError.is(error, "PERMISSION_DENIED")) throw error;
+    return { kvs: [] };
+  });
+  const head = kvs.find((kv) => kv.key === keys.head);
+  const [manifest] = kvs.flatMap((kv) => (kv.key === keys.manifest ? (parseManifest(kv.value) ?? []) : []));
+  if (head === undefined || manifest === undefined) return [];
+  const records = kvs.flatMap((kv) => (kv.key.startsWith(keys.processes) ? (parseProcessRecord(kv.value) ?? []) : []));
+  const processes = records.map(({ version, status }) => ({ version, isServing: status === "serving" }));
+  const span = lister.spanOf(keys.prefix);
+  const query = { kind: "children", prefixBytes: span[0].length, delimiter: "/", sizes: true, limit: DIRECTORIES_MAX } as const;
+  const { items }: ListingResult<ListedChild> = await lister.list(span, query, read);
+  const storedBytes = items.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
+  const { version, stateBytes, entries } = manifest;
+  const position = { revision: head.modRevision, tailEntries: head.version - 1 - entries };
+  return [{ name, namespace, version, ...position, stateBytes, storedBytes, processes }];
+}
+
+export async function deleteMachine({ scope }: Lister, name: string, options: CallOptions = {}): Promise<void> {
+  checkSegment(name);
+  checkOptions(options, CALL_OPTIONS, "options");
+  const { deleted } = await scope.client.delete({ prefix: new MachineKeys("", name).prefix }, options);
+  if (deleted === 0) throw machineNotFoundError(name, `machine ${name} not found`);
+}

@@ -1,0 +1,86 @@
+/** What the parts of one open machine share: its code, its log, its lifetime, and the reporting of errors. */
+import { invokeCallback, isOutage } from "../../../client/scope/feature-errors.ts";
+import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
+import { FailureLog } from "../../../client/supervision/failure-log.ts";
+import { EngineError } from "../../../errors.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { isInExitHandler } from "../../../host/process/node-exit.ts";
+import { nextBackoff } from "../../../host/time/backoff.ts";
+import { timeoutClock } from "../../../host/time/clock.ts";
+import type { MachineOptions } from "../api.ts";
+import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN } from "../limits.ts";
+import { MachineKeys } from "./machine-format.ts";
+import { MachineLog } from "./machine-log.ts";
+import type { MachineCode } from "./machine-rules.ts";
+import { MachineWaits } from "./machine-waits.ts";
+
+/** Retrying cannot help with these. */
+const FATAL_CODES: ReadonlySet<string> = new Set([
+  "CLOSED",
+  "CORRUPT",
+  "INCOMPATIBLE",
+  "NOT_FOUND",
+  "PERMISSION_DENIED",
+  "UNAUTHENTICATED",
+  "UNAVAILABLE",
+]);
+
+export class MachineRuntime {
+  readonly code: MachineCode;
+  readonly host: FeatureHost;
+  readonly log: MachineLog;
+  readonly waits: MachineWaits;
+  /** Its reason is the error of all later calls. */
+  readonly stopped: Cancellation = new Cancellation();
+  /** For the metrics. */
+  readonly counts: Record<"commands" | "failures" | "snapshots" | "divergences" | "loads", number> = {
+    commands: 0,
+    failures: 0,
+    snapshots: 0,
+    divergences: 0,
+    loads: 0,
+  };
+  readonly #onError: MachineOptions["onError"];
+  readonly #failureLog: FailureLog;
+
+  constructor({ host, rootClient, namespace }: Scope, code: MachineCode, onError: MachineOptions["onError"]) {
+    this.code = code;
+    this.host = host;
+    this.log = new MachineLog(rootClient, host, new MachineKeys(namespace, code.name));
+    this.waits = new MachineWaits(code.name, timeoutClock(host.clock, host.timeoutMs));
+    this.#onError = onError;
+    this.#failureLog = new FailureLog(host.clock, host.log);
+  }
+
+  /** Repeats `step` until the machine stops, backing off while it fails. Never rejects. */
+  async repeat(step: () => Promise<void>): Promise<void> {
+    for (let backoffMs = 0; !this.stopped.isCancelled();) {
+      try {
+        await step();
+        backoffMs = 0;
+      } catch (error) {
+        if (this.stopped.isCancelled()) return;
+        const isTransient = isOutage(error) || EngineError.is(error, "COMPACTED") || EngineError.is(error, "LOST");
+        if (!isTransient && EngineError.is(error) && FATAL_CODES.has(error.code)) return this.stopped.cancel(() => error);
+        if (!isTransient) this.report(error);
+        backoffMs = nextBackoff(isTransient ? 0 : backoffMs, MACHINE_BACKOFF_MS_MIN, MACHINE_BACKOFF_MS_MAX);
+        await this.stopped.sleep(this.host.clock, backoffMs);
+      }
+    }
+  }
+
+  /** Never throws. */
+  report(error: unknown): void {
+    if (isInExitHandler()) return;
+    const context = { kind: "machine", name: this.code.name } as const;
+    const write = (): void => this.#failureLog.write(error, context);
+    const onError = this.#onError;
+    if (onError === undefined) write();
+    else invokeCallback(() => onError(error, context), write);
+  }
+
+  /** `event` must start with a verb. */
+  warn(event: string): void {
+    this.#failureLog.warn(event, { kind: "machine", name: this.code.name });
+  }
+}

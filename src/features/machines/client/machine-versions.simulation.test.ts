@@ -1,0 +1,173 @@
+/** Releases that change a machine's code, and code that does not give the same result everywhere. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { TestCluster } from "../../../testing/test-cluster.ts";
+import { collectMachineErrors, ledgerInCents, ledgerWithFee, openLedgerCluster } from "../test/ledger-machines.ts";
+import { defineMachine } from "./define-machine.ts";
+
+const V1 = ledgerWithFee(1);
+const quiet = { onError: () => {} };
+
+async function crashAll(cluster: TestCluster): Promise<void> {
+  const names = cluster.engines.map(({ name }) => name);
+  await Promise.all(names.map((name) => cluster.crash(name)));
+  await Promise.all(names.map((name) => cluster.restart(name)));
+}
+
+async function payTenTimes(machine: { execute(name: "pay", amount: number): Promise<unknown> }): Promise<void> {
+  for (let paid = 0; paid < 10; paid++) await machine.execute("pay", 9);
+}
+
+test("in a rolling deployment, the old rules apply until the last old process has closed the machine", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const old = await Promise.all(cluster.engines.map((engine) => engine.machine(V1)));
+  assert.equal(await old[0]!.execute("pay", 9), 990);
+  await old[0]!.close();
+  const next = await cluster.engine("n1").machine(ledgerInCents(V1));
+  const events = next.watchCommands()[Symbol.asyncIterator]();
+  assert.deepEqual([next.version, await next.execute("pay", 9)], [1, 980]);
+  assert.deepEqual(await next.query((state) => state), { cents: 98_000, payments: 2 });
+  await assert.rejects(next.execute("refund"), { code: "UNSUPPORTED", message: /still at version 1/ });
+  await old[1]!.close();
+  await cluster.clock.advance(60_000);
+  assert.deepEqual([next.version, await old[2]!.execute("pay", 9)], [1, 970]);
+  await old[2]!.close();
+  await cluster.clock.advance(1_000);
+  assert.deepEqual([next.version, await next.execute("pay", 8), await next.execute("refund")], [2, 960, 962]);
+  const kinds: unknown[] = [];
+  while (kinds.length < 4) kinds.push(await events.next().then(({ value }) => value.reason ?? value.name));
+  assert.deepEqual(kinds, ["pay", "pay", "migrated", "pay"]);
+  // The next release can drop the old rules.
+  assert.equal(await (await cluster.engine("n2").machine(ledgerInCents())).query(({ cents }) => cents), 96_200);
+});
+
+test("after everything has stopped, new code needs no old rules, and changes no result", async (t) => {
+  for (const release of [ledgerWithFee(2), ledgerWithFee(2, 2)]) {
+    const cluster = await openLedgerCluster(t);
+    const machines = await Promise.all(cluster.engines.map((engine) => engine.machine(V1)));
+    await payTenTimes(machines[2]!);
+    for (const engine of cluster.engines) await engine.close();
+    await crashAll(cluster);
+    const machine = await cluster.engine("n1").machine(release);
+    assert.deepEqual([machine.version, await machine.execute("pay", 8)], [release.version, 890]);
+  }
+});
+
+test("after a crash of everything, new code replays the tail by the old rules, or says that it needs them", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  await payTenTimes(await cluster.engine("n1").machine(V1));
+  await crashAll(cluster);
+  const lacking = cluster.engine("n2").machine(ledgerWithFee(2, 2), quiet);
+  await assert.rejects(lacking, { code: "INCOMPATIBLE", message: /Pass that definition as previous of version 2/ });
+  const machine = await cluster.engine("n2").machine(ledgerWithFee(2, 2, V1));
+  assert.deepEqual([machine.version, await machine.execute("pay", 8)], [2, 890]);
+});
+
+test("a rollback works until the new version takes effect, and afterwards as a further version", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const v2 = ledgerWithFee(2, 2, V1);
+  const old = await cluster.engine("n1").machine(V1);
+  const canary = await cluster.engine("n2").machine(v2);
+  await canary.execute("pay", 9);
+  await canary.close();
+  await (await cluster.engine("n2").machine(V1)).close();
+  await old.close();
+  const current = await cluster.engine("n1").machine(v2);
+  assert.equal(await current.execute("pay", 8), 980);
+  await assert.rejects(cluster.engine("n2").machine(V1), { code: "INCOMPATIBLE", message: /release the old rules as version 3/ });
+  await current.close();
+  assert.equal(await (await cluster.engine("n2").machine(ledgerWithFee(1, 3, v2))).execute("pay", 9), 970);
+});
+
+test("an old process paused beyond its lease stops serving, and its command is not applied by the new rules", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const old = await cluster.engine("n1").machine(V1, quiet);
+  const next = await cluster.engine("n2").machine(ledgerWithFee(2, 2, V1));
+  cluster.pause("n1");
+  await cluster.clock.advance(30_000);
+  assert.equal(next.version, 2);
+  const late = old.execute("pay", 9);
+  cluster.resume("n1");
+  await assert.rejects(late, { code: "INCOMPATIBLE" });
+  await assert.rejects(
+    old.query({ consistency: "eventual" }, () => 1),
+    { code: "INCOMPATIBLE" },
+  );
+  await cluster.clock.advance(2_000);
+  assert.equal(await next.query(({ balance }) => balance), 1_000);
+});
+
+test("a migration that throws changes nothing, and the old version goes on", async (t) => {
+  const engine = (await openLedgerCluster(t, { nodes: 1 })).engine("n1");
+  await (await engine.machine(V1)).close();
+  const { errors, options } = collectMachineErrors();
+  const migrate = (state: { balance: number; payments: number }): never => {
+    state.balance = 0;
+    throw new Error("unexpected shape");
+  };
+  const broken = defineMachine({ ...V1, version: 2, previous: V1, migrate });
+  await assert.rejects(engine.machine(defineMachine({ ...broken, previous: undefined, migrate }), quiet), /unexpected shape/);
+  const machine = await engine.machine(broken, options);
+  assert.match(errors[0]!.message, /version 2 cannot take effect, because it threw: unexpected shape/);
+  assert.deepEqual([machine.version, await machine.execute("pay", 9)], [1, 990]);
+});
+
+for (const [size, padding] of [
+  ["small", ""],
+  ["large", "x".repeat(2 << 20)],
+] as const) {
+  test(`a process with changed rules and no new version says so and reloads, with a ${size} state`, async (t) => {
+    const cluster = await openLedgerCluster(t);
+    const withFee = (fee: number) =>
+      defineMachine({ name: "ledger", commands: ledgerWithFee(fee).commands, initial: { balance: 1_000, payments: 0, padding } });
+    const [odd, usual] = [collectMachineErrors(), collectMachineErrors()];
+    // The odd one is the oldest, and sends the command, so only the majority is against it.
+    const changed = await cluster.engine("n1").machine(withFee(2), odd.options);
+    const others = await Promise.all(["n2", "n3"].map((name) => cluster.engine(name).machine(withFee(1), usual.options)));
+    await changed.execute("pay", 9);
+    while (odd.errors.length === 0) await cluster.clock.advance(10);
+    assert.match(odd.errors[0]!.message, /machine ledger has diverged in this process/);
+    await assert.rejects(
+      changed.query({ consistency: "eventual" }, () => 1),
+      { code: "UNAVAILABLE" },
+    );
+    await cluster.clock.advance(3_000);
+    for (const machine of [changed, ...others]) assert.equal(await machine.query(({ balance }) => balance), 990);
+    assert.deepEqual([odd.errors.length, usual.errors], [1, []]);
+    assert.match(await cluster.engine("n1").metrics(), /d_engine_machine_divergences_total\{machine="ledger"\} 1\n/);
+  });
+}
+
+test("a query that changes the state is noticed at the next command", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const { errors, options } = collectMachineErrors();
+  const machines = await Promise.all(cluster.engines.map((engine) => engine.machine(V1, options)));
+  await machines[1]!.query((state) => Object.assign(state, { payments: 7 }));
+  await machines[0]!.execute("pay", 9);
+  await cluster.clock.advance(3_000);
+  assert.deepEqual([errors.length, await machines[1]!.query(({ payments }) => payments)], [1, 1]);
+});
+
+test("after a crash of everything, changed rules without a new version do not open unless they are accepted", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  await payTenTimes(await cluster.engine("n1").machine(V1));
+  await cluster.clock.advance(2_000);
+  await crashAll(cluster);
+  const engine = cluster.engine("n1");
+  await assert.rejects(engine.machine(ledgerWithFee(2), quiet), { code: "UNAVAILABLE", message: /without a new version/ });
+  const warnings = t.mock.method(process, "emitWarning", () => {});
+  await (await engine.machine(ledgerWithFee(2), { ifDiverged: "accept" })).close();
+  assert.match(String(warnings.mock.calls[0]?.arguments[0]), /accepted a state that differs/);
+  assert.equal(await (await engine.machine(ledgerWithFee(2))).query(({ balance }) => balance), 890);
+});
+
+test("a command that was added without a new version stops the other processes until they have a snapshot", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const { errors, options } = collectMachineErrors();
+  const old = await cluster.engine("n1").machine(V1, options);
+  const extended = defineMachine({ name: "ledger", initial: V1.initial, commands: { empty: (state) => (state.balance = 0) } });
+  await (await cluster.engine("n2").machine(extended)).execute("empty");
+  await cluster.clock.advance(3_000);
+  assert.match(errors[0]!.message, /has the command empty in its log/);
+  assert.equal(await old.query(({ balance }) => balance), 0);
+});

@@ -1,0 +1,21 @@
+/** The defaults, intervals and shared limits of state machines. */
+
+/** Follows the reserved segment in the keys of machines. */
+export const MACHINES_DIRECTORY = "machines/";
+/** Queries that wait, calls that wait, and consumers of watchCommands(), each per handle. */
+export const MACHINE_WAITERS_MAX = 100_000;
+
+// client/checkpointer.ts
+/** Minimum time between two comparisons of digests. It grows with their cost, and with the number of processes. */
+export const MACHINE_CHECK_INTERVAL_MS = 1_000;
+/** Backoff of the background work after a failure, such as a full store or a migration that throws. */
+export const MACHINE_BACKOFF_MS_MIN = 250;
+export const MACHINE_BACKOFF_MS_MAX = 30_000;
+
+// client/machine-log.ts
+/** A process that sends commands compares its clock with the cluster's this often. */
+export const MACHINE_TIME_REFRESH_MS = 10_000;
+
+// client/machine-waits.ts
+/** The precision of timeouts. One timer serves all calls of a handle. */
+export const MACHINE_SWEEP_INTERVAL_MS = 50;
