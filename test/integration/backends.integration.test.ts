@@ -286,11 +286,15 @@ test("a bundled application uses SQLite and a module", TIMEOUT, async () => {
   assert.equal(runNode(outdir, outfile), "1 sqlite\n2 a\n");
 });
 
-test("the guide's adapter runs, and passes the conformance suite", TIMEOUT, () => {
+test("the guide's adapter runs, and passes the suite's crash test", TIMEOUT, () => {
   const directory = temporaryDirectory();
   const blocks = readText("docs/guides/storage.md").matchAll(/^```js\n\/\/ (\S+)\n([^]*?)^```/gm);
   write(directory, { ...Object.fromEntries([...blocks].map(([, name, code]) => [name!, code!])), "node_modules/.keep": "" });
   symlinkSync(ROOT, path.join(directory, "node_modules/d-engine"), "junction");
   assert.match(runNode(directory, "main.mjs"), /^compressed-sqlite$/m);
-  runNode(directory, "compressed-store.test.mjs");
+  // The whole suite would spend most of a minute compressing.
+  assert.match(
+    runNode(directory, "--test-name-pattern=killed", "--test-reporter=tap", "compressed-store.test.mjs"),
+    /^# pass 1$/m,
+  );
 });
