@@ -217,7 +217,8 @@ describe("a backend's log", () => {
 
   test("uses its reserve on a full disk, then waits for space, and loses nothing", async () => {
     const { fileSystem } = await createMember(A);
-    const { storage, port } = await openSim(fileSystem);
+    // This sizes the reserve. Each of its steps must exceed what the store wastes on a failed write.
+    const { storage, port } = await openSim(fileSystem, { segmentBytes: 64 * 1024 });
     while (port.server.runBackgroundSlice(false));
     fileSystem.limit(0);
     await append(storage);
