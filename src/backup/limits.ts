@@ -25,7 +25,7 @@ export const S3_CREDENTIALS_REFRESH_MS = 300_000;
 export const BACKUP_INTERVAL_MS_DEFAULT = 2_000;
 /** Shorter intervals would only multiply the number of objects. */
 export const BACKUP_INTERVAL_MS_MIN = 10;
-/** Default time between bases. It limits a restore to about 43,000 increments. */
+/** Default time between bases. It limits a restore to a day of entries. */
 export const BACKUP_BASE_INTERVAL_MS_DEFAULT: number = DAY_MS;
 /** Default period in which every revision stays restorable. A week covers a mistake that is noticed after a holiday. */
 export const BACKUP_RETENTION_MS_DEFAULT: number = 7 * DAY_MS;
@@ -42,6 +42,8 @@ export const TAIL_PRUNE_RETRY_MS = 600_000;
 export const BACKUP_RETRY_MS_MAX = 10_000;
 /** Time between checks that do not depend on writes. It costs an idle cluster with a single base 43,000 HEAD requests a month. */
 export const BACKUP_CHECK_INTERVAL_MS = 60_000;
+/** Increments are deleted this long after they were merged, so that a listing that began before the merge still finds them. */
+export const BACKUP_MERGED_DELETE_DELAY_MS = 60_000;
 /** Minimum time between log messages about routine uploads, and about a persistent failure. */
 export const BACKUP_LOG_INTERVAL_MS = 600_000;
 

@@ -5,13 +5,13 @@
  * A timeline is the history of one cluster. It consists of uploads: bases, which hold the state at one log
  * index, and increments, which hold a range of log entries. An upload has one or more parts, which are
  * stored in order, and the name of the last one is marked. Increments may overlap. A base and the increments
- * that continue it without a gap form a chain.
+ * that continue it without a gap form a chain. A merged increment replaces a run of smaller ones.
  */
 import { crc32 } from "../core/checksum.ts";
 import type { ListedObject } from "./buckets/bucket.ts";
 
 export interface UploadHeader {
-  readonly kind: "base" | "log";
+  readonly kind: "base" | "log" | "merged";
   /** The log indexes that it covers. For a base, `first` is 0. */
   readonly first: number;
   readonly last: number;
@@ -43,7 +43,7 @@ export type Chain = [Upload, ...Upload[]];
 const NAME = new RegExp(
   [
     /^([0-9a-f]{16})\/([1-9]\d{0,8})\//, // cluster ID and branch
-    /(base|log)_(\d{16})-(\d{16})_([0-9a-f]{8})/, // kind, range of indexes and fingerprint
+    /(base|log|merged)_(\d{16})-(\d{16})_([0-9a-f]{8})/, // kind, range of indexes and fingerprint
     /_r([1-9]\d{0,15})(?:_s([1-9]\d{0,15}))?_t(0|[1-9]\d{0,14})/, // revision, sequence number and time
     /_(plain|[0-9a-f]{8})_([0-9a-f]{12})/, // key ID and upload ID
     /_(0|[1-9]\d{0,5})(_end)?$/, // part number, and whether it is the last part
@@ -74,6 +74,12 @@ export function hasSameData(a: DataVersion, b: DataVersion): boolean {
 
 export function isComplete({ parts, partCount }: Upload): boolean {
   return partCount > 0 && parts.length === partCount && parts.every((part) => part < partCount);
+}
+
+/** Returns whether a merged increment has all entries of another increment, and more. */
+export function replaces(merged: Upload, other: Upload): boolean {
+  if (merged.kind !== "merged" || other.kind === "base" || merged.keyId !== other.keyId || !isComplete(merged)) return false;
+  return merged.first <= other.first && other.last <= merged.last && other.last - other.first < merged.last - merged.first;
 }
 
 export class Timeline {
@@ -170,7 +176,7 @@ export class Timeline {
     const later = [...this.#increments.values()].filter(
       (upload) => upload.last > base.last && upload.keyId === base.keyId && isComplete(upload),
     );
-    for (const increment of later.sort((a, b) => a.first - b.first || b.last - a.last)) {
+    for (const increment of later.sort(byCoverage)) {
       const { last } = chain.at(-1)!;
       if (increment.first > last + 1) break;
       if (increment.last > last) chain.push(increment);
@@ -183,6 +189,18 @@ export class Timeline {
     const chains: Chain[] = [];
     for (const base of this.bases(keyId)) if (base.last > (chains.at(-1)?.at(-1)?.last ?? -1)) chains.push(this.chainFrom(base));
     return chains;
+  }
+
+  /** Returns the increments that each merged one has replaced. No increment is both a key and among the values. */
+  replacedIncrements(): ReadonlyMap<Upload, readonly Upload[]> {
+    const replaced = new Map<Upload, Upload[]>();
+    let merged: Upload | undefined;
+    for (const increment of [...this.#increments.values()].sort(byCoverage)) {
+      if (merged !== undefined && replaces(merged, increment)) {
+        if (replaced.get(merged)?.push(increment) === undefined) replaced.set(merged, [increment]);
+      } else if (increment.kind === "merged" && isComplete(increment)) merged = increment;
+    }
+    return replaced;
   }
 
   /** Returns the oldest base that must be kept so that every time from `horizonMs` on stays restorable. */
@@ -211,6 +229,11 @@ export class Timeline {
   }
 }
 
+/** Sorts each increment before those whose entries it includes. */
+function byCoverage(a: Upload, b: Upload): number {
+  return a.first - b.first || b.last - a.last;
+}
+
 /** Groups a listing by timeline. Ignores objects that are not part of a backup. */
 export function readTimelines(objects: readonly ListedObject[]): readonly Timeline[] {
   const timelines = new Map<string, Timeline>();
@@ -233,7 +256,7 @@ export function addObject(
     NAME.exec(name) ?? [];
   if (clusterId === undefined || ![revision, sequence, last].every((text) => Number.isSafeInteger(Number(text)))) return;
   const header: UploadHeader = {
-    kind: kind === "base" ? "base" : "log",
+    kind: kind as UploadHeader["kind"],
     first: Number(first),
     last: Number(last),
     fingerprint: fingerprint!,

@@ -15,3 +15,13 @@ test("a gap is found and healed while the cluster runs, not during a restore", a
   backup.reported.add(48);
   await backup.check();
 });
+
+test("a corrupt increment is not merged, and a new base replaces it", async () => {
+  const { backup, write } = await startBackedUpCluster();
+  const names = (kind: string): string[] => [...backup.bucket.objects.keys()].filter((name) => name.includes(kind));
+  await write(50);
+  backup.bucket.objects.get(names("/log_")[1]!)![20]! ^= 1;
+  const bases = names("/base_").length;
+  await write(130);
+  assert.deepEqual([names("/merged_").length, names("/base_").length], [0, bases + 1]);
+});

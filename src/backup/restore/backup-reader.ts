@@ -6,7 +6,7 @@ import type { Random } from "../../host/random.ts";
 import { checkListingSize, type Bucket, type ListedObject } from "../buckets/bucket.ts";
 import { BACKUP_RETRY_MS_MIN } from "../limits.ts";
 import type { ObjectCodec, ObjectContents } from "../object-codec.ts";
-import type { Timeline, Upload } from "../timeline.ts";
+import { readTimelines, replaces, type Timeline, type Upload } from "../timeline.ts";
 
 /** Concurrent downloads. Increments are small, so their latency would otherwise dominate. */
 const BACKUP_DOWNLOADS_MAX = 8;
@@ -73,19 +73,40 @@ export class BackupReader {
     });
   }
 
-  /** Yields the verified parts of complete uploads, in order. */
+  /**
+   * Yields the verified parts of complete uploads, in order. A running cluster may merge and delete increments meanwhile. The
+   * merged one then takes their place, and may repeat earlier entries or include later ones.
+   */
   async *download(timeline: Timeline, uploads: readonly Upload[]): AsyncGenerator<DownloadedPart, void> {
     const { onProgress } = this.options;
-    const parts = uploads.flatMap((upload) =>
-      timeline.objectNames(upload).map((name, part) => ({ name, upload, isLast: part === upload.partCount - 1 })),
-    );
-    const totalBytes = uploads.reduce((sum, { bytes }) => sum + bytes, 0);
     let doneBytes = 0;
-    for await (const { storedBytes, ...part } of this.downloadEach(parts)) {
-      yield part;
-      doneBytes += storedBytes;
-      onProgress?.({ doneBytes, totalBytes });
+    for (let remaining = uploads; ;) {
+      const parts = remaining.flatMap((upload) =>
+        timeline.objectNames(upload).map((name, part) => ({ name, upload, isLast: part === upload.partCount - 1 })),
+      );
+      const totalBytes = remaining.reduce((sum, { bytes }) => sum + bytes, doneBytes);
+      let completed = 0;
+      try {
+        for await (const { storedBytes, ...part } of this.downloadEach(parts)) {
+          yield part;
+          if (part.isLast) completed++;
+          doneBytes += storedBytes;
+          onProgress?.({ doneBytes, totalBytes });
+        }
+        return;
+      } catch (error) {
+        const merged = EngineError.is(error, "NOT_FOUND")
+          ? await this.#findReplacement(timeline, remaining[completed]!)
+          : undefined;
+        if (merged === undefined) throw error;
+        remaining = [merged, ...remaining.slice(completed).filter((upload) => !replaces(merged, upload))];
+      }
     }
+  }
+
+  async #findReplacement({ prefix }: Timeline, missing: Upload): Promise<Upload | undefined> {
+    const [current] = missing.kind === "base" ? [] : readTimelines(await this.list(prefix));
+    return current?.uploads.find((upload) => replaces(upload, missing));
   }
 
   /** Yields the verified contents of objects, in order. */

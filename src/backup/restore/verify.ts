@@ -57,7 +57,7 @@ export async function verifyTimeline(reader: BackupReader, id: string | undefine
         throw corruptObjectError(name, `the state with hash ${metadata.stateHash}`, `hash ${hash}`);
       hashesCompared++;
     }
-    const hasher = upload === newestUpload ? kv.hash() : undefined;
+    const hasher = upload.last >= newestUpload.last ? kv.hash() : undefined;
     if (hasher === undefined || "rejected" in hasher) continue;
     while (!hasher.step(BACKUP_REPLAY_SLICE_RECORDS)) await reader.pause();
     newest = { revision: kv.revision, keys: kv.table.keys, hash: hasher.hash };

@@ -12,8 +12,8 @@ export interface ChainObject {
 }
 
 /**
- * Checks one chain, which may grow meanwhile. Each check resolves with a damaged object, if any, or rejects
- * with the bucket's error.
+ * Checks one chain, whose increments may be added to or merged meanwhile. Each check resolves with a damaged object, if any, or
+ * rejects with the bucket's error.
  */
 export class ChainChecker {
   readonly #bucket: Bucket;
@@ -29,6 +29,7 @@ export class ChainChecker {
 
   /** Checks one object, in rotation. */
   async checkNext(): Promise<ChainObject | undefined> {
+    if (this.#next.part >= (this.#chain[this.#next.at]?.partCount ?? 0)) this.#next = { at: 0, part: 0 };
     const { at, part } = this.#next;
     const upload = this.#chain[at]!;
     const damaged = await this.#check({ upload, part });

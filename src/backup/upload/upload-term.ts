@@ -1,9 +1,10 @@
 /**
- * Uploads during one term of this member's leadership. Four loops run independently, so that a large base
+ * Uploads during one term of this member's leadership. Five loops run independently, so that a large base
  * does not delay the increments and a full bucket does not prevent pruning:
  *
  *   increments  upload the committed entries after the cursor
  *   bases       upload a snapshot when one is due or the chain does not reach the cursor
+ *   merging     replaces runs of small increments with one
  *   checks      list the timeline, and then check that the chain's objects still exist
  *   pruning     deletes what the retention period no longer needs
  *
@@ -28,6 +29,7 @@ import {
   BACKUP_RETRY_MS_MAX,
   BACKUP_CHECK_INTERVAL_MS,
   BACKUP_LOG_INTERVAL_MS,
+  BACKUP_MERGED_DELETE_DELAY_MS,
 } from "../limits.ts";
 import { NO_KEY_ID, type ObjectCodec, type ObjectMetadata } from "../object-codec.ts";
 import type { BackupPolicy } from "../options.ts";
@@ -40,8 +42,10 @@ import {
   type Upload,
   type UploadHeader,
   isComplete,
+  replaces,
 } from "../timeline.ts";
 import { Wakeup } from "../../host/async/wakeup.ts";
+import { chooseMerge, DamagedSource, IncrementMerge } from "./increment-merge.ts";
 import { ChainChecker, type ChainObject } from "./chain-checker.ts";
 import { changesAuthOrLeases, LogGap, type NodeSource } from "./node-source.ts";
 import { createHedgedBucket } from "../hedge.ts";
@@ -101,7 +105,7 @@ export interface FlushOptions {
   readonly isUrgent?: boolean;
 }
 
-/** One of the four loops. */
+/** One of the five loops. */
 interface Loop {
   readonly wakeup: Wakeup;
   /** Why its last attempt failed. */
@@ -122,6 +126,7 @@ export class UploadTerm {
   readonly #bucket: Bucket;
   readonly #increments: Loop;
   readonly #bases: Loop;
+  readonly #merging: Loop;
   readonly #checks: Loop;
   readonly #pruning: Loop;
   /** Woken whenever the chain changes or the term ends. */
@@ -156,6 +161,9 @@ export class UploadTerm {
   #isBaseRequested = false;
   #hasUploadedBase = false;
   #prunedBy: Upload | undefined;
+  /** The increments that were found to be merged at the last look, and when they may be deleted. */
+  #replaced = new Map<Upload, readonly Upload[]>();
+  #deleteReplacedAt = 0;
   /** Uploads that this member gave up before their last part. */
   readonly #abandoned: Upload[] = [];
   #progress: Pick<BackupReport["status"], "restorableRevision" | "restorableAtMs" | "lastSuccessAtMs">;
@@ -186,10 +194,12 @@ export class UploadTerm {
     const createLoop = (): Loop => ({ wakeup: new Wakeup(context.clock), error: undefined });
     this.#increments = createLoop();
     this.#bases = createLoop();
+    this.#merging = createLoop();
     this.#checks = createLoop();
     this.#pruning = createLoop();
     void this.#run(this.#increments, () => this.#stepIncrements());
     void this.#run(this.#bases, () => this.#stepBases());
+    void this.#run(this.#merging, () => this.#stepMerging());
     void this.#run(this.#checks, () => this.#stepChecks());
     void this.#run(this.#pruning, () => this.#stepPruning());
   }
@@ -258,7 +268,7 @@ export class UploadTerm {
 
   stop(): void {
     this.#isStopped = true;
-    for (const { wakeup } of [this.#increments, this.#bases, this.#checks, this.#pruning]) wakeup.notify();
+    for (const { wakeup } of [this.#increments, this.#bases, this.#merging, this.#checks, this.#pruning]) wakeup.notify();
     for (const wake of this.#flushWaiters.splice(0)) wake();
   }
 
@@ -355,7 +365,7 @@ export class UploadTerm {
     this.#chain!.push(increment);
     this.#incrementBytes += increment.bytes;
     this.#checksDue = BACKUP_CHECKS_PER_INCREMENT;
-    if (this.#checks.error === undefined) this.#checks.wakeup.notify();
+    for (const loop of [this.#checks, this.#merging]) if (loop.error === undefined) loop.wakeup.notify();
     this.#onChainChanged(this.#context.clock.wallNow());
     if (this.#context.clock.now() >= this.#loggedAt + BACKUP_LOG_INTERVAL_MS) this.#log("info", "uploaded a backup increment");
   }
@@ -364,6 +374,30 @@ export class UploadTerm {
     // An idle cluster's base ages too, and nothing else would wake this loop.
     if (!this.#isBaseDue()) return Math.min(BACKUP_CHECK_INTERVAL_MS, this.#context.policy.baseIntervalMs);
     await this.#uploadBase();
+    return 0;
+  }
+
+  async #stepMerging(): Promise<number> {
+    const chain = this.#chain;
+    if (!this.#isListed || chain === undefined) return Number.POSITIVE_INFINITY;
+    const sources = chooseMerge(chain);
+    if (sources === undefined) return Number.POSITIVE_INFINITY;
+    const { bucket, codec } = this.#context;
+    const merge = new IncrementMerge(sources);
+    try {
+      const merged = await this.#upload(
+        this.#merging,
+        merge.header,
+        merge.read(bucket, codec, this.#timeline),
+        () => merge.metadata,
+      );
+      // A new base may have started another chain, which shares some of the sources.
+      const replaced = this.#chain?.filter((upload) => replaces(merged, upload)) ?? [];
+      if (replaced.length > 0) this.#chain!.splice(this.#chain!.indexOf(replaced[0]!), replaced.length, merged);
+    } catch (error) {
+      if (!(error instanceof DamagedSource)) throw error;
+      if (chain === this.#chain) this.#onDamaged(error.object);
+    }
     return 0;
   }
 
@@ -432,7 +466,7 @@ export class UploadTerm {
     // The timeline also has what was listed or uploaded before a failover.
     if (this.#failovers === 0) this.#onVerified(this.#position.ledgerId);
     this.#log("info", "this member now uploads the backup");
-    for (const { wakeup } of [this.#increments, this.#bases, this.#pruning]) wakeup.notify();
+    for (const { wakeup } of [this.#increments, this.#bases, this.#merging, this.#pruning]) wakeup.notify();
   }
 
   get #incrementsKept(): number {
@@ -488,14 +522,16 @@ export class UploadTerm {
   }
 
   /** Compares the log with the timeline's last upload, and with its latest ones that cover the same entry as another. */
-  async #compare({ uploads }: Timeline): Promise<{ readonly position: BackupPosition; readonly isForked: boolean }> {
+  async #compare(timeline: Timeline): Promise<{ readonly position: BackupPosition; readonly isForked: boolean }> {
     const { source } = this.#context;
     // Without this, a deposed leader would mistake its successor's uploads for another history.
     await source.catchUp();
     const position = await this.#currentPosition();
-    const overlapping = uploads
-      .toSorted((a, b) => b.last - a.last)
-      .filter(({ first, last }, at, sorted) => last >= (sorted[at - 1]?.first ?? 0) || first <= (sorted[at + 1]?.last ?? -1));
+    // A merged increment overlaps those that it replaces by design, so each of the two sets is compared only within itself.
+    const replaced = new Set([...timeline.replacedIncrements().values()].flat());
+    const original = timeline.uploads.filter(({ kind }) => kind !== "merged");
+    const current = timeline.uploads.filter((upload) => !replaced.has(upload));
+    const overlapping = [...new Set([original, current].flatMap(findOverlapping))].sort((a, b) => b.last - a.last);
     for (const { last, fingerprint } of overlapping.slice(0, BACKUP_FORK_CHECKS_MAX)) {
       if (last > position.index) return { position, isForked: true };
       const clockMs = last === position.index ? position.clockMs : await source.clockAt(last);
@@ -586,7 +622,31 @@ export class UploadTerm {
       }
       this.#prunedBy = base;
     }
-    return Number.POSITIVE_INFINITY;
+    try {
+      return await this.#deleteReplaced();
+    } catch (error) {
+      if (!EngineError.is(error, "PERMISSION_DENIED") && !EngineError.is(error, "REJECTED")) throw error;
+      // The store protects young objects. They are pruned with the others, once the retention period has passed.
+      return (this.#deleteReplacedAt = Number.POSITIVE_INFINITY);
+    }
+  }
+
+  /** Deletes the increments that were merged long enough ago. Returns the time until more of them are due. */
+  async #deleteReplaced(): Promise<number> {
+    const { bucket, clock } = this.#context;
+    if (clock.now() < this.#deleteReplacedAt) return this.#deleteReplacedAt - clock.now();
+    for (const [merged, increments] of this.#replaced) {
+      const names = this.#timeline.objectNames(merged);
+      // The checks visit only the newest chain, and a failover of the store may have lost this object since.
+      const isStored = isComplete(merged) && (await Promise.all(names.map((name) => bucket.has(name)))).every(Boolean);
+      if (!isStored) this.#timeline.remove(merged);
+      // The chain still has an increment that a deposed leader has merged.
+      else for (const increment of increments) if (this.#chain?.includes(increment) !== true) await this.#delete(increment);
+      this.#replaced.delete(merged);
+    }
+    this.#replaced = new Map(this.#timeline.replacedIncrements());
+    this.#deleteReplacedAt = clock.now() + BACKUP_MERGED_DELETE_DELAY_MS;
+    return BACKUP_MERGED_DELETE_DELAY_MS;
   }
 
   /** Deletes the last part first, so that an interrupted deletion looks like an unfinished upload and not like damage. */
@@ -689,7 +749,7 @@ export class UploadTerm {
   }
 
   get #error(): string | undefined {
-    return this.#increments.error ?? this.#bases.error ?? this.#checks.error ?? this.#pruning.error;
+    return this.#increments.error ?? this.#bases.error ?? this.#checks.error ?? this.#pruning.error ?? this.#merging.error;
   }
 
   #report(): void {
@@ -718,6 +778,13 @@ export class UploadTerm {
     this.#loggedAt = this.#context.clock.now();
     this.#context.log({ level, message, fields: { ...fields, timeline: this.#timeline.id, restorableRevision, lastSuccess } });
   }
+}
+
+/** Returns the last upload, and those that cover the same entry as another. */
+function findOverlapping(uploads: readonly Upload[]): readonly Upload[] {
+  return uploads
+    .toSorted((a, b) => b.last - a.last)
+    .filter(({ first, last }, at, sorted) => last >= (sorted[at - 1]?.first ?? 0) || first <= (sorted[at + 1]?.last ?? -1));
 }
 
 function cursorAt({ index, clockMs, revision, sequence }: BackupPosition): BackupCursor {
