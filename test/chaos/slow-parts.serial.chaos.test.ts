@@ -10,7 +10,14 @@ import { scaled } from "../support/depth.ts";
 import { compiledUrl } from "../support/paths.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
-import { assertServed, describeSlowCase, GRACE_MS, INTERMITTENT_MS, listSlowCases } from "../simulation/slow-cases.ts";
+import {
+  assertServed,
+  createOutcome,
+  describeSlowCase,
+  GRACE_MS,
+  INTERMITTENT_MS,
+  listSlowCases,
+} from "../simulation/slow-cases.ts";
 import type { SlowCase, SlowOutcome } from "../simulation/slow-cases.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { PeerProxy } from "./pair/peer-proxy.ts";
@@ -20,9 +27,15 @@ const TICK_MS = 250;
 const PROBE = `void (globalThis.samples = [], globalThis.calls = [], setInterval(() => {
   const at = Date.now();
   samples.push({ at, isReady: engine.health().ready });
+  const kind = ["put", "get", "cacheSet", "get"][samples.length % 4];
+  const probes = {
+    put: () => engine.put("probe", ""),
+    get: () => Promise.all([engine.get("probe"), engine.cache("probe").get("read")]),
+    cacheSet: () => engine.cache("probe").set("written", 1),
+  };
   if (samples.at(-1).isReady)
-    (samples.length % 2 ? engine.put("probe", "") : engine.get("probe")).then(
-      () => calls.push({ at, ms: Date.now() - at }),
+    probes[kind]().then(
+      () => calls.push({ at, kind, ms: Date.now() - at }),
       (error) => engine.health().ready && calls.push({ at, error: String(error) }),
     );
   if (Date.now() < globalThis.blocksUntil) setImmediate(block, globalThis.blockMs);
@@ -30,7 +43,12 @@ const PROBE = `void (globalThis.samples = [], globalThis.calls = [], setInterval
 
 interface Recording {
   readonly samples: readonly { readonly at: number; readonly isReady: boolean }[];
-  readonly calls: readonly { readonly at: number; readonly ms?: number; readonly error?: string }[];
+  readonly calls: readonly {
+    readonly at: number;
+    readonly kind?: "put" | "get" | "cacheSet";
+    readonly ms?: number;
+    readonly error?: string;
+  }[];
 }
 
 interface SlowReplica {
@@ -91,11 +109,12 @@ async function runSlowCase(
   }
   const to = Date.now();
   const recordings = await Promise.all(replicas.map(({ process }) => process.run<Recording>("({ samples, calls })")));
-  const outcome: SlowOutcome = { failures: [], successes: 0, slowestMs: 0, unreadyMs: 0 };
+  const outcome = createOutcome();
   for (const [index, { calls }] of recordings.entries()) {
     const isHealthy = replicas[index] !== slow || (count === 2 && part === "network");
-    for (const { ms = 0, error } of calls.filter(({ at }) => at >= from)) {
+    for (const { kind, ms = 0, error } of calls.filter(({ at }) => at >= from)) {
       if (error === undefined) outcome.successes++;
+      if (replicas[index] !== slow && (kind === "put" || kind === "cacheSet")) outcome.latenciesMs[kind].push(ms);
       if (error !== undefined) outcome.failures.push(`on the ${isHealthy ? "healthy" : "slow"} one: ${error}`);
       else if (isHealthy) outcome.slowestMs = Math.max(outcome.slowestMs, ms);
     }

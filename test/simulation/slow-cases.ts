@@ -7,6 +7,8 @@ export const GRACE_MS = 10_000;
 /** An intermittent fault is on for this long, and then off for as long. */
 export const INTERMITTENT_MS = 4_000;
 const FAILOVER_MS_MAX = 3_000;
+/** How much longer than a put a write to a cache may take, in the median. With a dead follower, it takes about as long. */
+const CACHE_SET_EXCESS_MS_MAX = 100;
 
 export interface SlowCase {
   readonly replicas: number;
@@ -22,8 +24,14 @@ export interface SlowOutcome {
   successes: number;
   /** The longest successful call on a replica without the fault. */
   slowestMs: number;
+  /** The latencies of a replica without the fault, while every replica reads a cache. */
+  readonly latenciesMs: Readonly<Record<"put" | "cacheSet", number[]>>;
   /** The longest time in which no replica reported itself ready. */
   unreadyMs: number;
+}
+
+export function createOutcome(): SlowOutcome {
+  return { failures: [], successes: 0, slowestMs: 0, latenciesMs: { put: [], cacheSet: [] }, unreadyMs: 0 };
 }
 
 export function listSlowCases(delays: readonly number[]): readonly SlowCase[] {
@@ -40,10 +48,17 @@ export function describeSlowCase({ replicas, part, role, delayMs, pattern }: Slo
   return `${replicas} replicas, the ${role}'s ${part}, ${pattern}, ${delayMs} ms`;
 }
 
-export function assertServed({ failures, unreadyMs, successes }: SlowOutcome, slowCase?: SlowCase): void {
+export function assertServed({ failures, unreadyMs, successes, latenciesMs }: SlowOutcome, slowCase?: SlowCase): void {
   // To a pair, each return of such a delay is a new partition, and neither replica is ready during the failover.
   const isFlapping = slowCase?.replicas === 2 && slowCase.part === "network" && slowCase.pattern === "intermittent";
   assert.ok(failures.length === 0, `${failures.length} calls failed on a ready replica, such as ${failures[0]}`);
   assert.ok(unreadyMs <= (isFlapping ? FAILOVER_MS_MAX : 0), `no replica was ready for ${unreadyMs} ms`);
   assert.ok(successes > 0, "no call succeeded");
+  if (slowCase?.role !== "follower") return;
+  const [putMs, setMs] = [median(latenciesMs.put), median(latenciesMs.cacheSet)];
+  assert.ok(setMs <= putMs + CACHE_SET_EXCESS_MS_MAX, `a write to a cache takes ${setMs} ms, and a put ${putMs} ms`);
+}
+
+function median(values: readonly number[]): number {
+  return values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0;
 }

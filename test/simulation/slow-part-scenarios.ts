@@ -2,13 +2,14 @@
 import assert from "node:assert/strict";
 import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "../../src/testing/simulated/sim-network.ts";
-import { assertServed, GRACE_MS, INTERMITTENT_MS, type SlowCase, type SlowOutcome } from "./slow-cases.ts";
+import { assertServed, createOutcome, GRACE_MS, INTERMITTENT_MS, type SlowCase, type SlowOutcome } from "./slow-cases.ts";
 import { call, deployVoters, followerOf } from "./availability-scenarios.ts";
 import type { SimDeployment, SimReplica } from "./discovery-deployment.ts";
 import { withBucket } from "./discovery-scenarios.ts";
 import type { Scenarios } from "./scenario-tests.ts";
 
 const TICK_MS = 250;
+const PROBES = ["put", "get", "cacheSet", "get"] as const;
 
 async function deployIdle(replicas: number, seed: number): Promise<SimDeployment> {
   const options = { ...withBucket(seed), synchronousForMs: 1, maxRequestGapMs: 2_000, release: "only" };
@@ -39,13 +40,16 @@ export async function runSlowCase({ replicas, part, role, delayMs, pattern }: Sl
   const deployment = await deployIdle(replicas, seed);
   const { scheduler } = deployment;
   const slow = role === "leader" ? deployment.leader : followerOf(deployment);
-  const outcome: SlowOutcome = { failures: [], successes: 0, slowestMs: 0, unreadyMs: 0 };
+  const outcome = createOutcome();
   const isReady = ({ engine, process }: SimReplica): boolean => !process.isPaused && engine!.health().ready;
   const probe = async (replica: SimReplica, atMs: number): Promise<void> => {
     const [startedAt, engine, counts] = [scheduler.now, replica.engine!, atMs >= GRACE_MS && isReady(replica)];
     try {
-      await (atMs % (2 * TICK_MS) === 0 ? engine.put("probe", "") : engine.get("probe"));
+      const kind = PROBES[(atMs / TICK_MS) % PROBES.length]!;
+      if (kind === "get") await Promise.all([engine.get("probe"), engine.cache("probe").get("read")]);
+      else await (kind === "put" ? engine.put("probe", "") : engine.cache("probe").set("written", 1));
       if (counts) outcome.successes++;
+      if (counts && replica !== slow && kind !== "get") outcome.latenciesMs[kind].push(scheduler.now - startedAt);
       // A slow network between two replicas belongs to both, and either may win the tiebreak.
       const isHealthy = replica !== slow || (replicas === 2 && part === "network");
       if (counts && isHealthy) outcome.slowestMs = Math.max(outcome.slowestMs, Math.ceil(scheduler.now - startedAt));
@@ -74,6 +78,13 @@ export const SCENARIOS: Scenarios = {
 
   "a replica whose calls take too long to reach the leader is not ready": async (seed) =>
     assertServed(await runSlowCase({ replicas: 3, part: "network", role: "follower", delayMs: 3_000, pattern: "steady" }, seed)),
+
+  "a slow follower that keeps reading a cache does not delay the others' writes to it": async (seed) => {
+    for (const replicas of [2, 3]) {
+      const slowCase = { replicas, part: "network", role: "follower", delayMs: 1_000, pattern: "steady" } as const;
+      assertServed(await runSlowCase(slowCase, seed), slowCase);
+    }
+  },
 
   "a slow follower gets its vote back only once it keeps up, even in an idle cluster": async (seed) => {
     const deployment = await deployIdle(2, seed);

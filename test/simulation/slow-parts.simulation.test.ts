@@ -37,6 +37,12 @@ testMutants("test/simulation/slow-part-scenarios.ts", [
     /flaps|lost its vote/,
     [LIVENESS, " || this.isOnTrial(id, now)", ""],
   ],
+  [
+    "a slow replica keeps its read lease",
+    "a slow follower that keeps reading",
+    /a write to a cache takes/,
+    ["node/consensus/read-leases.ts", "if (isOnProbation) return;", ""],
+  ],
   ["each silence is the first", "a replica whose delay comes", /flaps/, [LIVENESS, "state.demotedAt = now;", ""]],
   [
     "an idle peer counts as fast",

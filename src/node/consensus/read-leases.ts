@@ -15,6 +15,8 @@
  *
  * A holder also speaks for its clients (data/client-leases.ts). So that a slow client delays only the writes to what it holds,
  * steps 2 to 4 list the entries that still wait for one, and are followed by another message once those are covered too.
+ * A slow holder is treated like a slow client: once it has made writes wait, its requests are ignored for a while, and its reads
+ * ask the leader.
  */
 import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -24,6 +26,7 @@ import type { CallId, ReadCall } from "../../protocol/messages.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { Coverage, ReadLease } from "../context/replicated-state.ts";
+import { HOLDER_PROBATION, LeaseProbation } from "./lease-probation.ts";
 import { decodeReadLeaseFrame, encodeReadLeaseFrame, type ReadLeaseMessage } from "../frames/read-lease-frames.ts";
 import { coversAll, exceedsCoverage, intersectCoverage, NO_COVERAGE } from "./lease-coverage.ts";
 import { READ_LEASE_RENEWAL_MS } from "../limits.ts";
@@ -34,6 +37,8 @@ export const READ_LEASE_MS = 500;
 const READ_LEASE_USABLE_MS = 450;
 /** A member stops renewing this long after its last read, so that an unused lease costs nothing. */
 const READ_LEASE_IDLE_MS = 30_000;
+/** A holder counts as slow if it takes longer than this to confirm an invalidation. A distant, healthy one takes less. */
+const SLOW_INVALIDATION_MS = 100;
 /** The call ID of the reads with which the leader grants leases. No caller has it, so their failures are dropped. */
 const GRANT_CALL = Number.MIN_SAFE_INTEGER;
 
@@ -43,6 +48,8 @@ interface Participant {
   /** The last index sent to it in "invalidate", and the entries that its reads are known to cover. */
   invalidating: number;
   invalidated: Coverage;
+  /** The oldest "invalidate" to which it has not responded. */
+  unconfirmed?: { readonly index: number; readonly sentAt: number } | undefined;
   /** The last index that it asked to publish, and what was last confirmed to it. */
   publishing: number;
   published: Coverage;
@@ -78,6 +85,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   #awaitsClients = false;
   /** Empty unless this member is the leader of #term. */
   readonly #participants = new Map<MemberId, Participant>();
+  readonly #probations = new Map<MemberId, LeaseProbation>();
   #term = 0;
   /** When a pending publication may next advance without a message. */
   #publishAt = Number.POSITIVE_INFINITY;
@@ -191,14 +199,30 @@ export class ReadLeases implements PolledComponent, PendingCalls {
     let participant = this.#participants.get(from);
     participant ??= { leaseUntil: 0, invalidating: 0, invalidated: NO_COVERAGE, publishing: 0, published: NO_COVERAGE };
     this.#participants.set(from, participant);
+    const isOnProbation = this.#chargeForWaiting(from, participant, now);
     if (step === "request") {
+      if (isOnProbation) return;
+      // No write waits any longer for a lease that has ended.
+      if (now >= participant.leaseUntil) participant.unconfirmed = undefined;
       participant.leaseUntil = now + READ_LEASE_MS;
       return this.#grant(from, id, raft, now);
     }
+    if (index >= (participant.unconfirmed?.index ?? 0))
+      participant.unconfirmed = index < participant.invalidating ? { index: participant.invalidating, sentAt: now } : undefined;
     // A member that publishes an index has applied it.
     if (exceedsCoverage({ index, except }, participant.invalidated)) participant.invalidated = { index, except };
     if (step === "publish") participant.publishing = Math.max(participant.publishing, index);
     this.#publish(raft, now);
+  }
+
+  /** Records for how long writes have been waiting for this holder. Returns whether it must go without a lease. */
+  #chargeForWaiting(id: MemberId, { unconfirmed, leaseUntil }: Participant, now: number): boolean {
+    const until = Math.min(now, leaseUntil);
+    if (unconfirmed !== undefined && until > unconfirmed.sentAt + SLOW_INVALIDATION_MS) {
+      if (!this.#probations.has(id)) this.#probations.set(id, new LeaseProbation(HOLDER_PROBATION));
+      this.#probations.get(id)!.charge(Math.max(unconfirmed.sentAt, until - READ_LEASE_MS), until);
+    }
+    return this.#probations.get(id)?.isActive(now) === true;
   }
 
   #onGrant(id: number, index: number): void {
@@ -230,6 +254,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
   #isLeader(raft: Raft): boolean {
     if (raft.role === "leader" && raft.term === this.#term) return true;
     this.#participants.clear();
+    this.#probations.clear();
     this.#awaitsClients = false;
     this.#publishAt = Number.POSITIVE_INFINITY;
     this.#term = raft.term;
@@ -265,6 +290,7 @@ export class ReadLeases implements PolledComponent, PendingCalls {
       this.#publishAt = Math.min(this.#publishAt, holder.leaseUntil);
       if (Math.max(holder.invalidating, holder.invalidated.index) >= target) continue;
       holder.invalidating = target;
+      holder.unconfirmed ??= { index: target, sentAt: now };
       raft.awaitCommit(id, target);
       this.#send(id, { step: "invalidate", id: 0, index: target }, raft, now);
     }

@@ -1,7 +1,7 @@
 /** What a member knows about one client's copies of the leased records under one prefix (client-leases.ts). */
 import { HOLDER_BYTES_MAX, TRACKED_NAME_BYTES, type LeasedResult } from "../../protocol/leased-lookup.ts";
 import type { LookupWait } from "../feature-hooks.ts";
-import { HOLDER_PROBATION, LeaseProbation } from "./lease-probation.ts";
+import { HOLDER_PROBATION, LeaseProbation } from "../consensus/lease-probation.ts";
 
 /** The part of a wait that counts toward no probation, because a healthy client may need it for its round trip. */
 const ACKNOWLEDGMENT_GRACE_MS = 25;

@@ -28,7 +28,7 @@ import { READ_LEASE_MS } from "../consensus/read-leases.ts";
 import type { Coverage, LeaseClients, ReadLease } from "../context/replicated-state.ts";
 import type { FeatureLookups, LookupContext, LookupWait, LookupWaits } from "../feature-hooks.ts";
 import { ClientHolder, type HolderUsage, type HolderUser } from "./client-holder.ts";
-import { LeaseProbation, USER_PROBATION } from "./lease-probation.ts";
+import { LeaseProbation, USER_PROBATION } from "../consensus/lease-probation.ts";
 import { HOLDER_SWEEP_INTERVAL_MS } from "../limits.ts";
 
 /** Beyond these limits, clients read through the member. */

@@ -46,6 +46,7 @@ export class Lookups implements LookupContext {
     this.#context = context;
     this.#features = [this.clients, ...NODE_FEATURES.flatMap(({ createLookups }) => createLookups?.(this) ?? [])];
     this.#waits = this.#features.flatMap(({ waits }) => waits ?? []);
+    for (const feature of this.#features) feature.onMachine?.(this.machine);
   }
 
   get machine(): KvMachine {
@@ -141,6 +142,7 @@ export class Lookups implements LookupContext {
 
   /** All waits check their conditions again. */
   onStateReplaced(): void {
+    for (const feature of this.#features) feature.onMachine?.(this.machine);
     for (const wait of this.#clearWaits()) this.resume(wait, undefined, wait.waitUntil);
   }
 
