@@ -54,6 +54,8 @@ export interface FeatureLookups<Query extends object = object> {
   read(call: Call<"lookup">, query: Query): Uint8Array;
   /** Returns a bounded number of problems for the doctor. Only administrators see them, so they may name anything. */
   diagnose?(now: number): readonly FeatureFinding[];
+  /** Called with the node's state machine, and with each one that replaces it. */
+  onMachine?(machine: KvMachine): void;
   /** Set if its lookups can be long polls. */
   readonly waits?: LookupWaits<Query>;
 }

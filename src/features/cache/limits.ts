@@ -25,3 +25,7 @@ export const PAGE_ENTRIES_DEFAULT = 100;
 // client/read-reporter.ts
 /** How long reads are collected, which limits the writes that a client causes by reading. */
 export const REPORT_INTERVAL_MS = 2_000;
+
+// node/eviction-log.ts
+/** A full cache evicts all the time, which most applications intend, so the warning is rare. */
+export const EVICTION_WARNING_INTERVAL_MS = 86_400_000;

@@ -182,3 +182,17 @@ test("the contents survive a restart of all replicas, and the loss of each one's
   }
   assert.equal(await cluster.engine("n1").cache("c").clear(), keys.length);
 });
+
+test("evicting an entry before its TTL causes one warning a day, and an expiry none", async (context) => {
+  const warnings: string[] = [];
+  const log = ({ message }: { readonly message: string }): void => void (message.includes("evicts") && warnings.push(message));
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB }, log } });
+  const cache = cluster.engine("n1").cache("payloads");
+  for (let at = 0; at < 400; at++) {
+    await cache.set(`brief ${at}`, VALUE, { ttlMs: 100 });
+    await cluster.clock.advance(10);
+  }
+  assert.deepEqual(warnings, []);
+  for (let at = 0; at < 400; at++) await cache.set(`lasting ${at}`, VALUE, { ttlMs: 3_600_000 });
+  assert.deepEqual(warnings, ['cache "payloads" evicts entries before their TTL, because the caches are full']);
+});

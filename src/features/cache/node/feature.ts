@@ -3,6 +3,7 @@ import type { FeatureLookups, NodeFeature } from "../../../node/feature-hooks.ts
 import { listPrefixes } from "../../../node/listings/prefix-listing.ts";
 import { isCacheLookup, lookUpCache, type CacheLookup } from "../state/cache-lookups.ts";
 import { CACHE_ENTRIES } from "../state/cache-records.ts";
+import { EvictionLog } from "./eviction-log.ts";
 
 export const CACHE_NODE: NodeFeature = {
   leasedRecords: { table: "evictable", entries: CACHE_ENTRIES },
@@ -12,8 +13,12 @@ export const CACHE_NODE: NodeFeature = {
       return listPrefixes(context, query, (prefix) => features.caches.usageOf(prefix), data.evictable);
     },
   },
-  createLookups: (context): FeatureLookups<CacheLookup> => ({
-    accepts: isCacheLookup,
-    read: ({ key }, query) => lookUpCache(context.machine.data, key, query, context.clockMs()),
-  }),
+  createLookups(context): FeatureLookups<CacheLookup> {
+    const log = new EvictionLog(context);
+    return {
+      accepts: isCacheLookup,
+      read: ({ key }, query) => lookUpCache(context.machine.data, key, query, context.clockMs()),
+      onMachine: ({ features }) => (features.caches.onEvicted = (prefix) => log.onEvicted(prefix)),
+    };
+  },
 };

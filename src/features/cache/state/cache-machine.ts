@@ -72,6 +72,8 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
   readonly maintenance: NonNullable<FeatureMachine["maintenance"]>;
   /** The number of entries that this object has evicted, or had no space for. Not replicated state. */
   evictions = 0;
+  /** Called for each value that is evicted before it expires. */
+  onEvicted: ((prefix: Uint8Array) => void) | undefined;
   readonly #context: RecordContext;
   readonly #store: UnversionedStore;
   readonly #entries: ExpiringEntries;
@@ -271,6 +273,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
       const bytesLeft = store.bytes;
       store.delete(recency);
       const ref = this.#entries.find(prefix, name);
+      if (ref !== 0 && store.header(ref).rank > this.#context.wallMs) this.onEvicted?.(prefix);
       if (ref !== 0) this.#entries.delete(prefix, ref);
       assert(store.bytes < bytesLeft, "each eviction frees space, so evicting ends");
       this.evictions++;
