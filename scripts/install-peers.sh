@@ -185,7 +185,7 @@ install_rocksdb() {
 
 # The previous major version, whose queues importFromRedis() reads.
 install_bullmq-5() {
-  npm install --prefix . --ignore-scripts --no-audit --no-fund bullmq@5.81.6
+  npm install --prefix . --ignore-scripts --no-audit --no-fund bullmq@5.81.6 bullmq-5.34@npm:bullmq@5.34.10
   provide "BULLMQ5_LIBRARIES=$PWD"
 }
 

@@ -9,8 +9,9 @@ import { promisify } from "node:util";
 import * as bullmq6 from "bullmq";
 import { Engine, type EngineOptions } from "d-engine";
 import { createBackendFactory, importFromRedis, type RedisImportOptions } from "d-engine/bullmq";
-import { Redis } from "ioredis";
+import { Cluster, Redis } from "ioredis";
 import { startRedis } from "../../bench/redis.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { extractBlocks, PAGE_WITH_REDIS, runBlocks } from "../docs/documents.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { waitUntil } from "./applications.ts";
@@ -273,7 +274,75 @@ for (const [problem, cause] of Object.entries(OBSTACLES)) {
     await assert.rejects(setting.run({ queues }), { code: "REJECTED", message: new RegExp(problem) });
     assert.equal((await setting.engine.queue("first").getCounts()).waiting, 0);
   });
+
+  if (problem !== "another job has that ID")
+    test(`an application that has moved starts despite "${problem}"`, { skip }, async (context) => {
+      const setting = await setUp(context, { limits: { maxDataBytes: 8 << 20 } });
+      const queues = ["first", "q"];
+      await setting.run({ queues });
+      for (const name of queues) await setting.oldQueue(name).add("job", {});
+      await cause(setting);
+      for (let start = 0; start < 2; start++) assert.match((await setting.run({ queues })).problems.join(), new RegExp(problem));
+      assert.match(setting.warnings.join(), new RegExp(problem));
+      const isBlocked = /still|need/.test(problem);
+      assert.equal((await setting.engine.queue("first").getCounts()).waiting, isBlocked ? 0 : 1);
+    });
 }
+
+test("a debounce window keeps its remaining time", { skip }, async (context) => {
+  const { redis, oldQueue, newQueue, run } = await setUp(context);
+  const options = { delay: HOUR_MS, deduplication: { id: "document", ttl: HOUR_MS, extend: true } };
+  await oldQueue("q").add("edit", {}, options);
+  await redis.pexpire("bull:q:de:document", 3_000);
+  await run();
+  const queue = newQueue("q");
+  assert.equal(await queue.getDeduplicationJobId("document"), "1");
+  await waitUntil("the window has ended", async () => (await queue.getDeduplicationJobId("document")) === null);
+});
+
+test("a scheduler of BullMQ 5.34 whose ID has colons continues", { skip }, async (context) => {
+  const { oldQueue, newWorker, run } = await setUp(context);
+  const earlier = createRequire(`${LIBRARIES}/`)("bullmq-5.34") as typeof bullmq6;
+  await oldQueue("q", earlier).upsertJobScheduler("tenant:7:digest", { every: 200 }, { data: { tenant: 7 } });
+  assert.equal((await run()).queues["q"]!.schedulers, 1);
+  const runs: unknown[] = [];
+  newWorker("q", async ({ data }) => void runs.push(data));
+  await waitUntil("it has run three times", () => runs.length >= 3);
+  assert.deepEqual(runs[2], { tenant: 7 });
+});
+
+test("the queues of a Redis Cluster are found", { skip }, async (context) => {
+  const { engine, own } = await setUp(context);
+  const [busPort] = await freePorts(1);
+  const settings = { "cluster-enabled": "yes", "cluster-port": String(busPort), "cluster-announce-ip": "127.0.0.1" };
+  const { port } = own(await startRedis(temporaryDirectory() + path.sep, "none", {}, settings));
+  const node = new Redis(port);
+  own({ close: () => node.disconnect() });
+  await node.call("CLUSTER", "ADDSLOTSRANGE", 0, 16_383);
+  await waitUntil("the cluster is up", async () => String(await node.call("CLUSTER", "INFO")).includes("cluster_state:ok"));
+  const connection = new Cluster([{ host: "127.0.0.1", port }]);
+  own({ close: () => connection.disconnect() });
+  await own(new bullmq6.Queue("mail", { connection, prefix: "{shop}" })).add("welcome", {});
+  assert.equal((await importFromRedis(engine, { connection, prefix: "{shop}" })).jobs, 1);
+});
+
+test(
+  "calls after close() reject as they do on Redis, unless the connection is the application's own",
+  { skip },
+  async (context) => {
+    const { engine, options, redis } = await setUp(context);
+    for (const connection of [options.connection, redis]) {
+      const outcomes: unknown[] = [];
+      for (const factory of [undefined, createBackendFactory(engine)]) {
+        const queue = new bullmq6.Queue("q", { connection }, factory as undefined);
+        await queue.add("job", {});
+        await queue.close();
+        outcomes.push(await Promise.all([queue.count(), queue.add("late", {})].map((call) => call.then(() => "ok", String))));
+      }
+      assert.deepEqual(outcomes[1], outcomes[0]);
+    }
+  },
+);
 
 test(
   "a parent that has failed is not released by a child that runs while the import is interrupted",

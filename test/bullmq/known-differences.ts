@@ -129,10 +129,4 @@ export const DIFFERENCES: Readonly<Record<string, Scenario>> = {
     await queue.upsertJobScheduler("hourly", { every: 3_600_000 });
     return await queue.getRanges(["repeat"]);
   },
-  "A queue's methods go on working after its close()": async (app) => {
-    const queue = app.openQueue();
-    await queue.waitUntilReady();
-    await queue.close();
-    return await queue.count();
-  },
 };

@@ -304,3 +304,26 @@ test("a job keeps its lock while its end waits behind unawaited calls", async ()
   await scheduler.advance(20_000);
   assert.deepEqual(outcomes, ["job"]);
 });
+
+test("a scheduler continues at once after a full disk has kept its worker from adding the next job", async () => {
+  const { scheduler, nodes } = await startCluster(1, 1);
+  using _ = useVirtualTime(scheduler);
+  const { engine, disk } = nodes[0]!;
+  const factory = createBackendFactory(engine!);
+  let [runs, errors] = [0, 0];
+  new Worker("q", async () => void runs++, OPTIONS, factory).on("error", () => errors++);
+  void new Queue("q", OPTIONS, factory).upsertJobScheduler("poll", { every: 1_000 });
+  // The disk fills up between two runs.
+  await scheduler.advance(2_300);
+  disk.fileSystem.limit(0);
+  while (engine!.state.kind !== "full") {
+    engine!.put(`filler/${scheduler.now}`, "x".repeat(2_000)).catch(() => {});
+    await scheduler.advance(10);
+  }
+  await scheduler.advance(4_000);
+  assert.ok(errors > 0 && errors < 20, `${errors} errors`);
+  disk.fileSystem.clearFaults();
+  const runsBefore = runs;
+  await scheduler.advance(5_000);
+  assert.ok(runs >= runsBefore + 2, `${runs - runsBefore} runs`);
+});

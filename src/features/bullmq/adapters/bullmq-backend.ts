@@ -50,6 +50,8 @@ type Result<Name extends keyof IQueueBackend> = ReturnType<Method<Name>>;
 const WORKER_CALLS = { timeoutMs: Number.POSITIVE_INFINITY };
 /** A client's writes are applied in turn, so only a few hundred log rows may be ahead of its other queues and its locks. */
 const LOG_ROW_WEIGHT = 8;
+/** The message of ioredis, by which BullMQ recognizes this error. */
+const CONNECTION_CLOSED = "Connection is closed.";
 /** How long close() waits for calls that it need not finish. */
 const CLOSE_WAIT_MS = 1_000;
 
@@ -80,6 +82,8 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   #hasCalls = false;
   /** Whether the application has made a call. BullMQ's constructors make one of their own. */
   #isUsed = false;
+  /** Set once close() has finished, unless the application's own connection would stay open on Redis. */
+  #hasClosed = false;
   #isRetentionChecked = false;
   #ready: Promise<void> | undefined;
   #isStarted = false;
@@ -111,6 +115,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   #call<T>(kind: AccessKind, subject: Subject, call: Call<T>, weight = 1): Promise<T> {
+    if (this.#hasClosed) return Promise.reject(new Error(CONNECTION_CLOSED));
     this.#markUsed();
     return this.#enqueue(kind, subject, call, weight);
   }
@@ -195,7 +200,9 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     this.#closed.cancel(() => closedError("queue"));
     void this.disconnect();
     this.#shared.listeners.delete(this);
-    return (this.closing ??= this.#finishCalls(isForced));
+    return (this.closing ??= this.#finishCalls(isForced).finally(() => {
+      this.#hasClosed = !isSharedConnection(this.#options.connection);
+    }));
   }
 
   /** A worker's calls wait out any outage, so it only sends them. */
@@ -569,7 +576,14 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async updateJobSchedulerNextMillis(...args: Args<"updateJobSchedulerNextMillis">): Promise<string | null> {
-    return await schedulers.advanceScheduler(await this.#queue(), ...args);
+    try {
+      return await schedulers.advanceScheduler(await this.#queue(), ...args);
+    } catch (error) {
+      // BullMQ now drops the job that it was taking, which would hold up its scheduler until it counts as stalled.
+      const [, , , , producerId] = args;
+      if (producerId !== undefined) void this.#opened?.puller.giveBack(producerId);
+      throw error;
+    }
   }
 
   /** Resolves with 0 if it existed. */

@@ -266,6 +266,19 @@ export class JobPuller {
     return { isDone, limitedMs: windowTtlMs, job: pulled?.job ?? [] };
   }
 
+  /**
+   * Returns a job that this worker has claimed but will not start. The delay keeps a lasting failure from causing a busy
+   * loop.
+   */
+  async giveBack(jobId: string): Promise<void> {
+    const run = this.#runs.get(jobId);
+    if (run === undefined) return;
+    await this.interrupted.sleep(processClock, RESTART_DELAY_MS);
+    // At the back, because the jobs before it may have to free the space that it needs.
+    const ending = { command: "moveJobFromActiveToWait", outcome: "unclaim", placement: "back" } as const;
+    await this.end(jobId, run.lock, ending, false).catch(() => {}); // Its lock then expires.
+  }
+
   /** A lock that the application itself has extended outlives the process, which may have handed the job to another. */
   async extendLock(jobId: string, lock: string, lockMs: number, caller: "application" | "worker"): Promise<boolean> {
     const command = { kind: "renewLock", id: toIdBytes(jobId), lock: toLock(lock), lockMs: toDuration(lockMs) } as const;

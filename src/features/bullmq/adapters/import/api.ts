@@ -43,6 +43,6 @@ export interface RedisImportResult {
   readonly jobs: number;
   /** By the queue's name in d-engine. It omits the queues that have nothing new. */
   readonly queues: Readonly<Record<string, RedisImportCounts>>;
-  /** Up to 20 reasons why the import would be rejected, each with its remedy. Only a dry run returns any. */
+  /** Up to 20 problems, each with its remedy. A dry run returns them, and so does a call after the first complete import. */
   readonly problems: readonly string[];
 }

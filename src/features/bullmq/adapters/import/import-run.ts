@@ -33,6 +33,8 @@ export function importError(problems: readonly string[]): EngineError {
 }
 
 export class ImportRun implements ImportContext {
+  /** Set if check() has found a problem that concerns more than one item, so that nothing may be written. */
+  isBlocked = false;
   readonly source: RedisSource;
   readonly ledger: ImportLedger;
   readonly queues: readonly RedisQueue[];
@@ -53,8 +55,13 @@ export class ImportRun implements ImportContext {
   }
 
   onProblem(problem: string): void {
-    if (this.#progress.phase === "importing") throw importError([problem]);
+    if (this.#progress.phase === "importing" && !this.isRepeated) throw importError([problem]);
     if (this.#problems.size < PROBLEMS_MAX) this.#problems.add(problem);
+  }
+
+  #block(problem: string): void {
+    this.isBlocked = true;
+    this.onProblem(problem);
   }
 
   onJobsDone(count: number): void {
@@ -78,12 +85,12 @@ export class ImportRun implements ImportContext {
         items++;
       }
     }
-    for (const problem of checkSpace(demands, items * LEDGER_ITEM_BYTES)) this.onProblem(problem);
+    for (const problem of checkSpace(demands, items * LEDGER_ITEM_BYTES)) this.#block(problem);
     await this.#checkWorkers();
     return this.#takeResult();
   }
 
-  /** check() must have found no problem. */
+  /** Leaves out the items that have a problem. check() must not have set `isBlocked`. */
   async write(): Promise<RedisImportResult> {
     this.#progress = { ...this.#progress, phase: "importing", doneJobs: 0 };
     for (const each of this.#imports) await each.prepare();
@@ -95,7 +102,7 @@ export class ImportRun implements ImportContext {
   async #checkWorkers(): Promise<void> {
     for (const queue of this.queues) {
       const found = await this.source.findWorkers(queue);
-      if (found !== undefined) this.onProblem(`queue ${queue.name} ${WORKER_PROBLEMS[found]}`);
+      if (found !== undefined) this.#block(`queue ${queue.name} ${WORKER_PROBLEMS[found]}`);
     }
   }
 

@@ -89,13 +89,11 @@ export function toChildCommand(target: ImportTarget, parent: RedisJob, { key, st
   return { kind: "importChild", ...identify(parent), child, state, value: bytes };
 }
 
-/** A window that later adds extend starts again, because BullMQ's client cannot read a key's TTL. */
-function remainingWindowMs({ json }: RedisJob, { keyWindowMs }: AddCommand): number {
-  const { extend, keepLastIfActive } = json.opts.deduplication ?? {};
-  if (keyWindowMs === 0 || keepLastIfActive) return 0;
-  return extend
-    ? keyWindowMs
-    : Math.min(keyWindowMs, Math.max(1, Math.ceil(json.timestamp + keyWindowMs - processClock.wallNow())));
+/** A window counts from the job's own add, unless later adds have extended it. */
+function remainingWindowMs({ json, deduplicationTtlMs }: RedisJob, { keyWindowMs }: AddCommand): number {
+  if (keyWindowMs === 0 || json.opts.deduplication?.keepLastIfActive) return 0;
+  const sinceAddMs = Math.min(keyWindowMs, Math.ceil(json.timestamp + keyWindowMs - processClock.wallNow()));
+  return Math.max(1, deduplicationTtlMs ?? sinceAddMs);
 }
 
 function toProgress(queue: QueueClient, progress: unknown): Uint8Array {

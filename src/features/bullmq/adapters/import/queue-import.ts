@@ -36,10 +36,13 @@ export interface ImportContext {
   readonly queues: readonly RedisQueue[];
   /** Whether an earlier import has completed, so that the application is running on d-engine. */
   readonly isRepeated: boolean;
-  /** It throws once the import has begun to write. */
+  /** Reports an item that is left out. A first import throws instead, once it has begun to write. */
   onProblem(problem: string): void;
   onJobsDone(count: number): void;
 }
+
+/** A job that cannot be imported. The message says why, and what to do. */
+class UnimportableJob extends Error {}
 
 export class QueueImport implements ImportTarget {
   readonly origin: RedisQueue;
@@ -52,6 +55,8 @@ export class QueueImport implements ImportTarget {
   readonly #parents = new Set<string>();
   /** The IDs in `#schedulers` for which check() has found a job. */
   readonly #scheduled = new Set<string>();
+  /** The IDs of the jobs that cannot be imported. */
+  readonly #skipped = new Set<string>();
   /** Whether IDs can be taken here. Most imports fill a new queue, and need not look each job up. */
   #hasOwnJobs = true;
 
@@ -70,10 +75,12 @@ export class QueueImport implements ImportTarget {
   async list(): Promise<void> {
     const { source } = this.#context;
     for (const scheduler of await source.listSchedulers(this.origin)) {
-      // BullMQ 5 names the jobs of such a key by a checksum, from which version 6 cannot find their scheduler.
-      const isLegacy = scheduler.fields["ic"] === undefined && scheduler.id.split(":").length > 2;
-      if (scheduler.fields["name"] !== undefined && !isLegacy)
-        this.#schedulers.set(jobIdOf(scheduler.id, scheduler.next), scheduler);
+      const jobId = jobIdOf(scheduler.id, scheduler.next);
+      // BullMQ 5 names the repeatable jobs of such a key by a checksum, from which version 6 cannot find their scheduler. The
+      // job schedulers of its earlier releases look the same, except for the IDs of their jobs.
+      const mayBeLegacy = scheduler.fields["ic"] === undefined && scheduler.id.split(":").length > 2;
+      const isLegacy = mayBeLegacy && !(await source.hasJob(this.origin, jobId));
+      if (scheduler.fields["name"] !== undefined && !isLegacy) this.#schedulers.set(jobId, scheduler);
       else
         this.#report(
           `has the repeatable job ${scheduler.id} in a format that BullMQ 6 cannot continue: remove it with ` +
@@ -155,13 +162,15 @@ export class QueueImport implements ImportTarget {
       for (const child of children) {
         const childFingerprint = this.#fingerprint("child", id, json.timestamp, child.key);
         if (ledger.has(childFingerprint)) continue;
-        if (child.state === "pending") await this.#checkRelative(job, this.parseKey(child.key).queue);
+        if (child.state === "pending") await this.#checkRelative(this.parseKey(child.key).queue);
         items.push(this.#toItem(childFingerprint, id, [toChildCommand(this, job, child)]));
       }
       return items;
     } catch (error) {
-      if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
-      this.#report(`has job ${id}, which cannot be stored (${error.message}): let it run, or remove it, in Redis`);
+      if (error instanceof UnimportableJob) this.#report(`has job ${id}, ${error.message}`);
+      else if (!EngineError.is(error, "INVALID_ARGUMENT")) throw error;
+      else this.#report(`has job ${id}, which cannot be stored (${error.message}): let it run, or remove it, in Redis`);
+      this.#skipped.add(id);
       return [];
     }
   }
@@ -170,14 +179,14 @@ export class QueueImport implements ImportTarget {
     const { id, json, state } = job;
     const isParent = this.#parents.has(id);
     const scheduler = this.#schedulers.get(id);
-    if (json.parent !== undefined && state !== "failed") await this.#checkRelative(job, json.parent.queueKey);
+    if (json.parent !== undefined && state !== "failed") await this.#checkRelative(json.parent.queueKey);
     const own = this.#hasOwnJobs ? await this.queue.getJob(id) : undefined;
     // With the same time, another process has just imported it, and the ledger drops this item.
     if (own !== undefined && own.record.addedAt !== identify(job).addedAt) {
       const [isNumbered, isInFlow] = [/^\d+$/.test(id), isParent || json.parent !== undefined];
       if (isNumbered && !isInFlow && this.#context.isRepeated) return await this.#toRenamedItem(job, fingerprint);
       if (isNumbered || isInFlow)
-        this.#report(`has job ${id}, but another job has that ID in d-engine: remove one of them, and import before adding jobs`);
+        throw new UnimportableJob("but another job has that ID in d-engine: remove one of them, and import before adding jobs");
       return toDuplicate(fingerprint);
     }
     const item = { ...this.#toItem(fingerprint, id, toJobCommands(this, job, isParent ? HELD : toState(job))), counts: [state] };
@@ -194,7 +203,7 @@ export class QueueImport implements ImportTarget {
   }
 
   #toMove(job: RedisJob): ImportItem[] {
-    if (job.state === "waitingChildren") return [];
+    if (job.state === "waitingChildren" || this.#skipped.has(job.id)) return [];
     const fingerprint = this.#fingerprint("move", job.id, job.json.timestamp);
     return [this.#toItem(fingerprint, job.id, [{ kind: "importJob", ...identify(job), ...toState(job) }])];
   }
@@ -233,10 +242,10 @@ export class QueueImport implements ImportTarget {
   }
 
   /** A queue that has been obliterated cannot be included. Its jobs are then missing here, as they are in Redis. */
-  async #checkRelative({ id }: RedisJob, queueKey: string): Promise<void> {
+  async #checkRelative(queueKey: string): Promise<void> {
     const { queues, source } = this.#context;
     if (queues.some(({ key }) => key === queueKey) || !(await source.hasQueue(queueKey))) return;
-    this.#report(`has job ${id}, whose flow continues in ${queueKey}: include that in the options prefix and queues`);
+    throw new UnimportableJob(`whose flow continues in ${queueKey}: include that in the options prefix and queues`);
   }
 
   #fingerprint(...identity: readonly (string | number)[]): string {

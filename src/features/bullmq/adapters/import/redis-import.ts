@@ -27,7 +27,8 @@ const KNOWN: ReadonlySet<string> = new Set(["connection", "prefix", "queues", "d
  * often and from however many processes it is called, so an application can call it at every start.
  *
  * Rejects with REJECTED, before it has written anything, if a worker is still using Redis or the jobs do not fit. Rejects with
- * UNAVAILABLE if Redis cannot be read, unless an earlier call has completed. Also rejects with INVALID_ARGUMENT or ABORTED.
+ * UNAVAILABLE if Redis cannot be read. Once an earlier call has completed, it instead warns, imports what it can, and returns the
+ * `problems`. Also rejects with INVALID_ARGUMENT or ABORTED.
  *
  * @experimental
  * @example
@@ -57,32 +58,39 @@ async function importNewJobs(client: Client, source: RedisSource, options: Redis
   const findQueues = async (): Promise<RedisQueue[]> =>
     (await Promise.all(prefixes.map((each) => source.findQueues(each, names)))).flat();
   const openQueue = ({ key }: RedisQueue): QueueClient => new QueueClient(client, key);
-  // While no import is incomplete, this key has the version of the queues that the last one has seen.
+  // This key has the version of the queues that the last complete import has seen.
   const markerKey = `${IMPORT_PREFIX}completed/${toFingerprint(JSON.stringify([prefixes, names]))}`;
   const completed = (await client.get(markerKey))?.text();
-  const queues = await findQueues().catch((error: unknown) => {
-    if (completed === undefined || dryRun || !EngineError.is(error, "UNAVAILABLE")) throw error;
-    warn(client, `${error.message}. An earlier import has completed; if Redis is gone, remove the call of importFromRedis()`);
-    return undefined;
-  });
-  if (queues === undefined) return { jobs: 0, queues: {}, problems: [] };
-  warnOfMissingQueues(client, queues, prefixes, names);
-  if (versionOf(queues) === completed) return { jobs: 0, queues: {}, problems: [] };
-
   const isRepeated = completed !== undefined;
-  const run = new ImportRun({ source, ledger: new ImportLedger(client), queues, isRepeated, onProgress, openQueue });
-  const plan = await run.check();
-  if (dryRun) return plan;
-  if (plan.problems.length > 0) throw importError(plan.problems);
-  if (isRepeated) await client.delete(markerKey);
-  const result = await run.write();
-  await client.put(markerKey, versionOf(queues));
-  if (versionOf(await findQueues()) !== versionOf(queues))
-    warn(
-      client,
-      "something is still adding jobs to Redis; stop it, and call importFromRedis() again, or restart, to import them",
-    );
-  return result;
+  const importOnce = async (): Promise<RedisImportResult> => {
+    const queues = await findQueues();
+    warnOfMissingQueues(client, queues, prefixes, names);
+    if (versionOf(queues) === completed) return { jobs: 0, queues: {}, problems: [] };
+    const run = new ImportRun({ source, ledger: new ImportLedger(client), queues, isRepeated, onProgress, openQueue });
+    const plan = await run.check();
+    if (dryRun) return plan;
+    if (run.isBlocked || (plan.problems.length > 0 && !isRepeated)) throw importError(plan.problems);
+    const result = await run.write();
+    // The next call tries again what was left out.
+    if (result.problems.length === 0) await client.put(markerKey, versionOf(queues));
+    for (const problem of result.problems) warn(client, `importFromRedis() has left an item in Redis: ${problem}`);
+    if (versionOf(await findQueues()) !== versionOf(queues))
+      warn(
+        client,
+        "something is still adding jobs to Redis; stop it, and call importFromRedis() again, or restart, to import them",
+      );
+    return result;
+  };
+  try {
+    return await importOnce();
+  } catch (error) {
+    // The application has already moved, so it must start whatever Redis holds.
+    if (!isRepeated || dryRun || !EngineError.is(error) || error.code === "ABORTED" || error.code === "CLOSED") throw error;
+    const advice =
+      "An earlier import has completed, so this start continues. If Redis is gone, remove the call of importFromRedis()";
+    warn(client, `${error.message}. ${advice}`);
+    return { jobs: 0, queues: {}, problems: [error.message] };
+  }
 }
 
 /** It changes with every add. */

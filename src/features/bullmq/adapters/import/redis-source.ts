@@ -13,6 +13,12 @@ const STATE_JOBS_MAX = 5_000_000;
 /** The score of a delayed job is its due time, followed by 12 bits that order the jobs of that millisecond. */
 const DELAY_SCORE_FACTOR = 0x1000;
 
+const READ_TTL_COMMAND = "dEngineReadTtl";
+
+interface ClusterClient {
+  nodes(role: "master"): { scan(...args: readonly (string | number)[]): Promise<[string, string[]]> }[];
+}
+
 export interface RedisQueue {
   readonly prefix: string;
   readonly name: string;
@@ -33,6 +39,8 @@ export interface RedisJob extends RedisJobPosition {
   readonly json: JobJson;
   readonly log: readonly string[];
   readonly holdsDeduplicationId: boolean;
+  /** The time that remains of that ID's TTL, if Redis has said. */
+  readonly deduplicationTtlMs: number | undefined;
 }
 
 export interface RedisChild {
@@ -84,7 +92,7 @@ export class RedisSource {
   async #scanNames(prefix: string): Promise<string[]> {
     const options = { MATCH: `${prefix.replace(/[\\*?[\]]/g, "\\$&")}:*:meta`, COUNT: SCAN_KEYS };
     const names: string[] = [];
-    for (const node of await this.#read(async (redis) => (redis.isCluster ? redis.nodes!() : [redis]))) {
+    for (const node of await this.#read(async (redis) => (redis.isCluster ? mastersOf(redis) : [redis]))) {
       let cursor = "0";
       do {
         const [next, keys] = await this.#read(() => node.scan(cursor, options));
@@ -155,6 +163,10 @@ export class RedisSource {
     return schedulers;
   }
 
+  async hasJob({ key }: RedisQueue, id: string): Promise<boolean> {
+    return Object.keys(await this.#read((redis) => redis.hgetall(`${key}:${id}`))).length > 0;
+  }
+
   /** Omits the IDs that have no job, such as the markers of older versions. Reads the newest `maxRows` of each log. */
   async readJobs({ prefix, name, key }: RedisQueue, listed: readonly RedisJobPosition[], maxRows: number): Promise<RedisJob[]> {
     const backend = this.#backend.forQueue(name, prefix);
@@ -162,7 +174,9 @@ export class RedisSource {
       const [json, log] = await Promise.all([backend.getJobData(job.id), redis.lrange(`${key}:${job.id}:logs`, -maxRows, -1)]);
       if (json === undefined) return [];
       const holder = json.deduplicationId === undefined ? null : await backend.getDeduplicationJobId(json.deduplicationId);
-      return [{ ...job, json, log, holdsDeduplicationId: holder === job.id }];
+      const isExtended = holder === job.id && json.opts.deduplication?.extend === true;
+      const deduplicationTtlMs = isExtended ? await readTtlMs(redis, `${key}:de:${json.deduplicationId}`) : undefined;
+      return [{ ...job, json, log, holdsDeduplicationId: holder === job.id, deduplicationTtlMs }];
     };
     return (await this.#read((redis) => Promise.all(listed.map((job) => readJob(redis, job))))).flat();
   }
@@ -192,6 +206,19 @@ export class RedisSource {
       stopTimer();
     }
   }
+}
+
+/** BullMQ returns the nodes of a cluster as clients of ioredis, without its own wrapper. */
+function mastersOf(cluster: IRedisClient): Pick<IRedisClient, "scan">[] {
+  const nodes = (cluster as unknown as ClusterClient).nodes("master");
+  return nodes.map((node) => ({ scan: (cursor, { MATCH, COUNT }) => node.scan(cursor, "MATCH", MATCH!, "COUNT", COUNT!) }));
+}
+
+/** BullMQ's client has no method for PTTL. Returns undefined if the key has no TTL, or if this user may not run scripts. */
+async function readTtlMs(redis: IRedisClient, key: string): Promise<number | undefined> {
+  redis.defineCommand(READ_TTL_COMMAND, { numberOfKeys: 1, lua: 'return redis.call("PTTL", KEYS[1])' });
+  const ttlMs = Number(await redis.runCommand(READ_TTL_COMMAND, [key]).catch(() => undefined));
+  return ttlMs >= 0 ? ttlMs : undefined;
 }
 
 async function readChildrenOf(redis: IRedisClient, parent: string): Promise<RedisChild[]> {
