@@ -247,6 +247,11 @@ export class Backend {
     return reader;
   }
 
+  /** See ResponseBudget.readLarge(). */
+  readLarge<T>(read: () => Promise<T>): Promise<T> {
+    return this.#responseBudget.readLarge(read);
+  }
+
   /**
    * Opens a watch whose sink consumes the node's messages one at a time. Authorization is skipped
    * if `caller` is omitted.

@@ -49,6 +49,11 @@ export class ResponseBudget {
     } finally {
       this.budget.release(bytes);
     }
-    return this.#largeReads.run({ source: "" }, () => read(this.#maxResponseBytes));
+    return this.readLarge(() => read(this.#maxResponseBytes));
+  }
+
+  /** Reads a response of unknown size, once no other large response is being read. */
+  readLarge<T>(read: () => Promise<T>): Promise<T> {
+    return this.#largeReads.run({ source: "" }, read);
   }
 }

@@ -28,6 +28,8 @@ const HTTP_LIST_KEYS_MAX = 1_000;
  * can be six times larger as JSON.
  */
 const HTTP_LIST_CONCURRENT_PAGES_MAX = 4;
+/** Longer JSON of a listed key is not joined with its neighbors, because each copy is garbage that V8 collects late. */
+const HTTP_LIST_JOINED_LENGTH_MAX = 16_384;
 export const KV_PATH: RegExp = /^\/kv(?:\/|$)/;
 const PREFIX = "/kv/";
 const ANY_KEY = Uint8Array.of(0);
@@ -125,20 +127,31 @@ async function listKeys(backend: Backend, request: AdmittedRequest, pageQueue: F
   const options = { ...parseReadOptions(call), limit: 1, keysOnly: true };
   const { count, revision } = await backend.clientFor(caller).range(toRange(prefix), options);
   let text = `${JSON.stringify({ revision, count, more: count > limit }).slice(0, -1)},"kvs":[`;
+  let separator = "";
   let cancellation: Error | undefined;
   context.onCancel((reason) => (cancellation = reason));
-  const encode = (page: PackedRange, isLast: boolean): Buffer => {
+  const encode = (page: PackedRange, isLast: boolean): Buffer[] => {
     // Permission may have been revoked while the page was read.
     if (cancellation !== undefined) throw cancellation;
-    const kvs = unpackRange(page).map((kv) => JSON.stringify(formatKeyValueFields(kv)));
-    const chunk = Buffer.from(`${text}${kvs.join(",")}${isLast ? "]}\n" : ""}`);
-    text = ",";
-    return chunk;
+    const chunks: Buffer[] = [];
+    for (const kv of unpackRange(page)) {
+      const json = JSON.stringify(formatKeyValueFields(kv));
+      text += separator;
+      separator = ",";
+      if (json.length < HTTP_LIST_JOINED_LENGTH_MAX) text += json;
+      else {
+        chunks.push(Buffer.from(text), Buffer.from(json));
+        text = "";
+      }
+    }
+    chunks.push(Buffer.from(isLast ? `${text}]}\n` : text));
+    text = "";
+    return chunks;
   };
   // An eventual read suffices, because the node has just served this revision.
   const pages = await pageQueue.run({ source: "" }, async () => {
     const result = await backend.range(prefixRange(prefix, { limit, revision }), "eventual", undefined, caller);
-    if (result.isSinglePage) call.respond(200, JSON_TYPE, encode(result.first, true));
+    if (result.isSinglePage) call.respond(200, JSON_TYPE, Buffer.concat(encode(result.first, true)));
     return result;
   });
   if (pages.isSinglePage) return;
@@ -150,7 +163,7 @@ async function listKeys(backend: Backend, request: AdmittedRequest, pageQueue: F
     const writeNext = async (): Promise<boolean> => {
       if (cancellation !== undefined) return false;
       const chunk = await chunks.next();
-      if (chunk.done !== true) call.write(chunk.value);
+      for (const bytes of chunk.value ?? []) if (bytes.length > 0) call.write(bytes);
       return chunk.done !== true;
     };
     do await call.drained();

@@ -39,7 +39,8 @@ export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserv
     LeaseTimeToLive: async ({ ID, keys }, _call, caller) => {
       const { leases } = context.backend.clientFor(caller);
       const ifMissing = (reason: Error) => (EngineError.is(reason, "NOT_FOUND") ? undefined : Promise.reject(reason));
-      const lease = ID === NO_ID ? undefined : await leases.get(ID, { keys, ...SERVER_CALL_OPTIONS }).catch(ifMissing);
+      const read = () => leases.get(ID, { keys, ...SERVER_CALL_OPTIONS }).catch(ifMissing);
+      const lease = ID === NO_ID ? undefined : await (keys ? context.backend.readLarge(read) : read());
       const header = context.header();
       if (lease === undefined) return { header, ID, TTL: -1 };
       const TTL = Math.floor(lease.remainingMs / 1_000);
