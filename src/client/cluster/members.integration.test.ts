@@ -310,7 +310,7 @@ test("an added member is claimed by the first node to join from its address, and
   const added = await first.cluster.add({ peerAddress });
   assert.deepEqual(
     { ...added, id: "" },
-    { id: "", name: "", peerAddress, clientAddresses: [], role: "learner", promotable: true },
+    { id: "", name: "", peerAddress, clientAddresses: [], role: "learner", promotable: true, isAlive: false, isLeader: false },
   );
   assert.deepEqual(await first.cluster.add({ peerAddress }), added, "the call is idempotent");
   const taken = { code: "REJECTED", details: { reason: `member ${added.id} already exists at ${peerAddress}` } };

@@ -1,8 +1,8 @@
 /**
  * Decides which members listMembers() and watchMembers() report as alive (decision 230). The cluster does not act on it.
  *
- * Only the leader hears from every member, so it tells the others which ones are silent. Without a leader, a member asks its peers
- * itself. Each member then applies hysteresis, so that a quick restart or an election causes no event, and a member that
+ * Only the leader hears from every member, so it tells the others which ones are silent. Without a leader, a member asks its
+ * peers itself. Each member then applies hysteresis, so that a quick restart or an election causes no event, and a member that
  * keeps failing does not flap.
  */
 import type { MemberId } from "../../../core/raft/configuration.ts";
