@@ -9,7 +9,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import { tallyVotes } from "../core/raft/quorum.ts";
-import { invalidArgument, messageOf } from "../errors.ts";
+import { EngineError, invalidArgument, messageOf } from "../errors.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { createNodeRandom } from "../host/node-random.ts";
@@ -28,6 +28,8 @@ import { readMemberIdentity } from "./member-identity.ts";
 import type { RecoverOptions, RecoverResult } from "./restore-options.ts";
 import { checkEmptyDirectory, yieldUnlessAborted, createMemberDirectory } from "./restore.ts";
 import { rmSync } from "../host/files/node-files.ts";
+import { withTrimmedCopy } from "./hot-copy.ts";
+import { HOT_COPY_ADVICE } from "../storage/storage-errors.ts";
 import { withDirectoryLock } from "./directory-lock.ts";
 
 /** Describes a survivor's state, to help an operator choose between survivors. */
@@ -46,7 +48,7 @@ export interface RecoveryCandidate extends Pick<
 /** Called with the survivor before anything is written. Returning false or rejecting cancels the recovery. */
 type Confirm = (candidate: RecoveryCandidate) => Promise<boolean>;
 
-const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["from", "dataDir", "beforeEntry", "signal"]);
+const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["from", "dataDir", "beforeEntry", "hotCopy", "signal"]);
 /** Staging directory for the new member, before it replaces the old one. */
 const STAGING_DIRECTORY = "recovered";
 
@@ -63,7 +65,8 @@ export async function recoverEngine(options: RecoverOptions): Promise<RecoverRes
 export async function recoverWithConfirmation(options: RecoverOptions, confirm: Confirm): Promise<RecoverResult | undefined> {
   if (typeof options !== "object" || options === null) throw invalidArgument("options", "must be an object with a from property");
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { signal, beforeEntry } = options;
+  const { signal, beforeEntry, hotCopy = false } = options;
+  if (typeof hotCopy !== "boolean") throw invalidArgument("hotCopy", "must be a boolean");
   checkNumber(beforeEntry, "beforeEntry", { min: 1 });
   checkSignal(signal);
   throwIfCallAborted(signal);
@@ -75,7 +78,8 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
     const stagingDir = join(from, STAGING_DIRECTORY);
     const inPlace = dataDir === from;
     if (inPlace && isRecoveryInterrupted(from)) return resumeRecovery(from, signal);
-    const source = await readMemberState(from, signal, beforeEntry);
+    const read = (directory: string): Promise<SurvivingMember> => readMemberState(directory, signal, beforeEntry);
+    const source = await (hotCopy ? withTrimmedCopy(from, read) : read(from).catch(throwWithHotCopyAdvice));
     if (!(await confirm(toRecoveryCandidate(from, source)))) return undefined;
     // It can only be left over from an interrupted recovery that changed nothing else.
     if (inPlace) rmSync(stagingDir, { recursive: true, force: true });
@@ -88,7 +92,8 @@ export async function recoverWithConfirmation(options: RecoverOptions, confirm: 
     const { clusterId } = readMemberIdentity(directory)!;
     const oldDataDir = inPlace ? installStagedMember(from) : from;
     const { keys, leftOut } = source;
-    return { revision, keys, clusterId, oldDataDir, ...(leftOut && { leftOut }), ...(warnings.length === 0 ? {} : { warnings }) };
+    const result = { revision, keys, clusterId, oldDataDir, writtenAt: toDate(source.lastEntryAt) };
+    return { ...result, ...(leftOut && { leftOut }), ...(warnings.length === 0 ? {} : { warnings }) };
   });
 }
 
@@ -192,5 +197,15 @@ function installStagedMember(directory: string): string {
 async function resumeRecovery(directory: string, signal: AbortSignal | undefined): Promise<RecoverResult> {
   const oldDataDir = installStagedMember(directory);
   const { kv, keys, identity } = await readMemberState(directory, signal);
-  return { revision: kv.revision, keys, clusterId: identity.clusterId, oldDataDir };
+  return { revision: kv.revision, keys, clusterId: identity.clusterId, oldDataDir, writtenAt: undefined };
+}
+
+function toDate(ms: number | undefined): Date | undefined {
+  // oxlint-disable-next-line no-restricted-globals -- this reads no clock
+  return ms === undefined ? undefined : new Date(ms);
+}
+
+function throwWithHotCopyAdvice(error: unknown): never {
+  if (!EngineError.is(error, "CORRUPT")) throw error;
+  throw new EngineError("CORRUPT", `${error.message}. ${HOT_COPY_ADVICE}`, error.details, { cause: error });
 }

@@ -99,6 +99,11 @@ export interface RecoverOptions {
   readonly dataDir?: string | URL | undefined;
   /** Recovers the state before this log entry, which an INTERNAL error has named, and leaves out all later ones. */
   readonly beforeEntry?: number | undefined;
+  /**
+   * Declares that `from` was copied while its member was running, as by tar or rsync. Recovers the newest consistent state in
+   * the copy, and ignores the rest. It temporarily needs disk space for a second copy. Default: false.
+   */
+  readonly hotCopy?: boolean | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -109,6 +114,8 @@ export interface RecoverResult {
   readonly clusterId: ClusterId;
   /** The directory containing the old member's files. */
   readonly oldDataDir: string;
+  /** The time of the last recovered log entry, on the old leader's clock. Undefined if the data does not record it. */
+  readonly writtenAt: Date | undefined;
   /** With `beforeEntry`, the log entries that were not recovered, and the number of commands in them. */
   readonly leftOut?: { readonly firstEntry: number; readonly lastEntry: number; readonly commands: number };
   /** Present if this machine's clock is behind the data, so that a second recovery could issue the same fencing tokens. */

@@ -6,6 +6,10 @@ import { VERSION } from "../version.ts";
 
 export const ACCESS_HINT = " (give the data directory, or the volume that holds it, to the application's user, with chown -R)";
 
+export const HOT_COPY_ADVICE: string =
+  "If the directory was copied while its member was running, get a consistent earlier state from it with " +
+  "`d-engine recover --from-survivor DIRECTORY --hot-copy`";
+
 /**
  * Returns NO_SPACE if the device is full or the owner's quota is exhausted, and DISK_FAILED
  * otherwise. The failed write may still have reached the disk, so `mayHaveApplied` is true.

@@ -71,6 +71,7 @@ import {
   type ScheduleOptions,
   type SemaphoreOptions,
   type SingletonOptions,
+  type WhileLeaderOptions,
   type PeerTlsOptions,
   type WatchOptions,
 } from "d-engine";
@@ -220,7 +221,12 @@ test("an engine and its calls ignore undefined options", async () => {
   await Engine.restore({ ...restore, dataDir: path.join(directory, "restored"), from: first.maintenance.snapshot(call) });
   await first.close();
 
-  const recover: Undefined<RecoverOptions> = { beforeEntry: undefined, dataDir: undefined, signal: undefined };
+  const recover: Undefined<RecoverOptions> = {
+    beforeEntry: undefined,
+    hotCopy: undefined,
+    dataDir: undefined,
+    signal: undefined,
+  };
   await Engine.recover({ ...recover, from: dataDir });
 
   const rule: Undefined<AuditRule> = { users: undefined, operations: undefined, prefixes: undefined, outcomes: undefined };
@@ -381,6 +387,9 @@ test("locks, jobs and presence ignore undefined options", async () => {
   };
   await engine.withLock("lock", lock, (held) => held.release(call));
   await engine.withLock("lock", undefined, () => {});
+  const { rebalance: _, maxHoldMs: _maxHoldMs, ...leaderJob } = job;
+  const whileLeader: Undefined<WhileLeaderOptions> = { ...leaderJob, restartDelayMs: undefined };
+  await engine.whileLeader("leader", whileLeader, () => {}).close();
   const semaphore: Undefined<SemaphoreOptions> = {};
   await engine.semaphore("semaphore", { ...semaphore, permits: 1 }).withPermit(permit, () => {});
   const distribute: Undefined<DistributeOptions> = {

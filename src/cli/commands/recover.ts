@@ -28,6 +28,7 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
   .requiredOption("--from-survivor <directory>", "Create the new cluster from this data directory, after confirmation")
   .option("--data-dir <directory>", "Data directory for the new member. Default: in place, with the old files kept in before-ID")
   .option("--before-entry <index>", "Leave out this log entry, which an error has named, and all later ones", parseInteger)
+  .option("--hot-copy", "The directory was copied while its member was running: use the newest consistent state in it")
   .option("-y, --yes", "Skip the confirmation prompt")
   .runs(async (line, io) => {
     const { compareRecoveryCandidates, recoverWithConfirmation } = await import("../../engine/recover.ts");
@@ -37,12 +38,20 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
       throw usageError("cannot prompt for confirmation without a terminal: pass --yes if quorum is permanently lost");
     const dataDir = line.text("data-dir");
     const beforeEntry = line.number("before-entry");
-    const recovered = await recoverWithConfirmation({ from, signal: io.signal, dataDir, beforeEntry }, async (survivor) => {
-      io.printStderr(formatReport([survivor], compareRecoveryCandidates([survivor])).trimEnd());
-      if (!needsConfirmation) return true;
-      io.printStderr("Create a new cluster from this data? Members of the old cluster can never rejoin it. Type yes to confirm:");
-      return (await readReply(io)) === "yes";
-    });
+    const hotCopy = line.flag("hot-copy");
+    const recovered = await recoverWithConfirmation(
+      { from, signal: io.signal, dataDir, beforeEntry, hotCopy },
+      async (survivor) => {
+        io.printStderr(
+          hotCopy ? describeHotCopy(survivor) : formatReport([survivor], compareRecoveryCandidates([survivor])).trimEnd(),
+        );
+        if (!needsConfirmation) return true;
+        io.printStderr(
+          "Create a new cluster from this data? Members of the old cluster can never rejoin it. Type yes to confirm:",
+        );
+        return (await readReply(io)) === "yes";
+      },
+    );
     if (recovered === undefined) {
       io.printStderr("aborted: nothing was changed");
       return EXIT.negative;
@@ -52,6 +61,12 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
     const summary = `created single-member cluster ${clusterId} with ${keys} keys at revision ${revision} in ${dataDir ?? from}`;
     return { json: recovered, text: `${summary}\nthe old member's data is preserved in ${oldDataDir}\n` };
   });
+
+function describeHotCopy({ identity, keys, lastEntryAt }: RecoveryCandidate): string {
+  const time = lastEntryAt === undefined ? "an unknown time" : new Date(lastEntryAt).toISOString();
+  const state = `This copy of member ${identity.name} has a consistent state with ${keys} keys, last written at ${time}.`;
+  return `${state} All later writes are lost.`;
+}
 
 function formatReport(survivors: readonly RecoveryCandidate[], { best, missing, hasQuorum }: RecoveryComparison): string {
   const rows = survivors.map(({ directory, identity, last, lastEntryAt, stored, revision, keys }) => {

@@ -118,7 +118,7 @@ async function forceNewCluster({ engine }: NodeConfig, log: ServerLog, signal: A
   }
   if (readMemberIdentity(directory) === undefined)
     throw new ExitError(EXIT.rejected, `force-new-cluster requires member data, but ${directory} contains none`);
-  const { warnings = [], leftOut: _, ...recovered } = await recoverEngine({ from: directory, signal });
+  const { warnings = [], leftOut: _, writtenAt: _writtenAt, ...recovered } = await recoverEngine({ from: directory, signal });
   for (const warning of warnings) log.write("warn", warning);
   log.write("warn", "force-new-cluster created a new single-member cluster. Remove the setting", { ...recovered });
 }

@@ -11,8 +11,9 @@ import type { StoreOpener } from "./record-store.ts";
 import { CheckedStore } from "./checked-store.ts";
 import { BackendStateStore } from "./backend-state-store.ts";
 import { andThen, orElse, type Eventually } from "../eventually.ts";
-import { STORE_NAME } from "../log/log-state.ts";
-import type { StoreRange } from "../storage.ts";
+import { decodeJson } from "../../host/text.ts";
+import { isSnapshotMeta, STORE_NAME } from "../log/log-state.ts";
+import type { StoreHeader, StoreRange } from "../storage.ts";
 import { isNoSpace } from "../storage-errors.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN } from "../limits.ts";
 import { SegmentStore } from "./segment-store.ts";
@@ -22,6 +23,13 @@ import type { SegmentOptions } from "../log/segment-creation.ts";
 
 /** Key of the record that describes the store's state. See StoreHeader in storage.ts. */
 export const STORE_HEADER_KEY: Uint8Array = new TextEncoder().encode("header");
+
+/** Returns undefined unless the bytes are a valid header. */
+export function readStoreHeader(bytes: Uint8Array | undefined): StoreHeader | undefined {
+  const header = bytes === undefined ? undefined : (decodeJson(bytes) as Partial<StoreHeader> | undefined);
+  if (header === undefined || !isSnapshotMeta(header.meta) || !Number.isSafeInteger(header.pageBytes)) return undefined;
+  return header as StoreHeader;
+}
 
 export type StoreRequestBody =
   /** Opens the store that the log references. Responds with its header. */

@@ -4,7 +4,7 @@
  * thread, and performs inline appends through an injected file system and clock, so the simulator
  * runs it unchanged.
  */
-import { decodeJson, encodeJson } from "../../host/text.ts";
+import { encodeJson } from "../../host/text.ts";
 import { type Entry, decodeEntries } from "../../core/raft/entry.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, fromWire, invalidArgument, overLimitError } from "../../errors.ts";
@@ -14,9 +14,8 @@ import { APPENDS_IN_FLIGHT_MAX, IDENTITY_BYTES_MAX, SNAPSHOT_SLICE_BYTES } from 
 import { LatencyHistogram } from "../../core/latency-histogram.ts";
 import type * as protocol from "./disk-protocol.ts";
 import { checkLogRange, LogBounds } from "../log/log-bounds.ts";
-import { STORE_HEADER_KEY } from "../records/store-manager.ts";
+import { readStoreHeader, STORE_HEADER_KEY } from "../records/store-manager.ts";
 import { PartWriter } from "../records/store-format.ts";
-import { isSnapshotMeta } from "../log/log-state.ts";
 import { corruptFileError, type DiscardedTail } from "../storage-errors.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader, StoreRange, StoreWrite } from "../storage.ts";
 import { TermRuns } from "../log/term-runs.ts";
@@ -519,10 +518,4 @@ class StoreClient implements StateStore {
     this.#isFinished = true;
     await this.#storage.removeStore(this.file);
   }
-}
-
-function readStoreHeader(bytes: Uint8Array | undefined): StoreHeader | undefined {
-  const header = bytes === undefined ? undefined : (decodeJson(bytes) as Partial<StoreHeader> | undefined);
-  if (header === undefined || !isSnapshotMeta(header.meta) || !Number.isSafeInteger(header.pageBytes)) return undefined;
-  return header as StoreHeader;
 }

@@ -9,6 +9,7 @@
  *
  * If the others have no quorum, the member stays at step 1, and an operator can still repair the files.
  */
+import { HOT_COPY_ADVICE } from "../../../storage/storage-errors.ts";
 import { EngineError } from "../../../errors.ts";
 import type { Environment } from "../../context/environment.ts";
 import type { Identity } from "../../context/node-context.ts";
@@ -55,7 +56,10 @@ export function withRepairAdvice(error: unknown, options: NodeOptions): unknown 
   const cause = unsafeNoFsync ? " The directory was written with unsafeNoFsync, so a power failure can cause this." : "";
   const advice = peer === undefined ? "Restore a backup into an empty directory" : describeRecoveryFromPeers(options);
   const { details, mayHaveApplied } = error;
-  return new EngineError("CORRUPT", `${error.message}.${cause} ${advice}`, details, { mayHaveApplied, cause: error });
+  return new EngineError("CORRUPT", `${error.message}.${cause} ${advice}. ${HOT_COPY_ADVICE}`, details, {
+    mayHaveApplied,
+    cause: error,
+  });
 }
 
 function describeRecoveryFromPeers({ replacesLostDisk }: NodeOptions): string {
