@@ -20,6 +20,8 @@ import { gauge } from "./metrics/prometheus-format.ts";
 import { NodeClient, openNodeClient } from "./node-client.ts";
 import type { Client, Features, MemberFeatures } from "../client/client.ts";
 import { addFeatures, addMemberFeatures } from "../features/client.ts";
+import type { LeaderInfo } from "../client/cluster.ts";
+import type { CallOptions } from "../client/kv.ts";
 import type { FeatureHost, Scope } from "../client/scope/scope.ts";
 import { checkCloseOptions, CLOSE_OPTIONS } from "../client/shutdown.ts";
 import { createCaller } from "../core/kv/auth/caller.ts";
@@ -215,6 +217,10 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       attach: port.attach,
       scrape: () => this.#scrape(),
     });
+  }
+
+  override waitReady(options?: CallOptions): Promise<LeaderInfo> {
+    return this.#scope.awaitStart(super.waitReady(options));
   }
 
   receive(message: FromNode): void {

@@ -61,7 +61,8 @@ function createFeatures(scope: Scope): Features {
   return {
     ...createLazyInspection(scope),
     update: (key, change, ...rest) => updates.update(key, change, optionsOrCallback(...rest)),
-    view: async (target, ...rest) => new KeyView(await RangeCache.open(scope, target, optionsOrCallback(...rest))),
+    view: async (target, ...rest) =>
+      new KeyView(await scope.awaitStart(RangeCache.open(scope, target, optionsOrCallback(...rest)))),
     collection: (name, options) => new DocumentCollection(client, scope, name, options),
     namespace: (prefix) =>
       new Namespace(client, prefix, (inner) =>
@@ -102,8 +103,8 @@ function createFeatures(scope: Scope): Features {
     cache: (name, ...rest) => new NamedCache(scope, name, optionsOrCallback(...rest)),
     channel: (name, ...rest) => new NamedChannel(scope, name, optionsOrCallback(...rest)),
     machine: async (definition, ...rest) =>
-      (await loadMachines()).openMachine(scope, definition as never, optionsOrCallback(...rest)) as never,
-    register: (key, value, ...rest) => registerKey(scope, key, value, optionsOrCallback(...rest)),
+      scope.awaitStart((await loadMachines()).openMachine(scope, definition as never, optionsOrCallback(...rest))) as never,
+    register: (key, value, ...rest) => scope.awaitStart(registerKey(scope, key, value, optionsOrCallback(...rest))),
   };
 }
 

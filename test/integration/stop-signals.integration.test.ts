@@ -6,6 +6,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { Engine } from "d-engine";
+import { unusedPort } from "../../src/rpc/test/raw-server.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
 import { startApplication, writeApplication } from "./stop-signals.ts";
 
@@ -59,6 +60,28 @@ test("after a signal, a pending Engine.open closes its engine and never settles"
   assert.equal(await program.exited, 143, program.stderr);
   assert.match(program.stdout, /^closed$/m);
   assert.doesNotMatch(program.stdout, /started/);
+});
+
+test("a signal does not crash a member that is waiting for its cluster", { skip: NO_SIGNALS }, async (context) => {
+  const cwd = writeApplication(`
+    import { defineMachine } from "d-engine";
+    const listen = "127.0.0.1:${await unusedPort()}";
+    const bootstrap = { n1: listen, n2: "127.0.0.1:1", n3: "127.0.0.1:2" };
+    const log = ({ message }) => console.log(message);
+    const engine = await Engine.open({ dataDir: "data", name: "n1", peer: { listen }, bootstrap, handleSignals: true, log });
+    const waits = [
+      engine.waitReady(),
+      engine.register("services/n1", "address"),
+      engine.namespace("app/").view({ prefix: "services/" }),
+      engine.election("election").campaign(),
+      engine.machine(defineMachine({ name: "counter", initial: { count: 0 }, commands: { add: (state) => ++state.count } })),
+    ];
+    process.kill(process.pid, "SIGTERM");
+    await Promise.race(waits);`);
+  const program = startApplication(context, cwd);
+  assert.equal(await program.exited, 0, program.stderr);
+  assert.match(program.stdout, /^closed$/m);
+  assert.doesNotMatch(program.stdout, /^started$/m);
 });
 
 test(

@@ -1,6 +1,6 @@
 /** A scope provides the features with their client and clock, and closes the resources that they create. */
 import type { ReadBackupAt } from "../backup-access.ts";
-import { invalidArgument, overLimitError } from "../../errors.ts";
+import { EngineError, invalidArgument, overLimitError } from "../../errors.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../../host/limits.ts";
@@ -188,6 +188,23 @@ export class Scope implements WorkControl {
     wait.onCancel(() => this.unregister(resource));
     wait.onCancel(this.host.processRef.retain());
     wait.onCancel(wait.cancelOnAbort(signal));
+  }
+
+  /**
+   * Settles like a call that a program awaits as it starts. If `handleSignals` closes the client under that call, it never settles,
+   * like Engine.open(): the process is about to exit, and a rejection would crash it before the client has closed.
+   */
+  async awaitStart<T>(starting: Promise<T>): Promise<T> {
+    try {
+      return await starting;
+    } catch (error) {
+      if (EngineError.is(error, "CLOSED") && this.#isStopping) await new Promise(() => {});
+      throw error;
+    }
+  }
+
+  get #isStopping(): boolean {
+    return this.#drained !== undefined || (this.#parent !== undefined && this.#parent.#isStopping);
   }
 
   /** Registers background work, and replaces what was declared with this identity before. Throws CLOSED or OVERLOADED. */

@@ -34,9 +34,8 @@ export class NamedElection implements Election {
     // Copy the value, because it is written again if the candidate requeues.
     const value = options.value === undefined ? request.value : new Uint8Array(toBytes(options.value, "value"));
     const waitOptions = toWaitOptions(options, Number.POSITIVE_INFINITY);
-    return new HeldLeadership(
-      (await acquire(this.#scope, { ...request, resource: "leadership", kind: "election", value }, waitOptions))!,
-    );
+    const acquiring = acquire(this.#scope, { ...request, resource: "leadership", kind: "election", value }, waitOptions);
+    return new HeldLeadership((await this.#scope.awaitStart(acquiring))!);
   }
 
   async leader(options: ReadOptions = {}): Promise<KeyValue | undefined> {
