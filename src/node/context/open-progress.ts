@@ -24,11 +24,16 @@ export function createOpenProgressLogger(
 /** Returns a callback that logs the start and the end of a move to another backend, and its progress if it is slow. */
 export function createMoveLogger(clock: Clock, deliver: (messages: readonly FromNode[]) => void): (move: MoveProgress) => void {
   let loggedAt = clock.now();
+  let hasWarned = false;
   return ({ from, to, fraction }) => {
     const now = clock.now();
     if (fraction > 0 && fraction < 1 && now - loggedAt < OPEN_PROGRESS_INTERVAL_MS) return;
     loggedAt = now;
     const message = fraction < 1 ? "moving data to another record store" : "moved data to another record store";
-    deliver([{ kind: "log", level: "info", message, fields: { from, to, percent: Math.round(fraction * 100) } }]);
+    const fields = { from, to, percent: Math.round(fraction * 100) };
+    // A move that takes long enough for a progress report must not be silent in an application without a log.
+    const isUrgent = fraction > 0 && fraction < 1 && !hasWarned;
+    hasWarned ||= isUrgent;
+    deliver([{ kind: "log", level: "info", message, fields, ...(isUrgent && { isUrgent }) }]);
   };
 }
