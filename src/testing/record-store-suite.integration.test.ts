@@ -22,8 +22,9 @@ let moduleCount = 0;
 function suiteOf(open: "openSegmentRecordStore" | "openSqliteRecordStore", methods = ""): readonly SuiteCase[] {
   const module = join(directory, `store-${moduleCount++}.mjs`);
   const source = `import { ${open} } from "${compiledUrl("src/storage/index.ts").href}";
+    let latest;
     export default async (path) => {
-      const store = await ${open}(path);
+      const store = (latest = await ${open}(path));
       const pending = [];
       const own = ["get", "entries", "write", "sync", "bytes", "close"].map((name) => [name, store[name].bind(store)]);
       return { ...Object.fromEntries(own), ${methods} };
@@ -95,6 +96,11 @@ describe("the suite rejects a store that", () => {
       "async write(batch) { await new Promise((resolve) => setTimeout(resolve, batch.puts.length / 100)); await store.write(batch); }",
       /call order/,
       /the last batch/,
+    ],
+    "keeps its database in a variable of the module": [
+      "write: (batch) => latest.write(batch), entries: (range) => latest.entries(range)",
+      /open together/,
+      /one of two open stores/,
     ],
     "tears a batch": [
       `async write({ puts, deletes }) {

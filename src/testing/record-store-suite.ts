@@ -5,6 +5,7 @@ import { toModuleSetting } from "../storage/backends/module-setting.ts";
 import { assertEqual, type SuiteCase } from "../storage/log-store-suite.ts";
 import { numberKey } from "../storage/records/record-index.ts";
 import { checkCrashes, inTemporaryDirectory } from "./node-store-crashes.ts";
+import { checkDirectories } from "./node-store-directories.ts";
 import type { ModuleRef, RecordRange, RecordStore } from "../storage/records/record-store.ts";
 import { encodeText } from "../host/text.ts";
 
@@ -44,7 +45,11 @@ export function recordStoreSuite(
     name: "a killed process loses no synced batch, and leaves none torn or out of order",
     run: () => inTemporaryDirectory((path) => checkCrashes({ ...setting, path }, open)),
   };
-  return [...createCases(open, { ...CASES, ...PERSISTENT_CASES }), crashCase];
+  const directoryCase = {
+    name: "stores that are open together keep their own records, in directories that may be renamed",
+    run: () => inTemporaryDirectory((path) => checkDirectories(path, open)),
+  };
+  return [...createCases(open, { ...CASES, ...PERSISTENT_CASES }), directoryCase, crashCase];
 }
 
 function createCases(open: (path: string) => Promise<RecordStore>, cases: Cases): SuiteCase[] {

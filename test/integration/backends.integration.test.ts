@@ -7,6 +7,7 @@ import {
   readFileSync,
   readdirSync,
   renameSync,
+  rmSync,
   symlinkSync,
   writeFileSync,
   writeSync,
@@ -126,6 +127,34 @@ test("a missing or edited module is named and never called corrupt, and a moved 
   await assertKept({ dataDir }, url);
 });
 
+test("a module whose file now has another name or another encoding is not called corrupt", TIMEOUT, async () => {
+  const { module } = writeModule("a", 'export const name = "first";');
+  const dataDir = await createDirectory({ module });
+  const source = readFileSync(module, "utf8");
+  const reversing = `import { openSegmentRecordStore } from "${pathToFileURL(repoPath("dist/storage.js")).href}";
+    export default async (path) => {
+      const store = await openSegmentRecordStore(path + "/a");
+      const get = store.get.bind(store);
+      return Object.assign(store, { get: async (key) => (await get(key))?.reverse() });
+    };`;
+  for (const [name, message] of [
+    ["second", /needs the record store first, .*store\.mjs no longer exports that name/],
+    ["first", /needs the record store first, .* has changed how it stores data/],
+  ] as const) {
+    writeFileSync(module, `${reversing} export const name = "${name}";`);
+    await assert.rejects(open({ dataDir, recordStore: { module } }), { code: "INCOMPATIBLE", message });
+  }
+  writeFileSync(module, source);
+  await assertKept({ dataDir }, "first");
+});
+
+test("a module that gains a name keeps its data", TIMEOUT, async () => {
+  const { module } = writeModule("a");
+  const dataDir = await createDirectory({ module });
+  writeFileSync(module, `${readFileSync(module, "utf8")} export const name = "a";`);
+  await assertKept({ dataDir, recordStore: { module } }, "a");
+});
+
 test(
   "root does not run the module that another user's directory names",
   { skip: process.geteuid?.() !== 0 && "requires root" },
@@ -165,6 +194,45 @@ test("a value that has changed in a SQLite file is CORRUPT, although SQLite does
   overwrite(0);
   await assert.rejects(open({ dataDir }), { code: "CORRUPT", message: /not a database/ });
 });
+
+for (const file of ["records.sqlite", "records.sqlite-wal"]) {
+  const options = { ...TIMEOUT, skip: process.platform === "win32" && "an open file cannot be deleted" };
+  test(`no write is acknowledged once the log's ${file} has been deleted`, options, async () => {
+    const dataDir = newDirectory();
+    await using engine = await open({ dataDir, recordStore: "sqlite" });
+    await engine.put("config", "kept");
+    const log = readdirSync(dataDir).find((name) => name.startsWith("log-"))!;
+    rmSync(path.join(dataDir, log, file));
+    await assert.rejects(engine.put("config", "lost"), { message: /disk failure: .* \(the file is missing/ });
+  });
+}
+
+test(
+  "SQLite opens no temporary file, which would fail on a read-only root file system",
+  { ...TIMEOUT, skip: process.platform !== "linux" && "requires /proc" },
+  () => {
+    // A large batch yields within its transaction, and such a file stays open until the commit.
+    const script = `import { readdirSync, readlinkSync } from "node:fs";
+      import { openSqliteRecordStore } from "d-engine/storage";
+      const store = await openSqliteRecordStore(process.argv[1]);
+      const watch = () => {
+        for (const descriptor of readdirSync("/proc/self/fd")) {
+          try {
+            console.log(readlinkSync("/proc/self/fd/" + descriptor));
+          } catch {}
+        }
+        setImmediate(watch).unref();
+      };
+      watch();
+      const keys = Array.from({ length: 2048 }, (_, at) => new Uint8Array(Uint32Array.of(at).buffer));
+      for (const fill of [1, 2])
+        await store.write({ puts: keys.map((key) => [key, new Uint8Array(4000).fill(fill)]), deletes: [] });
+      await store.close();`;
+    const openFiles = runNode(ROOT, "--input-type=module", "-e", script, newDirectory());
+    assert.match(openFiles, /records\.sqlite-wal$/m);
+    assert.doesNotMatch(openFiles, /\(deleted\)$/m);
+  },
+);
 
 test("serve takes a flag, and the status, the doctor, snapshots and recovery work on SQLite", TIMEOUT, async (t) => {
   const { program, address, directory } = await startServer(t, ["--record-store", "sqlite"]);

@@ -11,6 +11,7 @@
  */
 import { decodeEntries } from "../../core/raft/entry.ts";
 import { EMPTY_BYTES } from "../../core/bytes.ts";
+import { EngineError } from "../../errors.ts";
 import { FileError } from "../../host/files/file-system.ts";
 import { zlibCrc32 } from "../../host/node-builtins.ts";
 import { WAL_SLICE_BYTES } from "../limits.ts";
@@ -76,7 +77,10 @@ class DataCopier {
     if (store !== null && (await source.stores.handle({ kind: "openStore", store })) === undefined)
       throw corruptFileError(store, 0, "a store header", "none");
     this.#totalBytes = 2 * (source.stores.liveBytes + source.log.usedBytes);
-    const { record, digest } = await this.#copy();
+    const oldNames = new Set(this.#options.fileSystem.list(this.#options.directory));
+    const { record, digest } = await this.#copy().catch((error: unknown) => {
+      throw this.#isCorruptCopy(error, oldNames) ? this.#badCopyError(String(error)) : error;
+    });
     const found = await this.#readBack(record).catch((error: unknown) => {
       // CORRUPT would blame the member's data, and get the member replaced.
       throw FileError.is(error) ? error : this.#badCopyError(String(error));
@@ -160,6 +164,14 @@ class DataCopier {
     // A backend's own sizes are approximate.
     this.#move.onProgress(Math.min(1, this.#readBytes / (this.#totalBytes || 1)));
     await this.#options.pause();
+  }
+
+  /** Returns whether an error reports damage in the files that the move has created, rather than in the member's data. */
+  #isCorruptCopy(error: unknown, oldNames: ReadonlySet<string>): boolean {
+    if (!EngineError.is(error, "CORRUPT")) return false;
+    const { fileSystem, directory } = this.#options;
+    const newNames = fileSystem.list(directory).filter((name) => !oldNames.has(name));
+    return newNames.some((name) => error.details.path.startsWith(`${directory}/${name}`));
   }
 
   #badCopyError(reason: string): FileError {

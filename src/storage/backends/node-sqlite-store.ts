@@ -3,9 +3,9 @@
  * one durable transaction, and other programs can read it while it is in use.
  */
 // oxlint-disable-next-line no-restricted-imports -- SQLite writes these files itself, and not through a FileSystem
-import { statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { invalidArgument, messageOf } from "../../errors.ts";
-import { withOpenFile } from "../../host/files/file-system.ts";
+import { FileError, withOpenFile } from "../../host/files/file-system.ts";
 import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "../records/record-store.ts";
 
@@ -105,6 +105,8 @@ export async function openSqliteStore(path: string, { sync }: { readonly sync: b
 
 function prepareDatabase(database: Database, sync: boolean): void {
   database.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}; PRAGMA synchronous = ${sync ? "FULL" : "OFF"}; PRAGMA fullfsync = ON`);
+  // A statement's undo journal would otherwise go to /tmp, which may be full, or read-only as in a hardened container.
+  database.exec("PRAGMA temp_store = MEMORY");
   // Setting auto_vacuum is a write, which an existing database on a full disk must not need.
   if (database.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'records'").get() === undefined) {
     // Without auto_vacuum, deletions would never return space to a full disk. WITHOUT ROWID is slow with large values.
@@ -128,6 +130,8 @@ function unlessFull(run: () => void): void {
 class SqliteStore implements RecordStore {
   readonly #database: Database;
   readonly #file: string;
+  /** The database's file, and its WAL unless a tool has changed the journal mode. */
+  readonly #openFiles: readonly string[];
   readonly #statements: Readonly<Record<"get" | "range" | "begin" | "commit", Statement>>;
   readonly #put: Change;
   readonly #delete: Change;
@@ -140,6 +144,7 @@ class SqliteStore implements RecordStore {
   constructor(database: Database, file: string) {
     this.#database = database;
     this.#file = file;
+    this.#openFiles = [file, `${file}-wal`].filter((path) => existsSync(path));
     // Some versions of Node.js bind an empty array as NULL.
     this.#statements = {
       get: database.prepare("SELECT value FROM records WHERE key = ?"),
@@ -188,9 +193,12 @@ class SqliteStore implements RecordStore {
     });
   }
 
-  /** Each commit has synced. */
+  /** Each commit has synced. But SQLite keeps writing to a file that has been deleted, and nothing in that one is durable. */
   sync(): Promise<void> {
-    return this.#inOrder(() => {});
+    return this.#inOrder(() => {
+      const path = this.#openFiles.find((each) => !existsSync(each));
+      if (path !== undefined) throw new FileError({ operation: "write", path, errno: "ENOENT" });
+    });
   }
 
   bytes(): { readonly used: number; readonly free: number } {

@@ -144,6 +144,10 @@ describe("a move is canceled, and the data stays, if the new backend", () => {
         write: ({ puts }) =>
           store.write({ puts: puts.map(([key, value]) => [key, value.map((byte) => byte & 127)]), deletes: [] }),
       })),
+    "calls its own files corrupt": (fileSystem) =>
+      withMethods(fileSystem, () => ({
+        write: () => Promise.reject(Object.assign(new Error("bad block"), { code: "CORRUPT" })),
+      })),
     "lacks a method": (fileSystem) => withMethods(fileSystem, () => ({ sync: undefined as never })),
   };
   for (const [problem, choose] of Object.entries(backends)) {

@@ -75,7 +75,11 @@ async function loadRecorded({ backends, directory }: OpenDataOptions, { name, se
   const isRelocated = typeof configured === "object" && backends.configured!.name === name;
   const wanted = isRelocated ? { module: configured.module, options: optionsOf(setting) } : setting;
   try {
-    return { ...(await backends.load(wanted, isRelocated)), name };
+    const backend = await backends.load(wanted, isRelocated);
+    // A module may gain a name, but another name means another format.
+    if (backend.name !== name && typeof setting === "object" && setting.module !== name)
+      throw new Error(`${setting.module} no longer exports that name`);
+    return { ...backend, name };
   } catch (error) {
     const reason = EngineError.is(error, "INVALID_ARGUMENT") ? error.details.reason : messageOf(error);
     const advice = `. Make that module available. If it has moved, set \`recordStore\` to it, and let it export name = "${name}"`;

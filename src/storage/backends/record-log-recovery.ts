@@ -12,7 +12,7 @@ import { checkFeatureLevel, corruptDataError, formatVersionError, isNoSpace } fr
 import type { BackendRecord } from "./backend-file.ts";
 import { unavailableBackendError } from "./storage-backend.ts";
 import type { StoreOpener } from "../records/record-store.ts";
-import { CheckedStore, closeOnError } from "../records/checked-store.ts";
+import { CheckedStore, closeOnError, isChecksumMismatch } from "../records/checked-store.ts";
 import {
   ENTRY_TAG,
   HEAD_KEY,
@@ -75,15 +75,15 @@ async function readEnds(
   store: CheckedStore,
   record: BackendRecord,
 ): Promise<{ readonly head: RecordLogHead; readonly sequence: number; readonly lastIndex: number }> {
-  const headBytes = await store.get(HEAD_KEY);
-  const tip = await store.get(TIP_KEY);
-  // An edited module is likelier than a store that has lost everything without an error.
-  if (headBytes === undefined && tip === undefined && record.setting !== "sqlite") {
+  // An edited module is likelier than a store that has lost or changed everything without an error.
+  if (record.setting !== "sqlite" && !(await recognizesLog(store))) {
     const problem =
       `${record.setting.module} finds no log in ${store.path}. If the module has changed how it stores data, ` +
       "restore its earlier version, and give the new one another file and another `name`";
     throw unavailableBackendError(directory, record.name, problem);
   }
+  const headBytes = await store.get(HEAD_KEY);
+  const tip = await store.get(TIP_KEY);
   const head = (headBytes && decodeJson(headBytes)) as RecordLogHead | undefined;
   if (head !== undefined && head.version !== RECORD_LOG_VERSION)
     throw formatVersionError(store.path, { found: head.version, supported: RECORD_LOG_VERSION });
@@ -97,6 +97,18 @@ async function readEnds(
   const baseIndex = head.base.meta.lastIncludedIndex;
   if (baseIndex < head.firstIndex - 1 || baseIndex > lastIndex) throw corruptLogError(store, "a base outside the log");
   return { head, sequence, lastIndex };
+}
+
+/** Returns whether the store returns any of the records that every log has, as it was written. */
+async function recognizesLog(store: CheckedStore): Promise<boolean> {
+  for (const key of [HEAD_KEY, TIP_KEY, VOTE_KEY]) {
+    try {
+      if ((await store.get(key)) !== undefined) return true;
+    } catch (error) {
+      if (!isChecksumMismatch(error)) throw error;
+    }
+  }
+  return false;
 }
 
 async function readEntries(

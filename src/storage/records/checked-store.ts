@@ -11,6 +11,7 @@ import { corruptDataError } from "../storage-errors.ts";
 import type { RecordBatch, RecordRange, RecordStore, StoreOpener } from "./record-store.ts";
 
 const CHECKSUM_BYTES = 4;
+const CHECKSUM_MISMATCH = "a checksum mismatch";
 const METHODS = ["get", "entries", "write", "sync", "bytes", "close"] as const;
 
 /** The `operation` of a failed write. With ENOSPC, such a write has changed nothing, and may be repeated. */
@@ -92,9 +93,14 @@ export class CheckedStore {
     const value = new Uint8Array(stored.buffer, stored.byteOffset, Math.max(0, end));
     const expected = stored[end]! | (stored[end + 1]! << 8) | (stored[end + 2]! << 16) | (stored[end + 3]! << 24);
     if (end >= 0 && expected >>> 0 === zlibCrc32(value, zlibCrc32(key))) return value;
-    const found = `a checksum mismatch in record ${Array.from(key, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+    const found = `${CHECKSUM_MISMATCH} in record ${Array.from(key, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
     throw corruptDataError(`${this.path} is corrupt: found ${found}`, this.path, "valid records", found);
   }
+}
+
+/** Returns whether a store has returned another value than it was given, without noticing any damage itself. */
+export function isChecksumMismatch(error: unknown): boolean {
+  return EngineError.is(error, "CORRUPT") && error.details.found.startsWith(CHECKSUM_MISMATCH);
 }
 
 /** Closes something if `use` rejects, and reports the original error. */
