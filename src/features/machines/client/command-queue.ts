@@ -86,6 +86,8 @@ interface Batch {
 }
 
 export class CommandQueue {
+  /** The revision of the last batch that was sent. It is infinite while that is in flight, and 0 if it has failed. */
+  lastSent: { revision: Revision } = { revision: 0 };
   readonly #runtime: MachineRuntime;
   readonly #host: QueueHost;
   readonly #maxCommandBytes: number;
@@ -238,13 +240,19 @@ export class CommandQueue {
     const bytes = encodeLogEntry(entry);
     const batch: Batch = { key: log.nextKey(revision), calls, decoded: { entry, bytes: bytes.length } };
     this.#batch = batch;
+    const sent = (this.lastSent = { revision: Number.POSITIVE_INFINITY });
     log.append(batch.key, bytes, { timeoutMs: Math.max(1, Math.round(deadline - waits.now)) }).then(
       (committedAt) => {
+        sent.revision = committedAt ?? 0;
+        waits.notify();
         if (committedAt === undefined) return this.#failBatch(batch, machineNotFoundError(log.keys.name));
         batch.revision = committedAt;
         this.checkForLostResults();
       },
-      (error: unknown) => this.#failBatch(batch, asEngineError(error)),
+      (error: unknown) => {
+        sent.revision = 0;
+        this.#failBatch(batch, asEngineError(error));
+      },
     );
   };
 

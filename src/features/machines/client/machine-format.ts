@@ -137,9 +137,15 @@ export function decodeLogEntry(packed: Uint8Array): DecodedEntry | undefined {
   const entry = (bytes && decodeJson(bytes)) as MachineLogEntry | undefined;
   const isValid =
     entry?.kind === "commands"
-      ? Number.isFinite(entry.atMs) && Array.isArray(entry.commands) && entry.commands.every(Array.isArray)
+      ? Number.isFinite(entry.atMs) && Array.isArray(entry.commands) && entry.commands.every(isLoggedCommand)
       : ["check", "verdict", "upgrade"].includes(entry?.kind ?? "");
   return isValid ? { entry: entry!, bytes: bytes!.length } : undefined;
+}
+
+function isLoggedCommand(command: unknown): boolean {
+  if (!Array.isArray(command)) return false;
+  const key: unknown = (command as unknown as LoggedCommand)[2]?.key;
+  return key === undefined || typeof key === "string";
 }
 
 export function parseManifest(bytes: Uint8Array): SnapshotManifest | undefined {

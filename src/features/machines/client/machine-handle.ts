@@ -45,6 +45,8 @@ const KNOWN_OPEN: ReadonlySet<string> = new Set([...CALL_OPTIONS, "onError", "if
 const KNOWN_QUERY: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "minRevision", "maxStalenessMs"]);
 /** A process that opens and cannot serve waits this long, beyond the TTL of their leases, for others to help or to leave. */
 const HELP_TIMEOUT_MS = 5_000;
+/** How long close() waits for a batch in flight, in case the cluster has lost its quorum. */
+const LAST_BATCH_TIMEOUT_MS = 1_000;
 
 export async function openMachine(scope: Scope, definition: MachineDefinition, options: MachineOptions = {}): Promise<Machine> {
   checkOptions(options, KNOWN_OPEN, "options");
@@ -286,7 +288,11 @@ class MachineHandle {
   }
 
   async #close(): Promise<void> {
-    if (this.#isOpen && !this.#runtime.stopped.isCancelled()) await this.#checkpointer.flush();
+    const { stopped, waits } = this.#runtime;
+    // The last snapshot must include a batch that is still in flight, or the next release would need this code to replay it.
+    const hasAppliedOwn = (): boolean => stopped.isCancelled() || this.#revision >= this.#queue.lastSent.revision;
+    await waits.until(hasAppliedOwn, LAST_BATCH_TIMEOUT_MS).catch(() => {});
+    if (this.#isOpen && !stopped.isCancelled()) await this.#checkpointer.flush();
     this.#stop();
     await this.#registry.close();
     this.#scope.unregister(this);

@@ -168,3 +168,18 @@ test("keys that were changed by hand are reported, and are not taken for the mac
   await engine.delete({ prefix: `${prefix}snapshots/` });
   await assert.rejects(engine.machine(ledgerWithFee(1)), { code: "CORRUPT", message: /a snapshot with the hash/ });
 });
+
+test("a forged request for a snapshot gets one, and a forged entry is ignored", async (t) => {
+  const cluster = await openLedgerCluster(t, { nodes: 1 });
+  const engine = cluster.engine("n1");
+  const machine = await engine.machine(ledgerWithFee(1));
+  const prefix = "__d-engine/machines/ledger/";
+  await engine.put(`${prefix}control/processes/forged`, JSON.stringify({ version: 1, status: "stuck", needsRevision: 1e15 }));
+  await cluster.clock.advance(100);
+  assert.match(await engine.metrics(), /d_engine_machine_snapshots_total\{machine="ledger"\} 1\n/);
+  const warnings = t.mock.method(process, "emitWarning", () => {});
+  const entry = { kind: "commands", version: 1, atMs: 0, commands: [["pay", 1, { key: null }]] };
+  await engine.put(`${prefix}log/forged`, `\0${JSON.stringify(entry)}`);
+  assert.equal(await machine.execute("pay", 9), 990);
+  assert.match(String(warnings.mock.calls[0]?.arguments[0]), /which is not a log entry/);
+});

@@ -171,3 +171,15 @@ test("a command that was added without a new version stops the other processes u
   assert.match(errors[0]!.message, /has the command empty in its log/);
   assert.equal(await old.query(({ balance }) => balance), 0);
 });
+
+test("close() with a command in flight leaves nothing that needs the old rules", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const machine = await cluster.engine("n1").machine(V1);
+  for (const { name } of cluster.engines) cluster.disk(name, "slow");
+  const rejected = assert.rejects(machine.execute("pay", 9), { code: "CLOSED", mayHaveApplied: true });
+  await cluster.clock.advance(1);
+  await machine.close();
+  await rejected;
+  const next = await cluster.engine("n2").machine(ledgerWithFee(2, 2), quiet);
+  assert.equal(await next.execute("pay", 8), 980);
+});

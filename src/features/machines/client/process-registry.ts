@@ -142,8 +142,11 @@ export class ProcessRegistry {
       this.lock = kv && { session: Buffer.from(kv.value).toString(), modRevision: kv.modRevision, seenAt: host.clock.now() };
     } else if (key.startsWith(keys.processes)) {
       const record = kv && parseProcessRecord(kv.value);
-      if (record === undefined) this.processes.delete(key.slice(keys.processes.length));
-      else this.processes.set(key.slice(keys.processes.length), { ...record, registeredAt: kv!.createRevision });
+      const session = key.slice(keys.processes.length);
+      if (record === undefined) return void this.processes.delete(session);
+      // A forged revision in the future would cause one snapshot after another.
+      const needsRevision = Math.min(record.needsRevision ?? 0, kv!.modRevision);
+      this.processes.set(session, { ...record, needsRevision, registeredAt: kv!.createRevision });
     }
   }
 }

@@ -109,6 +109,14 @@ test("a value that a snapshot would lose is rejected, unless the machine has a c
       id = 1;
     })(),
     () => {},
+    new (class Counters extends Map {})(),
+    new (class Stack extends Array {})(),
+    new (class ZonedDate extends Date {})(0),
+    {
+      get total(): number {
+        return 1;
+      },
+    },
     Symbol("a"),
     Buffer.from("a"),
     /a/,

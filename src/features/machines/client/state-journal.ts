@@ -12,7 +12,7 @@
 import { describeObject } from "../../../client/validation.ts";
 import { equalBytes } from "../../../core/bytes.ts";
 import { zlibCrc32 } from "../../../host/node-builtins.ts";
-import { isObjectValue, kindOfValue } from "./machine-values.ts";
+import { isObjectValue, kindOfValue, type ValueKind } from "./machine-values.ts";
 import { createDraft, draftOf, type DraftHost } from "./state-drafts.ts";
 
 const LISTED_DRAFTS_MAX = 8;
@@ -124,7 +124,7 @@ export class StateJournal implements DraftHost {
 
   #adopt(value: object): void {
     const kind = kindOfValue(value);
-    if (this.#isStrict && (kind === "instance" || kind === "other")) throw unsupportedError(describeObject(value));
+    if (this.#isStrict && !survivesSnapshots(value, kind)) throw unsupportedError(describeObject(value));
     if (this.#isStrict && Buffer.isBuffer(value))
       throw new TypeError("a state cannot keep a Buffer; store new Uint8Array(buffer)");
     if (kind === "date") this.admit(Number(value));
@@ -147,6 +147,8 @@ export class StateJournal implements DraftHost {
     if (this.#isStrict && !isArray && (Object.hasOwn(object, "__proto__") || Object.getOwnPropertySymbols(object).length > 0))
       throw unsupportedError("a property that is named __proto__ or by a symbol");
     const adopt = (key: string | number): void => {
+      if (this.#isStrict && !isArray && !("value" in Object.getOwnPropertyDescriptor(object, key)!))
+        throw unsupportedError(`the getter or setter ${key}`);
       const child = object[key];
       const stored = this.admit(child, hashPrimitive(0, key));
       if (!Object.is(stored, child)) object[key] = stored;
@@ -168,6 +170,13 @@ export class StateJournal implements DraftHost {
     this.isOpen = false;
     for (let undo; (undo = this.#undos.pop()) !== undefined;) undo();
   }
+}
+
+/** A subclass of a built-in class would come back as that class. The test counts prototypes, so it also works across realms. */
+function survivesSnapshots(value: object, kind: ValueKind): boolean {
+  if (kind === "object" || kind === "bytes") return true;
+  if (kind === "instance" || kind === "other") return false;
+  return Object.getPrototypeOf(Object.getPrototypeOf(Object.getPrototypeOf(value))) === null;
 }
 
 function unsupportedError(what: string): TypeError {
