@@ -23,6 +23,25 @@ test("a function that returns runs once per leadership and keeps its signal, and
   await sim.wait(work.close());
 });
 
+test("a function that ignores its signal is reported, and runs again when its member leads again", async (context) => {
+  const sim = await Replicas.open(context);
+  const [follower, , leader] = sim.engines;
+  const tokens: number[] = [];
+  const errors: unknown[] = [];
+  leader.whileLeader("hangs", { onError: (error) => errors.push(error) }, async ({ token, signal }) => {
+    await (tokens.push(token) === 1 ? new Promise(() => {}) : whenAborted(signal));
+  });
+  await sim.advance(500);
+  await sim.wait(leader.cluster.moveLeader(follower.memberId));
+  await sim.advance(1_000);
+  await sim.wait(leader.cluster.moveLeader(leader.memberId));
+  await sim.advance(3_000);
+  assert.deepEqual([tokens.length, errors], [1, []]);
+  await sim.advance(2_000);
+  assert.match(String(errors), /^TimeoutError: the function of hangs is still running 5000 ms after its signal aborted/);
+  assert.ok(tokens.length === 2 && tokens[1]! > tokens[0]!);
+});
+
 test("during a deployment that replaces a singleton, the leader waits for it as for any holder", async (context) => {
   const sim = await Replicas.open(context);
   const old = sim.engines[0].singleton("job", ({ signal }) => whenAborted(signal));

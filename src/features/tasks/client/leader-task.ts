@@ -8,8 +8,9 @@ import type { KeyValue } from "../../../client/kv.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { checkCallback, checkOptions } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
-import { onAbort, type Cancellation } from "../../../host/async/cancellation.ts";
+import { Cancellation, onAbort } from "../../../host/async/cancellation.ts";
 import { decodeText } from "../../../host/text.ts";
+import type { Clock, Timer } from "../../../host/time/clock.ts";
 import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
 import type { LockContext } from "../../locks/api.ts";
 import { isCandidate } from "../../locks/client/lock-keys.ts";
@@ -43,7 +44,7 @@ export function startLeaderTask(
   checkCallback(work, "fn");
   // A function that has returned may have left timers or listeners, which rely on the signal.
   const runForTenure = async (context: LockContext): Promise<void> => {
-    await work(context);
+    await abandonIfStuck(scope.host.clock, name, context.signal, work(context));
     await new Promise<void>((resolve) => onAbort(context.signal, resolve));
   };
   return startSingleton(scope, name, { ...options, rebalance: false }, runForTenure, {
@@ -54,6 +55,29 @@ export function startLeaderTask(
       return formatClaim(claim);
     },
   });
+}
+
+/**
+ * Settles as `running` does, but rejects if that outlasts the loss of the leadership for as long as a successor waits. Otherwise
+ * the work would run nowhere once this member leads again. close() has its own grace period.
+ */
+async function abandonIfStuck(clock: Clock, name: string, signal: AbortSignal, running: unknown): Promise<void> {
+  const stuck = new Cancellation();
+  const timeoutMs = PREDECESSOR_GRACE_MS;
+  const message = `the function of ${name} is still running ${timeoutMs} ms after its signal aborted, and may overlap the next run`;
+  let timer: Timer | undefined;
+  const undo = onAbort(signal, () => {
+    if (!EngineError.is(signal.reason, "LOST")) return;
+    timer = clock.setTimer(timeoutMs, () =>
+      stuck.cancel(() => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "function" })),
+    );
+  });
+  try {
+    await stuck.race(Promise.resolve(running));
+  } finally {
+    undo();
+    timer?.cancel();
+  }
 }
 
 /** Resolves with the term once this member leads, and cancels `tenure` when that ends. */
