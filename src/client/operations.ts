@@ -59,7 +59,8 @@ export function createOperations(parts: OperationParts): Operations {
     cluster: new ClusterCalls(context, () => status.members.value, random),
     // Every user may list the members.
     listMembers: (options) => status.readMembers(options),
-    watchMembers: (options = {}) => status.members.watch(options, context.processRef),
+    // A cluster always has a member, so an empty list only means that this one is still starting.
+    watchMembers: (options = {}) => status.members.watch(options, context.processRef, ({ members }) => members.length > 0),
   };
   return operations;
 }

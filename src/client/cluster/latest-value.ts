@@ -37,14 +37,23 @@ export class LatestValue<T> {
     for (const wake of this.#waiters) wake();
   }
 
-  /** The public form of subscribe(). Like every stream, it keeps the process alive, and throws ABORTED if its signal aborts. */
-  watch(options: { readonly signal?: AbortSignal | undefined }, processRef: ProcessRef): AsyncIterableIterator<T> {
+  /**
+   * The public form of subscribe(). Like every stream, it keeps the process alive, and throws ABORTED if its signal aborts.
+   * It skips the values for which `isKnown` returns false.
+   */
+  watch(
+    options: { readonly signal?: AbortSignal | undefined },
+    processRef: ProcessRef,
+    isKnown: (value: T) => boolean = () => true,
+  ): AsyncIterableIterator<T> {
     const signal = checkSubscribeOptions(options);
     const values = this.subscribe(signal);
     const next = async (): Promise<IteratorResult<T>> => {
-      const result = await values.next().finally(processRef.retain());
-      throwIfCallAborted(signal);
-      return result;
+      for (;;) {
+        const result = await values.next().finally(processRef.retain());
+        throwIfCallAborted(signal);
+        if (result.done === true || isKnown(result.value)) return result;
+      }
     };
     return { ...values, next };
   }

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../../engine/engine.ts";
+import { FaultyCluster } from "../../testing/test/faulty-cluster.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 import type { Members } from "../cluster.ts";
 import { Replicas } from "../test/replicas.ts";
@@ -131,4 +132,20 @@ test("a member in a crash loop is reported as dead until it is stable", async (c
   assert.equal(changes.at(-1), false);
   await sim.advance(10_000);
   assert.equal(changes.at(-1), true);
+});
+
+test("no event has an empty list, or reports a joining member as dead to the others", async (context) => {
+  const sim = new FaultyCluster({ seed: 1, nodes: 3, joiners: 1 });
+  context.after(() => sim.nodes.forEach((node) => sim.kill(node)));
+  const events: string[] = [];
+  sim.onOpened = ({ name }, engine) => follow(engine.watchMembers(), (members) => events.push(`${name}: ${summarize(members)}`));
+  for (const name of ["n1", "n2"]) sim.start(sim.node(name));
+  await sim.scheduler.advance(5_000);
+  sim.start(sim.node("n3"));
+  await sim.scheduler.advance(5_000);
+  assert.ok(events.some((event) => /^n1: .*n3 alive/.test(event)));
+  assert.deepEqual(
+    events.filter((event) => /: $|n3 dead/.test(event)),
+    [],
+  );
 });

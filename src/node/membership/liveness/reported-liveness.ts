@@ -24,12 +24,16 @@ const RELAPSE_TIMEOUTS = 30;
 const LIST_TIMEOUTS = 3;
 
 class PeerReport {
-  isAlive = false;
+  isAlive: boolean;
   /** When `isAlive` changes, unless the peer contradicts that first. */
   changesAt: number = Number.POSITIVE_INFINITY;
   /** 0 until the first failure, so that a peer is alive from its first connection. */
   recoveryTimeouts = 0;
   recoveredAt: number = Number.NEGATIVE_INFINITY;
+
+  constructor(isAlive: boolean) {
+    this.isAlive = isAlive;
+  }
 }
 
 export class ReportedLiveness implements PolledComponent {
@@ -59,6 +63,7 @@ export class ReportedLiveness implements PolledComponent {
     if (raft.role === "leader") this.#broadcast(raft, peers, now);
     this.#probe(raft, peers, now);
     for (const peer of this.#reports.keys()) if (!peers.includes(peer)) this.#reports.delete(peer);
+    for (const peer of peers) if (!this.#reports.has(peer)) this.#reports.set(peer, new PeerReport(hasJustJoined(raft, peer)));
     const alivePeers = peers.filter((peer) => this.#update(peer, this.#responds(raft, peer, now), now));
     if (!areEqual(alivePeers, this.alivePeers)) this.alivePeers = alivePeers;
     const downPeers = peers.filter((peer) => this.#liveness.isDown(peer));
@@ -105,8 +110,7 @@ export class ReportedLiveness implements PolledComponent {
   /** Returns whether the peer is now reported as alive. */
   #update(peer: MemberId, responds: boolean, now: number): boolean {
     const { electionTimeoutMs } = this.#context.options;
-    let report = this.#reports.get(peer);
-    if (report === undefined) this.#reports.set(peer, (report = new PeerReport()));
+    const report = this.#reports.get(peer)!;
     if (responds === report.isAlive) {
       report.changesAt = Number.POSITIVE_INFINITY;
       return responds;
@@ -127,6 +131,13 @@ export class ReportedLiveness implements PolledComponent {
     }
     return responds;
   }
+}
+
+/** Its request to join shows that a new peer is running, although it accepts connections only once it has its log. */
+function hasJustJoined(raft: Raft, peer: MemberId): boolean {
+  const { learners, members } = raft.configuration;
+  if (raft.leader === undefined || raft.termAt(raft.configurationIndex) !== raft.term) return false;
+  return learners.includes(peer) && members.some(({ id, incarnation }) => id === peer && incarnation !== "");
 }
 
 function areEqual(left: readonly MemberId[], right: readonly MemberId[]): boolean {
