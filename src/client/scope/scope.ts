@@ -191,8 +191,8 @@ export class Scope implements WorkControl {
   }
 
   /**
-   * Settles like a call that a program awaits as it starts. If `handleSignals` closes the client under that call, it never settles,
-   * like Engine.open(): the process is about to exit, and a rejection would crash it before the client has closed.
+   * Settles like a call that a program awaits as it starts. If `handleSignals` closes the client under that call, it never
+   * settles, like Engine.open(): the process is about to exit, and a rejection would crash it before the client has closed.
    */
   async awaitStart<T>(starting: Promise<T>): Promise<T> {
     try {

@@ -1,12 +1,12 @@
 /** Replicated state machines. See docs/guides/state-machines.md. */
-import type { BackgroundOptions } from "../../client/background-work.ts";
+import type { ErrorContext } from "../../client/background-work.ts";
 import type { Bytes, CallOptions, ReadOptions, Revision } from "../../client/kv.ts";
 import type { DocumentSchema } from "../../client/schema.ts";
 
 /** What a command may use in place of the clock and `Math.random()`. Every process sees the same values. */
 export interface MachineContext {
   /** The cluster's time when the command was sent. It never goes backwards within a machine. */
-  readonly now: Date;
+  readonly sentAt: Date;
   /** The command's position in the log. Commands that were sent together share it. */
   readonly revision: Revision;
   /** Returns a number from 0 up to, but not including, 1. Whoever may read the machine's keys can compute it. */
@@ -124,7 +124,7 @@ export interface MachineOptions extends CallOptions {
    * Receives what goes wrong in the background: a divergence, a failed snapshot or migration, and the reason why this
    * process stops serving. By default, errors go to the client's `log`, or without one become process warnings.
    */
-  readonly onError?: BackgroundOptions["onError"];
+  readonly onError?: ((error: unknown, context: ErrorContext) => unknown) | undefined;
   /**
    * What opening does if this code does not reproduce the recorded digests, and no other process can supply a snapshot.
    * "reject" is the default. "accept" keeps the state that this code computes, which can change acknowledged results.

@@ -21,7 +21,7 @@ export class LoggedContext implements MachineContext {
     this.#index = index;
   }
 
-  get now(): Date {
+  get sentAt(): Date {
     return dateOf(this.#origin.atMs);
   }
 

@@ -10,7 +10,7 @@ const CLOCK_WAITS_PER_COMMAND = 100;
 const COMMENTS_AND_STRINGS = /\/\/.*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'/g;
 const FORBIDDEN_CALL = /\b(?:Math\.random|Date\.now|performance\.now)(?=\()|\bnew Date\b(?!\(\s*[^\s)])/;
 const ADVICE =
-  "Use context.now, context.random() and context.randomUUID(), and nothing else from outside the state and the input";
+  "Use context.sentAt, context.random() and context.randomUUID(), and nothing else from outside the state and the input";
 
 export class DeterminismChecker {
   readonly #machine: string;

@@ -12,8 +12,8 @@ const shop = defineMachine({
   schemas: { restock: z.object({ item: z.string(), count: z.number().int().default(1) }) },
   commands: {
     restock: (state, { item, count }) => state.stock.set(item, (state.stock.get(item) ?? 0) + count).get(item)!,
-    order(state, { item, tags }: { item: string; tags: string[] }, { now, randomUUID }) {
-      state.orders.push({ id: randomUUID(), item, at: now, tags });
+    order(state, { item, tags }: { item: string; tags: string[] }, { sentAt, randomUUID }) {
+      state.orders.push({ id: randomUUID(), item, at: sentAt, tags });
       const left = (state.stock.get(item) ?? 0) - 1;
       if (left < 0) throw Object.assign(new RangeError(`no ${item}`), { code: "SOLD_OUT", stock: state.stock });
       state.stock.set(item, left);
@@ -120,7 +120,7 @@ test("the test cluster names a command that uses Math.random() or the clock", as
       stamp: (state) => void (state.value = read()),
       expire: (state) => void (state.value = Date.now() > 0 ? 1 : 0),
       // A mention of Date.now() is no call.
-      fine: (state, _, { now }) => void ((state.value = new Date(now).getTime()) /* Math.random() */),
+      fine: (state, _, { sentAt }) => void ((state.value = new Date(sentAt).getTime()) /* Math.random() */),
     },
   });
   const machine = await (await openLedgerCluster(t, { nodes: 1 })).engine("n1").machine(careless);
