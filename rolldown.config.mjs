@@ -114,7 +114,8 @@ const CHUNKS = {
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   // Most of what Engine.open needs at first. The modules that call import() are in the next chunk, for tsx's sake.
   "engine-base": [
-    ...["engine-internals", "factory", "options/resolve-options", "urgent-log"].map((name) => `engine/${name}`),
+    ...["engine-internals", "factory", "options/resolve-options"].map((name) => `engine/${name}`),
+    "client/urgent-log",
     "host/files/node-line-output",
     "node/threads/thread-port",
     "sharing/node-options",
@@ -123,7 +124,7 @@ const CHUNKS = {
   ],
   "engine-open": ["sharing/open-shared-engine"],
   // A bucket needs the proxy, which would otherwise bring the whole server with it.
-  engine: ["engine/embedded-engine", "host/network/node-proxy"],
+  engine: ["engine/embedded-engine", "member/member", "host/network/node-proxy"],
   "data-directory": ["engine/directory-lock", "engine/member-identity"],
   // Small modules that a starting replica shares with the backup.
   "backup-base": ["backup/hedge", "backup/log-tail", "backup/upload/forwarded-bucket", "node/consensus/failed-entry"],

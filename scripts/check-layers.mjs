@@ -21,22 +21,21 @@ const LAYERS = {
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
   "discovery/limits.ts": "",
-  "discovery/ledger-messages.ts": "core/raft",
-  protocol: "errors.ts core core/raft core/kv host storage transport discovery/ledger-messages.ts",
-  "discovery/platform": "protocol",
+  protocol: "errors.ts core core/raft core/kv host storage transport",
   client:
-    "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts discovery/platform",
+    "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts",
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
   // The part of discovery that runs on the node's thread. Membership calls it, and it uses membership's lower directories.
-  "discovery/node": "errors.ts core core/raft host transport protocol node discovery/limits.ts discovery/ledger-messages.ts",
-  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts discovery/ledger-messages.ts discovery/node",
+  "discovery/node": "errors.ts core core/raft host transport protocol node discovery/limits.ts",
+  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts discovery/node",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol node client",
   doctor: "protocol client",
-  // The rest runs on the application's thread. Engine.open loads it, and it opens engines in turn.
+  member: "errors.ts core core/raft core/kv host protocol node client backup",
+  // The rest runs on the application's thread. Engine.open loads it, and it starts nodes in turn.
   discovery:
-    "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup engine discovery/limits.ts discovery/ledger-messages.ts discovery/platform discovery/node",
+    "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup member engine discovery/limits.ts discovery/node",
   engine:
-    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup features/client.ts features/lazy-modules.ts features/metrics.ts discovery discovery/limits.ts discovery/platform discovery/ledger-messages.ts",
+    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup member features/client.ts features/lazy-modules.ts features/metrics.ts discovery",
   wire: "errors.ts core core/kv host rpc protocol",
   remote:
     "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
@@ -45,12 +44,18 @@ const LAYERS = {
   server:
     "adapters dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
   sharing:
-    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup engine wire remote discovery/platform",
+    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup member engine wire remote",
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "postgres.ts": "host postgres client backup",
   adapters: "errors.ts host client engine",
   cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts discovery discovery/limits.ts",
   testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery",
+};
+
+/** The only files of discovery that the layers below it may import: one for each thread, and the ledger for a restore. */
+const DISCOVERY_ENTRIES = {
+  node: ["discovery/node/policy.ts"],
+  engine: ["discovery/startup/open-replica.ts", "discovery/running/backup-thread.ts", "discovery/ledger/ledger.ts"],
 };
 
 /**
@@ -135,6 +140,7 @@ function checkImport(file, target) {
   const [importer, imported] = [placeOf(file), placeOf(target)];
   const allows = (list, name) => list.split(" ").includes(name);
   if (importer === undefined) {
+    if (target.startsWith("discovery/") && DISCOVERY_ENTRIES[from]?.includes(target) === false) return from;
     if (imported !== undefined && ENTRY_POINTS.has(file)) return undefined;
     return to === from || allows(LAYERS[from], to) ? undefined : imported?.feature === undefined ? from : "the kernel";
   }

@@ -1,8 +1,7 @@
 /** d-engine/fastify: a plugin that ties a client to the lifecycle of a Fastify application. */
 import type { FastifyInstance, FastifyPluginAsync } from "fastify";
-import { invalidArgument } from "../errors.ts";
 import type { Client } from "../client/client.ts";
-import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";
+import { checkWorkSettings, closeWithFramework, holdApplicationWork, type WorkSettings } from "./work-settings.ts";
 import { workControlOf } from "../client/work-control.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { checkClientHealth } from "./client-health.ts";
@@ -14,14 +13,14 @@ const PRE_CLOSE_TIMEOUT_SHARE = 0.9;
 
 declare module "fastify" {
   interface FastifyInstance {
-    /** The client that dEnginePlugin opened. */
+    /** The client that dEnginePlugin opened or was given. */
     readonly engine: Client;
   }
 }
 
 export interface DEnginePluginOptions extends WorkSettings {
   /** Opens the client, with Engine.open() or connect(). The plugin closes it. */
-  readonly open: () => Client | Promise<Client>;
+  readonly open?: (() => Client | Promise<Client>) | undefined;
   /** Adds a GET route at this path that responds with `{ ready, reasons }`, and with status 503 unless the client is ready. */
   readonly healthPath?: string | undefined;
 }
@@ -29,10 +28,9 @@ export interface DEnginePluginOptions extends WorkSettings {
 async function register(app: FastifyInstance, options: DEnginePluginOptions): Promise<void> {
   const { open, healthPath } = options;
   checkWorkSettings(options);
-  if (typeof open !== "function") throw invalidArgument("open", "must be a function, such as () => Engine.open(options)");
   // The close hook is added before opening completes, so that the client is closed even if it opens after Fastify's
   // `pluginTimeout`.
-  const opening = Promise.resolve(open());
+  const opening = Promise.resolve(options.client ?? open!());
   app.addHook("onClose", async () => closeWithFramework(await opening.catch(() => {}), options));
   const client = await opening;
   superviseWork(app, client, options);
@@ -45,13 +43,13 @@ async function register(app: FastifyInstance, options: DEnginePluginOptions): Pr
   });
 }
 
-function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = true, graceMs }: WorkSettings): void {
+function superviseWork(app: FastifyInstance, client: Client, settings: WorkSettings): void {
   const control = workControlOf(client);
-  const release = control.holdWork();
+  const { release, close } = holdApplicationWork(control, settings);
   control.signals?.addFramework(() => app.close());
   app.addHook("onReady", (done) => {
     // ready() settles after the last onReady hook. Its error is reported to whoever started the application.
-    if (backgroundWork) app.ready().then(release, () => {});
+    if (settings.backgroundWork !== false) app.ready().then(release, () => {});
     done();
   });
   let stopSweeping: (() => void) | undefined;
@@ -60,7 +58,7 @@ function superviseWork(app: FastifyInstance, client: Client, { backgroundWork = 
     stopSweeping = sweepIdleConnections(createNodeClock(), app.server);
     // Fastify fails a hook that outlasts pluginTimeout. Closing the client waits for the rest.
     const { pluginTimeout } = app.initialConfig;
-    const closing = control.closeWork({ graceMs });
+    const closing = close();
     await (pluginTimeout ? raceTimer(createNodeClock(), PRE_CLOSE_TIMEOUT_SHARE * pluginTimeout, closing) : closing);
   });
 }

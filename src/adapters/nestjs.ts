@@ -10,13 +10,19 @@ import { checkOptions } from "../client/validation.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { FailureLog } from "../client/supervision/failure-log.ts";
 import { workControlOf } from "../client/work-control.ts";
-import { checkWorkSettings, closeWithFramework, type WorkSettings } from "./work-settings.ts";
+import {
+  checkWorkSettings,
+  closeWithFramework,
+  holdApplicationWork,
+  type ApplicationWork,
+  type WorkSettings,
+} from "./work-settings.ts";
 import { checkClientHealth } from "./client-health.ts";
 import type { Recurrence } from "../client/recurrence.ts";
 
 export interface DEngineModuleOptions extends WorkSettings {
   /** Opens the client, with Engine.open() or connect(). It receives the providers in `inject`. The module closes the client. */
-  readonly open: (...injected: never[]) => Client | Promise<Client>;
+  readonly open?: ((...injected: never[]) => Client | Promise<Client>) | undefined;
   readonly inject?: FactoryProvider["inject"] | undefined;
   /** The modules that export the providers in `inject`. */
   readonly imports?: ModuleMetadata["imports"] | undefined;
@@ -24,7 +30,15 @@ export interface DEngineModuleOptions extends WorkSettings {
   readonly queues?: Readonly<Record<string, QueueOptions>> | undefined;
 }
 
-const MODULE_OPTIONS: ReadonlySet<string> = new Set(["open", "inject", "imports", "queues", "backgroundWork", "graceMs"]);
+const MODULE_OPTIONS: ReadonlySet<string> = new Set([
+  "open",
+  "client",
+  "inject",
+  "imports",
+  "queues",
+  "backgroundWork",
+  "graceMs",
+]);
 const WORK_METADATA = "d-engine:work";
 /** The injection token of the client together with its shutdown hook. */
 const OPENED = "d-engine:opened";
@@ -110,13 +124,13 @@ export class DEngineHealth {
 
 interface Opened {
   readonly client: Client;
-  readonly releaseWork: () => void;
+  readonly work: ApplicationWork;
   /** Nest runs the shutdown hooks of a global module last, so the application's hooks can still use the client. */
   onApplicationShutdown(): Promise<void>;
 }
 
 /** Starts background work after all other bootstrap hooks, and closes it before all other destroy hooks. */
-function createWorkHooks({ client, releaseWork }: Opened, discovery: DiscoveryService, options: DEngineModuleOptions): object {
+function createWorkHooks({ client, work }: Opened, discovery: DiscoveryService, options: DEngineModuleOptions): object {
   const logger = new Logger("DEngine");
   // Nest has no hook for the end of startup. It starts modules by descending distance from the root, and stops them in reverse.
   for (const { token, host } of discovery.getProviders()) if (token === WORK_HOOKS) host!.distance = -1;
@@ -143,10 +157,10 @@ function createWorkHooks({ client, releaseWork }: Opened, discovery: DiscoverySe
         for (const start of starts) startWork(start, `${instance.constructor.name}.${String(method)}`, run);
       }
     }
-    if (options.backgroundWork !== false) releaseWork();
+    if (options.backgroundWork !== false) work.release();
   }
 
-  return { onApplicationBootstrap, onModuleDestroy: () => workControlOf(client).closeWork({ graceMs: options.graceMs }) };
+  return { onApplicationBootstrap, onModuleDestroy: () => work.close() };
 }
 
 /** A request-scoped or transient provider gets a new instance for each run, with the method's first argument as its REQUEST. */
@@ -172,15 +186,13 @@ export class DEngineModule {
    */
   static forRoot(options: DEngineModuleOptions): DynamicModule {
     checkOptions(options, MODULE_OPTIONS, "options");
-    if (typeof options?.open !== "function")
-      throw invalidArgument("open", "must be a function, such as () => Engine.open(options)");
-    checkWorkSettings(options);
+    checkWorkSettings(options ?? {});
     const { open, inject = [], imports = [], queues = {} } = options;
     const openClient = async (...injected: never[]): Promise<Opened> => {
-      const client = await open(...injected);
+      const client = await (options.client ?? open!(...injected));
       return {
         client,
-        releaseWork: workControlOf(client).holdWork(),
+        work: holdApplicationWork(workControlOf(client), options),
         onApplicationShutdown: () => closeWithFramework(client, options),
       };
     };

@@ -2,7 +2,6 @@
 import type { Client } from "../client/client.ts";
 import { PENDING_CALLS_DEFAULT } from "../client/limits.ts";
 import { messageOf, overLimitError } from "../errors.ts";
-import { keepAliveUntil, observePromise } from "../host/async/awaited-promise.ts";
 import { RETRY_AFTER_RESOURCE_MS } from "../host/limits.ts";
 import { emitProcessWarning } from "../host/process/node-process.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
@@ -16,7 +15,7 @@ export function whenOpen<T extends object>(client: Client | PromiseLike<Client>,
   };
   const isPending = typeof (client as Partial<PromiseLike<Client>> | undefined)?.then === "function";
   if (!isPending) return new WhenOpen(accept(client as Client));
-  const created = observePromise(client as PromiseLike<Client>).then(accept);
+  const created = Promise.resolve(client as PromiseLike<Client>).then(accept);
   // The rejection now counts as handled, and some libraries take a failed call for a miss.
   created.catch((cause: unknown) => {
     const message = `an adapter of d-engine could not be opened, so all of its calls fail: ${messageOf(cause)}`;
@@ -52,11 +51,10 @@ export class WhenOpen<T extends object> {
     return new WhenOpen(this.value === undefined ? this.#created.then(create) : create(this.value));
   }
 
-  /** Calls are made in order, and reject if opening has failed. Only a call that waits keeps the process alive. */
+  /** Calls are made in order, and reject if opening has failed. */
   use<R>(call: (value: T) => Promise<R>): Promise<R> {
     if (this.value !== undefined) return call(this.value);
     if (this.#hasFailed) return this.#created.then(call);
-    if (this.#waiting.length === 0) void keepAliveUntil(this.#created);
     const max = PENDING_CALLS_DEFAULT;
     if (this.#waiting.length === max) {
       const message = `${max} calls already wait for the client to open; await it first`;

@@ -3,7 +3,7 @@
  * events that come back, and closes them on shutdown. The port leads to an in-process node (the
  * embedded engine) or to a router (connect()), so both validate, batch and decode calls alike.
  */
-import { EngineError } from "../errors.ts";
+import { EngineError, fromWire } from "../errors.ts";
 import type { Clock } from "../host/time/clock.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import { ClientContext } from "./calls/client-context.ts";
@@ -97,6 +97,8 @@ export class ClientCore {
         return this.heldLeases.onLost(message.call);
       case "restored":
         return this.watches.onRestored();
+      case "disconnected":
+        return calls.failPending(fromWire(message.error));
       case "log":
         return this.status.log(message.level, message.message, message.fields, message.isUrgent);
       case "closed":

@@ -5,7 +5,7 @@
  *   0                                         half                                 closeTimeoutMs
  */
 import type { Clock } from "../host/time/clock.ts";
-import { detectHostingPlatform } from "../discovery/platform/hosting-platform.ts";
+import { detectHostingPlatform } from "../host/hosting-platform.ts";
 import type { CloseOptions } from "./background-work.ts";
 import { ABORT_WAIT_MS, CLOSE_TIMEOUT_MS_MAX, GRACE_MS_DEFAULT } from "./limits.ts";
 import type { ClientSettings } from "./settings.ts";

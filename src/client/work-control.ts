@@ -13,7 +13,7 @@ export interface SignalHandling {
   /** `close` runs only if the application does not handle the signal, and resolves when the requests have finished. */
   addFramework(close: () => unknown): void;
   addCleanup(cleanup: ShutdownHandler): void;
-  /** Called when only a restart of the process can make a replica serve again. */
+  /** Called when only a person can make the engine serve again. */
   onFailed?(reason: string): void;
   onClosed(): void;
 }
@@ -23,6 +23,8 @@ export interface WorkControl {
   holdWork(): () => void;
   /** Closes the client's background work, and holds any that is declared later. BullMQ's workers go on. */
   closeWork(options: CloseOptions): Promise<void>;
+  /** Returns a function that closes the work that is declared from now on, except for BullMQ's workers. */
+  markWork(): (options: CloseOptions) => Promise<void>;
   /** Set if the client was opened with `handleSignals`. */
   readonly signals: SignalHandling | undefined;
 }

@@ -1,7 +1,5 @@
 /** The defaults, intervals and shared limits of src/discovery. */
 
-/** The default peer port, which is also etcd's. */
-export const DISCOVERY_PEER_PORT = 2380;
 /** Delays between a waiting replica's reads of the ledger, and between attempts to leave or seal. */
 export const DISCOVERY_POLL_MS_MIN = 250;
 export const DISCOVERY_POLL_MS_MAX = 2_000;
@@ -44,8 +42,6 @@ export const DISCOVERY_REPAIR_INTERVAL_MS = 60_000;
 // startup/node-starter.ts
 /** How often a starting replica asks its node whether a peer has admitted it. Far less than a request to the bucket takes. */
 export const ADMISSION_POLL_MS = 10;
-/** How often a replica that has been waiting for seconds checks whether its node is ready. */
-export const READY_POLL_MS = 50;
 
 // startup/wait-reporter.ts
 /** How often a starting replica examines its node's status, which costs no I/O. */

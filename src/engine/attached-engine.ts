@@ -25,23 +25,30 @@ export interface EngineHandle {
 
 /** Other threads cannot attach if the node runs inline, or if the engine is itself attached. */
 export function canAttach(engine: Engine): boolean {
-  return internalsOf(engine)?.attach !== undefined;
+  return internalsOf(engine)?.port.attach !== undefined;
 }
 
 /** Creates a handle for one other thread. Throws UNSUPPORTED if canAttach() is false, or CLOSED. */
 export function createEngineHandle(engine: Engine): EngineHandle {
   const internals = internalsOf(engine);
-  if (internals?.attach === undefined) {
+  if (internals?.port.attach === undefined) {
     const message = "cannot attach another thread: the engine's node does not run on its own thread";
     throw new EngineError("UNSUPPORTED", message, { feature: "attach", server: "engine" });
   }
   if (internals.context.isClosed) throw new EngineError("CLOSED", "engine is closed", {});
   // Functions cannot cross threads, so only the thread that opened the node logs its messages,
   // reloads its certificates and warns about its port.
-  const { log: _, peerCertificate: _certificate, peerAdmission: _admission, sharing: _sharing, ...settings } = internals.settings;
+  const {
+    log: _,
+    peerCertificate: _certificate,
+    peerAdmission: _admission,
+    localWork: _work,
+    logsStatus: _logs,
+    ...settings
+  } = internals.settings;
   const { audit, rateLimiter } = internals.authCache;
   const meterMemory = rateLimiter.meters.memory;
-  return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && attachAuditLog(audit) } };
+  return { port: internals.port.attach(), settings: { ...settings, meterMemory, audit: audit && attachAuditLog(audit) } };
 }
 
 export function getHandleTransferList({ port, settings }: EngineHandle): MessagePort[] {

@@ -2,7 +2,7 @@
  * Moves the leadership away from a member whose store is usable only on the application's thread, while that thread is blocked.
  * The other members would otherwise go on acknowledging writes that no backup gets. It runs on the backup thread.
  */
-import type { NodeAccess } from "../discovery/running/node-access.ts";
+import type { NodeAccess } from "../member/node-access.ts";
 import { Wakeup } from "../host/async/wakeup.ts";
 import { nextBackoff } from "../host/time/backoff.ts";
 import { raceTimer } from "../host/time/clock.ts";

@@ -1,23 +1,19 @@
 /**
- * The embedded engine: a client (client-core.ts) of an in-process node, plus what only a member
- * has: reads from shared memory, authorization, the audit log, certificates and metrics.
+ * The embedded engine: a client (client-core.ts) of a member on this machine, plus what only such a client has: reads from shared
+ * memory, authorization, the audit log, certificates and metrics. Its port decides where the node runs, and stops it.
  */
-import { SharedTableReader } from "../core/kv/table/shared-reader.ts";
-import type { BackupHost, ExitWorker, RunningBackup, StoreThread } from "../backup/upload/start-backup.ts";
-import type { FlushOptions } from "../backup/upload/upload-term.ts";
-import { EngineError } from "../errors.ts";
-import { type Clock, raceTimer } from "../host/time/clock.ts";
+import type { Clock } from "../host/time/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
-import type { FromNode, NodePort, Opened, SharedMemory } from "../protocol/messages.ts";
+import type { FromNode, Opened } from "../protocol/messages.ts";
 import { AUDIT_FLUSH_MS_MAX, createAuditLog } from "./audit/audit-writer.ts";
 import type { EngineCloseOptions, Engine } from "./engine.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
-import { exposeInternals, internalsOf, loggerOf } from "./engine-internals.ts";
+import { exposeInternals, type CloseHooks } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { gauge } from "./metrics/prometheus-format.ts";
-import { NodeClient, openNodeClient } from "./node-client.ts";
+import { NodeClient, openNodeClient } from "../member/node-client.ts";
 import type { Client, Features, MemberFeatures } from "../client/client.ts";
 import { addFeatures, addMemberFeatures } from "../features/client.ts";
 import type { LeaderInfo } from "../client/cluster.ts";
@@ -42,45 +38,26 @@ import { traceOperations } from "../client/traced-operations.ts";
 import { findTracing } from "../host/telemetry/node-tracing.ts";
 import { RecordCopies } from "../client/record-copies.ts";
 import { InternalCalls } from "../client/internal-calls.ts";
-import { assert } from "../core/assert.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import type { ClientContext } from "../client/calls/client-context.ts";
 import { EventLoopProbe } from "../host/telemetry/event-loop-probe.ts";
 import { loadReadBackup } from "./lazy-imports.ts";
-import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
-import type { Undo } from "../host/async/cancellation.ts";
-import { exitMember, SUCCESSOR_SKEW_MS, type PlannedDeparture } from "./member-exit.ts";
 import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
-import { SUCCESSOR_POLL_MS, THREAD_REPORT_INTERVAL_MS } from "./limits.ts";
+import { THREAD_REPORT_INTERVAL_MS } from "./limits.ts";
+import type { EnginePort } from "../member/engine-port.ts";
+import { leaveCluster } from "../member/running-node.ts";
+import { receiveSharedMemory } from "../member/shared-memory.ts";
 
-/** Time reserved for stopping the node after leaving or sealing the cluster. Capped at a tenth of `closeTimeoutMs`. */
-const NODE_STOP_MS_MAX = 1_000;
 const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 
 /** Waits for the node to open. Rejects like Engine.open. */
 export function openEmbeddedEngine(
-  port: NodePort,
+  port: EnginePort,
   clock: Clock,
   settings: EngineSettings,
   random: Random = createNodeRandom(),
 ): Promise<EmbeddedEngine> {
   return openNodeClient(port, (opened) => new EmbeddedEngine(port, clock, settings, random, opened), settings.log);
-}
-
-/** How a replica that discovered its cluster leaves it. */
-export interface Departure {
-  /** Rejects with UNAVAILABLE if this is the last replica and it has failed to seal the backup. */
-  leave(timeoutMs: number): Promise<void>;
-  /** Called when the process exits. Returns undefined if the cluster does not depend on this member's departure. */
-  planExit(): PlannedDeparture | undefined;
-  /** Called when the engine has ended, whether or not it has left. */
-  stop(): void;
-}
-
-interface CloseHooks {
-  onClosing?(): void;
-  /** close() waits for this hook, and rejects with its error. */
-  onClosed(): Promise<void> | void;
 }
 
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
@@ -92,59 +69,11 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #authCache: AuthCache;
   readonly #certificates: CertificateManager;
   readonly #scope: Scope;
-  readonly #sharing: EngineSettings["sharing"];
+  readonly #port: EnginePort;
   readonly #closeHooks: CloseHooks[] = [];
   #closing: Promise<void> | undefined;
-  #backup: RunningBackup | undefined;
-  #departure: Departure | undefined;
-  /** Set by close({ leave: false }). */
-  #staysMember = false;
-  #seeksVote = false;
-  #removeExitHandler: Undo | undefined;
 
-  /** Makes close() leave the cluster by default. */
-  static setDeparture(engine: EmbeddedEngine, departure: Departure): void {
-    assert(engine.#departure === undefined, "an engine belongs to one replica");
-    engine.#departure = departure;
-  }
-
-  /** Hooks run in the order in which they were added. */
-  static addCloseHooks(engine: EmbeddedEngine, hooks: CloseHooks): void {
-    engine.#closeHooks.push(hooks);
-  }
-
-  static getStoreThread(engine: EmbeddedEngine): StoreThread | undefined {
-    return engine.#backup?.thread;
-  }
-
-  /** See Uploader.flush(). */
-  static flushBackup(engine: EmbeddedEngine, options?: FlushOptions): Promise<boolean> {
-    return engine.#backup?.flush(options) ?? Promise.resolve(false);
-  }
-
-  /** Called when the application does what a script would not (docs/decisions/199-let-scripts-join-quietly.md). */
-  static seekVote(engine: EmbeddedEngine): void {
-    const { context, status } = engine.#core;
-    if (engine.#seeksVote || status.node.role !== "learner") return;
-    engine.#seeksVote = true;
-    context.calls.send({ kind: "seekVote" });
-    // The application may block this thread next, as it starts.
-    context.calls.flush();
-  }
-
-  /** Ends the member if the process exits first. `worker` is used unless the backup has a thread. */
-  static watchExit(engine: EmbeddedEngine, port: NodePort, worker: ExitWorker | undefined): void {
-    engine.#removeExitHandler = addExitHandler("members", (exit) => engine.#onProcessExit(exit, port, worker));
-  }
-
-  /** The engine flushes and stops the backup when it closes. */
-  static startBackup(engine: EmbeddedEngine, start: (host: BackupHost) => RunningBackup): void {
-    assert(engine.#backup === undefined, "an engine has at most one uploader");
-    const { context, attach } = internalsOf(engine)!;
-    engine.#backup = start({ calls: context.calls, clock: context.clock, attach, log: loggerOf(engine) });
-  }
-
-  constructor(port: NodePort, clock: Clock, settings: EngineSettings, random: Random, opened: Opened) {
+  constructor(port: EnginePort, clock: Clock, settings: EngineSettings, random: Random, opened: Opened) {
     const core = new ClientCore({
       port,
       clock,
@@ -155,9 +84,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
         // The node can also stop without close() being called.
         this.#certificates.close();
         threadReporter.stop();
-        this.#backup?.stop();
-        this.#departure?.stop();
-        this.#removeExitHandler?.();
         void this.#scope.close({ graceMs: 0 });
       },
       finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
@@ -166,8 +92,9 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     super(context, status);
     this.#core = core;
     const threadReporter = startThreadReporter(context, reads);
-    this.#sharing = settings.sharing;
-    if (opened.shared !== undefined) share(reads, opened.shared);
+    this.#port = port;
+    port.flushClient = () => context.calls.flush();
+    receiveSharedMemory(reads, opened);
     const audit =
       settings.audit &&
       createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...record) => status.log("warn", ...record) });
@@ -200,7 +127,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       ancestorId: () => status.node.ancestorId ?? this.clusterId,
       processRef: context.processRef,
       deadline: new CloseDeadline(clock, settings),
-      ...settings.sharing?.features,
+      ...settings.localWork,
     };
     const internalCalls = new InternalCalls(context, tracing);
     internalCalls.reads = reads;
@@ -214,7 +141,8 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       scope: this.#scope,
       addresses: new ClientAddresses(context.calls),
       certificates: this.#certificates,
-      attach: port.attach,
+      port,
+      closeHooks: this.#closeHooks,
       scrape: () => this.#scrape(),
     });
   }
@@ -230,13 +158,10 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     switch (message.kind) {
       case "status":
         this.#certificates.setAuthEnabled(message.status.isAuthEnabled === true);
-        core.receive(message);
-        if (["failed", "removed", "closed"].includes(message.status.state.kind)) this.#onStopped(this.health().reasons.join());
-        return;
+        return core.receive(message);
       case "shared":
-        return share(core.reads, message.shared);
       case "sharedGrowth":
-        return (message.table === "keys" ? core.reads.shared : core.reads.sharedRecords[message.table])?.add(message.growth);
+        return receiveSharedMemory(core.reads, message);
       case "inspect": {
         const limits = this.#authCache.rateLimiter.withUsage(message.inspection.limits);
         return core.receive({ ...message, inspection: { ...message.inspection, limits } });
@@ -248,7 +173,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   onExit(reason: string | undefined): void {
     this.#core.lifecycle.onExit(reason);
-    this.#onStopped("the node's thread has exited");
   }
 
   as(user: string): Client {
@@ -262,7 +186,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   async #scrape(): Promise<ScrapedMetrics> {
     const { context, status, reads } = this.#core;
-    const runsNode = this.#sharing?.runsNode?.();
+    const { runsNode } = this.#port;
     const [ofKernel, ofFeatures] = await Promise.all([
       engineMetrics(context.calls, status, reads, this.#authCache.audit),
       featureMetrics(this.#scope),
@@ -274,13 +198,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     return { publicText: ofKernel + ofSharing + ofFeatures.publicText, privateText: ofFeatures.privateText };
   }
 
-  override ref(): this {
-    EmbeddedEngine.seekVote(this);
-    return super.ref();
-  }
-
   override health(): ReturnType<Engine["health"]> {
-    EmbeddedEngine.seekVote(this);
     const health = super.health();
     const isShuttingDown = this.#scope.deadline!.startedAt !== undefined || this.#scope.signals?.isSignaled === true;
     if (!health.live || !isShuttingDown) return health;
@@ -291,25 +209,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     this.#scope.onShutdown(target);
   }
 
-  *#onProcessExit(exit: Exit, port: NodePort, spareWorker: ExitWorker | undefined): ExitSteps {
-    const { context, status, lifecycle } = this.#core;
-    const isRunning = !lifecycle.isClosing && this.state.kind !== "removed";
-    const departure = isRunning && !this.#staysMember ? this.#departure?.planExit() : undefined;
-    const needsFlush = isRunning && this.#backup !== undefined && status.node.isSealed !== true;
-    const worker = departure !== undefined || needsFlush ? (this.#backup?.thread ?? spareWorker) : undefined;
-    context.calls.flush();
-    yield* exitMember(exit, { port, status: status.node, sharing: this.#sharing, departure, worker });
-  }
-
-  /**
-   * With `handleSignals`, exits the process of a replica whose node has stopped. Few platforms restart a
-   * process that is merely unhealthy.
-   */
-  #onStopped(reason: string): void {
-    if (this.#closing === undefined && this.#core.status.node.ledgerRequests !== undefined)
-      this.#scope.signals?.onFailed?.(reason);
-  }
-
   async close(options?: EngineCloseOptions): Promise<void> {
     options = checkCloseOptions(options, ENGINE_CLOSE_OPTIONS);
     checkFlag(options.leave, "leave");
@@ -318,82 +217,28 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     await (this.#closing ??= this.#core.context.processRef.retainUntil(this.#close(featuresClosed, options)));
   }
 
-  async #close(featuresClosed: Promise<void>, options: EngineCloseOptions): Promise<void> {
-    this.#staysMember = options.leave === false;
+  async #close(featuresClosed: Promise<void>, { leave }: EngineCloseOptions): Promise<void> {
+    this.#port.onClosing?.(leave);
     for (const hooks of this.#closeHooks) hooks.onClosing?.();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await featuresClosed;
-    const errors: unknown[] = [];
-    const onError = (error: unknown): void => void errors.push(error);
-    const { clock } = this.#core.context;
     const deadline = this.#scope.deadline!;
-    const endsAt = clock.now() + deadline.remainingMs();
-    if (this.#departure !== undefined && this.#sharing?.hasSuccessor?.() === true) await this.#waitForStoppingSuccessors();
-    const timeoutMs = Math.max(0, endsAt - clock.now());
-    // If another process takes over the node, the member stays in the cluster and the backup continues.
-    const isHandedOver = this.#sharing?.handOver?.(options) === true;
-    await (isHandedOver ? this.#core.lifecycle.close(timeoutMs) : this.#closeMember(options, timeoutMs)).catch(onError);
-    for (const hooks of this.#closeHooks) await Promise.resolve(hooks.onClosed()).catch(onError);
-    this.#scope.signals?.onClosed();
-    if (errors.length > 0) throw errors[0];
-  }
-
-  /**
-   * Lets attached processes that are signaled with this one close first, so that the member leaves from here. A takeover would
-   * restart the node, which its peers take for a crash, and may not fit in the deadline.
-   */
-  async #waitForStoppingSuccessors(): Promise<void> {
-    const { clock } = this.#core.context;
-    const deadline = this.#scope.deadline!;
-    const sharing = this.#sharing!;
-    const stoppingUntil = Math.max(clock.now(), deadline.halfwayAt) + deadline.abortWaitMs;
-    const silentUntil = deadline.isTight ? clock.now() + deadline.abortWaitMs : deadline.start() + SUCCESSOR_SKEW_MS;
-    while (sharing.hasSuccessor!() && clock.now() < (sharing.areSuccessorsStopping!() ? stoppingUntil : silentUntil))
-      await new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
-  }
-
-  async #closeMember({ leave = this.#departure !== undefined }: EngineCloseOptions, timeoutMs: number): Promise<void> {
-    const { clock, settings } = this.#core.context;
-    const deadline = clock.now() + timeoutMs;
-    const remainingMs = (): number => Math.max(0, deadline - clock.now());
-    const stopMs = Math.min(NODE_STOP_MS_MAX, settings.closeTimeoutMs / 10);
-    this.#core.status.isLeaving = leave;
+    const closeClient = (timeoutMs: number): Promise<void> => this.#core.lifecycle.close(timeoutMs);
     try {
-      if (leave && this.#departure !== undefined) await this.#departure.leave(Math.max(0, timeoutMs - stopMs));
-      // A sealed cluster needs no flush: sealing has already flushed the backup, or has timed out.
-      if (this.#backup !== undefined && this.#core.status.node.isSealed !== true)
-        await this.#flushBackup(this.#backup, remainingMs() / 2);
-      if (leave && this.#departure === undefined && !this.#core.lifecycle.isClosing) await this.#leave(remainingMs() / 2);
+      await (this.#port.stop?.({ leave, deadline, closeClient }) ?? this.#closeNode(leave, deadline.remainingMs()));
     } finally {
-      await this.#core.lifecycle.close(remainingMs());
+      for (const hooks of this.#closeHooks) hooks.onClosed();
+      this.#scope.signals?.onClosed();
     }
   }
 
-  /** Uploads the last writes, and verifies the chain. */
-  async #flushBackup(backup: RunningBackup, timeoutMs: number): Promise<void> {
-    if ((await raceTimer(this.#core.context.clock, timeoutMs, backup.flush())) === undefined)
-      this.#core.status.log("warn", "closing before the backup is known to have the latest writes", {});
-    backup.stop();
-    this.#backup = undefined;
+  /** For a port that leads straight to a node. */
+  async #closeNode(leave: boolean | undefined, timeoutMs: number): Promise<void> {
+    const { context, lifecycle } = this.#core;
+    const endsAt = context.clock.now() + timeoutMs;
+    if (leave === true) await leaveCluster(this.#core, timeoutMs / 2);
+    await lifecycle.close(Math.max(0, endsAt - context.clock.now()));
   }
-
-  async #leave(timeoutMs: number): Promise<void> {
-    try {
-      await this.cluster.remove(this.memberId, { timeoutMs });
-    } catch (error) {
-      // The member often learns of its removal before the call returns.
-      if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "removed") return;
-      this.#core.status.log("warn", "failed to leave the cluster", { reason: String(error) });
-    }
-  }
-}
-
-function share(reads: LocalReads, { keys, records, evictable }: SharedMemory): void {
-  reads.shared = new SharedTableReader(keys);
-  reads.sharedRecords = {
-    records: records && new SharedTableReader(records),
-    evictable: evictable && new SharedTableReader(evictable, true),
-  };
 }
 
 /** A thread reports to the node only if it has served reads, or was delayed this long. */

@@ -2,7 +2,7 @@
  * Internals of an in-process engine, for this package's servers, which work directly with packed
  * commands and responses. Not public API.
  */
-import type { NodePort } from "../protocol/messages.ts";
+import type { EnginePort } from "../member/engine-port.ts";
 import type { CertificateManager } from "./certificates/certificate-manager.ts";
 import type { ClientAddresses } from "./client-addresses.ts";
 import type { Engine } from "./engine.ts";
@@ -12,6 +12,11 @@ import type { EngineSettings } from "./options/resolve-options.ts";
 import type { ClientCore } from "../client/client-core.ts";
 import type { ScrapedMetrics } from "./feature-metrics.ts";
 import type { LogRecord } from "../client/settings.ts";
+
+export interface CloseHooks {
+  onClosing?(): void;
+  onClosed(): void;
+}
 
 export interface EngineInternals extends Pick<ClientCore, "context" | "status" | "reads" | "watches" | "heldLeases"> {
   readonly settings: EngineSettings;
@@ -23,8 +28,9 @@ export interface EngineInternals extends Pick<ClientCore, "context" | "status" |
   readonly addresses: ClientAddresses;
   /** The certificates presented to peers and clients. */
   readonly certificates: CertificateManager;
-  /** Creates a port for an additional thread (attached-engine.ts). Undefined if the node runs inline. */
-  readonly attach: NodePort["attach"];
+  readonly port: EnginePort;
+  /** They run in order. */
+  readonly closeHooks: CloseHooks[];
   /** Returns the text of Engine.metrics() in two parts. Never rejects. */
   readonly scrape: () => Promise<ScrapedMetrics>;
 }

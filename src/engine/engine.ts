@@ -52,7 +52,7 @@ export interface Engine extends Client, MemberFeatures {
    * writes without a stall. It stays true for up to a second of a leadership transfer, or of a takeover from a pair's replica
    * that has exited, and for up to five while another process takes over a shared directory.
    * It is false from the start of a shutdown, while calls still work. So it is for a moment while a new
-   * replica with `discovery` waits for its vote, which the first call of this method requests.
+   * replica with `discovery` waits for its vote, or for ten seconds if it is the first of a new release.
    * `reasons` explains why it is not ready, and lists unreachable members and a failing discovery store, which leave it ready.
    *
    * A full store is listed too, but leaves the node ready, because reads and deletes still work. Only a follower whose

@@ -33,12 +33,12 @@ export const BLOCKED_LEADER_PING_INTERVAL_MS = 500;
 export const CERTIFICATE_POLL_INTERVAL_MS = 5_000;
 
 // embedded-engine.ts
-/** Interval at which a closing host checks whether the attached processes have closed too. */
-export const SUCCESSOR_POLL_MS = 10;
 /** A thread reports to the node at most once per interval. */
 export const THREAD_REPORT_INTERVAL_MS = 1_000;
 
 // options/discovery-options.ts
+/** The default peer port, which is also etcd's. */
+export const DISCOVERY_PEER_PORT = 2380;
 /**
  * Default for peer.removeAfterMs with discovery. It is short, so that dead replicas do not use up MEMBERS_MAX. A replica that is
  * removed while it runs must be restarted.

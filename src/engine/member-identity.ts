@@ -4,6 +4,7 @@ import { decodeIdentity } from "../node/membership/identity/identity.ts";
 import type { Identity } from "../node/context/node-context.ts";
 import { loadIdentity } from "../storage/identity-file.ts";
 import { bestEffort } from "../host/best-effort.ts";
+import { incompatibleError } from "../errors.ts";
 
 export { hasJoined } from "../node/membership/identity/identity.ts";
 
@@ -17,4 +18,14 @@ export function readMemberIdentity(dataDir: string): Identity | undefined {
 /** Returns whether the member was removed from its cluster and has not rejoined yet. */
 export function isRemoved(identity: Identity | undefined): identity is Identity {
   return identity?.phase === "active" && identity.removedFrom !== undefined;
+}
+
+/** Throws INCOMPATIBLE if a member would start again on other data than it had. An I/O error is left to that start. */
+export function checkSameData(dataDir: string, clusterId: string): void {
+  const isEmpty = bestEffort(() => loadIdentity(createNodeFileSystem({ sync: true }), dataDir) === undefined) === true;
+  const identity = readMemberIdentity(dataDir);
+  const isOther = clusterId !== "" && identity?.phase === "active" && identity.clusterId !== clusterId;
+  if (!isEmpty && !isOther) return;
+  const message = `${dataDir} was deleted or replaced while it was open; restart the process to use what is there now`;
+  throw incompatibleError(message, "data", isEmpty ? "no data" : `cluster ${identity!.clusterId}`, `cluster ${clusterId}`);
 }

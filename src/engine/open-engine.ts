@@ -1,5 +1,5 @@
-/** Starts a node, on its own thread or inline, and returns an engine backed by it. */
-import { warnIfTtlIsShort } from "../client/settings.ts";
+/** Starts a member, whose node runs on its own thread or inline, and returns an engine on it. */
+import { warnIfTtlIsShort, type LogRecord } from "../client/settings.ts";
 import { EngineError, asEngineError, invalidArgument, blameArgument } from "../errors.ts";
 import { withUnrefTimers, type Timer } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
@@ -8,13 +8,15 @@ import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
 import { checkLineDestination } from "../host/files/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import { openNodeThread, preloadNodeThread } from "../node/threads/thread-port.ts";
-import type { MemberOpening } from "../discovery/running/rejoining-port.ts";
 import type { Engine } from "./engine.ts";
 import type { EmbeddedEngine } from "./embedded-engine.ts";
 import type { EngineOptions } from "./options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "./options/resolve-options.ts";
 import { internalsOf } from "./engine-internals.ts";
-import { warnOfErrors, warnWhileWaitingForPeers } from "./urgent-log.ts";
+import type { LocalMember } from "../member/member.ts";
+import type { RunningNode } from "../member/running-node.ts";
+import { createNodeRandom } from "../host/node-random.ts";
+import { warnOfErrors, warnWhileWaitingForPeers } from "../client/urgent-log.ts";
 import { withGitignore } from "./gitignore.ts";
 import { findMemoryShortage } from "../node/needed-quota-file.ts";
 
@@ -34,54 +36,76 @@ export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
   return resolved;
 }
 
-/** Starts the node in this process. Rejects like Engine.open. */
+/** Starts the member in this process, and connects an engine to it. Rejects like Engine.open. */
 export async function openResolvedEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
+  return await connectEngine(await openMember(resolved), resolved);
+}
+
+export async function connectEngine(member: LocalMember, { settings }: ResolvedOptions): Promise<EmbeddedEngine> {
+  const { openEmbeddedEngine } = await import("./embedded-engine.ts");
+  const engine = await openEmbeddedEngine(member, createNodeClock(), { ...settings, logsStatus: false });
+  warnOfErrors(internalsOf(engine)!.status);
+  return engine;
+}
+
+/** Rejects like Engine.open. */
+export async function openMember(resolved: ResolvedOptions): Promise<LocalMember> {
   const shortage = findMemoryShortage(resolved.node);
   if (shortage !== undefined) throw shortage;
   if (resolved.thread === "inline" || RUNTIME !== "Node.js" || (resolved.workerUrl ?? resolved.standby) !== undefined)
-    return await loadAndOpenEngine(resolved);
+    return await loadAndOpenMember(resolved);
   // The threads start while this one loads the client's code and discovers the cluster.
   const standby = preloadNodeThread(undefined, resolved.node);
   try {
-    return await loadAndOpenEngine({ ...resolved, standby });
+    return await loadAndOpenMember({ ...resolved, standby });
   } finally {
     standby.close();
   }
 }
 
-async function loadAndOpenEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
-  const embedded = await import("./embedded-engine.ts");
-  const backups = (resolved.backup ?? resolved.discovery) && (await import("../backup/upload/start-backup.ts"));
+async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember> {
+  const { settings, host, discovery } = resolved;
+  const { directory } = resolved.node;
+  const [{ LocalMember }, { openRunningNode }] = await Promise.all([
+    import("../member/member.ts"),
+    import("../member/running-node.ts"),
+  ]);
+  const backups = (resolved.backup ?? discovery) && (await import("../backup/upload/start-backup.ts"));
   const startBackup = await backups?.prepareBackup(resolved);
-  const open = async (node: ResolvedOptions["node"], member?: MemberOpening): Promise<EmbeddedEngine> => {
-    const port = await openNode({ ...resolved, node });
-    const engine = await embedded.openEmbeddedEngine(
-      member?.share(port) ?? port,
-      createNodeClock(),
-      (member ?? resolved).settings,
-    );
-    if (startBackup !== undefined) embedded.EmbeddedEngine.startBackup(engine, startBackup);
-    if (backups !== undefined || node.peer !== undefined)
-      embedded.EmbeddedEngine.watchExit(engine, port, backups?.createExitWorker(resolved, port));
-    return engine;
+  const run = async (options: ResolvedOptions["node"]): Promise<RunningNode> => {
+    const port = await openNode({ ...resolved, node: options });
+    const node = await openRunningNode(port, createNodeClock(), settings, createNodeRandom());
+    const log = ({ level, message, fields }: LogRecord): void => node.status.log(level, message, fields);
+    node.backup = startBackup?.({ calls: node.context.calls, clock: node.context.clock, attach: port.attach, log });
+    if (backups !== undefined || options.peer !== undefined) node.watchExit(backups?.createExitWorker(resolved, port));
+    return node;
   };
-  const engine = await withGitignore(resolved.node.directory, async () =>
-    resolved.discovery === undefined
-      ? open(resolved.node)
-      : (await import("../discovery/startup/open-replica.ts")).openReplica(resolved, open),
-  );
-  warnOfErrors(internalsOf(engine)!.status);
-  warnWhileWaitingForPeers(internalsOf(engine)!);
-  return engine;
+  const open = async (options: ResolvedOptions): Promise<RunningNode> => {
+    const replicas = discovery && (await import("../discovery/startup/open-replica.ts"));
+    const node = await (replicas?.openReplica(options, run) ?? run(options.node));
+    warnOfErrors(node.status);
+    warnWhileWaitingForPeers(node);
+    host?.onOpened(node);
+    return node;
+  };
+  return new LocalMember(await withGitignore(directory, () => open(resolved)), {
+    reopen: async (signal, last) => {
+      if (discovery !== undefined) return await open({ ...resolved, discovery: { ...discovery, signal, isRejoining: true } });
+      (await import("./member-identity.ts")).checkSameData(directory!, last.clusterId);
+      return await open(resolved);
+    },
+    survivesFailures: resolved.survivesFailures === true && directory !== undefined,
+    onEnded: host?.onEnded,
+  });
 }
 
 /** Rejects like Engine.open. */
-export async function openNode({ node: requested, thread, workerUrl, openPort, standby }: ResolvedOptions): Promise<NodePort> {
+export async function openNode({ node: requested, thread, workerUrl, host, standby }: ResolvedOptions): Promise<NodePort> {
   const node = RUNTIME === "Node.js" ? requested : await withJoinKeyCertificate(requested);
   try {
     // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.
     if (node.replacesLostDisk && node.peer !== undefined) await (await import("./removed-member.ts")).replaceRemovedMember(node);
-    if (openPort !== undefined) return openPort((listener) => openNodeThread(node, workerUrl, listener, standby));
+    if (host !== undefined) return host.openPort((listener) => openNodeThread(node, workerUrl, listener, standby));
     if (thread === "worker") return openNodeThread(node, workerUrl, undefined, standby);
     const [{ openInlineNode }, { createInlineEnvironment }] = await Promise.all([
       import("../node/threads/inline-port.ts"),

@@ -39,10 +39,6 @@ export const IDLE_CONNECTION_SWEEP_INTERVAL_MS = 50;
 /** How often a waiting handler checks on the other threads. */
 export const EXIT_POLL_MS = 1;
 
-// process/node-server-watch.ts
-/** A platform may stop the previous release as soon as the port is open. */
-export const SERVER_POLL_MS = 25;
-
 // telemetry/log-rate-limiter.ts
 /** Each distinct fault is logged at most once per this interval. */
 export const LOG_REPEAT_INTERVAL_MS = 600_000;

@@ -63,7 +63,8 @@ export class CallRouter {
   /** The node's own pending writes. Their IDs are negative, so they never collide with callers' IDs. */
   readonly #internalWrites = new Map<CallId, InternalWrite>();
   #nextInternalId: CallId = -1;
-  #security: Pick<NodeInspection, "certificates" | "peerPortWarning"> = { certificates: [], peerPortWarning: undefined };
+  /** The latest report of each engine. */
+  readonly #certificateReports = new Map<CallId, Call<"certificates">>();
 
   constructor(context: NodeContext, options: CallRouterOptions) {
     this.#context = context;
@@ -160,6 +161,7 @@ export class CallRouter {
         else this.#postFailure(call.call, divergedError(false));
       },
       cancel: ({ call }) => {
+        this.#certificateReports.delete(call);
         for (const component of parts) component.cancel?.(call);
       },
       members: (call, now) =>
@@ -173,7 +175,7 @@ export class CallRouter {
       changeMember: (call, now) => this.#changeMember(call, now),
       announce: ({ clientAddresses }) => membership.addresses.announce(clientAddresses),
       reloadPeerTls: ({ tls }) => this.#reloadPeerTls(tls),
-      certificates: ({ certificates, peerPortWarning }) => (this.#security = { certificates, peerPortWarning }),
+      certificates: (report) => this.#certificateReports.set(report.call, report),
       backupPosition: (call, now) => backup.onPositionCall(call, now),
       backupEntries: (call) => backup.onEntriesCall(call),
       backupTail: (call, now) => this.#expireBy(this.#options.backupTail.onCall(call, now)),
@@ -181,7 +183,6 @@ export class CallRouter {
         backup.onLocalReport(call, now);
         monitor.events.onBackupReport(call.report.status.error);
       },
-      seekVote: () => membership.domains.seekVote(),
       prepareToStop: () => membership.domains.prepareToStop(),
       ledgerReport: ({ report }) => membership.onLedgerReport(report),
       diagnostics: (call, now) => this.#expireBy(diagnostics.add(call, now)),
@@ -232,7 +233,11 @@ export class CallRouter {
   }
 
   inspect(limitsFor?: Call<"inspect">["limitsFor"]): NodeInspection {
-    return { ...inspect(this.#context, this.#options, limitsFor), ...this.#security };
+    const reports = [...this.#certificateReports.values()];
+    // Processes that share a directory have the same peer certificate, and may serve clients with the same one.
+    const distinct = new Map(reports.flatMap(({ certificates }) => certificates).map((each) => [JSON.stringify(each), each]));
+    const peerPortWarning = reports.find((report) => report.peerPortWarning !== undefined)?.peerPortWarning;
+    return { ...inspect(this.#context, this.#options, limitsFor), certificates: [...distinct.values()], peerPortWarning };
   }
 
   #postFailure(call: CallId, error: EngineError): void {

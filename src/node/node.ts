@@ -38,11 +38,11 @@ import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption }
 import { levelOfEntries } from "./membership/changes/feature-levels.ts";
 import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/identity/member-recovery.ts";
-import { checkForTwin } from "../discovery/node/twins.ts";
 import { restoreMachine, type MachineRestorer, type NodeMachine } from "./persistence/node-machine.ts";
 import { prefaultSlabs, releasePrefaultedSlabs } from "../core/kv/table/slab-buffers.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
+import { checkForTwin } from "../discovery/node/policy.ts";
 
 /**
  * Under sustained writes, a member that the quorum does not need lags by this much, so that it

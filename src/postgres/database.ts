@@ -3,7 +3,7 @@
  * poolers work. Errors contain no password.
  */
 import { EngineError, invalidArgument, messageOf } from "../errors.ts";
-import { keepAliveUntil } from "../host/async/awaited-promise.ts";
+import { keepAliveUntil } from "../host/async/keep-alive.ts";
 import { Cancellation } from "../host/async/cancellation.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import {

@@ -28,6 +28,8 @@ interface CallRule<C> {
    * for a watch. Default: false.
    */
   readonly isLongLived?: (call: C) => boolean;
+  /** Whether the latest such call describes its sender, so that each new node must get it again. Default: false. */
+  readonly isReplayed?: true;
   /** Returns the call's packed bytes, which are transferred to the node's thread without copying. */
   readonly bytes?: (call: C) => Uint8Array;
 }
@@ -65,16 +67,16 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   consumed: ONE_WAY,
   cancel: ONE_WAY,
   members: FOR_USERS,
-  announce: ONE_WAY,
-  reloadPeerTls: ONE_WAY,
-  certificates: ONE_WAY,
+  announce: { ...ONE_WAY, isReplayed: true },
+  reloadPeerTls: { ...ONE_WAY, isReplayed: true },
+  certificates: { ...ONE_WAY, isLongLived: () => true, isReplayed: true },
   moveLeader: FOR_ADMINS,
   changeMember: FOR_ADMINS,
   leases: FOR_ADMINS,
   lease: FOR_USERS,
   keepAlive: { ...ONE_WAY, isLongLived: () => true },
   revokeAtExit: ONE_WAY,
-  subscribeAuth: { ...FOR_ADMINS, isLongLived: () => true },
+  subscribeAuth: { ...FOR_ADMINS, isLongLived: () => true, isReplayed: true },
   authInfo: { expectsResponse: true, requires: ({ list }) => (list === "none" ? REQUIRES_USER : REQUIRES_ADMIN) },
   revisions: { expectsResponse: true, requires: ({ keys }) => permissionsForKeys(keys) },
   revisionAt: FOR_USERS,
@@ -89,8 +91,7 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   backupTail: FOR_ADMINS,
   backupReport: ONE_WAY,
   ledgerReport: ONE_WAY,
-  seekVote: ONE_WAY,
-  prepareToStop: ONE_WAY,
+  prepareToStop: { ...ONE_WAY, isReplayed: true },
   attach: FOR_ADMINS,
   close: ONE_WAY,
 };
@@ -125,6 +126,24 @@ export function getResponseId(call: ToNode): CallId | undefined {
 /** Returns whether the node keeps state for the call until it is canceled. */
 export function isLongLivedCall(call: ToNode): boolean {
   return getRule(call).isLongLived?.(call) === true;
+}
+
+/** What a port tells each node to which it reconnects. Watches are not among it, because they resume at a revision. */
+export class ReplayedCalls {
+  readonly #latest = new Map<CallKind, ToNode>();
+
+  get calls(): ToNode[] {
+    return [...this.#latest.values()];
+  }
+
+  /** Call it for every message that is posted. Returns whether the message will be replayed. */
+  observe(message: ToNode): boolean {
+    if (message.kind === "cancel")
+      for (const [kind, call] of this.#latest) if ("call" in call && call.call === message.call) this.#latest.delete(kind);
+    if (getRule(message).isReplayed !== true) return false;
+    this.#latest.set(message.kind, message);
+    return true;
+  }
 }
 
 /**

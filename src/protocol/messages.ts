@@ -18,7 +18,7 @@ import type { SharedTableGrowth, SharedTableHandle } from "../core/kv/table/layo
 import type { WireError } from "../errors.ts";
 import type { BackupPosition, BackupReport, BackupTail, StoredTail } from "./backup-messages.ts";
 import type { EncodedBackupStatus, EncodedCertificateStatus, EncodedDiagnostics, ThreadDelay } from "./diagnostics-messages.ts";
-import type { LedgerReport, LedgerRequests, Redundancy } from "../discovery/ledger-messages.ts";
+import type { LedgerReport, LedgerRequests, Redundancy } from "./ledger-messages.ts";
 import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
 import type { PeerTraffic } from "../transport/transport.ts";
@@ -169,9 +169,10 @@ export type ToNode =
   | { readonly kind: "announce"; readonly clientAddresses: readonly string[] }
   /** Sets the certificates for future peer connections. No response. */
   | { readonly kind: "reloadPeerTls"; readonly tls: TlsConfig }
-  /** Reports this process's certificate status, for inclusion in inspections. No response. */
+  /** Reports one engine's certificates for inspections, until it repeats or cancels the call. No response. */
   | {
       readonly kind: "certificates";
+      readonly call: CallId;
       readonly certificates: readonly EncodedCertificateStatus[];
       readonly peerPortWarning?: string | undefined;
     }
@@ -250,11 +251,9 @@ export type ToNode =
   | (TimedCall & { readonly kind: "backupTail"; readonly stored: StoredTail | undefined; readonly waitMs: number })
   /** Reports the uploader's progress. No response. */
   | { readonly kind: "backupReport"; readonly report: BackupReport }
-  /** Reports what this replica has read from or written to discovery's ledger. No response. */
-  /** The caller is a service rather than a script, so a member that has deferred its vote asks for it. */
-  | { readonly kind: "seekVote" }
   /** The node's process may end at any time from now on, so another voter had better lead. */
   | { readonly kind: "prepareToStop" }
+  /** Reports what this replica has read from or written to discovery's ledger. No response. */
   | { readonly kind: "ledgerReport"; readonly report: LedgerReport }
   /** Attaches another thread, whose first ID is `call`. The response is "opened" or "failed". */
   | { readonly kind: "attach"; readonly call: CallId }
@@ -348,6 +347,8 @@ export interface NodeStatus {
   readonly isAuthEnabled?: boolean;
   /** Present if the node was opened with a ledger. */
   readonly ledgerRequests?: LedgerRequests;
+  /** Set by a port while it waits for the next node. It completes "because". */
+  readonly reopenReason?: string;
   /** Why its store cannot be reached. */
   readonly ledgerProblem?: string;
 }
@@ -573,6 +574,8 @@ export type FromNode =
   | { readonly kind: "processDetached" }
   /** Sent by a port that has moved on to a cluster whose history does not continue the one that the client has seen. */
   | { readonly kind: "restored" }
+  /** Sent by a port whose node is gone, and will not respond to the pending calls. */
+  | { readonly kind: "disconnected"; readonly error: WireError }
   | { readonly kind: "closed" };
 
 /** The tables that callers' threads read. Those of records are shared only once the node has a read lease. */
@@ -606,6 +609,20 @@ export const SHARED_CLUSTER_TIME_OFFSET = 10;
 /** The sequence number through which the unversioned records are settled (node/data/settled-sequence.ts). */
 export const SHARED_SETTLED_SEQUENCE = 11;
 
+/** The attached engines that would take over a node, as its host sees them (processes/succession.ts). */
+export interface Successors {
+  readonly exist: boolean;
+  /** Whether one would take over if this thread exited now. */
+  readonly outliveExit: boolean;
+  /** Whether all have begun to close too. */
+  readonly areStopping: boolean;
+  /** Whether callRoll() has finished. Each that exits from then on knows that the host relies on it. */
+  readonly areCounted: boolean;
+  callRoll(): void;
+  /** Leaves the member to them. Returns false if there is none. */
+  resign(): boolean;
+}
+
 /** The caller's end of the thread boundary. Messages arrive in order, in batches. */
 export interface NodePort {
   post(messages: readonly ToNode[]): void;
@@ -623,6 +640,10 @@ export interface NodePort {
   attach?(): MessagePort;
   /** Attaches the processes that a provisional node has kept waiting (process-listener.ts). */
   acceptProcesses?(): void;
+  /** Makes the node find out which attached processes still run, and then report that in their Succession. */
+  callRoll?(): void;
+  /** Present if other processes may attach. */
+  readonly successors?: Successors;
   /** Returns the latest revision seen. Present only on ports without shared memory. */
   revision?(): number;
   /** Whether another thread carries out "revokeAtExit" while the caller's is blocked. */

@@ -1,7 +1,7 @@
 /** The alarms and warnings of a member, for its status and its diagnostics. */
 import { dateOf } from "../host/time/clock.ts";
 import { unencryptedBackupWarning } from "./backup-messages.ts";
-import { POSSIBLE_COPY_ADVICE, type Recovery, type Redundancy } from "../discovery/ledger-messages.ts";
+import { POSSIBLE_COPY_ADVICE, type Recovery, type Redundancy } from "./ledger-messages.ts";
 import type { MembersState, NodeInspection, NodeStatus } from "./messages.ts";
 import { WARNING_PHRASES } from "./warning-kinds.ts";
 

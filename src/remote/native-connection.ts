@@ -22,6 +22,7 @@ import { TIMER_MS_MAX } from "../host/time/clock.ts";
 import type { NodeStatus, ToNode } from "../protocol/messages.ts";
 import type { Call } from "../protocol/call-table.ts";
 import { ConnectionEmitter, noEndpointError, type DialOptions, type MemberConnection } from "./routing/member-connection.ts";
+import { realTime } from "../host/time/node-timers.ts";
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
@@ -83,7 +84,7 @@ class NativeConnection extends ConnectionEmitter implements MemberConnection, Ca
     if (bytes + REQUEST_OVERHEAD_BYTES <= maxMessageBytes) return this.#stream.send(request);
     // Fail locally, because the server would terminate the whole stream.
     const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${maxMessageBytes} bytes`));
-    queueMicrotask(() => this.emit({ kind: "failed", call: id!, error }));
+    realTime.queueMicrotask(() => this.emit({ kind: "failed", call: id!, error }));
   }
 
   flush(): void {

@@ -39,6 +39,7 @@ import { RecordCopies } from "../client/record-copies.ts";
 import { InternalCalls } from "../client/internal-calls.ts";
 import type { Primitives } from "../client/primitives.ts";
 import type { ConnectionEvent } from "./connection-events.ts";
+import { realTime } from "../host/time/node-timers.ts";
 
 /** `connectTimeoutMs` starts after the first DNS lookups, so that a slow resolver does not use it up, or after this long. */
 const DNS_INITIAL_LOOKUP_MS_MAX = 30_000;
@@ -268,7 +269,7 @@ class RemotePort implements RouterListener {
         this.#router.post(traceparent === undefined ? message : Object.assign(message, { traceparent }));
       else {
         this.#leaseRenewer.close();
-        this.#router.drain(REMOTE_CLOSE_DRAIN_MS, () => queueMicrotask(() => this.onResponse({ kind: "closed" })));
+        this.#router.drain(REMOTE_CLOSE_DRAIN_MS, () => realTime.queueMicrotask(() => this.onResponse({ kind: "closed" })));
       }
     }
     this.#router.flush();

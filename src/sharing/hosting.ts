@@ -6,22 +6,20 @@
 import { closeSync, constants, existsSync, fchmodSync, lstatSync, openSync, rmdirSync, rmSync, type Stats } from "node:fs";
 import { dirname } from "node:path";
 import { isMainThread } from "node:worker_threads";
-import { assert } from "../core/assert.ts";
-import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
-import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
-import { openResolvedEngine } from "../engine/open-engine.ts";
+import type { LocalMember } from "../member/member.ts";
+import type { RunningNode } from "../member/running-node.ts";
+import { openMember } from "../engine/open-engine.ts";
 import type { ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
 import { addExitHandler } from "../host/process/node-exit.ts";
 import { ownProcessKey } from "../host/process/node-process-identity.ts";
 import { stopNodeAtExit } from "../node/threads/thread-port.ts";
-import { createNodeClock } from "../host/time/node-clock.ts";
 import { retireDeadListener } from "../host/ipc/node-private-socket.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { loadUserSecret } from "../host/ipc/node-user-secret.ts";
 import { randomId } from "../host/random.ts";
-import type { NodePort } from "../protocol/messages.ts";
+import type { NodePort, Successors } from "../protocol/messages.ts";
 import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
 import { Succession } from "../protocol/processes/succession.ts";
 import { lockOnThisHost, type DataDirectoryLock } from "../storage/data-directory-lock.ts";
@@ -32,6 +30,7 @@ import { bestEffort, ignoreSystemError } from "../host/best-effort.ts";
 import { findOtherOwner, GROUP_DIRECTORY_MODE, isGroupDirectory, mkdirForOwner } from "../host/files/node-file-owner.ts";
 import { physicalDataMemory } from "../host/memory/node-memory.ts";
 import { HOST_POLL_MS } from "./limits.ts";
+import { sleepInRealTime } from "../host/time/node-timers.ts";
 
 /** Attempts at an election on Windows, which denies access to a directory or file while another process deletes or scans it. */
 const ELECTION_ATTEMPTS_MAX = 100;
@@ -53,7 +52,7 @@ export async function tryBecomeHost(directory: string): Promise<DataDirectoryLoc
       const { code } = error as NodeJS.ErrnoException;
       if ((code !== "EPERM" && code !== "EBUSY") || attempt === ELECTION_ATTEMPTS_MAX) throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, HOST_POLL_MS));
+    await sleepInRealTime(HOST_POLL_MS);
   }
 }
 
@@ -117,21 +116,20 @@ export function removeIfEmpty(directory: string): void {
   bestEffort(() => rmdirSync(directory));
 }
 
-/** Starts the node and lets other processes attach. Releases `election` when the node has stopped or has failed to open. */
+/** Starts the member and lets other processes attach. Releases `election` when the member has ended or has failed to open. */
 export async function openHost(
   directory: string,
   election: DataDirectoryLock,
   resolved: ResolvedOptions,
   options: NodeOptionValues,
   standby?: StandbyThread,
-): Promise<EmbeddedEngine> {
+): Promise<LocalMember> {
   const { node, settings } = resolved;
   const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = settings;
   const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
   const description = {
     pid: process.pid,
     processKey: ownProcessKey(),
-    nodeId: randomId(createNodeRandom()),
     version: VERSION,
     options,
     limits,
@@ -140,44 +138,30 @@ export async function openHost(
   const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_HOST_WAIT_MS : 0);
   retireDeadListener(`${directory}/${NODE_SOCKET}`);
   const isProvisional = resolved.discovery !== undefined;
-  let succession: Succession;
   let reaper: LeaseReaper | undefined;
   /** The port of the latest node. With discovery, opening may start and stop several nodes. */
   let current: NodePort | undefined;
-  let isRejoining = false;
-  const release = (): void => {
-    reaper?.close();
-    election.release();
-  };
-  const onRejoining = (joined: Promise<void>): void => {
-    isRejoining = true;
-    joined.then(() => {
-      isRejoining = false;
-      current!.acceptProcesses!();
-    }, release);
-  };
-  const openPort: ResolvedOptions["openPort"] = (open) => {
-    succession = new Succession();
-    const port = open({ directory, description, succession: succession.memory, isProvisional });
-    current = port;
-    return {
-      ...port,
-      onMessages: (receive) =>
-        port.onMessages((messages) => (messages[0]?.kind === "processDetached" ? reaper?.wake() : receive(messages))),
-      onExit: (listener) =>
-        port.onExit((reason) => {
-          if (port === current && reaper !== undefined && !isRejoining) release();
-          listener(reason);
-        }),
-    };
-  };
-  // If the directory has been moved, or the node has stopped, the path may lead to another host's socket.
-  const directoryId = readStats(directory)?.ino;
-  const ownsSocket = (): boolean => !current!.hasStopped!() && readStats(directory)?.ino === directoryId;
-  const handOver = (): boolean => {
-    // A successor that is exiting cannot read from its connection, but looks for this file (process-port.ts).
-    if (succession.hasSuccessor && ownsSocket()) bestEffort(() => rmSync(`${directory}/${NODE_SOCKET}`));
-    return succession.resign();
+  const host: ResolvedOptions["host"] = {
+    openPort: (open) => {
+      const succession = new Succession();
+      const nodeId = randomId(createNodeRandom());
+      const port = open({ directory, description: { ...description, nodeId }, succession: succession.memory, isProvisional });
+      return (current = {
+        ...port,
+        successors: watchSuccessors(directory, port, succession),
+        onMessages: (receive) =>
+          port.onMessages((messages) => (messages[0]?.kind === "processDetached" ? reaper?.wake() : receive(messages))),
+      });
+    },
+    onOpened: (opened) => {
+      if (isProvisional) opened.port.acceptProcesses!();
+      reaper?.close();
+      reaper = startReaper(directory, opened);
+    },
+    onEnded: () => {
+      reaper?.close();
+      election.release();
+    },
   };
   // Another thread may have to finish this opening, and needs the directory for that (exit-takeover.ts).
   const removeExitHandler = addExitHandler("openings", function* (exit) {
@@ -185,30 +169,55 @@ export async function openHost(
     if (current !== undefined && (resolved.discovery ?? resolved.backup) !== undefined) yield* stopNodeAtExit(exit, current);
   });
   try {
-    const sharing = {
-      ...settings.sharing,
-      runsNode: () => true,
-      hasSuccessor: () => succession.hasSuccessor,
-      outlivesExit: () => (isMainThread ? succession.hasSuccessorElsewhere : succession.hasSuccessor),
-      areSuccessorsStopping: () => succession.areAllStopping,
-      handOver,
-      onRejoining,
-    };
-    const hosted = { ...resolved, node: { ...node, waitForDirMs }, settings: { ...settings, sharing }, openPort, standby };
-    const engine = await openResolvedEngine(hosted);
-    assert(current !== undefined, "the host's node listens for other processes");
-    if (isProvisional) current.acceptProcesses!();
-    reaper = new LeaseReaper(directory, engine, createNodeClock(), loggerOf(engine));
-    reaper.wake();
-    // Wake the reaper as soon as there is a quorum, instead of leaving it to its backoff of up to a second.
-    void (async () => {
-      for await (const { kind } of internalsOf(engine)!.status.state.subscribe(undefined)) if (kind === "ready") reaper.wake();
-    })();
-    return engine;
+    return await openMember({ ...resolved, node: { ...node, waitForDirMs }, host, standby });
   } catch (error) {
     election.release();
     throw error;
   } finally {
     removeExitHandler();
   }
+}
+
+function watchSuccessors(directory: string, port: NodePort, succession: Succession): Successors {
+  const directoryId = readStats(directory)?.ino;
+  const removeSocket = (): void => {
+    // If the directory has been moved, or the node has stopped, the path may lead to another host's socket.
+    const ownsSocket = !port.hasStopped!() && readStats(directory)?.ino === directoryId;
+    if (succession.hasSuccessor && ownsSocket) bestEffort(() => rmSync(`${directory}/${NODE_SOCKET}`));
+  };
+  return {
+    get exist() {
+      return succession.hasSuccessor;
+    },
+    get outliveExit() {
+      return isMainThread ? succession.hasSuccessorElsewhere : succession.hasSuccessor;
+    },
+    get areStopping() {
+      return succession.areAllStopping;
+    },
+    get areCounted() {
+      return succession.isCounted || port.hasStopped!();
+    },
+    callRoll: () => {
+      removeSocket();
+      port.callRoll!();
+    },
+    resign: () => {
+      removeSocket();
+      return succession.resign();
+    },
+  };
+}
+
+function startReaper(directory: string, node: RunningNode): LeaseReaper {
+  const { status, context } = node;
+  const reaper = new LeaseReaper(directory, node, context.clock, ({ level, message, fields }) =>
+    status.log(level, message, fields),
+  );
+  reaper.wake();
+  // Wake the reaper as soon as there is a quorum, instead of leaving it to its backoff of up to a second.
+  void (async () => {
+    for await (const { kind } of status.state.subscribe(undefined)) if (kind === "ready") reaper.wake();
+  })();
+  return reaper;
 }

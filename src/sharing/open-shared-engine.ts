@@ -1,16 +1,17 @@
 /** Implements Engine.open: runs the node of a data directory, or attaches to the process that does. */
 import { existsSync, realpathSync } from "node:fs";
 import { join } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { checkFlag } from "../client/validation.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
-import { checkEngineOptions, openResolvedEngine } from "../engine/open-engine.ts";
+import { checkEngineOptions, connectEngine, openResolvedEngine } from "../engine/open-engine.ts";
 import type { EngineOptions, OpenOptions } from "../engine/options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment, type Surroundings } from "../engine/settings/with-environment.ts";
-import { EngineError, messageOf } from "../errors.ts";
+import { EngineError, messageOf, overLimitError } from "../errors.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { restartsOnWrite } from "../host/process/node-file-watchers.ts";
@@ -22,24 +23,24 @@ import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-
 import { scopeOf } from "../client/scope/scope.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
-import { compareNodeOptions, describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
+import { describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
 import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost } from "./hosting.ts";
 import { addExitHandler } from "../host/process/node-exit.ts";
-import { watchForServer } from "../host/process/node-server-watch.ts";
-import { AwaitedPromise } from "../host/async/awaited-promise.ts";
-import { withUnrefTimers } from "../host/time/clock.ts";
+import { keepAliveUntil } from "../host/async/keep-alive.ts";
 import { takeOverAtExit } from "./exit-takeover.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
-import { logOrWarn } from "../engine/urgent-log.ts";
-import { describeMissingNetwork } from "../discovery/platform/hosting-platform.ts";
+import { logOrWarn } from "../client/urgent-log.ts";
+import { describeMissingNetwork } from "../host/hosting-platform.ts";
 import type { Successor } from "./process-port.ts";
 import type { Declarations } from "../client/scope/declarations.ts";
 import { assert } from "../core/assert.ts";
 import { findMemoryShortage } from "../node/needed-quota-file.ts";
 import { announceNewStore } from "../engine/settings/default-data-dir.ts";
-import { isOnVolume } from "../discovery/platform/volume.ts";
+import { isOnVolume } from "../host/files/node-volume.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
-import { HOST_POLL_MS } from "./limits.ts";
+import { ATTACHED_TIMEOUT_MS_DEFAULT, HOST_POLL_MS } from "./limits.ts";
+import type { LocalMember } from "../member/member.ts";
+import { removedError } from "../node/call-errors.ts";
 
 /**
  * How long Engine.open waits for a process that is starting or stopping the node, unless
@@ -48,21 +49,21 @@ import { HOST_POLL_MS } from "./limits.ts";
 const HOST_WAIT_MS = 120_000;
 /** How long a process that cannot hold the data waits for a larger one to start, unless `waitForDirMs` is longer. */
 const LARGER_HOST_WAIT_MS = 10_000;
-/** With the default election timeout, a replica asks for its vote after this long in any case. */
-const SERVER_WATCH_MS = 10_000;
 /** When Engine.open says that it is waiting for such a process. */
 const HOST_WAIT_WARNING_MS = 20_000;
 /** Consecutive denials after which the host counts as another user's. A race to create the user's secret can cause a few. */
 const HOST_DENIALS_MAX = 20;
 /**
- * Maximum number of separate engines that one process has on one directory. Hot reloading opens one
- * per edit and closes none, so further calls of Engine.open return the newest again.
+ * Hot reloading opens an engine per edit, and closes none. Beyond this many on one directory, Engine.open therefore returns one
+ * that has the same options, if there is one.
  */
 export const ENGINES_PER_PROCESS_MAX = 16;
+/** The limit on engines whose options all differ. It leaves most of the node's attachments to other processes. */
+export const DISTINCT_ENGINES_PER_PROCESS_MAX = 128;
 
 interface LocalEngine {
   readonly engine: Engine;
-  readonly options: NodeOptionValues;
+  readonly options: EngineOptions;
   /** Adds a reference, so that one more close() is needed to close the engine. */
   retain(): void;
 }
@@ -98,7 +99,7 @@ function acquireLocalEngines(directory: string): { readonly local: LocalEngines;
 
 /** Adds the environment and the signals of the process to openSharedEngine(). */
 export function openApplicationEngine(input?: OpenOptions): Promise<Engine> {
-  return new AwaitedPromise(openInProcess(input));
+  return keepAliveUntil(openInProcess(input));
 }
 
 async function openInProcess(input: OpenOptions | undefined): Promise<Engine> {
@@ -107,42 +108,46 @@ async function openInProcess(input: OpenOptions | undefined): Promise<Engine> {
   const open = (options: OpenOptions | undefined): Promise<Engine> =>
     withEnvironment(options, async (merged: EngineOptions & OpenOptions, surroundings) => {
       const { handleSignals: _, ...completed } = merged;
-      const resolved = checkEngineOptions(completed);
+      const resolved = { ...checkEngineOptions(completed), survivesFailures: true };
       if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
       warnIfWatched(resolved.node.directory, completed.log);
       const { directory } = resolved.node;
       const isNew = surroundings.dataDirSource === "default" && !hasStore(directory!);
-      const engine = await openSharedEngine(completed, allowForScript(completed, resolved), handler);
-      if (resolved.discovery !== undefined) await seekVoteOnListen(engine);
-      const isAttached = internalsOf(engine)?.settings.sharing?.runsNode?.() === false;
+      const engine = await openSharedEngine(completed, withProbation(completed, resolved), handler);
+      const isAttached = internalsOf(engine)?.port.runsNode === false;
       if (isNew && !isAttached && hasStore(directory!)) announceNewStore(directory!, completed.log);
       if (!isAttached && directory !== undefined) warnIfAlone(engine, completed, directory, surroundings);
       const scope = scopeOf(engine);
       // Like a listening server, a member of a static cluster has peers that depend on it.
       const hasPeers = resolved.discovery === undefined && (completed.peer ?? completed.bootstrap) !== undefined;
       // An engine that is returned again keeps its mode.
-      if (!isBuildStep(completed) && scope.references === 1) scope.host.processRef.setMode(hasPeers ? "always" : "whileInUse");
+      if (isBuildStep(completed) || scope.references > 1) return engine;
+      scope.host.processRef.setMode(hasPeers ? "always" : "whileInUse");
+      void reportFailure(engine);
       return engine;
     });
   return await (handler?.open(input!.signal, (signal) => open({ ...input, signal })) ?? open(input));
+}
+
+/** Applies the rule by which a process ends whose engine only a person can help (client/supervision/failed-process.ts). */
+async function reportFailure(engine: Engine): Promise<void> {
+  const { status, scope } = internalsOf(engine)!;
+  for await (const state of status.state.subscribe(undefined)) {
+    if (scope.deadline!.startedAt !== undefined) return;
+    if (state.kind === "failed") return scope.onEngineFailed(state.error);
+    if (state.kind === "removed") return scope.onEngineFailed(removedError());
+  }
 }
 
 function hasStore(directory: string): boolean {
   return existsSync(join(directory, IDENTITY_FILE.name));
 }
 
-/** Any script may import the module that opens the engine (docs/decisions/199-let-scripts-join-quietly.md). */
-function allowForScript({ role }: EngineOptions, resolved: ResolvedOptions): ResolvedOptions {
-  const { node, discovery } = resolved;
-  if (discovery === undefined) return resolved;
-  return { ...resolved, node: { ...node, defersVote: role === undefined }, discovery: { ...discovery, unrefsWaits: true } };
-}
-
-async function seekVoteOnListen(engine: Engine): Promise<void> {
-  const embedded = await import("../engine/embedded-engine.ts");
-  if (!(engine instanceof embedded.EmbeddedEngine) || internalsOf(engine)!.status.node.role !== "learner") return;
-  const onClosed = watchForServer(SERVER_WATCH_MS, () => embedded.EmbeddedEngine.seekVote(engine));
-  embedded.EmbeddedEngine.addCloseHooks(engine, { onClosed });
+/** A script may import the module that opens the engine (docs/decisions/261-vote-by-options-and-time.md). */
+function withProbation({ role }: EngineOptions, resolved: ResolvedOptions): ResolvedOptions {
+  return resolved.discovery === undefined
+    ? resolved
+    : { ...resolved, node: { ...resolved.node, defersVote: role === undefined } };
 }
 
 /** Settles like Engine.open. */
@@ -170,17 +175,21 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
     release();
   };
   try {
-    if (local.engines.size >= ENGINES_PER_PROCESS_MAX) return reopenNewest(local, options.name, described, release);
-    const sharing = { features: { declarations: local.declarations, newLeaseId: () => leaseIds?.next() } };
-    const settings = { ...resolved.settings, sharing };
+    const reused = findReusable(local, options);
+    if (reused !== undefined) {
+      release();
+      reused.retain();
+      return reused.engine;
+    }
+    const localWork = { declarations: local.declarations, newLeaseId: () => leaseIds?.next() };
+    const settings = { ...resolved.settings, localWork };
     // A symbolic link may point elsewhere by the time of a takeover.
     const node = { ...resolved.node, directory: realPath };
     const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, node, settings }, described);
-    const embedded = await import("../engine/embedded-engine.ts");
     if (settings.releaseOnExit) leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), loggerOf(engine));
-    const entry: LocalEngine = { engine, options: described, retain: () => void internalsOf(engine)!.scope.references++ };
+    const entry: LocalEngine = { engine, options, retain: () => void internalsOf(engine)!.scope.references++ };
     local.engines.add(entry);
-    embedded.EmbeddedEngine.addCloseHooks(engine, {
+    internalsOf(engine)!.closeHooks.push({
       onClosing: () => void local.engines.delete(entry),
       onClosed: () => onClosed(internalsOf(engine)!.scope.hasAbandonedLeases),
     });
@@ -197,7 +206,7 @@ async function openOrAttach(
   resolved: ResolvedOptions,
   described: NodeOptionValues,
 ): Promise<EmbeddedEngine> {
-  const clock = resolved.discovery?.unrefsWaits === true ? withUnrefTimers(createNodeClock()) : createNodeClock();
+  const clock = createNodeClock();
   // With discovery, the host itself may wait indefinitely for a cluster.
   const waitMs = resolved.discovery === undefined ? Math.max(HOST_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
@@ -211,13 +220,11 @@ async function openOrAttach(
       election.release();
       throw error;
     }
-    // The hidden engine serves no users and runs no features.
-    const settings = { ...resolved.settings, audit: undefined, sharing: {} };
     // The caller's signal aborts only Engine.open.
     const discovery = resolved.discovery && { ...resolved.discovery, signal: closing };
-    return await openHost(directory, election, { ...resolved, settings, discovery }, described, standby);
+    return await openHost(directory, election, { ...resolved, discovery }, described, standby);
   };
-  const followsRecovery = resolved.discovery?.rejoins === true;
+  const followsRecovery = resolved.discovery !== undefined;
   const preload = (): StandbyThread => preloadNodeThread(resolved.workerUrl);
   const findShortage = (): EngineError | undefined => findMemoryShortage(resolved.node);
   const largerHostDeadline = clock.now() + Math.max(LARGER_HOST_WAIT_MS, options.waitForDirMs ?? 0);
@@ -236,9 +243,11 @@ async function openOrAttach(
       const onDenied = (): boolean => (isDenied = true);
       const engine = await attachToHost({
         directory,
-        settings: resolved.settings,
+        settings: {
+          ...resolved.settings,
+          timeoutMs: options.timeoutMs === undefined ? ATTACHED_TIMEOUT_MS_DEFAULT : resolved.settings.timeoutMs,
+        },
         timeoutMs,
-        waitClock: clock,
         signal,
         onDenied,
         successor,
@@ -258,8 +267,12 @@ async function openOrAttach(
     } catch (error) {
       return await openUnshared(resolved, error);
     }
-    if (election !== undefined)
-      return await closeClaimAtExit(resolved, closeAtExit, (watched) => openHost(directory, election, watched, described));
+    if (election !== undefined) {
+      const member = await closeClaimAtExit(resolved, closeAtExit, (watched) =>
+        openHost(directory, election, watched, described),
+      );
+      return await connectEngine(member, resolved);
+    }
     await new Promise<void>((resolve) => clock.setTimer(HOST_POLL_MS, resolve));
   }
   const at = String(options.dataDir);
@@ -271,8 +284,8 @@ async function openOrAttach(
 async function closeClaimAtExit(
   resolved: ResolvedOptions,
   closeAtExit: Successor["closeAtExit"],
-  open: (resolved: ResolvedOptions) => Promise<EmbeddedEngine>,
-): Promise<EmbeddedEngine> {
+  open: (resolved: ResolvedOptions) => Promise<LocalMember>,
+): Promise<LocalMember> {
   if (resolved.discovery === undefined) return await open(resolved);
   let hasClaimed = false;
   const removeExitHandler = addExitHandler("takeovers", function* (exit) {
@@ -293,14 +306,18 @@ async function openUnshared(resolved: ResolvedOptions, cause: unknown): Promise<
   return engine;
 }
 
-/** Returns the newest open engine, and adds a reference to it. */
-function reopenNewest(local: LocalEngines, name: string | undefined, options: NodeOptionValues, release: () => void): Engine {
-  const newest = [...local.engines].at(-1)!;
-  const { engine } = newest;
-  compareNodeOptions({ name, options }, { name: engine.name, options: newest.options }, process.pid);
-  release();
-  newest.retain();
-  return engine;
+/** Returns undefined if another engine may be opened. Throws OVERLOADED. */
+function findReusable({ engines }: LocalEngines, options: EngineOptions): LocalEngine | undefined {
+  if (engines.size < ENGINES_PER_PROCESS_MAX) return undefined;
+  // The signal concerns only the call.
+  const isSame = (other: LocalEngine): boolean => isDeepStrictEqual({ ...other.options, signal: 0 }, { ...options, signal: 0 });
+  const same = [...engines].findLast(isSame);
+  const max = DISTINCT_ENGINES_PER_PROCESS_MAX;
+  if (same !== undefined || engines.size < max) return same;
+  const message =
+    `this process already has ${max} engines on ${String(options.dataDir)}, none of them with these options; ` +
+    "close those that it no longer uses, or restart it if hot reloading has opened them";
+  throw overLimitError(message, "attachments", max, 0);
 }
 
 /** A build evaluates the application's modules, often in several processes and on a machine with production settings. */

@@ -1,7 +1,6 @@
 /**
  * Stands in for the node behind an attached engine. The router of connect() carries its calls and
- * watches across takeovers, also in the process that takes over, which runs the node in a second,
- * hidden engine and attaches to it like any other.
+ * watches to each new node, also in the process that takes over, which runs the member and attaches to it like any other.
  */
 // oxlint-disable-next-line no-restricted-imports -- an exit cannot wait for another thread to look
 import { existsSync } from "node:fs";
@@ -9,17 +8,19 @@ import { dirname } from "node:path";
 import { assert, InvariantError } from "../core/assert.ts";
 import { TAKEOVER_WARNING_MS } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
-import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
-import type { EngineCloseOptions, Engine } from "../engine/engine.ts";
+import type { LocalReads } from "../client/data/reads.ts";
+import { isNodeStopped, reopeningError, reopeningStatus, type EnginePort, type StopRequest } from "../member/engine-port.ts";
+import type { LocalMember } from "../member/member.ts";
+import { isTransientFailure } from "../member/member-state.ts";
 import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/time/clock.ts";
 import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
-import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
+import { NODE_SOCKET, SHARED_CALLS } from "../protocol/processes/process-messages.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { nodeStoppedError, removedError } from "../node/call-errors.ts";
-import { getResponseId, type Call } from "../protocol/call-table.ts";
-import type { FromNode, NodePort, NodeStatus, ToNode } from "../protocol/messages.ts";
+import { getResponseId, ReplayedCalls } from "../protocol/call-table.ts";
+import type { FromNode, NodeStatus, ToNode } from "../protocol/messages.ts";
 import { LeaseRenewer } from "../remote/lease-renewer.ts";
 import { startLeaseThread } from "../remote/lease-thread.ts";
 import { REMOTE_CLOSE_DRAIN_MS } from "../remote/limits.ts";
@@ -29,8 +30,8 @@ import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { AttachedData } from "./attached-data.ts";
 import { physicalDataMemory } from "../host/memory/node-memory.ts";
-import type { TakeoverWaits } from "./takeover-clock.ts";
-import { TAKEOVER_RETRY_MS } from "./limits.ts";
+import { ATTACHED_TIMEOUT_MS_DEFAULT, TAKEOVER_RETRY_MS } from "./limits.ts";
+import { realTime } from "../host/time/node-timers.ts";
 
 /**
  * How long the other processes leave a takeover to the standby, which needs about 20 ms to win the
@@ -39,18 +40,16 @@ import { TAKEOVER_RETRY_MS } from "./limits.ts";
 const STANDBY_HEAD_START_MS = 50;
 /** The same for a process that has been told to stop, whose takeover would soon be followed by another. */
 const STOPPING_HEAD_START_MS = 1_000;
-/** How long calls wait for a takeover, on top of their timeouts (docs/decisions/200-wait-out-a-takeover.md). */
+/** How long calls wait for a takeover, on top of the default timeout (docs/decisions/200-wait-out-a-takeover.md). */
 const TAKEOVER_WAIT_MS_MAX = 120_000;
 /** How long a process with less memory than the last host leaves the takeover to others, because it may lower the quota. */
 const LARGER_HEAD_START_MS = 500;
 /** An attached engine stops its lease renewal thread after this long without leases. */
 const LEASE_THREAD_IDLE_MS = 30_000;
-/** Time for the node's thread to notice that an exiting process has disconnected. */
-const EXIT_DISCONNECT_MS = 50;
 
 export interface Successor {
-  /** Starts the node in this process, or resolves with undefined if another is doing so. `onElected` may throw to prevent it. */
-  takeOver(signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<Engine | undefined>;
+  /** Starts the member here, or resolves with undefined if another is doing so. `onElected` may throw to prevent it. */
+  takeOver(signal: AbortSignal, onElected: () => void, standby?: StandbyThread): Promise<LocalMember | undefined>;
   /** Returns an error if this process has too little memory for the data. */
   findShortage(): EngineError | undefined;
   /** Takes over from the exit listener, only to close the member. Undefined if there is nothing to leave, seal or flush. */
@@ -71,24 +70,19 @@ export interface ProcessPortOptions {
   readonly controller: AbortController;
   /** Omitted by a guest such as the CLI, which also advertises no client addresses. */
   readonly successor: Successor | undefined;
-  /** The default timeout of the engine's calls. */
-  readonly timeoutMs: number;
   log(record: LogRecord, isUrgent?: boolean): void;
 }
 
 /**
- * Another version has taken over, the data has changed, or an assertion has failed. Retrying would only turn that into timeouts.
+ * Another version has taken over, the data has changed or is corrupt, or an assertion has failed.
+ * Retrying would only turn that into timeouts.
  */
 function isPermanent(error: unknown): boolean {
-  if (error instanceof InvariantError) return true;
+  if (error instanceof InvariantError || EngineError.is(error, "CORRUPT")) return true;
   return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.resource);
 }
 
-export class ProcessPort implements NodePort, TakeoverWaits {
-  /** Passed on to the node's engine, if that is in this process when this one closes. */
-  closing: { readonly options: EngineCloseOptions | undefined; readonly startedAt: number } | undefined;
-  /** The hidden engine, once this process has taken over. */
-  member: Engine | undefined;
+export class ProcessPort implements EnginePort {
   readonly canRevokeAtExit: boolean = hasThreadFile(leaseThreadFile());
   readonly #options: ProcessPortOptions;
   readonly #data: AttachedData;
@@ -98,12 +92,15 @@ export class ProcessPort implements NodePort, TakeoverWaits {
   #connection: ProcessConnection;
   #connecting: Promise<ProcessConnection> | undefined;
   #receive: (messages: readonly FromNode[]) => void = () => {};
+  /** Set once this process has taken over. */
+  #member: LocalMember | undefined;
+  #stopRequest: StopRequest = {};
+  /** Set from a failure of the node until the next is attached. */
+  #reopenReason: string | undefined;
   #standby: StandbyThread | undefined;
   #takingOver: Promise<boolean> | undefined;
-  /** State that each new node must be given again. */
-  #authSubscription: Call<"subscribeAuth"> | undefined;
-  #announcement: Call<"announce"> | undefined;
-  /** Why the node has stopped permanently. Like the host's engine, this one then stays failed. */
+  readonly #replayed = new ReplayedCalls();
+  /** Why the node has stopped permanently. Only a person can help then. */
   #failure: EngineError | undefined;
   #keepAliveTimer: Timer | undefined;
   #slowTakeover: Timer | undefined;
@@ -129,7 +126,7 @@ export class ProcessPort implements NodePort, TakeoverWaits {
     }
     this.#adopt(connection);
     // A guest cannot know that any process is left to take over.
-    const patience = options.successor && { maxMs: TAKEOVER_WAIT_MS_MAX, minTimeoutMs: this.minTimeoutMs };
+    const patience = options.successor && { maxMs: TAKEOVER_WAIT_MS_MAX, timeoutMs: ATTACHED_TIMEOUT_MS_DEFAULT };
     this.#router = createLocalRouter({ clock, random: createNodeRandom(), patience }, () => this.#connect(), {
       onResponse: (response) => this.#onResponse(response),
       onUnreachable: () => {},
@@ -152,21 +149,16 @@ export class ProcessPort implements NodePort, TakeoverWaits {
   }
 
   /** Whether the node runs in this process. */
-  get isHost(): boolean {
-    return this.member !== undefined;
+  get runsNode(): boolean {
+    return this.#member !== undefined;
   }
 
   /** Undefined unless this process runs the node, and has checked that it has the expected data. */
-  get memberReads(): EngineInternals["reads"] | undefined {
-    const { member } = this;
-    if (member === undefined || this.#failure !== undefined || this.#connection.isEnded) return undefined;
-    const { reads, context } = internalsOf(member)!;
+  get memberReads(): LocalReads | undefined {
+    const node = this.#member?.node;
+    if (node === undefined || this.#failure !== undefined || this.#connection.isEnded) return undefined;
+    const { reads, context } = node;
     return context.isClosed || this.#connection.status.hasCaughtUp !== true ? undefined : reads;
-  }
-
-  /** Less than the default, because the later steps of a call get only what remains of its timeout. */
-  get minTimeoutMs(): number {
-    return this.#options.timeoutMs / 2;
   }
 
   get waitedMs(): number {
@@ -195,16 +187,8 @@ export class ProcessPort implements NodePort, TakeoverWaits {
     for (const message of this.#leaseRenewer.intercept(messages)) {
       if (message.kind === "close") void this.#close();
       else if (this.#failure !== undefined) this.#reject(message, this.#failure);
-      else if (message.kind === "prepareToStop") this.#prepareToStop();
-      else if (message.kind === "seekVote") this.#connection.send(message);
-      else if (message.kind === "subscribeAuth") {
-        this.#authSubscription = message;
-        this.#connection.send(this.#authSubscription);
-      } else if (message.kind !== "announce") this.#router.post(message);
-      else if (this.#options.successor !== undefined) {
-        this.#announcement = message;
-        this.#connection.send(this.#announcement);
-      }
+      else if (this.#replayed.observe(message)) this.#sendReplayed(message);
+      else this.#router.post(message);
     }
     this.#connection.flush();
   }
@@ -225,12 +209,17 @@ export class ProcessPort implements NodePort, TakeoverWaits {
     this.#connection.announceStop();
   }
 
-  /** The node is affected only if it runs in this process. */
-  #prepareToStop(): void {
-    this.announceStop();
-    if (this.member === undefined) return;
-    const { calls } = internalsOf(this.member)!.context;
-    calls.send({ kind: "prepareToStop" });
+  /** What concerns the node's own process reaches it only if that is this one. A guest advertises no addresses. */
+  #sendReplayed(call: ToNode): void {
+    if (call.kind === "prepareToStop") this.announceStop();
+    if (SHARED_CALLS[call.kind] === undefined) this.#member?.post([call]);
+    else if (call.kind !== "announce" || this.#options.successor !== undefined) this.#connection.send(call);
+  }
+
+  async stop({ closeClient, ...request }: Required<StopRequest>): Promise<void> {
+    this.#stopRequest = request;
+    await closeClient(request.deadline.remainingMs());
+    await this.#closeMember();
   }
 
   async terminate(): Promise<void> {
@@ -241,21 +230,17 @@ export class ProcessPort implements NodePort, TakeoverWaits {
     await this.#closeMemberAfterTakeover();
   }
 
-  /**
-   * A host that stops relies on the processes that are still connected. It removes its socket before it counts them, and this one
-   * disconnects before it looks for the socket. So either the host closes the member, or this process learns that it must.
-   */
+  /** Either the host closes the member, or this process learns that it must (succession.ts). */
   *#onProcessExit(exit: Exit): ExitSteps {
     const { directory, controller, successor } = this.#options;
     const connection = this.#connection;
-    // An engine of this process that runs the node has a handler of its own.
-    const isHostedHere = this.isHost || (connection.isInHostProcess && !connection.isLost);
+    // A member in this process has a handler of its own.
+    const isHostedHere = this.runsNode || (connection.isInHostProcess && !connection.isLost);
     if (isHostedHere || connection.isReleased || this.#failure !== undefined) return;
     this.#data.checkDirectory();
     const hasLostNode = connection.isLost;
     controller.abort();
     yield;
-    if (!hasLostNode) yield* exit.sleep(EXIT_DISCONNECT_MS);
     if (!hasLostNode && existsSync(`${directory}/${NODE_SOCKET}`)) return;
     this.#data.checkFiles();
     yield* successor!.closeAtExit!(exit);
@@ -283,6 +268,8 @@ export class ProcessPort implements NodePort, TakeoverWaits {
           throw error;
         }
         this.#adopt(connection);
+        // What the node waits for from now on, such as a quorum, is an outage like any other.
+        this.#router.resumeTimeouts();
         this.#options.log({ level: "info", message: "attached to the node", fields: { pid: connection.host.pid } });
         this.#onStatus(connection.status);
         return connection;
@@ -304,6 +291,7 @@ export class ProcessPort implements NodePort, TakeoverWaits {
   #adopt(connection: ProcessConnection): void {
     this.#connection = connection;
     this.#hasReportedShortage = false;
+    this.#reopenReason = undefined;
     connection.onStandby = () => {
       this.#standby?.close();
       if (!connection.isEnded && connection.standby === "self") this.#standby = this.#options.successor?.preload();
@@ -320,7 +308,7 @@ export class ProcessPort implements NodePort, TakeoverWaits {
     };
     const { clock, log } = this.#options;
     connection.monitor(withUnrefTimers(clock), (message) => log({ level: "warn", message, fields: {} }));
-    for (const call of [this.#authSubscription, this.#announcement]) if (call !== undefined) connection.send(call);
+    for (const call of this.#replayed.calls) this.#sendReplayed(call);
     if (this.#isStopping) connection.announceStop();
     void connection.ended.then(() => this.#warnIfTakeoverIsSlow());
     void connection.ended.then(() =>
@@ -331,8 +319,9 @@ export class ProcessPort implements NodePort, TakeoverWaits {
   #warnIfTakeoverIsSlow(): void {
     const { clock, controller, directory, log } = this.#options;
     const message =
-      `the takeover of ${dirname(directory)} is slow, and calls wait for it for up to ${TAKEOVER_WAIT_MS_MAX / 1_000} seconds; ` +
-      "much data, a busy machine, a blocked event loop or a missing quorum can cause that";
+      `the takeover of ${dirname(directory)} is slow, ` +
+      `and calls without a timeout wait for up to ${TAKEOVER_WAIT_MS_MAX / 1_000} seconds; ` +
+      "much data, a busy machine or a blocked event loop can cause that";
     this.#slowTakeover?.cancel();
     this.#slowTakeover = withUnrefTimers(clock).setTimer(TAKEOVER_WARNING_MS, () => {
       if (this.isAwaitingNode && !controller.signal.aborted) log({ level: "warn", message, fields: {} }, true);
@@ -352,9 +341,10 @@ export class ProcessPort implements NodePort, TakeoverWaits {
       assert(this.#connection.isEnded, "a process takes over only after losing its node");
       const member = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
       if (member === undefined) return false;
-      // An earlier member exists only if its node's thread has crashed.
-      this.member?.close().catch(() => {}); // It can no longer seal, which the new node does.
-      this.member = member.unref();
+      // This engine's calls take the socket, so that they are deduplicated across the takeover.
+      member.onMessages(() => {});
+      member.unref();
+      this.#member = member;
       return true;
     } catch (error) {
       if (controller.signal.aborted) return false;
@@ -367,33 +357,54 @@ export class ProcessPort implements NodePort, TakeoverWaits {
 
   /** Fails this engine, and leaves the directory to others. */
   #abandon(failure: EngineError): void {
-    this.#onStatus(leaderlessStatus(this.#connection.status, { kind: "failed", error: toWire(failure) }));
+    this.#fail(leaderlessStatus(this.#connection.status, { kind: "failed", error: toWire(failure) }));
     this.#options.controller.abort();
     this.#standby?.close();
-    this.member?.close({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
+    this.#member?.stop({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
   }
 
   #onStatus(status: NodeStatus): void {
     if (this.#failure !== undefined) return;
+    const failure = status.state.kind === "failed" ? fromWire(status.state.error) : undefined;
+    // The host closes such a node, and opens another.
+    if (failure !== undefined && this.#options.successor !== undefined && isTransientFailure(failure))
+      this.#reopenReason = `of ${failure.code}: ${failure.message}`;
+    else if (status.state.kind === "removed" && this.#options.successor?.followsRecovery === true)
+      this.#reopenReason = "it was removed from its cluster";
+    if (this.#reopenReason !== undefined)
+      return this.#receive([{ kind: "status", status: reopeningStatus(status, this.#reopenReason) }]);
+    if (failure !== undefined || status.state.kind === "removed") this.#fail(status);
+    else this.#receive([{ kind: "status", status }]);
+  }
+
+  #fail(status: NodeStatus): void {
+    if (this.#failure !== undefined) return;
     this.#receive([{ kind: "status", status }]);
-    if (status.state.kind !== "failed" && status.state.kind !== "removed") return;
     this.#failure = status.state.kind === "failed" ? fromWire(status.state.error) : removedError();
     this.#leaseRenewer.close();
     // The router is still processing this message.
-    queueMicrotask(() => this.#router.close());
+    realTime.queueMicrotask(() => this.#router.close());
   }
 
   #onResponse(response: FromNode): void {
-    if (response.kind === "failed" && response.error.code === "CLOSED" && this.#failure !== undefined)
-      this.#receive([{ ...response, error: toWire(nodeStoppedError(this.#failure, response.error.mayHaveApplied)) }]);
+    // A node rejects its pending calls just before it reports its failure, which decides what the callers are told.
+    if (response.kind === "failed" && isNodeStopped(response.error)) void Promise.resolve().then(() => this.#onStopped(response));
     else if (response.kind !== "status") this.#receive([response]);
     if (!this.#router.isAwaited) this.#onIdle?.();
+  }
+
+  #onStopped(response: FromNode & { readonly kind: "failed" }): void {
+    const { mayHaveApplied } = response.error;
+    let error: EngineError | undefined;
+    if (this.#failure !== undefined) error = nodeStoppedError(this.#failure, mayHaveApplied);
+    else if (this.#reopenReason !== undefined) error = reopeningError(this.#reopenReason, mayHaveApplied);
+    this.#receive([error === undefined ? response : { ...response, error: toWire(error) }]);
   }
 
   #reject(message: ToNode, failure: EngineError): void {
     const call = getResponseId(message);
     if (call !== undefined)
-      queueMicrotask(() => this.#receive([{ kind: "failed", call, error: toWire(nodeStoppedError(failure, false)) }]));
+      realTime.queueMicrotask(() => this.#receive([{ kind: "failed", call, error: toWire(nodeStoppedError(failure, false)) }]));
   }
 
   /** The engine limits how long this may take, and then calls terminate(). */
@@ -425,19 +436,18 @@ export class ProcessPort implements NodePort, TakeoverWaits {
   async #closeMemberAfterTakeover(): Promise<void> {
     await this.#takingOver?.catch(() => {});
     this.#standby?.close();
-    await this.closeMember().catch(() => {}); // The engine's close hook reports a failed seal.
+    await this.#closeMember().catch(() => {}); // stop() reports a failed seal.
   }
 
   /** Closes the node if it runs in this process, within the same deadline. Idempotent. Rejects like Engine.close. */
-  async closeMember(): Promise<void> {
-    if (this.member === undefined) {
-      if (!this.#isLeftInCharge || !this.#options.seals || this.closing?.options?.leave === false) return;
+  async #closeMember(): Promise<void> {
+    if (this.#member === undefined) {
+      if (!this.#isLeftInCharge || !this.#options.seals || this.#stopRequest.leave === false) return;
       const message =
         "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; " +
         "keep this data directory and start a replica with it";
       throw new EngineError("UNAVAILABLE", message, { reason: "unsealed" }, { mayHaveApplied: true });
     }
-    internalsOf(this.member)!.scope.deadline!.start(this.closing?.startedAt);
-    await this.member.close(this.closing?.options);
+    await this.#member.stop(this.#stopRequest);
   }
 }

@@ -1,16 +1,9 @@
-/** Keeps a takeover out of the timeouts of calls that take several steps (docs/decisions/200-wait-out-a-takeover.md). */
+/** Keeps a takeover out of the default timeout of calls that take several steps (docs/decisions/200-wait-out-a-takeover.md). */
 import type { Clock, Timer } from "../host/time/clock.ts";
-import { SUSPENDED_POLL_MS_MIN } from "./limits.ts";
+import { ATTACHED_TIMEOUT_MS_DEFAULT, SUSPENDED_POLL_MS_MIN } from "./limits.ts";
 
-export interface TakeoverWaits {
-  /** The total time for which calls have waited for a node. */
-  readonly waitedMs: number;
-  /** Shorter timeouts do not wait. */
-  readonly minTimeoutMs: number;
-}
-
-/** Adds Clock.forTimeout(). */
-export function withTakeoverWaits(clock: Clock, waits: TakeoverWaits): Clock {
+/** Adds Clock.forTimeout(). `waits` has the total time for which calls have waited for a node. */
+export function withTakeoverWaits(clock: Clock, waits: { readonly waitedMs: number }): Clock {
   const now = (): number => clock.now() - waits.waitedMs;
   const setTimer = (delayMs: number, callback: () => void): Timer => {
     const dueAt = now() + delayMs;
@@ -21,6 +14,6 @@ export function withTakeoverWaits(clock: Clock, waits: TakeoverWaits): Clock {
     let timer = clock.setTimer(delayMs, check);
     return { cancel: () => timer.cancel() };
   };
-  const suspendable = { ...clock, now, setTimer };
-  return { ...clock, forTimeout: (timeoutMs) => (timeoutMs >= waits.minTimeoutMs ? suspendable : clock) };
+  const suspendable = { ...clock, now, setTimer, isSuspendable: true as const };
+  return { ...clock, forTimeout: (timeoutMs) => (timeoutMs === ATTACHED_TIMEOUT_MS_DEFAULT ? suspendable : clock) };
 }

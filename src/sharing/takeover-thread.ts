@@ -25,10 +25,10 @@ async function takeOverAndClose(directory: string, options: EngineOptions): Prom
   for (; !(await hasHost(directory)); await sleep(HOST_POLL_MS)) {
     const election = await tryBecomeHost(directory);
     if (election === undefined) continue;
-    const engine = await openHost(directory, election, { ...resolved, discovery }, describeNodeOptions(options));
+    const member = await openHost(directory, election, { ...resolved, discovery }, describeNodeOptions(options));
     // Only a leader flushes the backup.
-    await engine.waitReady();
-    return await engine.close();
+    await member.node?.waitReady();
+    return await member.stop({});
   }
 }
 

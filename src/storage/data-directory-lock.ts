@@ -19,6 +19,7 @@ import { findSocketHolder, inUseError, lockPipe, lockSocket, removeLockFile } fr
 import { readFileSync, writeFileSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { ACCESS_HINT } from "./storage-errors.ts";
+import { monotonicMs, sleepInRealTime } from "../host/time/node-timers.ts";
 
 export interface DataDirectoryLock {
   /** Set if the platform's exclusive open does not work here, so that a weaker lock is in use. */
@@ -41,14 +42,14 @@ const holderFileOf = (directory: string): string => `${directory}/lock.holder`;
  * directory cannot be locked.
  */
 export async function lockDataDirectory(directory: string, random: Random, waitMs = 0): Promise<DataDirectoryLock> {
-  const deadline = performance.now() + waitMs;
+  const deadline = monotonicMs() + waitMs;
   for (;;) {
     try {
       return await lock(directory, random, "data");
     } catch (error) {
-      if (!EngineError.is(error, "IN_USE") || performance.now() >= deadline) throw error;
+      if (!EngineError.is(error, "IN_USE") || monotonicMs() >= deadline) throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, DIRECTORY_LOCK_HOLDER_POLL_MS));
+    await sleepInRealTime(DIRECTORY_LOCK_HOLDER_POLL_MS);
   }
 }
 
@@ -94,9 +95,9 @@ async function lock(directory: string, random: Random, purpose: Purpose): Promis
 
 /** Retries while the lock is busy without a known holder, which may be starting or stopping, or be a virus scanner. */
 async function openLock(directory: string, purpose: Purpose): Promise<ExclusiveFile> {
-  const deadline = performance.now() + DIRECTORY_LOCK_CANDIDATE_WAIT_MS;
+  const deadline = monotonicMs() + DIRECTORY_LOCK_CANDIDATE_WAIT_MS;
   for (;;) {
-    const isLastAttempt = performance.now() >= deadline;
+    const isLastAttempt = monotonicMs() >= deadline;
     try {
       const file = IS_WINDOWS ? openExclusively(lockFileOf(directory), "file") : openExclusively(directory, "directory");
       if (file !== undefined) return file;
@@ -107,7 +108,7 @@ async function openLock(directory: string, purpose: Purpose): Promise<ExclusiveF
       // Windows denies access to a file whose deletion is pending.
       if (!IS_WINDOWS || (error as NodeJS.ErrnoException).code !== "EPERM" || isLastAttempt) throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, DIRECTORY_LOCK_CANDIDATE_POLL_MS));
+    await sleepInRealTime(DIRECTORY_LOCK_CANDIDATE_POLL_MS);
   }
 }
 

@@ -26,6 +26,7 @@ import { openSocketAddress } from "../host/ipc/node-socket-directory.ts";
 import { parsedFields } from "../core/ascii-json.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { giveSocketToOwner } from "../host/files/node-file-owner.ts";
+import { monotonicMs, realTime, sleepInRealTime } from "../host/time/node-timers.ts";
 
 /** Timeout for a lock holder to send its PID. One that does not respond is still alive and counts as the holder. */
 const DIRECTORY_LOCK_PROBE_TIMEOUT_MS = 1000;
@@ -92,7 +93,7 @@ export async function findSocketHolder(directory: string): Promise<Pick<Holder, 
 }
 
 async function waitForRivals(directory: string, id: string): Promise<void> {
-  const deadline = performance.now() + DIRECTORY_LOCK_CANDIDATE_WAIT_MS;
+  const deadline = monotonicMs() + DIRECTORY_LOCK_CANDIDATE_WAIT_MS;
   for (;;) {
     let rival: Holder | undefined;
     for (const name of readdirSync(directory)) {
@@ -104,8 +105,8 @@ async function waitForRivals(directory: string, id: string): Promise<void> {
       else rival = holder;
     }
     if (rival === undefined) return;
-    if (performance.now() > deadline) throw inUseError(directory, rival.pid);
-    await new Promise((resolve) => setTimeout(resolve, DIRECTORY_LOCK_CANDIDATE_POLL_MS));
+    if (monotonicMs() > deadline) throw inUseError(directory, rival.pid);
+    await sleepInRealTime(DIRECTORY_LOCK_CANDIDATE_POLL_MS);
   }
 }
 
@@ -144,11 +145,11 @@ function probe(path: string): Promise<Holder> {
     let text = "";
     const socket = connectTcp(path);
     const settle = (holder: Holder): void => {
-      clearTimeout(timer);
+      realTime.clearTimeout(timer);
       socket.destroy();
       resolve(holder);
     };
-    const timer = setTimeout(() => settle({ state: "holder", pid: undefined }), DIRECTORY_LOCK_PROBE_TIMEOUT_MS);
+    const timer = realTime.setTimeout(() => settle({ state: "holder", pid: undefined }), DIRECTORY_LOCK_PROBE_TIMEOUT_MS);
     socket.setEncoding("utf8");
     socket.on("data", (chunk: string) => {
       text = (text + chunk).slice(0, DIRECTORY_LOCK_RESPONSE_BYTES_MAX);

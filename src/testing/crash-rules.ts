@@ -110,6 +110,7 @@ const RULES: Rules<Exclude<AnyHandle, AnyView>> = {
   addOp: "local",
   deleteOp: "local",
   holdWork: "local",
+  markWork: "local",
   key: "local",
   remainingMs: "local",
   setConcurrency: "local",

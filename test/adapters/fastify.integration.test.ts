@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { test, type TestContext } from "node:test";
 import rateLimit from "@fastify/rate-limit";
-import type { Client } from "d-engine";
+import { Engine, type Client } from "d-engine";
 import { dEnginePlugin } from "d-engine/fastify";
 import { createFastifyRateLimitStore } from "d-engine/fastify-rate-limit";
 import { fastify, type FastifyInstance } from "fastify";
@@ -126,4 +126,19 @@ test("two replicas share the limits of @fastify/rate-limit", TEST_TIMEOUT, async
 
   await clients[1].close();
   assert.deepEqual([...(await statuses([urls[1]!], "/own", 1)), ...(await statuses([urls[1]!], "/open", 2))], [500, 200, 200]);
+});
+
+test("applications that are given a client close only the work that they have declared", TEST_TIMEOUT, async () => {
+  await using engine = await Engine.open({ dataDir: "memory:" });
+  const earlier = engine.queue("earlier").work(() => {});
+  for (let round = 0; round < 2; round++) {
+    const app = fastify();
+    await app.register(dEnginePlugin, { client: Promise.resolve(engine) });
+    const queue = app.engine.queue("q");
+    const worker = queue.work(() => round);
+    await app.ready();
+    assert.equal(await queue.waitForResult((await queue.add("")).id), round);
+    await app.close();
+    assert.deepEqual([worker.state, earlier.state, engine.health().ready], ["closed", "running", true]);
+  }
 });

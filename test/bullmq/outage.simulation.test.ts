@@ -10,6 +10,7 @@ import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cl
 import { deployVoters } from "../simulation/availability-scenarios.ts";
 import { withBucket } from "../simulation/discovery-scenarios.ts";
 import { IS_SHORT, seeds } from "../support/depth.ts";
+import { realTime } from "../../src/host/time/node-timers.ts";
 
 const JOBS = 150;
 const ADD_INTERVAL_MS = 100;
@@ -70,10 +71,12 @@ function useVirtualTime(scheduler: SimScheduler): Disposable {
     unref: () => {},
   });
   const replacements: readonly (readonly [owner: object, name: string, value: unknown])[] = [
-    [globalThis, "setTimeout", setTimer],
-    [globalThis, "clearTimeout", (timer?: { cancel?(): void }) => timer?.cancel?.()],
+    ...[globalThis, realTime].flatMap((owner) => [
+      [owner, "setTimeout", setTimer] as const,
+      [owner, "clearTimeout", (timer?: { cancel?(): void }) => timer?.cancel?.()] as const,
+    ]),
     [Date, "now", () => epochMs + Math.floor(scheduler.now)],
-    [process, "hrtime", () => [0, scheduler.now * 1e6]],
+    [realTime, "hrtime", () => [0, scheduler.now * 1e6]],
   ];
   const originals = replacements.map(([owner, name]) => [owner, name, Reflect.get(owner, name)] as const);
   for (const replacement of replacements) Reflect.set(...replacement);

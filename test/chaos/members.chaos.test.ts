@@ -5,7 +5,7 @@ import { ChaosMembers } from "./members.ts";
 import { ProxyNetwork } from "./proxy-network.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-test("recovery restarts a member whose disk failure the nemesis did not see", { timeout: 120_000 }, async (context) => {
+test("a member whose disk has failed recovers once that is healed", { timeout: 120_000 }, async (context) => {
   const names = ["n1", "n2"];
   const violations: string[] = [];
   context.after(() => members.close());
@@ -26,8 +26,9 @@ test("recovery restarts a member whose disk failure the nemesis did not see", { 
       (response) => response.text(),
       String,
     );
-    return (await victim.pollStatus())?.state === "failed";
+    return (await victim.pollStatus())?.state === "starting";
   });
+  await victim.healDisk();
   await until(async () => (await victim.pollRecovery()) === "ready");
   assert.deepEqual(violations, []);
 });

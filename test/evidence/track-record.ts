@@ -468,8 +468,8 @@ export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Discovery and backup",
     bug: "A replica that awaited `Engine.open().catch(...)` could exit while it waited for its cluster.",
-    file: "src/host/async/awaited-promise.integration.test.ts",
-    test: "every way to wait for the promise keeps the process alive",
+    file: "test/integration/deployment-scripts.serial.interop.test.ts",
+    test: "a pending Engine.open keeps its process alive, whether or not anything awaits it",
   },
   {
     area: "Locks and tasks",

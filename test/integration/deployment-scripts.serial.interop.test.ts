@@ -1,6 +1,7 @@
 /** Scripts that import an application's engine with the variables of its deployment. They must end within their probation. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../src/host/test/until.ts";
 import { startMemoryS3 } from "../support/memory-s3.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
@@ -19,6 +20,7 @@ const WRITES = `
   await queue.add("welcome", {});
   await queue.close();
   await (await opening).increment("count");`;
+const LIKE_A_SERVER = `(await opening).ref().health(); (await import("node:net")).createServer().listen(0);`;
 const TIMEOUT = { timeout: 120_000 };
 const release = (id: string): Variables => ({ RENDER_SERVICE_TYPE: "web", RENDER_GIT_COMMIT: id });
 
@@ -28,7 +30,7 @@ async function runScript(context: TestContext, environment: Variables, code: str
   assert.doesNotMatch(script.stderr, /^d-engine:/m);
 }
 
-test("a script gets no vote beside one replica or two, even as a new release, and its writes last", TIMEOUT, async (context) => {
+test("a script takes no vote from a pair, whatever it calls, and its writes last", TIMEOUT, async (context) => {
   const url = createFileStore();
   const variables = await replicaVariables(url, release("old"));
   const first = await ExitingProcess.start(context, variables);
@@ -37,29 +39,26 @@ test("a script gets no vote beside one replica or two, even as a new release, an
   await runBeside("old", `${WRITES} await sleep(1_000);`);
   await until(async () => (await first.roles()) === "voter");
   await startReplica(context, url, release("old"));
+  const earlier = first.program.stdout.length;
   const term = await first.run("engine.leader().term");
-  await runBeside("new", `${WRITES} await sleep(1_000); process.exit(0);`);
+  await runBeside("new", `${WRITES} ${LIKE_A_SERVER} await sleep(2_000); process.exit(0);`);
   await runBeside("new", "");
   await runScript(context, variables, WRITES);
   await until(async () => (await first.roles()) === "voter,voter");
   assert.equal(await first.count(), 4);
   assert.equal(await first.run("engine.leader().term"), term);
   assert.match(first.program.stdout, /script learner/);
-  assert.doesNotMatch(first.program.stdout, /script voter|releases overlap|broken the tie/);
+  assert.doesNotMatch(first.program.stdout.slice(earlier), /script voter|releases overlap|broken the tie/);
 });
 
-test("a replica votes once it listens, and is healthy only with its vote", TIMEOUT, async (context) => {
+test("a replica fills a vacant vote at once, without a port or a health check", TIMEOUT, async (context) => {
   const url = createFileStore();
   const first = await startReplica(context, url);
-  const server = await ExitingProcess.start(context, await replicaVariables(url));
-  await server.run(`void (await import("node:net")).createServer().listen(0)`);
+  const worker = await ExitingProcess.start(context, await replicaVariables(url));
   await until(async () => (await first.roles()) === "voter,voter", 5_000);
-  await server.exit();
-  const probed = await ExitingProcess.start(context, await replicaVariables(url));
-  assert.deepEqual(await probed.run("engine.health()"), { live: true, ready: false, reasons: ["waiting for its vote"] });
-  await probed.waitUntilHealthy();
+  await worker.waitUntilHealthy();
   first.program.child.kill("SIGKILL");
-  assert.equal(await probed.count(), 1);
+  assert.equal(await worker.count(), 1);
 });
 
 test(
@@ -95,27 +94,22 @@ test(
   },
 );
 
-test(
-  "a script that never uses the engine exits while Engine.open waits, and a process that awaits it stays",
-  TIMEOUT,
-  async (context) => {
-    const s3 = await startMemoryS3();
-    context.after(() => s3.close());
-    const variables = await replicaVariables(s3.url);
-    const lost = await ExitingProcess.start(
-      context,
-      variables,
-      "backup: { url: process.env.D_ENGINE_BACKUP_URL, synchronousForMs: 0 }",
-    );
-    lost.program.child.kill("SIGKILL");
-    const environment = await replicaVariables(s3.url);
-    const waiting = startApplication(context, writeApplication(MODULE + WRITES), { environment });
-    await runScript(context, await replicaVariables(s3.url), "");
-    await runScript(context, environment, "");
-    s3.fault = "unreachable";
-    await runScript(context, await replicaVariables(s3.url), "");
-    s3.fault = undefined;
-    await ExitingProcess.start(context, variables);
-    await waiting.waitForOutput(/^started/m);
-  },
-);
+test("a pending Engine.open keeps its process alive, whether or not anything awaits it", TIMEOUT, async (context) => {
+  const s3 = await startMemoryS3();
+  context.after(() => s3.close());
+  const variables = await replicaVariables(s3.url);
+  const lost = await ExitingProcess.start(
+    context,
+    variables,
+    "backup: { url: process.env.D_ENGINE_BACKUP_URL, synchronousForMs: 0 }",
+  );
+  lost.program.child.kill("SIGKILL");
+  const environment = await replicaVariables(s3.url);
+  const code = `${MODULE} opening.catch(() => {}); process.on("beforeExit", () => console.log("idle"));`;
+  const waiting = startApplication(context, writeApplication(code), { environment });
+  await waiting.waitForOutput(/^started/m);
+  await sleep(3_000);
+  assert.doesNotMatch(waiting.stdout, /idle/);
+  await ExitingProcess.start(context, variables);
+  assert.equal(await waiting.exited, 0, waiting.stderr);
+});

@@ -13,7 +13,7 @@ import type { Diagnostics } from "../../src/client/diagnostics.ts";
 import { diagnose } from "../../src/doctor/diagnose.ts";
 import { Ledger, LEDGER_ENTRY_BYTES_MAX } from "../../src/discovery/ledger/ledger.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
-import { isOnVolume } from "../../src/discovery/platform/volume.ts";
+import { isOnVolume } from "../../src/host/files/node-volume.ts";
 import { until } from "../../src/host/test/until.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { eventually } from "../../src/transport/test/test-member.ts";

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Engine } from "d-engine";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { WITHOUT_POSTGRES } from "../support/postgres.ts";
@@ -87,4 +88,21 @@ test("the leader of a static cluster transfers the leadership as it exits", asyn
   await leader!.exit();
   // One of two voters cannot win a pre-vote, so only a transfer raises its term.
   await follower!.program.waitForOutput(new RegExp(`"term":${term + 1}`), 10_000);
+});
+
+test("of two exiting processes, one seals although their node is stalled when the attached one goes", async (context) => {
+  const url = createFileStore();
+  const variables = await replicaVariables(url);
+  const owner = await ExitingProcess.start(context, variables, AFTER_FIRST_MINUTE);
+  const attached = await ExitingProcess.start(context, variables, AFTER_FIRST_MINUTE);
+  const count = await attached.count();
+  owner.send(`(writeSync(1, "exiting\\n"), process.exit(0))`);
+  await owner.program.waitForOutput(/^exiting/m);
+  owner.program.child.kill("SIGSTOP");
+  await attached.exit();
+  // By then the owner has waited as long as it does for processes that exit with it.
+  await sleep(500);
+  owner.program.child.kill("SIGCONT");
+  await owner.program.exited;
+  await assertSealed(context, url, count);
 });

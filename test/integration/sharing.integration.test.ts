@@ -225,6 +225,8 @@ test("another copy of the package shares the node and replaces a job, however of
     assert.deepEqual([...running], [edit]);
   }
   assert.equal(new Set(engines).size, ENGINES_PER_PROCESS_MAX);
+  const other = await open(t, dataDir, { consistency: "eventual", allowConsistencyOverride: false });
+  await assert.rejects(other.get("k", { consistency: "linearizable" }), { code: "INVALID_ARGUMENT" });
   // Each open takes one close.
   for (const engine of engines.slice(1, -1)) await engine.close();
   await engines.at(-1)!.put("open", "");

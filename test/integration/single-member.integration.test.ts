@@ -79,11 +79,11 @@ test("a lease renewed in time survives a stall longer than its TTL", async (cont
   assert.equal((await engine.get("b"))?.text(), "1");
 });
 
-test("a failed sync stops the member, and its write is not acknowledged", async (context) => {
+test("a failed sync stops the node, and its write is not acknowledged", async (context) => {
   const { engine, injectFault } = await openWarmEngine(context);
   injectFault("failing 0");
   await assert.rejects(engine.put("a", "2"), (error) => EngineError.is(error) && error.mayHaveApplied);
-  assert.ok(engine.state.kind === "failed" && engine.state.error.code === "DISK_FAILED");
+  assert.match(engine.health().reasons.join(), /reopening, because of DISK_FAILED/);
   await assert.rejects(engine.get("a"), (error) => EngineError.is(error, "UNAVAILABLE"));
 });
 

@@ -14,7 +14,7 @@ import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { S3_ENVIRONMENT } from "../support/memory-s3.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
-import { isOnVolume } from "../../src/discovery/platform/volume.ts";
+import { isOnVolume } from "../../src/host/files/node-volume.ts";
 
 Object.assign(process.env, S3_ENVIRONMENT);
 
@@ -70,7 +70,7 @@ test("an engine warns if it seems to be a replica, but is a cluster of its own",
   await assert.rejects(warningsOf({ discovery: undefined, peer: { joinKey: "k".repeat(32) } }), /`discovery` is not set/);
 });
 
-test("a replica warns if it stops after it has opened", async (context) => {
+test("a replica that is removed warns, and joins as a new member", async (context) => {
   const warnings = collectWarnings(context);
   const root = temporaryDirectory();
   const discovery = pathToFileURL(path.join(root, "bucket")).href;
@@ -80,8 +80,11 @@ test("a replica warns if it stops after it has opened", async (context) => {
     peer: { listen: `127.0.0.1:${(await freePorts(1))[0]}` },
   });
   const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
-  await using learner = await Engine.open({ dataDir: path.join(root, "b"), discovery, role: "learner", peer });
-  await voter.cluster.remove(learner.memberId);
+  await using second = await Engine.open({ dataDir: path.join(root, "b"), discovery, peer });
+  const { memberId } = second;
+  await until(() => second.health().ready);
+  await voter.cluster.remove(memberId);
   await until(() => warnings.length > 0);
-  assert.match(warnings.join(), /^member .*: closing, because this replica was removed/);
+  assert.match(warnings.join(), /^member .*: this replica will rejoin, because it was removed/);
+  await until(() => second.memberId !== memberId && second.health().ready);
 });

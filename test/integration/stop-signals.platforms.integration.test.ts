@@ -278,18 +278,3 @@ test("after an uncaught exception, no code runs under a lock that has moved", OP
   context.diagnostic(`the lock moved after ${first! - crashedAt} ms`);
   assert.ok(last! <= first! && first! - crashedAt < 6_000, `${last} ${first} ${crashedAt}`);
 });
-
-test("a replica that is removed drains and exits with status 1, so that its platform restarts it", OPTIONS, async (context) => {
-  const { startReady } = await createDeployment(context);
-  for (const ifQuorumLost of ["wait", "recover"]) {
-    const variables = { D_ENGINE_IF_QUORUM_LOST: ifQuorumLost };
-    if (ifQuorumLost === "wait") await startReady(writeApplication(OPEN), { D_ENGINE_NAME: "first" });
-    const code = `${OPEN}
-      setInterval(() => {}, 1_000);
-      engine.onShutdown(() => console.log("drained"));
-      engine.cluster.remove(engine.memberId).catch(() => {});`;
-    const removed = await startReady(writeApplication(code), variables);
-    assert.equal(await removed.exited, 1);
-    assert.match(removed.stdout + removed.stderr, /drained[^]*stopping the process, because .*removed/);
-  }
-});

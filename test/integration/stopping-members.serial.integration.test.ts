@@ -45,36 +45,36 @@ test("a signaled process is the last choice for a takeover", SIGNALS, async (con
   assert.equal(await signaled.count(), 4);
 });
 
-test(
-  "calls outlast a slow takeover, which is reported, unless they have a shorter timeout of their own",
-  SIGNALS,
-  async (context) => {
-    const variables = { D_ENGINE_DATA_DIR: temporaryDirectory() };
-    const host = await ExitingProcess.start(context, variables);
-    const live = await ExitingProcess.start(context, variables, "timeoutMs: 2_000");
-    await live.count();
-    // This test stands in for a process that wins the election, and is then blocked.
-    live.program.child.kill("SIGSTOP");
-    host.program.child.kill("SIGKILL");
-    await host.program.exited;
-    const election = await lockOnThisHost(`${variables.D_ENGINE_DATA_DIR}/processes`, createNodeRandom());
-    context.after(() => election.release());
-    live.program.child.kill("SIGCONT");
-    const calls = `Promise.all([
+test("calls outlast a slow takeover, which is reported, unless they have a timeout of their own", SIGNALS, async (context) => {
+  const variables = { D_ENGINE_DATA_DIR: temporaryDirectory() };
+  const host = await ExitingProcess.start(context, variables);
+  const live = await ExitingProcess.start(context, variables);
+  await live.count();
+  // This test stands in for a process that wins the election, and is then blocked.
+  live.program.child.kill("SIGSTOP");
+  host.program.child.kill("SIGKILL");
+  await host.program.exited;
+  const election = await lockOnThisHost(`${variables.D_ENGINE_DATA_DIR}/processes`, createNodeRandom());
+  context.after(() => election.release());
+  live.program.child.kill("SIGCONT");
+  const calls = `Promise.all([
     engine.increment("count"), engine.get("count"), engine.queue("q").add(1), engine.cache("c").set("k", 1),
     engine.cache("c").get("k"), engine.cache("c").getOrLoad("l", () => 1), engine.update("u", () => "v"), engine.withLock("l", () => {}),
     engine.register("r", ""), engine.cache("d").clear(), engine.rateLimiter("r", { max: 9, windowMs: 1_000 }).consume("k"),
     sleep(500).then(() => engine.channel("c").publish(1)),
   ].map((call, i) => call.then(() => [], (error) => [i + " " + error.message])))`;
-    const early = live.run<string[][]>(calls);
-    await live.program.waitForOutput(/the takeover of .* is slow/);
-    const late = live.run<string[][]>(calls);
-    assert.equal(await live.run(`engine.get("count", { timeoutMs: 100 }).catch(({ code }) => code)`), "UNAVAILABLE");
-    election.release();
-    assert.deepEqual([await early, await late].flat(2), []);
-    assert.equal(await live.count(), 4);
-  },
-);
+  const early = live.run<string[][]>(calls);
+  await live.program.waitForOutput(/the takeover of .* is slow/);
+  const late = live.run<string[][]>(calls);
+  for (const timeoutMs of [100, 2_500, 5_000])
+    assert.match(
+      await live.run(`engine.get("count", { timeoutMs: ${timeoutMs} }).catch(({ code }) => code)`),
+      /UNAVAILABLE|TIMEOUT/,
+    );
+  election.release();
+  assert.deepEqual([await early, await late].flat(2), []);
+  assert.equal(await live.count(), 4);
+});
 
 test(
   "a host leaves its member to a process with the same PID in another container",

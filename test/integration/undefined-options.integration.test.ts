@@ -594,7 +594,13 @@ test("the adapters ignore undefined options", async () => {
   };
   // The options are checked before the client is awaited.
   await assert.rejects(importFromRedis(Promise.reject(new Error("no engine")), { ...importing, connection: {} }), /no engine/);
-  const plugin: Undefined<DEnginePluginOptions> = { healthPath: undefined, graceMs: undefined, backgroundWork: undefined };
+  const plugin: Undefined<DEnginePluginOptions> = {
+    healthPath: undefined,
+    graceMs: undefined,
+    backgroundWork: undefined,
+    client: undefined,
+    open: undefined,
+  };
   const app = fastify();
   await app.register(dEnginePlugin, { ...plugin, open });
   await app.engine.put("a", "1");
@@ -605,6 +611,8 @@ test("the adapters ignore undefined options", async () => {
     queues: undefined,
     graceMs: undefined,
     backgroundWork: undefined,
+    client: undefined,
+    open: undefined,
   };
   const nest = await NestFactory.createApplicationContext(DEngineModule.forRoot({ ...module, open }), { logger: false });
   assert.equal((await nest.get<Engine>(D_ENGINE).get("a"))?.text(), "1");

@@ -43,7 +43,7 @@ describe("a cluster with discovery in PostgreSQL", { skip: WITHOUT_POSTGRES, con
     await assert.rejects(next.lock("lock", { timeoutMs: 500 }), { code: "TIMEOUT" });
     assert.doesNotMatch(await warningsOf(next), /lost/);
     route.setFault(undefined);
-    await poll(() => !first.health().live);
+    await poll(() => first.health().reasons.some((reason) => reason.startsWith("reopening")));
   });
 
   test("continues through a failover in its first minute, with an asynchronous backup", async (context) => {

@@ -143,16 +143,24 @@ const UNDER_FAKE_TIMERS = `
     assert.equal(await engine.withLock("l", () => flags.size), 1);
     while (flags.size > 0) await cluster.clock.advance(200);
     await cluster.close();
-  }`;
+  }
+  const engine = await Engine.open({ dataDir: "memory:" });
+  const queue = engine.queue("q");
+  queue.work(({ data }) => data);
+  assert.equal(await queue.waitForResult((await queue.add(1, { delayMs: 50 })).id), 1);
+  await engine.close();`;
 
-test("a test cluster works under the fake timers of Jest, Vitest and node:test", { timeout: 600_000 }, (t) => {
+test("an engine and a test cluster work under the fake timers of Jest, Vitest and node:test", { timeout: 600_000 }, (t) => {
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;
-  const imports = 'import assert from "node:assert"; import { createTestCluster } from "d-engine/testing";';
+  const imports =
+    'import assert from "node:assert"; import { createTestCluster } from "d-engine/testing";' +
+    'import { Engine } from "d-engine";';
   write(directory, {
     "fake-jest.test.js": `
       jest.useFakeTimers();
       const assert = require("node:assert");
+      const { Engine } = require("d-engine");
       const { createTestCluster } = require("d-engine/testing");
       test("cluster", async () => { ${UNDER_FAKE_TIMERS} }, 120000);`,
     "fake-vitest.test.mjs": `${imports} import { test, vi } from "vitest";

@@ -50,7 +50,7 @@ const MUTANTS = {
     expectedFailure: /each call is applied once/,
   },
   "a watch that is resumed at the present": {
-    file: "remote/routing/resumable-watch.ts",
+    file: "protocol/resumable-watch.ts",
     find: "fromRevision: this.#nextRevision,",
     replace: "",
     expectedFailure: /each watch sees each change once/,

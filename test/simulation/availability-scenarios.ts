@@ -245,7 +245,7 @@ const QUORUM: Scenarios = {
     const survivors = [voter!, await startReady(deployment, { role: "learner" })];
     for (const replica of others) deployment.crash(replica);
     deployment.start({ abandonCluster: deployment.clusters[0] });
-    await deployment.until("the survivors have closed", () => survivors.every(({ process }) => !process.alive));
+    await deployment.untilDismissed(survivors, deployment.clusters[0]!);
     await deployment.settle();
     assert.equal(deployment.clusters.length, 2);
   },

@@ -8,7 +8,7 @@ const AUTOPILOT = "node/membership/changes/autopilot.ts";
 const LIVENESS = "node/membership/liveness/peer-liveness.ts";
 const MONITOR = "discovery/startup/cluster-monitor.ts";
 const PROBATION = "discovery/node/probation.ts";
-const REJOIN = "discovery/running/rejoining-port.ts";
+const MEMBER = "member/member.ts";
 const SPLIT_BRAIN = /issued twice|was lost/;
 
 testScenarios(SCENARIOS, {
@@ -156,14 +156,14 @@ testMutants("test/simulation/availability-scenarios.ts", [
     /started although/,
     [WATCH, "this.#polledAt - LEADER_WATCH_GAP_MS_MAX", "this.#polledAt - Infinity"],
   ],
-  ["a survivor closes", "survivors rejoin", /has closed/, ["discovery/running/replica.ts", "rejoin?.();", ""]],
+  ["a survivor closes", "survivors rejoin", /has closed/, ["member/running-node.ts", "this.#listener?.onDismissed(reason);", ""]],
   [
     "a survivor keeps its leases",
     "survivors rejoin",
     /outlived/,
-    [REJOIN, 'this.#receive([{ kind: "lost", call }]);', "continue;"],
+    [MEMBER, "this.#receive(this.#streams.detach());", "this.#streams.detach();"],
   ],
-  ["a survivor's watches are not reset", "survivors rejoin", /missed the recovery/, [REJOIN, ', { kind: "restored" }', ""]],
+  ["a survivor's watches are not reset", "survivors rejoin", /missed the recovery/, [MEMBER, '[{ kind: "restored" }]', "[]"]],
   [
     "the successor ignores the survivors' copies",
     "a survivor's copy",

@@ -11,14 +11,14 @@ import type { Raft } from "../../src/core/raft/raft.ts";
 import { BOOTSTRAP_REQUEST_FILE } from "../../src/discovery/startup/bootstrap-request.ts";
 import { discoverCluster } from "../../src/discovery/startup/cluster-discovery.ts";
 import { Ledger, type GenerationClaim } from "../../src/discovery/ledger/ledger.ts";
-import { type MemberOpening, openRejoiningEngine } from "../../src/discovery/running/rejoining-port.ts";
-import type { Replica } from "../../src/discovery/running/replica.ts";
+import { LocalMember } from "../../src/member/member.ts";
+import { openRunningNode, type RunningNode } from "../../src/member/running-node.ts";
 // Discovery imports these lazily, which must not take real time.
 import "../../src/discovery/startup/predecessor-reader.ts";
 import "../../src/discovery/startup/surviving-copy.ts";
 import "../../src/node/membership/identity/member-recovery.ts";
 import "../../src/node/membership/identity/restored-member.ts";
-import { EmbeddedEngine, openEmbeddedEngine } from "../../src/engine/embedded-engine.ts";
+import { openEmbeddedEngine, type EmbeddedEngine } from "../../src/engine/embedded-engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import type { EngineOptions } from "../../src/engine/options/engine-options.ts";
 import { resolveOptions } from "../../src/engine/options/resolve-options.ts";
@@ -70,6 +70,7 @@ export interface SimReplica {
   readonly complaints: string[];
   /** Undefined until Engine.open resolves. */
   engine: EmbeddedEngine | undefined;
+  member?: LocalMember;
   openError: Error | undefined;
   raft: () => Raft | undefined;
   machine: () => KvMachine | undefined;
@@ -326,6 +327,13 @@ export class SimDeployment {
     }
   }
 
+  /** Waits until each of the replicas has learned that its cluster has ended, and has closed its node. */
+  async untilDismissed(replicas: readonly SimReplica[], clusterId: string): Promise<void> {
+    const isDismissed = ({ member, engine }: SimReplica): boolean =>
+      member!.node === undefined || engine!.clusterId !== clusterId;
+    await this.until("the old cluster has stopped", () => replicas.every(isDismissed));
+  }
+
   async until(what: string, condition: () => boolean, timeoutMs = 120_000): Promise<void> {
     const deadline = this.scheduler.now + timeoutMs;
     while (!condition() && this.scheduler.now < deadline) await this.scheduler.advance(20);
@@ -410,10 +418,10 @@ export class SimDeployment {
       },
     };
     const requester = this.network.open({ process, address: `${name}:0`, hello: () => assert.fail(), events: NO_EVENTS });
-    const discover = (member: MemberOpening): Promise<Replica> =>
-      discoverCluster({
+    const discover = async (signal: AbortSignal | undefined, isRejoining: boolean): Promise<RunningNode> => {
+      const { node: running } = await discoverCluster({
         sendRequest: (address, request) => sendVia(requester.sendRequest!.bind(requester), address, request),
-        discovery: { ...discovery!, signal: member.signal, isRejoining: member.isRejoining },
+        discovery: { ...discovery!, signal, isRejoining },
         node: {
           ...node,
           defaultName: name,
@@ -436,17 +444,19 @@ export class SimDeployment {
           const isClaimant = join.includes(`${name}:${PORT}`);
           if (isClaimant && this.loadMs > 0) await new Promise<void>((resolve) => clock.setTimer(this.loadMs, resolve));
           const port = delayPort(await openInlineNode(environment, nodeOptions), process, random);
-          const opened = await openEmbeddedEngine(member.share(port), clock, member.settings, random);
+          const opened = await openRunningNode(port, clock, settings, random);
           const policy = { intervalMs: 2_000, baseIntervalMs: 60_000, retentionMs: RETENTION_MS };
           const codec = new ObjectCodec(undefined);
-          if (hasBackup)
-            EmbeddedEngine.startBackup(opened, ({ calls }) => new Uploader({ calls, bucket, codec, policy, clock, random, log }));
+          const { calls } = opened.context;
+          if (hasBackup) opened.backup = new Uploader({ calls, bucket, codec, policy, clock, random, log });
           return opened;
         },
       });
-    const { signal, rejoins } = discovery!;
-    if (rejoins) return await openRejoiningEngine({ settings, signal, clock, random, discover });
-    return (await discover({ settings, signal, share: (port) => port })).engine;
+      return running;
+    };
+    const first = await discover(discovery!.signal, false);
+    replica.member = new LocalMember(first, { reopen: (signal) => discover(signal, true), survivesFailures: true });
+    return await openEmbeddedEngine(replica.member, clock, { ...settings, logsStatus: false }, random);
   }
 
   #connect(replica: SimReplica): Bucket {

@@ -513,17 +513,17 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       const deployment = await deploy(1, withBucket(seed, hasBackup));
       for (let round = 0; round < 2; round++) {
         const old = deployment.running;
+        const { memberId, clusterId } = old[0]!.engine!;
         const added = [1, 2].map(() => deployment.start({ abandonCluster: deployment.clusters.at(-1) }));
         const groups = [old, added].map((group) => group.map(({ name }) => name));
         deployment.network.partition(groups.flat(), groups);
         for (const { process } of old) deployment.bucket.cutOff.add(process);
         await deployment.until("the successor serves", () => added.some(({ engine }) => engine !== undefined));
         deployment.bucket.cutOff.clear();
-        await deployment.until("the old cluster has stopped", () => old.every(({ process }) => !process.alive));
+        await deployment.untilDismissed(old, clusterId);
         deployment.network.heal();
-        const { disk } = deployment.start({ disk: old[0]!.disk });
         await deployment.settle();
-        assert.ok(disk.fileSystem.exists(`/data/abandoned-${old[0]!.engine!.memberId}/identity`));
+        assert.ok(old[0]!.disk.fileSystem.exists(`/data/abandoned-${memberId}/identity`));
       }
       assert.equal(deployment.clusters.length, 3);
     }

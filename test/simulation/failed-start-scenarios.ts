@@ -219,8 +219,7 @@ export const SCENARIOS: Scenarios = {
       bucket.cutOff.clear();
       bucket.stall = undefined;
       network.heal();
-      await deployment.until("the old replicas have stopped", () => old.every(({ process }) => !process.alive));
-      for (const { disk } of old) deployment.start({ disk });
+      await deployment.untilDismissed(old, deployment.clusters[0]!);
       await scheduler.advance(5_000);
       await deployment.settle();
       assertNoLoss(deployment);

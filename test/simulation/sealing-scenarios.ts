@@ -7,7 +7,7 @@ import { replayPlan } from "../../src/backup/restore/replay.ts";
 import { readTimelines } from "../../src/backup/timeline.ts";
 import { ChainChecker } from "../../src/backup/upload/chain-checker.ts";
 import type { BackupTarget } from "../../src/client/backup-access.ts";
-import { EmbeddedEngine } from "../../src/engine/embedded-engine.ts";
+import type { EmbeddedEngine } from "../../src/engine/embedded-engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
 import { EngineError } from "../../src/errors.ts";
 import type { ScheduleOptions } from "../../src/index.ts";
@@ -392,7 +392,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     const deployment = await deploy(seed);
     const [last] = deployment.running;
     let hasRunHook = false;
-    EmbeddedEngine.addCloseHooks(last!.engine!, { onClosed: () => void (hasRunHook = true) });
+    internalsOf(last!.engine!)!.closeHooks.push({ onClosed: () => void (hasRunHook = true) });
     deployment.bucket.cutOff.add(last!.process);
     deployment.stop(last!);
     await deployment.until("it has stopped", () => !last!.process.alive, 29_000);
@@ -440,7 +440,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       const next = await wake(deployment, isAbandoned ? { abandonCluster: first.engine!.clusterId } : {});
       const { toTimeMs } = await write(deployment, next);
       bucket.stall = undefined;
-      await call(deployment, next, (engine) => EmbeddedEngine.flushBackup(engine));
+      await call(deployment, next, () => next.member!.node!.backup!.flush());
       const after = await write(deployment, next);
       await deployment.scaleTo(0);
       assert.ok((await restore(deployment, { toTimeMs })) === undefined, "older data was restored");

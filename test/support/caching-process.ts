@@ -1,6 +1,7 @@
 /** A process that keeps reading a cache entry and a session, for chaos/caching-clients.chaos.test.ts. */
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
+import { monotonicClock } from "./adjustable-clock.ts";
 import { Engine, type Client, type EngineOptions } from "d-engine";
 import { connect } from "d-engine/client";
 import { createExpressSessionStore } from "d-engine/express-session";
@@ -38,7 +39,7 @@ async function open(): Promise<Client> {
   const [origin, wallOrigin] = [now(), Date.now()];
   const elapsedNs = (): number => Math.floor(Number(now() - origin) * clockRate);
   const split = (ns: number): [number, number] => [Math.floor(ns / 1e9), ns % 1e9];
-  process.hrtime = Object.assign(() => split(Number(origin) + elapsedNs()), { bigint: now });
+  monotonicClock.read = () => split(Number(origin) + elapsedNs());
   Date.now = () => wallOrigin + Math.floor(elapsedNs() / 1e6);
   return await connect({ endpoints, timeoutMs, waitForServerMs: timeoutMs });
 }

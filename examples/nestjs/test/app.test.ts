@@ -111,7 +111,9 @@ test("both processes count toward one rate limit", async () => {
 test("both processes stop on SIGTERM", { timeout: 20_000 }, async () => {
   for (const app of [web, worker]) {
     const [status, signal] = await app.stop("SIGTERM");
-    // NestJS raises the signal again once it has closed.
-    assert.equal(signal, "SIGTERM", `status ${status}`);
+    // NestJS raises the signal again once it has closed. With
+    // handleSignals, d-engine then closes and exits.
+    const isClean = signal === "SIGTERM" || status === 0 || status === 143;
+    assert.ok(isClean, `status ${status}`);
   }
 });

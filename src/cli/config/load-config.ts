@@ -21,7 +21,7 @@ import {
   type SettingValue,
   SettingError,
 } from "../../engine/settings/setting.ts";
-import { DISCOVERY_PEER_PORT } from "../../discovery/limits.ts";
+import { DISCOVERY_PEER_PORT } from "../../engine/limits.ts";
 import { closestMatch } from "../../host/closest-match.ts";
 import { ExitError, usageError, errnoOf } from "../exit.ts";
 import { environmentNames, findSetting, SETTINGS, isObsoleteVariable } from "./settings.ts";

@@ -324,6 +324,14 @@ export class Calls extends CallSender {
   /** Called after roughly every megabyte of responses. */
   onAcknowledged: (() => void) | undefined;
 
+  /** Fails the calls that a lost node has left without a response. Later ones go to the next node. */
+  failPending({ code, message, details }: EngineError): void {
+    this.flush();
+    const calls = [...this.#calls.values()];
+    this.#calls.clear();
+    for (const call of calls) call.fail(new EngineError(code, message, details, { mayHaveApplied: call.isWrite }));
+  }
+
   /** Shuts down after the client or its node has stopped. Fails in-flight calls and rejects later ones. */
   close(createError: (mayHaveApplied: boolean) => EngineError): void {
     if (this.#isClosed) return;

@@ -1,5 +1,5 @@
 /** Implements the lease calls. Leases held by this application are tracked in held-leases.ts. */
-import { timeoutClock } from "../../host/time/clock.ts";
+import { stepTimeoutMs, timeoutClock } from "../../host/time/clock.ts";
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
 import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
@@ -87,7 +87,7 @@ export class LocalLeases implements Leases {
         // The response was slow, perhaps because of a failover. Nothing relies on the lease yet, so
         // restart its TTL.
         sentAt = readClocks(clock);
-        await this.#renew(granted.id, Math.max(1, deadline - callClock.now()), signal);
+        await this.#renew(granted.id, stepTimeoutMs(callClock, timeoutMs, Math.max(1, deadline - callClock.now())), signal);
         slot.extend(sentAt, ttlMs);
       }
       const renewal = keepAlive ? { sentAt: sentAt.now, maxAppLagMs, caller: this.#caller } : undefined;

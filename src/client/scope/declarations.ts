@@ -27,7 +27,7 @@ export function declare(declarations: Declarations, identity: string, work: Decl
   generation.members.add(work);
   if (generation !== previous) {
     declarations.set(identity, generation);
-    queueMicrotask(() => (generation.isSealed = true));
+    void Promise.resolve().then(() => (generation.isSealed = true));
     for (const replaced of previous?.members ?? []) replaced.onReplaced(work);
   }
   return () => {

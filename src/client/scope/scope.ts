@@ -77,6 +77,8 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
 export interface ScopedResource {
   /** Set for the worker of another library, which the application closes through that library. */
   readonly isForeign?: boolean;
+  /** Called on background work if only a person can make the engine serve again. */
+  onEngineFailed?(cause: EngineError): void;
   close(options: CloseOptions): Promise<void>;
 }
 
@@ -127,6 +129,7 @@ export class Scope implements WorkControl {
   #heldUntil: Promise<void> | undefined;
   #drained: Promise<unknown> | undefined;
   #shutdown: Shutdown | undefined;
+  #failure: EngineError | undefined;
   #isClosed = false;
 
   /**
@@ -212,6 +215,15 @@ export class Scope implements WorkControl {
     this.register(work);
     const withdraw = declare(this.#declarations, JSON.stringify([this.#user, identity]), work, allowsSiblings);
     for (const scope of this.#withAncestors()) scope.#work.set(work, withdraw);
+    const failure = this.#withAncestors().at(-1)!.#failure;
+    if (failure !== undefined) this.host.clock.defer(() => work.onEngineFailed?.(failure));
+  }
+
+  /** Tells all background work, also what is declared later. With `handleSignals`, the process then stops gracefully. */
+  onEngineFailed(failure: EngineError): void {
+    this.#failure = failure;
+    for (const work of [...this.#work.keys()]) work.onEngineFailed?.(failure);
+    this.signals?.onFailed?.(failure.message);
   }
 
   #withAncestors(): Scope[] {
@@ -278,6 +290,14 @@ export class Scope implements WorkControl {
   async closeWork(options: CloseOptions): Promise<void> {
     const own = [...this.#work.keys()].filter(({ isForeign }) => isForeign !== true);
     if (this.references <= 1) await this.#closeWork(this.#limitGrace(options), own);
+  }
+
+  markWork(): (options: CloseOptions) => Promise<void> {
+    const earlier = new WeakSet(this.#work.keys());
+    return async (options) => {
+      const later = [...this.#work.keys()].filter((work) => !earlier.has(work) && work.isForeign !== true);
+      await Promise.all(later.map((work) => work.close(options)));
+    };
   }
 
   /** Like closeWork(), for a process that nobody else stops. It includes foreign workers, even if the client is shared. */

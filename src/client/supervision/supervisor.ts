@@ -15,6 +15,7 @@ import { closedError, invokeCallback, isAwaitingUpgrade, isOutage } from "../sco
 import type { Scope } from "../scope/scope.ts";
 import { describeSubject, FailureLog } from "./failure-log.ts";
 import { checkCloseOptions, Shutdown } from "../shutdown.ts";
+import { failProcessUnless } from "./failed-process.ts";
 
 /** Maximum backoff after repeated failures. Running for this long resets it. */
 const RESTART_DELAY_MS_MAX = 60_000;
@@ -94,6 +95,13 @@ export abstract class Supervisor implements BackgroundWork {
     // Report the replacements that are more likely to be a mistake than a hot reload.
     if (isSecondWorker || successor.kind !== this.kind) this.report(reason);
     this.shutdown.begin({ graceMs: 0 }, () => reason);
+  }
+
+  onEngineFailed(cause: EngineError): void {
+    if (this.shutdown.stopping.isCancelled()) return;
+    const problem = `${describeSubject(this)} can never run again, because d-engine has failed`;
+    this.report(new EngineError("UNAVAILABLE", `${problem}: ${cause.message}`, { reason: "failed" }, { cause }));
+    failProcessUnless(this.shutdown.stopping, problem, cause);
   }
 
   /** Calls the user's function, which close() then waits for even if its tenure has given up on it. */

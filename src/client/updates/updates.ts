@@ -5,7 +5,7 @@
  */
 import { mapKey } from "../../core/bytes.ts";
 import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
-import { timeoutClock, type Clock, type Timer } from "../../host/time/clock.ts";
+import { stepTimeoutMs, timeoutClock, type Clock, type Timer } from "../../host/time/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { toLeaseId, toBytes, toKey } from "../calls/arguments.ts";
 import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue, timeoutError } from "../validation.ts";
@@ -172,7 +172,7 @@ class QueuedUpdate {
   /** Makes a call with the remaining time as its timeout. */
   async #call<T>(call: (options: CallOptions) => Promise<T>): Promise<T> {
     // Round up, because calls share a batch only if their timeouts are equal.
-    const timeoutMs = Math.ceil(this.#remainingMs());
+    const timeoutMs = stepTimeoutMs(this.#clock, this.#timeoutMs, Math.ceil(this.#remainingMs()));
     if (timeoutMs <= 0) throw this.#timeoutError();
     try {
       return await call({ signal: this.#options.signal, timeoutMs });

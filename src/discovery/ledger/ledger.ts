@@ -16,7 +16,7 @@ import { EngineError } from "../../errors.ts";
 import { areDialable, formatMemberEndpoints, parseAddress, parseMemberEndpoints } from "../../host/network/address.ts";
 import { encodeJson } from "../../host/text.ts";
 import { decodeFields } from "../../node/frames/join-frames.ts";
-import type { Recovery } from "../ledger-messages.ts";
+import type { Recovery } from "../../protocol/ledger-messages.ts";
 import { assert } from "../../core/assert.ts";
 
 /** A ledger entry takes a few hundred bytes. A larger one is not parsed, because that could exhaust the application's heap. */

@@ -10,10 +10,9 @@ import { nextBackoff } from "../../host/time/backoff.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import { Wakeup } from "../../host/async/wakeup.ts";
 import { describeUnsafeRegions } from "../../protocol/status-warnings.ts";
-import type { Engine } from "../../engine/engine.ts";
-import { internalsOf } from "../../engine/engine-internals.ts";
+import type { NodeAccess } from "../../member/node-access.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_REGION_PERIOD_MS } from "../limits.ts";
-import { logOrWarn } from "../../engine/urgent-log.ts";
+import { logOrWarn } from "../../client/urgent-log.ts";
 
 /** Far more regions than any platform has. */
 const DISCOVERY_REGION_MARKS_MAX = 200;
@@ -53,7 +52,7 @@ export class RegionWatch {
   readonly #wakeup: Wakeup;
   /** Empty if there is only one. */
   #regions: readonly string[] = [];
-  #engine: Engine | undefined;
+  #node: NodeAccess | undefined;
   #isClosed = false;
 
   constructor(options: RegionWatchOptions, region: string, primaryRegion: string) {
@@ -65,10 +64,10 @@ export class RegionWatch {
     void this.#run();
   }
 
-  /** Keeps the warning in this engine's status from now on. */
-  reportTo(engine: Engine): void {
-    this.#engine = engine;
-    internalsOf(engine)!.context.calls.send({ kind: "ledgerReport", report: { kind: "regions", regions: this.#regions } });
+  /** Keeps the warning in this node's status from now on. */
+  reportTo(node: NodeAccess): void {
+    this.#node = node;
+    node.context.calls.send({ kind: "ledgerReport", report: { kind: "regions", regions: this.#regions } });
   }
 
   close(): void {
@@ -111,7 +110,7 @@ export class RegionWatch {
     const regions = found.size > 1 ? [...found].sort() : [];
     if (regions.join() === this.#regions.join()) return;
     this.#regions = regions;
-    if (this.#engine !== undefined) this.reportTo(this.#engine);
+    if (this.#node !== undefined) this.reportTo(this.#node);
     if (regions.length === 0) return;
     const { log, bucket } = this.#options;
     const message = describeUnsafeRegions(regions);

@@ -7,9 +7,9 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import type { LedgerReport, LedgerRequests, PromiseRequest } from "../ledger-messages.ts";
+import type { LedgerReport, LedgerRequests, PromiseRequest } from "../../protocol/ledger-messages.ts";
 import { isSoleVoter } from "../../core/raft/quorum.ts";
-import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN } from "../ledger-messages.ts";
+import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN } from "../../protocol/ledger-messages.ts";
 import { afterHeartbeat, CATCH_UP_MS_MAX, ELECTED, stepCommitRule, type CommitRule } from "./commit-rule.ts";
 import type { PolledComponent } from "../../node/context/node-component.ts";
 import type { NodeContext } from "../../node/context/node-context.ts";

@@ -35,7 +35,7 @@ export class PairReadiness {
 
   /** Call this in every iteration. */
   isWaiting(raft: Raft, hasCaughtUp: boolean, now: number): boolean {
-    // The waits count from when it asks.
+    // The waits count from the end of its probation.
     if (this.#isDeferring()) this.#waitingSince = undefined;
     const lacksVote = this.#lacksVote(raft, hasCaughtUp, now);
     // Once it has had its chance, it is a replica like any other, for example after it has lost a tiebreak.

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { detectHostingPlatform } from "./hosting-platform.ts";
-import { isOnVolume } from "./volume.ts";
+import { detectHostingPlatform } from "../../host/hosting-platform.ts";
+import { isOnVolume } from "../../host/files/node-volume.ts";
 import { findUnsafeSettings } from "./unsafe-settings.ts";
 
 const find = (env: Record<string, string>, { hasBackup = true, hasVolume = false } = {}): string =>

@@ -1,5 +1,5 @@
 /** Finds the settings of a hosting platform under which a routine stop loses the cluster. */
-import { describeMissingNetwork, type HostingPlatform } from "./hosting-platform.ts";
+import { describeMissingNetwork, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { WARNING_PHRASES } from "../../protocol/warning-kinds.ts";
 
 /** A replica needs a few round trips to its peer and to the bucket to leave or seal. A shorter grace period gets a warning. */

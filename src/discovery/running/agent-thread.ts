@@ -9,7 +9,7 @@ import type { StoreThread } from "../../backup/upload/start-backup.ts";
 import { asEngineError, EngineError, fromWire, toWire, type WireError } from "../../errors.ts";
 import type { Agent, AgentEvent, AgentSettings } from "./agent-messages.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
-import type { NodeAccess } from "./node-access.ts";
+import type { NodeAccess } from "../../member/node-access.ts";
 
 type ToAgent = AgentSettings | "checkWins";
 type FromAgent = AgentEvent | { readonly kind: "checked"; readonly error?: WireError };

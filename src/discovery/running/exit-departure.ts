@@ -7,7 +7,7 @@ import { Ledger } from "../ledger/ledger.ts";
 import type { AgentSettings } from "./agent-messages.ts";
 import type { AgentHost } from "./agent-thread.ts";
 import { MemberDeparture } from "./member-departure.ts";
-import type { NodeAccess } from "./node-access.ts";
+import type { NodeAccess } from "../../member/node-access.ts";
 import { describeUnsealedExit } from "./unsealed-exit.ts";
 
 /** What the backup thread must know of the replica, as plain data. */

@@ -3,10 +3,15 @@
  * the cluster is running, renew the cluster lease, and expose outdated copies of its members' disks and a second leader.
  */
 import { assert } from "../../core/assert.ts";
-import type { NodeAccess } from "./node-access.ts";
+import type { NodeAccess } from "../../member/node-access.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
-import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN, type LedgerReport, type PromiseRequest } from "../ledger-messages.ts";
+import {
+  CLUSTER_LEASE_SHARE,
+  SYNCHRONOUS_SILENCE_MS_MIN,
+  type LedgerReport,
+  type PromiseRequest,
+} from "../../protocol/ledger-messages.ts";
 import { isLeasedElsewhere } from "../ledger/leader-watch.ts";
 import type { Generation, HeartbeatRecord, Ledger, SynchronousPeriod } from "../ledger/ledger.ts";
 import { DISCOVERY_POLL_MS_MAX, LEADER_SILENCE_MS, LEDGER_RETRY_MS, HEARTBEAT_RECORD_INTERVAL_MS } from "../limits.ts";

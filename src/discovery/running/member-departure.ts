@@ -11,7 +11,7 @@ import { type Clock, raceTimer } from "../../host/time/clock.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { Generation, Ledger } from "../ledger/ledger.ts";
 import { DISCOVERY_POLL_MS_MIN } from "../limits.ts";
-import type { NodeAccess } from "./node-access.ts";
+import type { NodeAccess } from "../../member/node-access.ts";
 
 export interface MemberDepartureOptions {
   /** Undefined if there is none, or if this thread cannot reach it. */

@@ -6,8 +6,8 @@
  *   ------------------  ----------------------  -----------  ------------------------------------------
  *   starting            ready                   running      start the background work
  *   starting, running   close() leaves          closing      leave or seal, unless a claim was lost
- *   starting, running   ended, or dismissed     closing      close the engine, without leaving
- *   any but stopped     the engine has stopped  stopped      release the stores, unless the cluster ended
+ *   starting, running   ended, or dismissed     closing      close the node, without leaving
+ *   any but stopped     the node has stopped    stopped      release the stores, unless the cluster ended
  *   stopped             its files are closed    stopped      if the cluster ended, offer the copy first
  */
 

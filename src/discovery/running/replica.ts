@@ -1,6 +1,6 @@
 /**
- * An engine that was opened through discovery. It keeps the ledger's addresses current, closes the engine if
- * the cluster goes on without it, and leaves or seals the cluster when the engine closes
+ * A node that was opened through discovery. It keeps the ledger's addresses current, dismisses the node if
+ * the cluster goes on without it, and leaves or seals the cluster when the node closes
  * (docs/decisions/091-seal-with-a-configuration-entry.md). replica-state.ts has its lifecycle.
  */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
@@ -11,15 +11,14 @@ import { type Clock, raceTimer } from "../../host/time/clock.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
-import { EmbeddedEngine, type Departure } from "../../engine/embedded-engine.ts";
-import { internalsOf, type EngineInternals } from "../../engine/engine-internals.ts";
+import type { Departure, RunningNode } from "../../member/running-node.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MIN, DISCOVERY_PRUNE_INTERVAL_MS } from "../limits.ts";
 import type { Agent, AgentEvent, AgentSettings } from "./agent-messages.ts";
 import { AgentProxy } from "./agent-thread.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
 import { INITIAL_REPLICA_STATE, stepReplica, type ReplicaAction, type ReplicaEvent } from "./replica-state.ts";
 import type { Generation, Ledger, MemberRun } from "../ledger/ledger.ts";
-import type { PlannedDeparture } from "../../engine/member-exit.ts";
+import type { PlannedDeparture } from "../../member/member-exit.ts";
 import type { DeparturePlan } from "./exit-departure.ts";
 import { isOnlyVoter, MemberDeparture } from "./member-departure.ts";
 import { describeUnsealedExit } from "./unsealed-exit.ts";
@@ -45,13 +44,10 @@ export interface ReplicaContext extends Pick<AgentSettings, "epoch" | "recoversA
 }
 
 export class Replica implements Departure {
-  readonly engine: EmbeddedEngine;
-  /** Called when the engine has ended. */
+  readonly node: RunningNode;
+  /** Called when the node has ended. */
   onStopped: (() => void) | undefined;
-  /** If set, called just before the engine closes because the cluster has ended, so that its successor can be joined. */
-  onSucceeded: (() => void) | undefined;
   readonly #context: ReplicaContext;
-  readonly #internals: EngineInternals;
   readonly #clock: Clock;
   readonly #wakeup: Wakeup;
   readonly #agent: Agent | undefined;
@@ -65,19 +61,18 @@ export class Replica implements Departure {
   #firstBase: Promise<boolean> | undefined;
   readonly #logLimiter = new LogRateLimiter();
 
-  constructor(engine: EmbeddedEngine, context: ReplicaContext) {
-    this.engine = engine;
+  constructor(running: RunningNode, context: ReplicaContext) {
+    this.node = running;
     this.#context = context;
-    this.#internals = internalsOf(engine)!;
-    this.#clock = this.#internals.context.clock;
+    this.#clock = this.node.context.clock;
     this.#wakeup = new Wakeup(this.#clock);
-    EmbeddedEngine.setDeparture(engine, this);
+    running.departure = this;
     const { ledger, generation, backup, node } = context;
-    const { settings } = this.#internals.context;
-    this.#departure = new MemberDeparture(this.#internals, {
+    const { settings } = this.node.context;
+    this.#departure = new MemberDeparture(this.node, {
       ledger,
       getGeneration: () => this.#agentSettings!.generation,
-      flush: backup && ((options) => EmbeddedEngine.flushBackup(engine, options)),
+      flush: backup && ((options) => this.#flush(options)),
       address: node.peer!.advertise,
       electionTimeoutMs: node.electionTimeoutMs,
       callTimeoutMs: settings.timeoutMs,
@@ -90,13 +85,12 @@ export class Replica implements Departure {
     const fixed = { recoversAutomatically, author, synchronousForMs: backup?.synchronousForMs ?? 0 };
     this.#agentSettings = { ...fixed, generation, epoch, run: undefined, isReady: false, storeFlaw: undefined };
     const onEvent = (event: AgentEvent): void => this.#onAgentEvent(event);
-    const thread = EmbeddedEngine.getStoreThread(engine);
+    const thread = running.backup?.thread;
     this.#agent =
       thread !== undefined
         ? new AgentProxy(thread, this.#agentSettings, onEvent)
-        : new LedgerAgent(this.#internals, ledger.bucket, this.#agentSettings, onEvent);
+        : new LedgerAgent(this.node, ledger.bucket, this.#agentSettings, onEvent);
     void context.run.then((run) => this.#updateAgent({ run }));
-    EmbeddedEngine.addCloseHooks(engine, { onClosing: () => this.onClosing(), onClosed: () => this.#onClosed() });
   }
 
   #step(event: ReplicaEvent): ReplicaAction {
@@ -109,6 +103,10 @@ export class Replica implements Departure {
     return this.#state.phase === "stopped";
   }
 
+  #flush(options: FlushOptions | undefined): Promise<boolean> {
+    return this.node.backup?.flush(options) ?? Promise.resolve(false);
+  }
+
   #updateAgent(change: Partial<AgentSettings>): void {
     this.#agentSettings &&= { ...this.#agentSettings, ...change };
     this.#agent?.update(this.#agentSettings!);
@@ -117,11 +115,11 @@ export class Replica implements Departure {
   #onAgentEvent(event: AgentEvent): void {
     if (event.kind === "moved") this.#updateAgent({ generation: event.generation, epoch: event.epoch });
     else if (event.kind === "lost") this.#step("lost");
-    else this.#close("ended", event.reason ?? "its cluster had no leader for too long, and is being replaced", this.onSucceeded);
+    else this.#close("ended", event.reason ?? "its cluster had no leader for too long, and is being replaced");
   }
 
   get status(): NodeStatus {
-    return this.#internals.status.node;
+    return this.node.status.node;
   }
 
   get #members(): NodeStatus["members"]["members"] {
@@ -129,19 +127,19 @@ export class Replica implements Departure {
     return members.members;
   }
 
-  #log(...record: Parameters<EngineInternals["status"]["log"]>): void {
-    const { status } = this.#internals;
+  #log(...record: Parameters<RunningNode["status"]["log"]>): void {
+    const { status } = this.node;
     status.log(...record);
   }
 
   /** By the configuration that this member knows. */
   get isVoter(): boolean {
-    return this.#members.some(({ id, role }) => id === this.engine.memberId && role === "voter");
+    return this.#members.some(({ id, role }) => id === this.node.memberId && role === "voter");
   }
 
   /** Whether this member had begun to leave before it restarted, or has replaced one that had. */
   get hasResigned(): boolean {
-    const self = this.#members.find(({ id }) => id === this.engine.memberId);
+    const self = this.#members.find(({ id }) => id === this.node.memberId);
     const { state } = this.status;
     const { node } = this.#context;
     return state.kind === "ready" && self?.role === "learner" && !self.promotable && !node.staysLearner;
@@ -150,7 +148,7 @@ export class Replica implements Departure {
   /** If the node has lost a tiebreak while it was down, resolves only once it has failed. Rejects as the ledger does. */
   async checkWins(): Promise<void> {
     await this.#agent?.checkWins();
-    if (this.#state.standing === "lost") for await (const { kind } of this.engine.watchState()) if (kind === "failed") return;
+    if (this.#state.standing === "lost") for await (const { kind } of this.node.watchState()) if (kind === "failed") return;
   }
 
   /** Whether this member leads, and commits only what the backup has. */
@@ -160,7 +158,7 @@ export class Replica implements Departure {
 
   /** Resolves with whether the backup has a base, or with undefined if that takes a while. It can be called again then. */
   async waitForFirstBase(): Promise<boolean | undefined> {
-    this.#firstBase ??= EmbeddedEngine.flushBackup(this.engine, { isUrgent: false }).finally(() => (this.#firstBase = undefined));
+    this.#firstBase ??= this.#flush({ isUrgent: false }).finally(() => (this.#firstBase = undefined));
     return await raceTimer(this.#clock, DISCOVERY_FIRST_BASE_WAIT_MS, this.#firstBase);
   }
 
@@ -183,12 +181,12 @@ export class Replica implements Departure {
     // A node whose files were damaged has joined as a new member, with another run.
     this.#updateAgent({ run, isReady: true });
     void this.#run();
-    void this.#closeOnRemoval();
+    if (this.node.state.kind === "removed") this.onRemoved();
   }
 
   onClosing(): void {
     if (this.#agent === undefined || this.#isStopped) return;
-    const { calls } = this.#internals.context;
+    const { calls } = this.node.context;
     calls.send({ kind: "ledgerReport", report: { kind: "closing" } });
   }
 
@@ -210,14 +208,14 @@ export class Replica implements Departure {
   }
 
   async leave(timeoutMs: number): Promise<void> {
-    if (this.#step("leave") !== "leave" || this.engine.clusterId === "") return;
+    if (this.#step("leave") !== "leave" || this.node.clusterId === "") return;
     if (await this.#departure.leave(timeoutMs)) return;
-    const { settings } = this.#internals.context;
+    const { settings } = this.node.context;
     const reason =
       this.#departure.failure ??
       `not finished within closeTimeoutMs (${settings.closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
     const isLast = isOnlyVoter(this.status);
-    if (isLast && this.#context.backup !== undefined) throw await reportSealFailure(this.#internals, reason);
+    if (isLast && this.#context.backup !== undefined) throw await reportSealFailure(this.node, reason);
     const message = isLast
       ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
       : "failed to leave the cluster";
@@ -226,42 +224,29 @@ export class Replica implements Departure {
 
   /** Completes the seal of an earlier process. See MemberDeparture.finishSeal(). */
   async finishSeal(options: FlushOptions): Promise<void> {
-    const { settings } = this.#internals.context;
-    await raceTimer(this.#clock, settings.timeoutMs, this.engine.waitReady());
+    const { settings } = this.node.context;
+    await raceTimer(this.#clock, settings.timeoutMs, this.node.waitReady());
     await this.#departure.finishSeal(options);
   }
 
-  /** A seal removes all learners, so a replica that is meant to stay one rejoins. */
+  /** Until the replica is ready, startup finds that out by itself. */
   onRemoved(): void {
-    const rejoin = this.#context.node.staysLearner ? this.onSucceeded : undefined;
-    this.#close("dismissed", "this replica was removed from its cluster", rejoin);
-  }
-
-  async #closeOnRemoval(): Promise<void> {
-    for await (const { kind } of this.#internals.status.state.subscribe(undefined))
-      if (kind === "removed") return this.onRemoved();
+    if (this.#state.wasReady) this.#close("dismissed", "it was removed from its cluster");
   }
 
   /** Offers the copy at once, because the disk may vanish with this process. */
-  async #onClosed(): Promise<void> {
+  async onClosed(): Promise<void> {
     const action = this.#step("closed");
     if (action === "offerCopy") await this.#context.offerCopy();
     if (action !== "none") this.onStopped?.();
   }
 
-  /** Without `rejoin`, the application must see a failure that a restart fixes. */
-  #close(event: "ended" | "dismissed", reason: string, rejoin: (() => void) | undefined): void {
+  #close(event: "ended" | "dismissed", reason: string): void {
     if (this.#step(event) !== "close") return;
-    // Until the replica is ready, startup tries again by itself.
-    const willRejoin = rejoin !== undefined || !this.#state.wasReady;
-    const message = willRejoin
-      ? `this replica will rejoin, because ${reason}`
-      : `closing, because ${reason}; restart it to rejoin`;
-    this.#log(!willRejoin || event === "ended" ? "error" : "info", message, {});
-    rejoin?.();
-    const { signals } = this.#internals.scope;
-    signals?.onFailed?.(reason);
-    this.engine.close({ leave: false }).catch(() => {}); // Only an earlier close() can fail, and its caller gets the error.
+    // A seal removes all learners, which is routine for a replica that is meant to stay one.
+    const isRoutine = event === "dismissed" && (this.#context.node.staysLearner || !this.#state.wasReady);
+    this.#log(isRoutine ? "info" : "error", `this replica will rejoin, because ${reason}`, {});
+    this.node.dismiss(reason);
   }
 
   async #run(): Promise<void> {
@@ -269,7 +254,7 @@ export class Replica implements Departure {
     if (ledger === undefined) return;
     this.#probeStoreIfDue();
     // The leader publishes this address later if that fails.
-    await this.#warnOnFailure("publish this replica's address", ledger.addAddress(this.engine.clusterId, node.peer!.advertise));
+    await this.#warnOnFailure("publish this replica's address", ledger.addAddress(this.node.clusterId, node.peer!.advertise));
     for (;;) {
       await this.#wakeup.wait(DISCOVERY_CHECK_MS);
       if (this.#state.phase !== "running" || this.#state.standing !== "member") return;
@@ -298,7 +283,7 @@ export class Replica implements Departure {
   async #pruneIfDue(ledger: Ledger, current: number): Promise<void> {
     const { backup } = this.#context;
     if (backup === undefined || !Number.isFinite(backup.retentionMs)) return;
-    if (this.#isStopped || !this.engine.isLeader() || this.#clock.now() < this.#pruneAt) return;
+    if (this.#isStopped || !this.node.isLeader() || this.#clock.now() < this.#pruneAt) return;
     this.#pruneAt = this.#clock.now() + DISCOVERY_PRUNE_INTERVAL_MS;
     const horizonMs = this.#clock.wallNow() - backup.retentionMs;
     const timelines = await pruneSealedTimelines(ledger, backup.bucket, { current, horizonMs });
@@ -308,11 +293,11 @@ export class Replica implements Departure {
   /** A leaderless member closes if its cluster was sealed. The leader keeps the members' addresses in the ledger current. */
   async #checkSealAndPublish(ledger: Ledger, number: number): Promise<void> {
     if (this.status.leader === undefined && (await ledger.has(number, "seal")))
-      return this.#close("dismissed", "its cluster was sealed", this.onSucceeded);
+      return this.#close("dismissed", "its cluster was sealed");
     const { clusterId, members } = this.status;
     const { generation, epoch } = this.#agentSettings!;
     const version = `${generation.nonce} ${epoch} ${members.index}`;
-    if (!this.engine.isLeader() || version === this.#published) return;
+    if (!this.node.isLeader() || version === this.#published) return;
     const current = members.members.map(({ peerAddress }) => peerAddress).filter((address) => address !== "");
     const published = await ledger.readAddresses(clusterId);
     for (const address of current) if (!published.includes(address)) await ledger.addAddress(clusterId, address);
@@ -322,7 +307,7 @@ export class Replica implements Departure {
 }
 
 /** Logs why the last replica has stopped without a sealed backup, and returns the error for close(). Never rejects. */
-async function reportSealFailure({ context, status }: EngineInternals, reason: string): Promise<EngineError> {
+async function reportSealFailure({ context, status }: RunningNode, reason: string): Promise<EngineError> {
   const inspect = async (): Promise<string | undefined> => {
     const { inspection } = await context.calls.inspect(DISCOVERY_POLL_MS_MIN).reply;
     return inspection.backup?.error;

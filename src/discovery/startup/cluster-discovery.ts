@@ -5,7 +5,6 @@
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";
-import { withUnrefTimers } from "../../host/time/clock.ts";
 import { Cancellation } from "../../host/async/cancellation.ts";
 import type { Identity } from "../../node/context/node-context.ts";
 import { checkDialOnly } from "../../node/membership/identity/identity.ts";
@@ -83,7 +82,7 @@ class ClusterDiscovery {
         delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
         const cancellation = new Cancellation();
         const undo = cancellation.cancelOnAbort(host.discovery.signal);
-        await cancellation.sleep(host.discovery.unrefsWaits === true ? withUnrefTimers(host.clock) : host.clock, delayMs);
+        await cancellation.sleep(host.clock, delayMs);
         undo();
       }
     }

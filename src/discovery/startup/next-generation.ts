@@ -12,7 +12,7 @@ import { failedEntryOf } from "../../node/consensus/failed-entry.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { describeRecovery } from "../../protocol/status-warnings.ts";
 import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
-import { SYNCHRONOUS_SILENCE_MS_MIN } from "../ledger-messages.ts";
+import { SYNCHRONOUS_SILENCE_MS_MIN } from "../../protocol/ledger-messages.ts";
 import type { ClusterMonitor } from "./cluster-monitor.ts";
 import { describeFailedEntry, describeIncompleteBackup, describeIncompleteTail } from "./operator-advice.ts";
 import { isPrepared, preparedRevision, type StartingState } from "./replica-directory.ts";

@@ -1,7 +1,6 @@
 /** Runs a node on the data directory until it is ready, or until the ledger changes and another step must decide anew. */
 import { assert } from "../../core/assert.ts";
-import type { EmbeddedEngine } from "../../engine/embedded-engine.ts";
-import { internalsOf } from "../../engine/engine-internals.ts";
+import type { RunningNode } from "../../member/running-node.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";
 import { randomId } from "../../host/random.ts";
@@ -11,7 +10,7 @@ import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts
 import { hasEnded } from "../ledger/leader-watch.ts";
 import type { Generation, MemberRun } from "../ledger/ledger.ts";
 import { claimNextRun } from "../ledger/run-claim.ts";
-import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, ADMISSION_POLL_MS, READY_POLL_MS } from "../limits.ts";
+import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, ADMISSION_POLL_MS } from "../limits.ts";
 import { isCopyError } from "../node/twins.ts";
 import { Replica } from "../running/replica.ts";
 import type { ClusterMonitor } from "./cluster-monitor.ts";
@@ -58,9 +57,9 @@ export class NodeStarter {
     const isLedgerStale = (identity?.phase ?? "joining") === "joining" && this.#monitor.isLedgerStale;
     const discovered = { ...this.#describeCluster(generation, identity), isLedgerStale };
     const startedAt = host.clock.now();
-    let engine: EmbeddedEngine;
+    let running: RunningNode;
     try {
-      engine = await host.open({ ...host.node, join, discovered });
+      running = await host.open({ ...host.node, join, discovered });
     } catch (error) {
       if (!isCopyError(error) || identity === undefined) throw error;
       await directory.supersede(identity, error.message);
@@ -69,8 +68,8 @@ export class NodeStarter {
     this.hasOpenedNode = true;
     context.mayHaveCluster = true;
     const isRestart = generation !== undefined && lastRun !== undefined && lastRun.incarnation === this.inheritedIncarnation;
-    const run = isRestart ? this.#claimRun(lastRun, engine) : this.#readOwnRun(generation);
-    const replica = this.#createReplica(engine, generation, run);
+    const run = isRestart ? this.#claimRun(lastRun, running) : this.#readOwnRun(generation);
+    const replica = this.#createReplica(running, generation, run);
     const needsBase = isClaimant && identity.restored !== undefined;
     try {
       return await this.#finishStart({ replica, generation, join, isLedgerStale }, run, { isClaimant, needsBase });
@@ -90,11 +89,11 @@ export class NodeStarter {
     };
   }
 
-  #createReplica(engine: EmbeddedEngine, generation: Generation | undefined, run: Promise<MemberRun | undefined>): Replica {
+  #createReplica(running: RunningNode, generation: Generation | undefined, run: Promise<MemberRun | undefined>): Replica {
     const { ledger, node, backup, discovery, random, log } = this.#context.host;
     const onOfferFailed = (error: unknown): void =>
       log({ level: "error", message: "failed to upload this replica's copy", fields: { reason: messageOf(error) } });
-    return new Replica(engine, {
+    return new Replica(running, {
       node,
       ledger,
       backup,
@@ -115,7 +114,7 @@ export class NodeStarter {
   ): Promise<Replica | undefined> {
     const { directory, waits } = this.#context;
     const { replica, generation } = attempt;
-    const { engine } = replica;
+    const running = replica.node;
     let hasResigned = false;
     const stopReporting = waits.watchNode(() => this.#inspect(attempt));
     try {
@@ -132,10 +131,10 @@ export class NodeStarter {
       hasResigned = replica.hasResigned;
     } catch (error) {
       const isAborted = EngineError.is(error, "ABORTED");
-      await engine.close({ leave: isAborted });
+      await running.close({ leave: isAborted });
       if (isAborted || directory.readIdentity()?.superseded === undefined) throw error;
     }
-    await engine.close({ leave: hasResigned });
+    await running.close({ leave: hasResigned });
     const closed = directory.readIdentity();
     // This member's own leadership is no evidence that the cluster goes on without it.
     if (closed?.superseded !== undefined) this.#monitor.reset();
@@ -154,7 +153,7 @@ export class NodeStarter {
       const hasBase = await replica.waitForFirstBase();
       if (hasBase === true || !replica.isBackupSynchronous) return hasBase === true;
       this.#context.throwIfAborted();
-      if (!replica.engine.health().live) throw new Wait("this replica's cluster has ended while it was starting");
+      if (!replica.node.health().live) throw new Wait("this replica's cluster has ended while it was starting");
       waits.report({ reason: `uploading the first base to ${host.backup!.bucket.url}`, isRoutine: true });
       if (hasBase === false) await new Promise<void>((resolve) => host.clock.setTimer(DISCOVERY_POLL_MS_MIN, resolve));
     }
@@ -171,15 +170,15 @@ export class NodeStarter {
    * Returns undefined if the next step must look again. The claim stops a twin, so it waits until the node and its peers
    * have found none.
    */
-  async #claimRun(last: MemberRun, engine: EmbeddedEngine): Promise<MemberRun | undefined> {
+  async #claimRun(last: MemberRun, running: RunningNode): Promise<MemberRun | undefined> {
     const { host, directory } = this.#context;
-    const { calls, clock } = internalsOf(engine)!.context;
+    const { calls, clock } = running.context;
     for (;;) {
       const { inspection } = await calls.inspect(DISCOVERY_CHECK_MS).reply;
       if (inspection.awaitsAdmission !== true) break;
       await new Wakeup(clock).wait(ADMISSION_POLL_MS);
     }
-    if (engine.state.kind === "failed") throw engine.state.error;
+    if (running.state.kind === "failed") throw running.state.error;
     if (directory.readRun(last).nonce !== last.nonce) return undefined;
     const run = await waitOnFailure(claimNextRun(host.ledger!, directory, last, host.random));
     if (run !== undefined) this.inheritedIncarnation = undefined;
@@ -191,13 +190,12 @@ export class NodeStarter {
     const { host, waits } = this.#context;
     const { signal } = host.discovery;
     const { replica } = attempt;
-    const { engine } = replica;
+    const running = replica.node;
     for (let delayMs = 0; ;) {
       delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
-      if (host.discovery.unrefsWaits === true && delayMs === DISCOVERY_POLL_MS_MAX) await this.#waitUnreferenced(engine);
-      else await engine.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
+      await running.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
       this.#context.throwIfAborted();
-      const { state } = engine;
+      const { state } = running;
       if (state.kind === "failed") throw state.error;
       if (state.kind === "removed" || state.kind === "closed") return false;
       if (replica.status.isSealed === true) {
@@ -207,20 +205,9 @@ export class NodeStarter {
       if (state.kind === "ready" || state.kind === "full" || state.kind === "corrupt") return !replica.hasResigned;
       waits.checkJoinKey(this.#inspect(attempt));
       this.#monitor.isLearner = !replica.isVoter;
-      if (internalsOf(engine)!.status.node.leader !== undefined) this.#monitor.onLeader();
+      if (running.status.node.leader !== undefined) this.#monitor.onLeader();
       else if (await this.#isOutdated(attempt)) return false;
     }
-  }
-
-  /** Like waitReady(), but a process that does not need the engine can exit meanwhile. */
-  async #waitUnreferenced(engine: EmbeddedEngine): Promise<void> {
-    const { clock, discovery } = this.#context.host;
-    const { processRef } = internalsOf(engine)!.context;
-    const until = clock.now() + DISCOVERY_POLL_MS_MAX;
-    const isWaiting = (): boolean => ["starting", "noQuorum"].includes(engine.state.kind) && discovery.signal?.aborted !== true;
-    processRef.setMode("whileAwaited");
-    while (isWaiting() && clock.now() < until) await new Wakeup(clock).wait(READY_POLL_MS);
-    processRef.setMode("always");
   }
 
   #inspect({ replica, generation, join }: Attempt): WaitingNode {
@@ -232,26 +219,26 @@ export class NodeStarter {
     if (isDialOnly(node)) throw createLearnerWait(node);
     // A node runs in a generation that the ledger has sealed only to repair its backup.
     const needsBase = generation?.sealedIndex !== undefined;
-    // Closing the engine ends an upload that is waiting for the bucket.
-    const abort = (): void => void replica.engine.close({ leave: false });
+    // Closing the node ends an upload that is waiting for the bucket.
+    const abort = (): void => void replica.node.close({ leave: false });
     discovery.signal?.addEventListener("abort", abort);
     await waitOnFailure(replica.finishSeal({ needsBase })).finally(() => discovery.signal?.removeEventListener("abort", abort));
   }
 
   /** Returns whether a node without a leader was opened for a cluster, or with addresses, that are no longer current. */
-  async #isOutdated({ replica: { engine }, generation, join, isLedgerStale }: Attempt): Promise<boolean> {
+  async #isOutdated({ replica: { node: running }, generation, join, isLedgerStale }: Attempt): Promise<boolean> {
     const { host, waits } = this.#context;
     const { ledger } = host;
-    if (ledger === undefined || generation === undefined) return engine.clusterId === "" && this.#context.hasBootstrapRequest();
+    if (ledger === undefined || generation === undefined) return running.clusterId === "" && this.#context.hasBootstrapRequest();
     try {
       const newest = await this.#monitor.readNewest(ledger);
       if (newest?.number !== generation.number || newest.sealedIndex !== undefined) return true;
-      if (internalsOf(engine)!.status.node.leader !== undefined) return false;
+      if (running.status.node.leader !== undefined) return false;
       const phase = await this.#monitor.readPhase(ledger, newest);
       if (hasEnded(phase)) return true;
       const addresses = await this.#monitor.findAddresses(newest);
       // The leader may have connected meanwhile. A new address is then just that of another replica that is joining.
-      if (internalsOf(engine)!.status.node.leader !== undefined) return false;
+      if (running.status.node.leader !== undefined) return false;
       if (addresses.some((address) => !join.includes(address)) || (isLedgerStale && !this.#monitor.isLedgerStale)) return true;
       await this.#monitor.updateAdvice(ledger, newest, phase);
     } catch (error) {

@@ -5,7 +5,7 @@ import type { Clock } from "../../host/time/clock.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
-import { isOnVolume } from "../platform/volume.ts";
+import { isOnVolume } from "../../host/files/node-volume.ts";
 import type { Random } from "../../host/random.ts";
 import { backendSettingOf } from "../../node/context/node-options.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
@@ -13,40 +13,22 @@ import type { PeerRequester } from "../../transport/peer-requester.ts";
 import { withJoinKeyCertificate } from "../../engine/certificates/runtime-certificate.ts";
 import { BorrowingBucket } from "../../backup/upload/borrowing-bucket.ts";
 import { isPortableBucket } from "../../backup/options.ts";
-import { EmbeddedEngine } from "../../engine/embedded-engine.ts";
+import type { RunningNode } from "../../member/running-node.ts";
 import type { ResolvedOptions } from "../../engine/options/resolve-options.ts";
-import { internalsOf } from "../../engine/engine-internals.ts";
-import { logOrWarn, warnOfErrors } from "../../engine/urgent-log.ts";
+import { logOrWarn } from "../../client/urgent-log.ts";
 import { discoverCluster } from "./cluster-discovery.ts";
 import type { DiscoveryHost } from "./startup-context.ts";
 import { Ledger } from "../ledger/ledger.ts";
 import { watchRegions } from "../ledger/region-watch.ts";
-import { type MemberOpening, openRejoiningEngine } from "../running/rejoining-port.ts";
-import type { Replica } from "../running/replica.ts";
 import { findUnsafeSettings } from "../platform/unsafe-settings.ts";
 import { prepareBucket } from "../../backup/buckets/bucket-source.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
 
-type OpenMember = (node: ResolvedOptions["node"], opening?: MemberOpening) => Promise<EmbeddedEngine>;
-
-export async function openReplica(resolved: ResolvedOptions, open: OpenMember): Promise<EmbeddedEngine> {
-  const options = { ...resolved, node: withHostingPlatform(resolved) };
-  const { settings, discovery } = options;
-  if (!discovery!.rejoins) return (await discover(options, open)).engine;
-  return await openRejoiningEngine({
-    settings,
-    signal: discovery!.signal,
-    clock: createNodeClock(),
-    random: createNodeRandom(),
-    discover: (opening) => {
-      const { signal, isRejoining } = opening;
-      // Nothing would tell the next node that the application is a service.
-      const member = isRejoining === true ? { ...options.node, defersVote: false } : options.node;
-      return discover({ ...options, node: member, discovery: { ...discovery!, signal, isRejoining } }, (node) =>
-        open(node, opening),
-      );
-    },
-  });
+/** Resolves with the node of a ready replica. */
+export function openReplica(resolved: ResolvedOptions, open: DiscoveryHost["open"]): Promise<RunningNode> {
+  const node = withHostingPlatform(resolved);
+  // A process that has been a replica has served its probation.
+  return discover({ ...resolved, node: resolved.discovery!.isRejoining === true ? { ...node, defersVote: false } : node }, open);
 }
 
 function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOptions): ResolvedOptions["node"] {
@@ -59,7 +41,7 @@ function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOpti
   return { ...node, release: platform.release || undefined, unsafeSettings };
 }
 
-async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<Replica> {
+async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): Promise<RunningNode> {
   const { node, settings } = options;
   const { unsafeNoFsync, waitForDirMs } = node;
   const discovery = options.discovery!;
@@ -110,9 +92,8 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
     });
     replica.onStopped = closeBuckets;
     for (const each of [bucket, backup?.bucket]) each?.unref?.();
-    warnOfErrors(internalsOf(replica.engine)!.status);
-    regions?.reportTo(replica.engine);
-    return replica;
+    regions?.reportTo(replica.node);
+    return replica.node;
   } catch (error) {
     closeBuckets();
     throw error;
@@ -121,16 +102,16 @@ async function discover(options: ResolvedOptions, open: DiscoveryHost["open"]): 
   }
 }
 
-function borrowConnections(engine: EmbeddedEngine, buckets: Record<"backup" | "ledger", Bucket | undefined>): EmbeddedEngine {
-  const thread = EmbeddedEngine.getStoreThread(engine);
-  if (thread === undefined) return engine;
+function borrowConnections(node: RunningNode, buckets: Record<"backup" | "ledger", Bucket | undefined>): RunningNode {
+  const thread = node.backup?.thread;
+  if (thread === undefined) return node;
   thread.onLent = (role, lent) => {
     const bucket = buckets[role];
     if (!(bucket instanceof BorrowingBucket)) return;
     if (lent === undefined) bucket.stopBorrowing();
     else bucket.borrow(lent);
   };
-  return engine;
+  return node;
 }
 
 async function openRequester(node: ResolvedOptions["node"], clock: Clock, random: Random): Promise<PeerRequester> {

@@ -1,7 +1,7 @@
 /** The messages that say why a starting replica waits or fails because of the ledger, and what an operator can do about it. */
 import { EngineError } from "../../errors.ts";
 import { isJoinKeyMismatch } from "../../transport/socket-errors.ts";
-import { OWN_PREFIX_ADVICE, POSSIBLE_COPY_ADVICE } from "../ledger-messages.ts";
+import { OWN_PREFIX_ADVICE, POSSIBLE_COPY_ADVICE } from "../../protocol/ledger-messages.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
 import { expectedCluster, type FailureReason, type Observations, type WaitReason } from "./next-action.ts";
 

@@ -16,7 +16,7 @@ import { failedEntryOf } from "../../node/consensus/failed-entry.ts";
 import { RECOVERY_REVISION_BUMP } from "../../node/limits.ts";
 import { revisionAtTime, START_REVISION_MIN } from "../../node/membership/identity/start-revision.ts";
 import { createMachine } from "../../node/persistence/node-machine.ts";
-import type { Recovery } from "../ledger-messages.ts";
+import type { Recovery } from "../../protocol/ledger-messages.ts";
 import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
 import type { StartingState } from "./replica-directory.ts";
 import { findOfferedBase } from "./surviving-copy.ts";

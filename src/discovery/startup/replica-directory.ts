@@ -9,7 +9,7 @@ import type { Identity } from "../../node/context/node-context.ts";
 import { createInitialBase, withClusterLease } from "../../node/membership/identity/initial-base.ts";
 import { createIdentity, decodeIdentity, encodeIdentity, joiningIdentity } from "../../node/membership/identity/identity.ts";
 import type { InitialState } from "../../node/membership/identity/restored-member.ts";
-import type { Recovery } from "../ledger-messages.ts";
+import type { Recovery } from "../../protocol/ledger-messages.ts";
 import { IDENTITY_FILE, loadIdentity, saveIdentity } from "../../storage/identity-file.ts";
 import { IDENTITY_BYTES_MAX } from "../../storage/limits.ts";
 import { archiveCorruptMember, archiveMember } from "../../storage/member-replacement.ts";

@@ -1,6 +1,6 @@
 /** What the parts of a replica's startup share. Time, randomness and I/O come from the host, which a test can simulate. */
 import { throwIfCallAborted } from "../../client/calls/client-context.ts";
-import type { EmbeddedEngine } from "../../engine/embedded-engine.ts";
+import type { RunningNode } from "../../member/running-node.ts";
 import { EngineError } from "../../errors.ts";
 import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
 import type { Ledger } from "../ledger/ledger.ts";
@@ -17,8 +17,8 @@ export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderO
   /** Undefined with DNS and no backup. */
   readonly ledger: Ledger | undefined;
   readonly disk: ReplicaDisk;
-  /** Opens an engine on the disk, with its backup. */
-  open(node: NodeOptions): Promise<EmbeddedEngine>;
+  /** Opens a node on the disk, with its backup. */
+  open(node: NodeOptions): Promise<RunningNode>;
   /** Sends a request to a peer, whether or not a node is running. */
   sendRequest(address: string, request: Uint8Array): Promise<Uint8Array>;
 }

@@ -8,7 +8,7 @@ import { isSameListener } from "../../host/network/address.ts";
 import { onAbort } from "../../host/async/cancellation.ts";
 import type { Clock, Timer } from "../../host/time/clock.ts";
 import { abortedError } from "../../client/calls/client-context.ts";
-import { describeMissingNetwork } from "../platform/hosting-platform.ts";
+import { describeMissingNetwork } from "../../host/hosting-platform.ts";
 import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
 import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";

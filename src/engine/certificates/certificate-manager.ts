@@ -39,6 +39,7 @@ export class CertificateManager {
   /** Maps each certificate to the last warning logged for it. */
   readonly #watched = new Map<WatchedCertificate, string | undefined>();
   #lastReport = JSON.stringify({ certificates: [] });
+  #reportId: number | undefined;
   #isAuthEnabled = false;
   /** The cached peer port warning and the CAs it was computed for. */
   #peerPortCheck: { readonly caPems: string; readonly warning: string | undefined } | undefined;
@@ -148,7 +149,8 @@ export class CertificateManager {
     const report = JSON.stringify({ certificates, peerPortWarning });
     if (report === this.#lastReport) return;
     this.#lastReport = report;
-    this.#context.calls.send({ kind: "certificates", certificates, peerPortWarning });
+    this.#reportId ??= this.#context.calls.newId();
+    this.#context.calls.send({ kind: "certificates", call: this.#reportId, certificates, peerPortWarning });
   }
 
   /** Returns the warning, logging it if it is new. The CAs are compared only when they change. */

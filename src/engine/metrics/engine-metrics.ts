@@ -2,7 +2,7 @@
  * Engine metrics, using etcd's names where dashboards expect them. A server adds request and
  * process metrics (server/metrics.ts); an embedding application provides its own process metrics.
  */
-import type { Redundancy } from "../../discovery/ledger-messages.ts";
+import type { Redundancy } from "../../protocol/ledger-messages.ts";
 import type { EncodedCertificateStatus, NodeInspection } from "../../protocol/messages.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
 import type { Calls } from "../../client/calls/calls.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { detectHostingPlatform } from "../../discovery/platform/hosting-platform.ts";
+import { detectHostingPlatform } from "../../host/hosting-platform.ts";
 import { chooseMachineAddresses } from "./discovery-options.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { resolveOptions } from "./resolve-options.ts";

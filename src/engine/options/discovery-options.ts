@@ -6,14 +6,13 @@ import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
 import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/network/address.ts";
-import type { HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
-import { DISCOVERY_PEER_PORT } from "../../discovery/limits.ts";
+import type { HostingPlatform } from "../../host/hosting-platform.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { isPostgresUrl } from "../../postgres/connection.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import { parsePastTime } from "../../host/time/time-text.ts";
-import { DISCOVERY_REMOVE_AFTER_MS_DEFAULT } from "../limits.ts";
+import { DISCOVERY_PEER_PORT, DISCOVERY_REMOVE_AFTER_MS_DEFAULT } from "../limits.ts";
 
 /** Maximum number of addresses that a replica advertises per IP family. The list must fit in the name of a file. */
 const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
@@ -27,11 +26,8 @@ export interface ResolvedDiscovery {
   readonly restoreToMs: number | undefined;
   /** Whether `ifQuorumLost` is "recover". */
   readonly recoversAutomatically: boolean;
-  /** Whether the engine stays open when its cluster ends (discovery/running/rejoining-port.ts), and whether that has happened. */
-  readonly rejoins: boolean;
+  /** Whether this process has run a node before. */
   readonly isRejoining?: boolean | undefined;
-  /** Whether the process may exit while discovery waits. Whoever needs the result must then keep it alive. */
-  readonly unrefsWaits?: boolean;
   /** Whether discovery aborts unless the directory's member can simply be run again (sharing/exit-takeover.ts). */
   readonly onlyResumes?: boolean;
   /** Called before a generation is claimed. From then on, a cluster may exist that only this process can seal. */
@@ -80,7 +76,6 @@ export function resolveDiscovery(
       abandonCluster,
       restoreToMs: restoreTo === undefined ? undefined : parsePastTime(restoreTo, "restoreTo", createNodeClock().wallNow()),
       recoversAutomatically,
-      rejoins: recoversAutomatically || listen === false,
       signal,
       platform,
     },

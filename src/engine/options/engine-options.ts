@@ -187,9 +187,8 @@ export interface EngineOptions {
   /** With `discovery`, aborts the wait for a cluster, so that Engine.open rejects with ABORTED. It has no effect afterward. */
   readonly signal?: AbortSignal | undefined;
   /**
-   * "learner" prevents a joining node from being promoted. With `discovery`, "voter" makes Engine.open wait for the vote. By
-   * default the process may be a script, so it asks for its vote only once it listens on a port, calls health() or ref(), or
-   * has run for ten seconds.
+   * "learner" prevents a joining node from being promoted. With `discovery`, a replica fills a vacant vote at once, but
+   * takes that of a healthy voter only after ten seconds. "voter" skips this probation, and makes Engine.open wait for the vote.
    */
   readonly role?: "voter" | "learner" | undefined;
   /**

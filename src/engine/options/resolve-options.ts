@@ -17,7 +17,7 @@ import {
 } from "../../core/limits.ts";
 import { resolveBackup, type ResolvedBackup } from "../../backup/options.ts";
 import { invalidArgument } from "../../errors.ts";
-import { detectHostingPlatform, type HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
+import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { physicalDataMemory, usableMemory, usableDataMemory } from "../../host/memory/node-memory.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
@@ -58,7 +58,6 @@ import {
   DISCOVERY_REPLACE_AFTER_TIMEOUTS_DEFAULT,
   SEALING_CLOSE_TIMEOUT_MS_DEFAULT,
 } from "../limits.ts";
-import type { Engine } from "../engine.ts";
 import type { ClientSettings } from "../../client/settings.ts";
 import {
   WATCH_WINDOW_BYTES,
@@ -77,6 +76,7 @@ import { bestEffort } from "../../host/best-effort.ts";
 import { HOUR_MS } from "../../host/time/time-units.ts";
 import { toModuleSetting } from "../../storage/backends/module-setting.ts";
 import { WAL_SEGMENT_BYTES_DEFAULT } from "../../storage/limits.ts";
+import type { RunningNode } from "../../member/running-node.ts";
 
 /** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
 const JOIN_KEY_LENGTH_MIN = 32;
@@ -99,22 +99,8 @@ export interface EngineSettings extends ClientSettings, CertificateSettings {
   readonly audit?: ThreadAuditSettings | undefined;
   /** On an attached thread, the member's shared usage counters (auth/usage-meters.ts). */
   readonly meterMemory?: SharedArrayBuffer | undefined;
-  /** How the engine cooperates with others on its data directory (src/sharing). */
-  readonly sharing?: {
-    readonly features?: Pick<FeatureHost, "declarations" | "newLeaseId">;
-    runsNode?(): boolean;
-    /** Returns the hidden engine that runs the member for this one. */
-    member?(): Engine | undefined;
-    /** Called when a recovery replaces the node. `joined` resolves once the next one is ready, and rejects if there is none. */
-    onRejoining?(joined: Promise<void>): void;
-    hasSuccessor?(): boolean;
-    /** Whether a successor would take over if this thread exited now. */
-    outlivesExit?(): boolean;
-    /** Whether every successor has begun to close too. */
-    areSuccessorsStopping?(): boolean;
-    /** Called when the engine closes. Returns whether another engine goes on running the member. */
-    handOver?(options: { readonly leave?: boolean | undefined } | undefined): boolean;
-  };
+  /** How the engine's background work cooperates with that of others on its data directory (src/sharing). */
+  readonly localWork?: Pick<FeatureHost, "declarations" | "newLeaseId">;
 }
 
 export const OPTION_NAMES: ReadonlySet<string> = new Set([
@@ -182,8 +168,17 @@ export interface ResolvedOptions {
   readonly workerUrl: URL | undefined;
   readonly backup?: ResolvedBackup | undefined;
   readonly discovery?: ResolvedDiscovery | undefined;
-  /** Set if other processes may attach. Wraps the start of the node's thread. */
-  readonly openPort?: (open: (listener: ProcessListenerOptions) => NodePort) => NodePort;
+  /** Whether a member that has failed is opened again. The server exits instead, and its supervisor restarts it. */
+  readonly survivesFailures?: boolean;
+  /** Set if other processes may attach (sharing/hosting.ts). */
+  readonly host?: {
+    /** Wraps the start of each node's thread. */
+    openPort(open: (listener: ProcessListenerOptions) => NodePort): NodePort;
+    /** Called with each node that discovery will not replace. */
+    onOpened(node: RunningNode): void;
+    /** As in MemberOptions. */
+    readonly onEnded: () => void;
+  };
   /** The node's thread, if it has been started ahead of time. */
   readonly standby?: StandbyThread | undefined;
 }

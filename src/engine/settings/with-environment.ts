@@ -2,7 +2,7 @@
 import { platformCloseTimeoutMs } from "../../client/close-deadline.ts";
 import { describeValue } from "../../client/validation.ts";
 import { invalidArgument } from "../../errors.ts";
-import { detectHostingPlatform, type HostingPlatform } from "../../discovery/platform/hosting-platform.ts";
+import { detectHostingPlatform, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { checkDenoPermissions } from "../../host/node-runtime.ts";
 import type { EngineOptions, OpenOptions } from "../options/engine-options.ts";
 import { defaultDataDir } from "./default-data-dir.ts";

@@ -7,6 +7,7 @@
  */
 import { FileError } from "./file-system.ts";
 import { BUSY_FILE_RETRY_MS, BUSY_FILE_WAIT_MS } from "../limits.ts";
+import { monotonicMs } from "../time/node-timers.ts";
 
 interface Patience {
   /** How long one operation is retried. */
@@ -47,8 +48,8 @@ export function retryWhileBusy<T>(operation: () => T, isStrict = false): T {
       return withPatience({ waitMs: 0 }, operation);
     } catch (error) {
       if (!isBusy(error, isStrict) || waitMs === 0) throw error;
-      deadline ??= performance.now() + waitMs;
-      if (performance.now() >= deadline) throw error;
+      deadline ??= monotonicMs() + waitMs;
+      if (monotonicMs() >= deadline) throw error;
     }
     withPatience({ meanwhile: undefined }, () => meanwhile(BUSY_FILE_RETRY_MS));
   }

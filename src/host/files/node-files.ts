@@ -3,6 +3,7 @@ import * as fs from "node:fs";
 import { callbackify, promisify } from "node:util";
 import { isBusy, retryWhileBusy } from "./node-busy-files.ts";
 import { BUSY_FILE_RETRY_MS, BUSY_FILE_WAIT_MS } from "../limits.ts";
+import { monotonicMs, sleepInRealTime } from "../time/node-timers.ts";
 
 export const openSync: typeof fs.openSync = (path, flags, mode) =>
   retryWhileBusy(() => fs.openSync(path, flags, mode), flags === "r");
@@ -34,12 +35,12 @@ export function createReadStream(
 }
 
 async function retry<T>(operation: () => Promise<T>, isStrict = false): Promise<T> {
-  for (const deadline = performance.now() + BUSY_FILE_WAIT_MS; ;) {
+  for (const deadline = monotonicMs() + BUSY_FILE_WAIT_MS; ;) {
     try {
       return await operation();
     } catch (error) {
-      if (!isBusy(error, isStrict) || performance.now() >= deadline) throw error;
+      if (!isBusy(error, isStrict) || monotonicMs() >= deadline) throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, BUSY_FILE_RETRY_MS));
+    await sleepInRealTime(BUSY_FILE_RETRY_MS);
   }
 }

@@ -13,6 +13,7 @@
 import type { Socket } from "node:net";
 import { createHash, createHmac, loadCrypto } from "../node-builtins.ts";
 import { loadUserSecret } from "./node-user-secret.ts";
+import { realTime } from "../time/node-timers.ts";
 
 /** How long either end of a pipe waits for the other to authenticate. That takes one and a half local round trips. */
 const PIPE_HANDSHAKE_TIMEOUT_MS = 5_000;
@@ -106,8 +107,8 @@ function checkProof(received: Buffer, expected: Buffer): void {
 
 /** Returns a function that lifts the time limit. */
 function limitHandshake(socket: Socket): () => void {
-  const timer = setTimeout(() => socket.destroy(), PIPE_HANDSHAKE_TIMEOUT_MS).unref();
-  const stop = (): void => clearTimeout(timer);
+  const timer = realTime.setTimeout(() => socket.destroy(), PIPE_HANDSHAKE_TIMEOUT_MS).unref();
+  const stop = (): void => realTime.clearTimeout(timer);
   socket.once("close", stop);
   return stop;
 }

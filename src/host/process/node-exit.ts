@@ -31,7 +31,7 @@ export class Exit {
 
   *waitUntil(isDone: () => boolean, timeoutMs: number = EXIT_WAIT_MS_MAX): ExitSteps {
     const until = Math.min(this.deadline, this.#clock.now() + timeoutMs);
-    // The application's tests may have frozen the clock.
+    // The application's tests may have frozen the clock before this package was loaded.
     for (let polls = 0; polls * EXIT_POLL_MS < timeoutMs && !isDone() && this.#clock.now() < until; polls++) yield;
   }
 
@@ -58,14 +58,22 @@ interface Registry {
 
 const globals = globalThis as { [REGISTRY]?: Registry };
 
-/** An exception would change the exit status, and skip the application's own listeners. */
+/** Returns whether steps remain. An exception would change the exit status, and skip the application's own listeners. */
+function advance({ stage, steps }: Pick<ExitHandler, "stage"> & { readonly steps: ExitSteps }): boolean {
+  try {
+    return steps.next().done === false;
+  } catch (error) {
+    printAtExit(`a step of the exit has failed (${stage}): ${(error instanceof Error && error.stack) || String(error)}`);
+    return false;
+  }
+}
+
 function runHandlers(): void {
   const registry = globals[REGISTRY];
   // An earlier listener may have closed the last client.
   if (registry === undefined) return;
   registry.isRunning = true;
   const exit = new Exit();
-  const advance = ({ steps }: { readonly steps: ExitSteps }): boolean => bestEffort(() => steps.next().done) === false;
   const started = [...registry.handlers].map(({ stage, run }) => ({ stage, steps: run(exit) })).filter(advance);
   const neverNotified = new Int32Array(new SharedArrayBuffer(4));
   for (const stage of EXIT_STAGES) {

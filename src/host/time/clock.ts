@@ -20,6 +20,8 @@ export interface Clock {
   busyMs?(): number;
   /** See timeoutClock(). Absent if all time counts. */
   forTimeout?(timeoutMs: number): Clock;
+  /** Set on the clock that forTimeout() returns for such a timeout. */
+  readonly isSuspendable?: true;
   /** Calls `callback` once, no earlier than `delayMs` from now. */
   setTimer(delayMs: number, callback: () => void): Timer;
   /** Calls `callback` once at the end of this event-loop iteration, after all ready input has been delivered. */
@@ -58,9 +60,14 @@ export function raceTimer<T>(clock: Clock, ms: number, work: Promise<T>): Promis
   });
 }
 
-/** Returns the clock that measures a call's timeout. In an attached engine, it stands still during a takeover. */
+/** Returns the clock that measures a call's timeout. For an attached engine's default, it stands still during a takeover. */
 export function timeoutClock(clock: Clock, timeoutMs: number): Clock {
   return clock.forTimeout?.(timeoutMs) ?? clock;
+}
+
+/** Returns the timeout of a call's next step. One that a takeover suspends is recognized by its value, so it stays whole. */
+export function stepTimeoutMs(clock: Clock, timeoutMs: number, remainingMs: number): number {
+  return clock.isSuspendable === true && remainingMs > 0 ? timeoutMs : remainingMs;
 }
 
 /** Returns a clock whose timers do not keep the process alive. */

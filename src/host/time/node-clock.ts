@@ -5,10 +5,11 @@
  */
 import { readFileSync } from "node:fs";
 import { hostname, uptime } from "node:os";
-import type { Performance as NodePerformance } from "node:perf_hooks";
+import { performance } from "node:perf_hooks";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 import { bestEffort } from "../best-effort.ts";
 import { UPTIME_REFRESH_MS } from "../limits.ts";
+import { monotonicMs, realTime } from "./node-timers.ts";
 
 /**
  * Uptime is also reread when the wall clock shifts this much relative to the monotonic clock, which
@@ -32,17 +33,12 @@ export function createNodeClock(): Clock {
     // Only Linux reports uptime with subsecond precision and including time spent suspended.
     ...(process.platform === "linux" ? { elapsedNow: () => suspended.elapsedMs() } : {}),
     // A runtime without this measure counts as idle.
-    busyMs: () => (performance as Partial<Pick<NodePerformance, "eventLoopUtilization">>).eventLoopUtilization?.().active ?? 0,
+    busyMs: () => (performance as Partial<typeof performance>).eventLoopUtilization?.().active ?? 0,
     setTimer: (delayMs, callback) => new NodeTimer(delayMs, callback),
     defer: (callback) => {
-      setImmediate(callback);
+      realTime.setImmediate(callback);
     },
   };
-}
-
-function monotonicMs(): number {
-  const time = process.hrtime();
-  return time[0] * 1000 + time[1] / 1e6;
 }
 
 /**
@@ -112,7 +108,7 @@ class NodeTimer implements Timer {
   }
 
   cancel(): void {
-    clearTimeout(this.#timeout);
+    realTime.clearTimeout(this.#timeout);
     this.#timeout = undefined;
   }
 
@@ -127,7 +123,7 @@ class NodeTimer implements Timer {
 
   #arm(delayMs: number): void {
     const marginMs = delayMs >= TIMER_MARGIN_DELAY_MS_MIN ? 1 : 0;
-    this.#timeout = setTimeout(this.#onTimeout, Math.min(Math.max(0, Math.ceil(delayMs)) + marginMs, TIMER_MS_MAX));
+    this.#timeout = realTime.setTimeout(this.#onTimeout, Math.min(Math.max(0, Math.ceil(delayMs)) + marginMs, TIMER_MS_MAX));
     if (this.#isUnref) this.#timeout.unref();
   }
 

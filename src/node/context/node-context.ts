@@ -8,7 +8,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { Lane, Transport } from "../../transport/transport.ts";
-import type { Recovery } from "../../discovery/ledger-messages.ts";
+import type { Recovery } from "../../protocol/ledger-messages.ts";
 import type { FromNode } from "../../protocol/messages.ts";
 import type { Environment } from "./environment.ts";
 

@@ -47,7 +47,7 @@ export interface NodeOptions extends RetentionPolicy {
   readonly release?: string | undefined;
   /** The platform's settings under which a routine stop loses the cluster. */
   readonly unsafeSettings?: readonly string[] | undefined;
-  /** Whether a joining node may be a script, and asks for a vote only after "seekVote" or its probation. */
+  /** Whether a joining node takes only a vacant vote until it has served its probation. */
   readonly defersVote?: boolean | undefined;
   /** Whether a joining node remains a learner instead of becoming a voter. */
   readonly staysLearner: boolean;

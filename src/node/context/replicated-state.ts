@@ -39,7 +39,6 @@ export type NodeCall =
   | "backupTail"
   | "backupReport"
   | "ledgerReport"
-  | "seekVote"
   | "prepareToStop"
   | "attach"
   | "cancel"

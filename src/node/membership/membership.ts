@@ -11,7 +11,7 @@ import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
 import type { Transport, TransportEvents } from "../../transport/transport.ts";
 import type { Call } from "../../protocol/call-table.ts";
-import type { LedgerReport, Redundancy } from "../../discovery/ledger-messages.ts";
+import type { LedgerReport, Redundancy } from "../../protocol/ledger-messages.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { FrameHandlers, NodeComponent } from "../context/node-component.ts";
 import { removedError, divergedError } from "../call-errors.ts";
@@ -38,26 +38,29 @@ import { encodeIdentity } from "./identity/identity.ts";
 import { JoinRequests } from "./formation/join-requests.ts";
 import { LaggingLearners } from "./changes/lagging-learners.ts";
 import { PeerProblems } from "./peer-problems.ts";
-import { LedgerLink } from "../../discovery/node/ledger-link.ts";
 import { AckTimer } from "./liveness/ack-timer.ts";
 import { LeaderProbe } from "./liveness/leader-probe.ts";
 import { OneWayProbe } from "./liveness/one-way-probe.ts";
 import { announcePeerAddress } from "./changes/peer-address.ts";
 import { describeRedundancy } from "./redundancy.ts";
-import { PairReadiness } from "../../discovery/node/pair-readiness.ts";
 import { Readiness } from "./readiness.ts";
 import { Relay } from "./connections/relay.ts";
-import { TiebreakDetector } from "../../discovery/node/tiebreak-detector.ts";
-import { copyError, TWIN_REJECTION } from "../../discovery/node/twins.ts";
 import { PeerLiveness } from "./liveness/peer-liveness.ts";
 import { ReportedLiveness } from "./liveness/reported-liveness.ts";
-import { Probation } from "../../discovery/node/probation.ts";
 import { LostDisks } from "./formation/lost-disks.ts";
 import { MemberChanges } from "./changes/member-changes.ts";
 import { Autopilot } from "./changes/autopilot.ts";
-import { LeaderSearch } from "../../discovery/node/leader-search.ts";
 import { ElectionTimeoutRecord } from "./identity/election-timeout-record.ts";
 import { FailureDomains } from "./changes/failure-domains.ts";
+import {
+  LedgerLink,
+  PairReadiness,
+  TiebreakDetector,
+  copyError,
+  TWIN_REJECTION,
+  Probation,
+  LeaderSearch,
+} from "../../discovery/node/policy.ts";
 
 /** A run that may have a twin claims no tiebreaker for this long, unless it finds a leader. By then the twin has stopped. */
 const TWIN_CLAIM_DELAY_MS = 15_000;
@@ -162,7 +165,7 @@ export class Membership {
       ledger,
       probation: this.#probation,
       needsPair: (raft, now) => domains.releases.needsPair(raft, now),
-      seeksVote: (id) => domains.seeksVote(id),
+      seeksVote: (id, now) => domains.seeksVote(id, now),
       isBackupLagging,
       levels: this.levels,
       repair: (raft) => this.#corruptionCheck.repair(raft),

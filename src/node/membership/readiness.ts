@@ -4,9 +4,9 @@
  */
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import type { LedgerLink } from "../../discovery/node/ledger-link.ts";
 import type { LeaderProbe } from "./liveness/leader-probe.ts";
 import type { PeerLiveness } from "./liveness/peer-liveness.ts";
+import type { LedgerLink } from "../../discovery/node/policy.ts";
 
 /** A member is not ready if an entry takes this many election timeouts to be applied. A call times out after five, by default. */
 const READY_STALL_TIMEOUTS = 4;

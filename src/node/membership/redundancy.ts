@@ -1,10 +1,9 @@
 /** Describes how well the cluster is protected against failures, for the status, the metrics and the diagnostics. */
 import type { Raft } from "../../core/raft/raft.ts";
-import type { Redundancy } from "../../discovery/ledger-messages.ts";
-import type { LedgerLink } from "../../discovery/node/ledger-link.ts";
-import type { Probation } from "../../discovery/node/probation.ts";
+import type { Redundancy } from "../../protocol/ledger-messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PeerLiveness } from "./liveness/peer-liveness.ts";
+import type { LedgerLink, Probation } from "../../discovery/node/policy.ts";
 
 interface Sources {
   readonly ledger: LedgerLink;

@@ -28,6 +28,7 @@ import {
 } from "../../protocol/processes/process-messages.ts";
 import { Succession } from "../../protocol/processes/succession.ts";
 import type { Attachment, AttachmentPort, Attachments } from "./attachments.ts";
+import type { Clock } from "../../host/time/clock.ts";
 
 /**
  * A process that leaves this much unread is disconnected, and resumes when it runs again. Responses
@@ -61,12 +62,13 @@ export interface ListenerNode {
 export class ProcessListener {
   readonly #listener: PrivateListener;
   readonly #connections = new Map<Socket, AttachedProcess>();
+  readonly #succession: Succession;
   #isAccepting: boolean;
 
   /** Starts listening. A failure is logged, and leaves the node to this process alone. */
   constructor(options: ProcessListenerOptions, node: ListenerNode) {
     const { directory } = options;
-    const succession = new Succession(options.succession);
+    const succession = (this.#succession = new Succession(options.succession));
     const candidates = new StandbyCandidates();
     const message = "failed to accept other processes on the data directory";
     const warn = (error: unknown): void =>
@@ -89,6 +91,14 @@ export class ProcessListener {
   accept(): void {
     this.#isAccepting = true;
     for (const connection of this.#connections.values()) connection.accept();
+  }
+
+  /** A write to a connection that its process has closed fails by the next iteration of the event loop (succession.ts). */
+  async callRoll(clock: Clock): Promise<void> {
+    for (const connection of this.#connections.values()) connection.pong();
+    await new Promise<void>((resolve) => clock.defer(() => clock.defer(resolve)));
+    for (const [socket, connection] of this.#connections) if (!socket.writable) connection.leaveSuccession();
+    this.#succession.markCounted();
   }
 
   /**
@@ -162,7 +172,7 @@ class AttachedProcess implements AttachmentPort {
     socket.on("drain", () => socket.resume());
     socket.on("error", () => socket.destroy());
     socket.once("close", () => {
-      this.#leaveSuccession();
+      this.leaveSuccession();
       node.candidates.remove(this);
       this.#attachment?.detach();
       node.notifyHost({ kind: "processDetached" });
@@ -196,7 +206,7 @@ class AttachedProcess implements AttachmentPort {
       else if (message.kind === "stopping") this.#onStopping();
       else if (!isSharedCall(message)) this.#rejectCall(message);
       else if ("call" in message && threadOfCall(message.call) !== this.#attachment.thread) this.#socket.destroy();
-      else if (message.kind === "close" && !this.#leaveSuccession()) this.#socket.destroy();
+      else if (message.kind === "close" && !this.leaveSuccession()) this.#socket.destroy();
       else calls.push(message);
     }
     this.#attachment?.receive(calls);
@@ -235,7 +245,7 @@ class AttachedProcess implements AttachmentPort {
   }
 
   /** Returns false if the host already relies on this process to take over. */
-  #leaveSuccession(): boolean {
+  leaveSuccession(): boolean {
     if (!this.#isSuccessor) return true;
     this.#isSuccessor = false;
     if (this.#isElsewhere) this.#succession.countElsewhere(-1);

@@ -16,7 +16,7 @@ import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-fi
 import { VERSION } from "../../version.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { ProcessListenerOptions } from "./process-listener.ts";
-import type { AcceptRequest, AttachRequest, StandbyStart, WorkerStart } from "./worker.ts";
+import type { AttachRequest, ListenerRequest, StandbyStart, WorkerStart } from "./worker.ts";
 import { resolverEnvironment } from "../../host/threads/node-package-resolver.ts";
 import { RUNTIME } from "../../host/node-runtime.ts";
 import { DISK_THREAD_OPTIONS } from "../../storage/limits.ts";
@@ -77,7 +77,8 @@ export function openNodeThread(
       worker.postMessage(request, [port1]);
       return port2;
     },
-    acceptProcesses: () => worker.postMessage({ acceptProcesses: true } satisfies AcceptRequest, []),
+    acceptProcesses: () => worker.postMessage({ processes: "accept" } satisfies ListenerRequest, []),
+    callRoll: () => worker.postMessage({ processes: "callRoll" } satisfies ListenerRequest, []),
   };
 }
 

@@ -18,6 +18,7 @@ import { Node } from "../node.ts";
 import { createThreadEnvironment } from "../real-environment.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 import { preloadBuiltins } from "../../host/node-builtins.ts";
+import { createNodeClock } from "../../host/time/node-clock.ts";
 
 export interface WorkerStart {
   /** Version of the package that starts the thread. */
@@ -48,9 +49,9 @@ export interface AttachRequest {
   readonly attach: MessagePort;
 }
 
-/** See NodePort.acceptProcesses(). All other messages to this thread are calls. */
-export interface AcceptRequest {
-  readonly acceptProcesses: true;
+/** See NodePort.acceptProcesses() and callRoll(). All other messages to this thread are calls. */
+export interface ListenerRequest {
+  readonly processes: "accept" | "callRoll";
 }
 
 if (parentPort !== null) {
@@ -97,11 +98,13 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
       const notifyHost = (message: FromNode): void => port.postMessage([message], []);
       const processes = listener && new ProcessListener(listener, { attachments, revision: () => opened.revision, notifyHost });
       deliver(opening);
-      port.on("message", (message: readonly ToNode[] | AttachRequest | AcceptRequest | typeof MAILBOX_FILLED) => {
+      port.on("message", (message: readonly ToNode[] | AttachRequest | ListenerRequest | typeof MAILBOX_FILLED) => {
         if (message === MAILBOX_FILLED) receiveWrite();
         else if ("attach" in message) attach(attachments, message.attach);
-        else if ("acceptProcesses" in message) processes?.accept();
-        else {
+        else if ("processes" in message) {
+          if (message.processes === "accept") processes?.accept();
+          else void processes?.callRoll(createNodeClock());
+        } else {
           if (message.at(-1)?.kind === "close") processes?.close();
           opened.receive(message);
         }

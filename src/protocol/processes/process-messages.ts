@@ -91,7 +91,7 @@ export const SHARED_CALLS: { readonly [K in CallKind]?: Shape } = {
   threadReport: { sender: "number", reads: "number", delayMs: "number" },
   hash: { ...UNARY, revision: "number" },
   snapshot: { ...UNARY, snapshot: "number" },
-  seekVote: {},
+  certificates: { call: "number", certificates: "array" },
   close: {},
 };
 

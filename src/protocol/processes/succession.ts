@@ -6,6 +6,13 @@
  * A successor counts until its departure is acknowledged. Once the host has resigned, none is
  * acknowledged anymore, so a successor that the host relied on takes over before it closes.
  *
+ * A successor that exits cannot wait for an acknowledgment, so the socket's file decides:
+ *
+ *   successor: 1. closes its connection    2. takes over unless the file is still there
+ *   host:      1. removes the file         2. has the node write to each connection, and counts those that are still open
+ *
+ * Whichever step 2 comes last sees the other's step 1. Both may try to close the member, which the election orders.
+ *
  * Memory ordering: the count and the resignation share one atomic word, so both threads agree on
  * which came first.
  */
@@ -15,12 +22,14 @@ const SUCCESSORS = 0;
 const STOPPING = 1;
 /** The number of successors in other processes than the host's. */
 const ELSEWHERE = 2;
+/** 1 once the node has answered the host's roll call. */
+const COUNTED = 3;
 
 export class Succession {
   readonly memory: SharedArrayBuffer;
   readonly #words: Int32Array;
 
-  constructor(memory: SharedArrayBuffer = new SharedArrayBuffer(12)) {
+  constructor(memory: SharedArrayBuffer = new SharedArrayBuffer(16)) {
     this.memory = memory;
     this.#words = new Int32Array(memory);
   }
@@ -52,6 +61,14 @@ export class Succession {
 
   get areAllStopping(): boolean {
     return Atomics.load(this.#words, STOPPING) >= (Atomics.load(this.#words, SUCCESSORS) & ~RESIGNED);
+  }
+
+  markCounted(): void {
+    Atomics.store(this.#words, COUNTED, 1);
+  }
+
+  get isCounted(): boolean {
+    return Atomics.load(this.#words, COUNTED) === 1;
   }
 
   /** Returns whether there is a successor. */

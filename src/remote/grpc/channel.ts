@@ -16,6 +16,7 @@ import type { RpcError } from "../../rpc/grpc/status.ts";
 import type { ConnectSettings, ConnectTlsOptions } from "../options.ts";
 import type { Credentials, LogIn } from "./credentials.ts";
 import { REMOTE_RESPONSE_BYTES_MAX } from "../limits.ts";
+import { realTime } from "../../host/time/node-timers.ts";
 
 /** The incomplete or unread responses of one connection may add up to four of the largest. */
 const REMOTE_UNREAD_BYTES_MAX = 512 << 20;
@@ -50,7 +51,7 @@ export class GrpcChannel {
       // pings.
       limits: { keepaliveTimeMs: 0, maxUnreadBytes: REMOTE_UNREAD_BYTES_MAX },
       onConnectionLost: (isDraining) =>
-        queueMicrotask(() => {
+        realTime.queueMicrotask(() => {
           if (isDraining && this.onDraining !== undefined) return this.onDraining();
           this.onLost?.();
           this.close();

@@ -27,6 +27,7 @@ import type { MemberLimits } from "../../wire/remote-protocol.ts";
 import { ConnectionEmitter, noEndpointError, type MemberConnection } from "../routing/member-connection.ts";
 import { INTERNAL_CALL_ID_FIRST } from "../routing/router.ts";
 import { LOCAL_PING_MS } from "../limits.ts";
+import { realTime } from "../../host/time/node-timers.ts";
 
 /** After this many silent intervals, it stops being ready. The node's thread normally responds within milliseconds. */
 const LOCAL_SILENT_INTERVALS_MAX = 3;
@@ -139,7 +140,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   send(call: ToNode): void {
     if (this.isEnded || this.#write(this.#toNodeCall(call)) || !("call" in call)) return;
     const error = toWire(invalidArgument("request", `exceeds ${PROCESS_CALL_BYTES_MAX} bytes`));
-    queueMicrotask(() => this.emit({ kind: "failed", call: call.call, error }));
+    realTime.queueMicrotask(() => this.emit({ kind: "failed", call: call.call, error }));
   }
 
   announceStop(): void {

@@ -20,7 +20,7 @@ import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
 import { ClientSession } from "./client-session.ts";
 import { ConnectionManager, type ConnectionManagerOptions, type ConnectionConsumer } from "./connection-manager.ts";
 import { noEndpointError, type MemberConnection } from "./member-connection.ts";
-import { ResumableWatch } from "./resumable-watch.ts";
+import { ResumableWatch } from "../../protocol/resumable-watch.ts";
 import { isTokenRejection, RoutedCall } from "./routed-call.ts";
 import { StreamResetRecovery } from "./stream-reset-recovery.ts";
 import { ROUTER_WATCH_RETRY_MS } from "../limits.ts";
@@ -39,11 +39,8 @@ export const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
 export interface RouterOptions extends ConnectionManagerOptions {
   /** Whether the calls are an application's own, and bypass a server's validation and authentication. */
   readonly isTrusted?: boolean;
-  /**
-   * Makes calls outlast a lost connection. Up to `maxMs` without one does not count toward a timeout of `minTimeoutMs` or more.
-   * Whoever sets a shorter one would rather fail than wait.
-   */
-  readonly patience?: { readonly maxMs: number; readonly minTimeoutMs: number } | undefined;
+  /** Makes calls with exactly this timeout outlast a lost connection. Up to `maxMs` without one does not count toward it. */
+  readonly patience?: { readonly maxMs: number; readonly timeoutMs: number } | undefined;
 }
 
 export interface RouterListener {
@@ -84,6 +81,7 @@ export class Router implements ConnectionConsumer {
   /** When the connection was lost, while there is none. */
   #lostAt: number | undefined;
   #earlierWaitsMs = 0;
+  #resumedAt = Number.NEGATIVE_INFINITY;
   #isOpeningSession = false;
   #isTokenRejected = false;
   /** The user of the latest connection. A session may be used only by the user who opened it. */
@@ -140,12 +138,13 @@ export class Router implements ConnectionConsumer {
   }
 
   #outlastsOutage({ call }: RoutedCall): boolean {
-    return this.isPatient && call.timeoutMs >= this.#options.patience!.minTimeoutMs;
+    return this.isPatient && call.timeoutMs === this.#options.patience!.timeoutMs;
   }
 
   /** Each call starts afresh, because a blocked thread may have noticed the loss only after the call's timeout. */
-  #resumeTimeouts(): void {
+  resumeTimeouts(): void {
     const now = this.#options.clock.now();
+    if (this.isPatient) this.#resumedAt = now;
     for (const routed of this.#calls.values()) {
       if (!this.#outlastsOutage(routed)) continue;
       routed.timeoutAt = now + routed.call.timeoutMs;
@@ -256,7 +255,8 @@ export class Router implements ConnectionConsumer {
   #checkAdmission(routed: RoutedCall): EngineError | undefined {
     if (this.#failure !== undefined) return this.#failure;
     const { connection, lastError, unavailableMs } = this.#connectionManager;
-    if (unavailableMs > routed.call.timeoutMs && !this.#outlastsOutage(routed)) {
+    const { timeoutMs } = routed.call;
+    if (unavailableMs > timeoutMs && !this.#outlastsOutage(routed) && this.#options.clock.now() - this.#resumedAt > timeoutMs) {
       if (connection === undefined) return lastError;
       const message = `no reachable member has had a leader for ${Math.round(unavailableMs)} ms`;
       if (routed.needsLeader) return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
@@ -491,7 +491,7 @@ export class Router implements ConnectionConsumer {
   }
 
   onConnection(connection: MemberConnection, isRestored: boolean): void {
-    this.#resumeTimeouts();
+    this.resumeTimeouts();
     if (connection.user !== this.#user) this.#session.reset();
     this.#user = connection.user;
     if (isRestored) {

@@ -21,6 +21,7 @@ import { VERSION } from "../../version.ts";
 import { resolverEnvironment } from "../../host/threads/node-package-resolver.ts";
 import { raceTimer } from "../../host/time/clock.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
+import { realTime } from "../../host/time/node-timers.ts";
 
 /** How long close() waits for the disk thread, which may be stuck in a system call, before abandoning it. */
 const DISK_THREAD_CLOSE_TIMEOUT_MS = 5000;
@@ -182,16 +183,16 @@ class InlinePort implements DiskPort {
   async close(): Promise<void> {
     this.post({ id: 0, kind: "close" });
     await new Promise<void>((resolve) => (this.#onEmpty = resolve));
-    clearTimeout(this.#idleTimer);
+    realTime.clearTimeout(this.#idleTimer);
     this.#lock.release();
   }
 
   #schedule(): void {
-    clearTimeout(this.#idleTimer);
+    realTime.clearTimeout(this.#idleTimer);
     // Run one unit of work per event-loop iteration, so that the application can run in between.
     if (this.#scheduled) return;
     this.#scheduled = true;
-    setImmediate(() => {
+    realTime.setImmediate(() => {
       this.#scheduled = false;
       if (this.#runGuarded(() => this.#queue.runOne())) this.#schedule();
       else if (this.#queue.isWaiting) return;
@@ -201,11 +202,13 @@ class InlinePort implements DiskPort {
   }
 
   #scheduleIdleWork(afterMs = INLINE_DISK_IDLE_MS): void {
-    this.#idleTimer = setTimeout(() => {
-      const hasMore = this.#runGuarded(() => this.#queue.runIdle());
-      if (!hasMore) this.#queue.reportSize();
-      this.#scheduleIdleWork(hasMore ? INLINE_DISK_IDLE_MS : DISK_IDLE_CHECK_MS);
-    }, afterMs).unref();
+    this.#idleTimer = realTime
+      .setTimeout(() => {
+        const hasMore = this.#runGuarded(() => this.#queue.runIdle());
+        if (!hasMore) this.#queue.reportSize();
+        this.#scheduleIdleWork(hasMore ? INLINE_DISK_IDLE_MS : DISK_IDLE_CHECK_MS);
+      }, afterMs)
+      .unref();
   }
 
   /** Runs disk code. If a bug makes it throw, the storage fails but the application keeps running. */

@@ -329,8 +329,8 @@ export class FaultInjector {
     );
     deployment.log("the old replicas resume");
     for (const boot of boots) boot.process.signal("SIGCONT");
-    await deployment.expect("the old replicas have stopped", STAND_DOWN_MS_MAX, () =>
-      old.every(({ boot }) => !boots.includes(boot!)),
+    await deployment.expect("the old replicas have closed their nodes", STAND_DOWN_MS_MAX, () =>
+      boots.every(({ logLines }) => logLines.some((line) => line.includes("this replica will rejoin"))),
     );
     for (const replica of old) {
       await replica.shutDown({ leave: true });

@@ -10,8 +10,8 @@ const opening = Engine.open({ handleSignals: true });
 setDefaultBackendFactory(createBackendFactory(opening));
 
 export const stores = {
-  /** Closes the engine with the application. */
-  module: DEngineModule.forRoot({ open: () => opening }),
+  /** Leaves the engine open, so that a test can start several applications. */
+  module: DEngineModule.forRoot({ client: opening }),
   queues: { connection: {} },
   cache: async () => createKeyvStore(await opening),
   throttler: async () => createThrottlerStorage(await opening),

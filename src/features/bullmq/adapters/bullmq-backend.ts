@@ -31,7 +31,7 @@ import { ALL_JOBS, CallSequencer, NO_JOB, weightOf, type AccessKind, type Subjec
 import { isSharedConnection, selectDatabase, toCallOptions } from "./connection-options.ts";
 import { expand } from "./long-names.ts";
 import * as outputs from "./job-outputs.ts";
-import { failProcessUnless } from "./failed-open.ts";
+import { failProcessUnless } from "../../../client/supervision/failed-process.ts";
 import { type JobCanceler, JobPuller, toRetention, type Ending } from "./job-puller.ts";
 import * as ranges from "./job-ranges.ts";
 import * as removal from "./job-removal.ts";
@@ -190,7 +190,8 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
       this.#isStarted = true;
       this.emit("ready");
     } catch (error) {
-      if (this.#worker !== undefined && this.#shared.client === undefined) failProcessUnless(this.#closed, this.#name, error);
+      const problem = `the Worker of queue ${this.#name} can never run a job, because d-engine failed to open`;
+      if (this.#worker !== undefined && this.#shared.client === undefined) failProcessUnless(this.#closed, problem, error);
       this.#report(error);
       throw error;
     }

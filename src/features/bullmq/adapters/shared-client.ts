@@ -3,30 +3,21 @@ import { checkClient } from "../../../adapters/client-argument.ts";
 import type { Client } from "../../../client/client.ts";
 import { rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
-import { keepAliveUntil, observePromise } from "../../../host/async/awaited-promise.ts";
 
 export class SharedClient {
   /** Set once `opened` has resolved. */
   client: Client | undefined;
   /** The names of this process's QueueEvents, by their backends. */
   readonly listeners: Map<object, string> = new Map();
-  readonly #opened: Promise<Client>;
-  #isAwaited = false;
+  readonly opened: Promise<Client>;
 
   constructor(client: Client | PromiseLike<Client>) {
     const isPending = typeof (client as Partial<PromiseLike<Client>> | undefined)?.then === "function";
-    this.#opened = isPending
-      ? observePromise(client as PromiseLike<Client>).then((opened) => this.#accept(opened))
+    this.opened = isPending
+      ? Promise.resolve(client as PromiseLike<Client>).then((opened) => this.#accept(opened))
       : Promise.resolve(this.#accept(client as Client));
     // Each backend reports it.
-    this.#opened.catch(() => {});
-  }
-
-  /** Until a backend asks for this, a script may exit while the engine is still waiting for its cluster. */
-  get opened(): Promise<Client> {
-    if (!this.#isAwaited) void keepAliveUntil(this.#opened);
-    this.#isAwaited = true;
-    return this.#opened;
+    this.opened.catch(() => {});
   }
 
   #accept(client: Client): Client {

@@ -1,5 +1,5 @@
 /** The reads and commands of one cache. Names have one character per byte. */
-import { timeoutClock } from "../../../host/time/clock.ts";
+import { stepTimeoutMs, timeoutClock } from "../../../host/time/clock.ts";
 import { LeasedRecords } from "../../../client/leased-records.ts";
 import type { LeasedRecord } from "../../../client/data/reads.ts";
 import { malformedLookupError, type InternalCalls } from "../../../client/internal-calls.ts";
@@ -95,7 +95,7 @@ export class CacheCalls {
     let { outcome, number } = await this.run(command, call, (result) => result);
     try {
       for (let steps = 1; outcome === "again";) {
-        const remainingMs = Math.min(timeoutMs, Math.ceil(deadline - clock.now()));
+        const remainingMs = stepTimeoutMs(clock, timeoutMs, Math.min(timeoutMs, Math.ceil(deadline - clock.now())));
         if (remainingMs <= 0) throw timeoutError(`the cache did not finish within ${timeoutMs} ms`, timeoutMs, "queue");
         if (command.kind === "deletePrefix") steps = Math.min(2 * steps, DELETE_STEPS_IN_FLIGHT_MAX);
         const step = async (): Promise<CacheResult> => this.run(command, { signal, timeoutMs: remainingMs }, (result) => result);

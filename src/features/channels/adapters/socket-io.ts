@@ -29,6 +29,7 @@ import {
 import { withUnrefTimers, type Timer } from "../../../host/time/clock.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import { SOCKET_IO_ROLL_CALL_INTERVAL_MS } from "../limits.ts";
+import { realTime } from "../../../host/time/node-timers.ts";
 
 export type { SocketIoAdapterOptions, SocketIoEmitter, SocketIoEmitterOptions };
 
@@ -183,7 +184,7 @@ class ChannelAdapter extends ClusterAdapterWithHeartbeat {
       this.#link.add(this);
       const request = { expected: undefined, responded: new Set<string>(), onResponse, resolve };
       this.#requests.set(requestId, request);
-      if (this.#newRequests.push(request) === 1) queueMicrotask(() => this.#callRoll(this.#newRequests.splice(0)));
+      if (this.#newRequests.push(request) === 1) realTime.queueMicrotask(() => this.#callRoll(this.#newRequests.splice(0)));
       const message = `timeout reached: a Socket.IO server did not respond within ${timeoutMs} ms; try again`;
       timer = this.#clock.setTimer(timeoutMs, () => reject(timeoutError(message, timeoutMs, "queue")));
       this.#link.send({ type, uid: this.uid, nsp: this.#namespace, data: { ...data, requestId } }).catch(reject);

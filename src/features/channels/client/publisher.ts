@@ -2,7 +2,7 @@
  * Batches a client's messages and sends them in order, one window at a time. What is published while a window is in flight
  * joins the next one, so batches grow with the load, and a lone message does not wait.
  */
-import { timeoutClock } from "../../../host/time/clock.ts";
+import { stepTimeoutMs, timeoutClock } from "../../../host/time/clock.ts";
 import type { InternalCalls } from "../../../client/internal-calls.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
 import { overLimitError, withOverallTimeout } from "../../../errors.ts";
@@ -175,8 +175,8 @@ export class Publisher implements ScopedResource {
   /** Settles the batch, and resolves with whether it was accepted. */
   async #send(batch: PendingBatch): Promise<boolean> {
     const { timeoutMs, createdAt } = batch;
-    const now = timeoutClock(this.#scope.host.clock, timeoutMs).now();
-    const remainingMs = Math.ceil(timeoutMs - (now - createdAt));
+    const clock = timeoutClock(this.#scope.host.clock, timeoutMs);
+    const remainingMs = stepTimeoutMs(clock, timeoutMs, Math.ceil(timeoutMs - (clock.now() - createdAt)));
     try {
       if (remainingMs < 0) throw timeoutError(`publish timed out after ${timeoutMs} ms`, timeoutMs, "queue");
       const fields = { batch: batch.pack(), timeoutMs: Math.min(remainingMs, Number.MAX_SAFE_INTEGER) };

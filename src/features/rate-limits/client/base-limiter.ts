@@ -15,7 +15,7 @@ import type { Consume, Take, LimiterCommand, LimiterResults, CounterCommand } fr
 import { LIMITER_COMMAND_SET } from "../commands/limiter-codecs.generated.ts";
 import { readLimiterResultAt, type LimiterResult } from "../commands/limiter-result.ts";
 import type { CounterPosition, CounterPage } from "../state/limiter-lookups.ts";
-import { timeoutClock, type Clock } from "../../../host/time/clock.ts";
+import { stepTimeoutMs, timeoutClock, type Clock } from "../../../host/time/clock.ts";
 
 /** Maximum length of a limiter's name. It has space for a store's name and a route. */
 const RATE_LIMIT_NAME_LENGTH_MAX = 512;
@@ -180,7 +180,8 @@ export abstract class BaseLimiter {
   protected startTimeout({ signal, timeoutMs = this.scope.host.timeoutMs }: CallOptions): () => CallOptions {
     const clock = timeoutClock(this.clock, timeoutMs);
     const startedAt = clock.now();
-    return () => ({ signal, timeoutMs: Math.max(0, Math.ceil(timeoutMs - (clock.now() - startedAt))) });
+    const remainingMs = (): number => Math.max(0, Math.ceil(timeoutMs - (clock.now() - startedAt)));
+    return () => ({ signal, timeoutMs: stepTimeoutMs(clock, timeoutMs, remainingMs()) });
   }
 
   protected isPresumedFull(): boolean {

@@ -7,7 +7,7 @@
  * The cluster extends the lease through an outage that this process has given up on. The key then
  * moves to a new lease before the old one is revoked, so that watchers never see it deleted.
  */
-import { timeoutClock } from "../../../host/time/clock.ts";
+import { stepTimeoutMs, timeoutClock } from "../../../host/time/clock.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
@@ -39,7 +39,7 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
     const deadline = clock.now() + timeoutMs;
     const lease = await client.lease(toFeatureLease(host, { ...leaseOptions, timeoutMs, signal }));
     try {
-      const remainingMs = Math.max(1, Math.ceil(deadline - clock.now()));
+      const remainingMs = stepTimeoutMs(clock, timeoutMs, Math.max(1, Math.ceil(deadline - clock.now())));
       const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
       return new PresenceKey(scope, { ...entry, lease, leaseOptions, revision }, onError);
     } catch (error) {

@@ -22,8 +22,8 @@ import type { Raft } from "../../../core/raft/raft.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
-import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
+import type { LedgerLink } from "../../../discovery/node/policy.ts";
 
 /**
  * Unreachable voters are demoted without a replacement only if this many voters remain, the fewest

@@ -4,7 +4,7 @@
  *   - While two releases overlap, each of them is a failure domain, and gets one vote (release-pairing.ts).
  *   - Otherwise the leader swaps a voter with a learner whose availability zone has at least two voters fewer. Every swap
  *     makes the spread more even, so the swaps end. Members that declare no zone are left alone.
- *   - A member that may be a script reports nothing yet, and so gets a vote only in place of a voter that is lost or leaves.
+ *   - A learner reports nothing during its probation, and so takes the vote of no healthy voter.
  *   - A leader whose process has been told to stop transfers the leadership, once, to a voter that has not.
  */
 import type { MemberId } from "../../../core/raft/configuration.ts";
@@ -13,11 +13,9 @@ import type { PolledComponent } from "../../context/node-component.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { decodePlacement, encodePlacement } from "../../frames/member-frames.ts";
 import { RELEASE_READY_WAIT_TIMEOUTS } from "../../limits.ts";
-import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
-import type { Probation } from "../../../discovery/node/probation.ts";
-import { ReleasePairing, type MemberPlacement } from "../../../discovery/node/release-pairing.ts";
+import { type LedgerLink, type Probation, ReleasePairing, type MemberPlacement } from "../../../discovery/node/policy.ts";
 
 interface Dependencies {
   readonly liveness: PeerLiveness;
@@ -52,13 +50,11 @@ export class FailureDomains implements PolledComponent {
     this.releases = new ReleasePairing(context, { ...dependencies, placementOf: (id) => this.#placementOf(id) });
   }
 
-  seekVote(): void {
-    this.isDeferringVote = false;
-    this.#reportAt = 0;
-  }
-
-  seeksVote(id: MemberId): boolean {
-    return this.#context.options.discovered === undefined || this.#reported.has(id);
+  /** During its probation, a learner can get only a vacant vote. Afterward, the leader waits to learn its release. */
+  seeksVote(id: MemberId, now: number): boolean {
+    const { options, raft } = this.#context;
+    if (options.discovered === undefined || this.#reported.has(id)) return true;
+    return raft!.configuration.incoming.length === 1 || this.#dependencies.probation.remainingMs(id, now) > 0;
   }
 
   prepareToStop(): void {

@@ -29,7 +29,6 @@ import { endpointsOverlap, isSameListener } from "../../../host/network/address.
 import type { CallId } from "../../../protocol/messages.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../../context/node-component.ts";
-import { Departures } from "../../../discovery/node/departures.ts";
 import type { FeatureLevels } from "./feature-levels.ts";
 import {
   decodeChangeMember,
@@ -38,13 +37,12 @@ import {
   changeRejectedFrame,
   CHANGE_REJECTION_LENGTH_MAX,
 } from "../../frames/member-frames.ts";
-import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
-import type { Probation } from "../../../discovery/node/probation.ts";
 import { hasCaughtUp, isConfigurationSettled } from "../voters.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import { MEMBER_REJECTIONS } from "../../../protocol/member-rejections.ts";
 import { INTERNAL_CHANGE_RETRY_MS } from "../../limits.ts";
+import { Departures, type LedgerLink, type Probation } from "../../../discovery/node/policy.ts";
 
 /** Maximum number of pending membership changes from local callers. */
 export const MEMBER_CHANGES_MAX = 64;
@@ -74,7 +72,7 @@ interface Dependencies {
   readonly probation: Probation;
   readonly isBackupLagging: () => boolean;
   needsPair(raft: Raft, now: number): boolean;
-  seeksVote(id: MemberId): boolean;
+  seeksVote(id: MemberId, now: number): boolean;
   /** Starts repairing this member's data. Returns true if it is correct. */
   repair(raft: Raft): boolean;
   /** Returns the address that a member itself advertised. */
@@ -138,7 +136,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       const replaced = members.find((member) => member.name === name && member.id !== by);
       if (replaced === undefined) {
         if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, liveness);
-        if (promotable && this.#dependencies.seeksVote(by)) candidates.push(by);
+        if (promotable && this.#dependencies.seeksVote(by, now)) candidates.push(by);
       } else if (!liveness.isResponding(raft, replaced.id)) {
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
       } else if (this.#context.options.discovered !== undefined && (replaced.id === raft.id || hasCaughtUp(raft, replaced.id))) {

@@ -17,12 +17,12 @@ import type { Hello, PeerAddress } from "../../../transport/transport.ts";
 import type { FeatureLevels } from "../changes/feature-levels.ts";
 import { formatBootstrapList } from "../identity/bootstrap-list.ts";
 import type { BootstrapLogger } from "../formation/bootstrap-logger.ts";
-import { TwinGuard } from "../../../discovery/node/twins.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { isDialOnly } from "../../context/node-options.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { OTHER_PROCESS_REJECTIONS } from "../../../transport/socket-errors.ts";
 import { PEER_REJECTION_VALID_MS } from "../../limits.ts";
+import { TwinGuard } from "../../../discovery/node/policy.ts";
 
 /** Maximum number of admitted peers that are not in the configuration. Above it, the oldest is evicted. */
 const UNKNOWN_PEERS_MAX = 64;

@@ -26,8 +26,7 @@ import { MEMBERS_MAX } from "../../../core/limits.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../../core/raft/message.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
-import { OWN_PREFIX_ADVICE } from "../../../discovery/ledger-messages.ts";
-import type { LedgerLink } from "../../../discovery/node/ledger-link.ts";
+import { OWN_PREFIX_ADVICE } from "../../../protocol/ledger-messages.ts";
 import { endpointsOverlap, isSameListener } from "../../../host/network/address.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
@@ -43,6 +42,7 @@ import {
   decodeFields,
 } from "../../frames/join-frames.ts";
 import { isConfigurationSettled } from "../voters.ts";
+import type { LedgerLink } from "../../../discovery/node/policy.ts";
 
 /**
  * The leader drops a join request that is not repeated within this time, and reserves a new

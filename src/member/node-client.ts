@@ -1,5 +1,4 @@
-/** The part of the embedded engine that reports its node's state, leader and health. */
-import type { Engine } from "./engine.ts";
+/** Reports a node's state, leader and health. An engine and a RunningNode both extend it. */
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { NodePort, FromNode, Opened } from "../protocol/messages.ts";
 import type { EngineState, LeaderInfo } from "../client/cluster.ts";
@@ -10,7 +9,7 @@ import { EngineError, fromWire } from "../errors.ts";
 import { withPeerProblems } from "../protocol/peer-problems.ts";
 import { onAbort } from "../host/async/cancellation.ts";
 import type { ClientSettings } from "../client/settings.ts";
-import { logOrWarn } from "./urgent-log.ts";
+import { logOrWarn } from "../client/urgent-log.ts";
 import { WARNING_PHRASES } from "../protocol/warning-kinds.ts";
 
 const STALLED = "stalled: writes have not been applied for several seconds; check the disks, the network and the store";
@@ -57,17 +56,18 @@ export abstract class NodeClient {
     return this.leader()?.id === this.memberId;
   }
 
-  health(): ReturnType<Engine["health"]> {
+  health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] } {
     // A brief change counts as ready. Otherwise no process would be ready for a moment in every deployment and crash.
     const isChanging = this.#status.isChangingLeader || this.#status.isChangingHost;
     const state: EngineState = isChanging ? { kind: "ready" } : this.#status.state.value;
-    const { peerProblems, isStalled, awaitsVote = false, ledgerProblem } = this.#status.node;
+    const { peerProblems, isStalled, awaitsVote = false, ledgerProblem, reopenReason } = this.#status.node;
     const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
     const stalls = isServing && (isStalled === true || this.#context.calls.isNodeHung);
     const ready = isServing && !stalls && !awaitsVote;
     const live = state.kind !== "failed" && state.kind !== "closed";
     const reasons = [...(state.kind === "ready" ? [] : [describeState(state)]), ...(stalls ? [STALLED] : [])];
     if (isServing && awaitsVote) reasons.push("waiting for its vote");
+    if (state.kind === "starting" && reopenReason !== undefined) reasons.push(`reopening, because ${reopenReason}`);
     const storeProblems = ledgerProblem === undefined ? [] : [`${WARNING_PHRASES.bucketFailing}: ${ledgerProblem}`];
     return { live, ready, reasons: live ? [...reasons, ...peerProblems, ...storeProblems] : reasons };
   }

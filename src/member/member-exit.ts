@@ -11,8 +11,7 @@ import { describeUnflushedExit } from "../backup/upload/backup-thread-messages.t
 import type { ExitWorker } from "../backup/upload/start-backup.ts";
 import { printAtExit, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { stopNodeAtExit } from "../node/threads/thread-port.ts";
-import type { NodePort, NodeStatus } from "../protocol/messages.ts";
-import type { EngineSettings } from "./options/resolve-options.ts";
+import type { NodePort, NodeStatus, Successors } from "../protocol/messages.ts";
 
 /** How much later than their host the processes that are signaled with it may begin to close. */
 export const SUCCESSOR_SKEW_MS = 500;
@@ -32,17 +31,16 @@ export interface PlannedDeparture {
 export interface ExitingMember {
   readonly port: NodePort;
   readonly status: NodeStatus;
-  readonly sharing: EngineSettings["sharing"];
   readonly departure: PlannedDeparture | undefined;
   /** Undefined if there is neither a cluster to leave nor a backup to flush. */
   readonly worker: ExitWorker | undefined;
 }
 
-export function* exitMember(exit: Exit, { port, status, sharing, departure, worker }: ExitingMember): ExitSteps {
+export function* exitMember(exit: Exit, { port, status, departure, worker }: ExitingMember): ExitSteps {
   const channel = worker?.beginExit(departure?.plan);
   // The leases are revoked meanwhile, which a sealed cluster would reject.
   yield;
-  if (channel !== undefined && !(yield* leaveToSuccessor(exit, sharing))) {
+  if (channel !== undefined && !(yield* leaveToSuccessor(exit, port.successors))) {
     const describeFailure = departure?.describeFailure ?? describeUnflushedExit;
     let warning: string | undefined;
     if (typeof channel === "string") warning = describeFailure(channel);
@@ -54,14 +52,16 @@ export function* exitMember(exit: Exit, { port, status, sharing, departure, work
     if (warning !== undefined) printAtExit(warning);
   }
   // Closing does nothing for a node that is alone, because its log has every acknowledged write.
-  if (status.members.members.length > 1 || sharing?.hasSuccessor?.() === true) yield* stopNodeAtExit(exit, port);
+  if (status.members.members.length > 1 || port.successors?.exist === true) yield* stopNodeAtExit(exit, port);
 }
 
 /** Returns whether another process takes over. Those that exit with this one are gone by then, so that one of all seals. */
-function* leaveToSuccessor(exit: Exit, sharing: EngineSettings["sharing"]): ExitSteps<boolean> {
-  if (sharing?.outlivesExit === undefined) return false;
-  const isAlone = (): boolean => !sharing.outlivesExit!();
+function* leaveToSuccessor(exit: Exit, successors: Successors | undefined): ExitSteps<boolean> {
+  if (successors === undefined) return false;
+  const isAlone = (): boolean => !successors.outliveExit;
   yield* exit.waitUntil(isAlone, SUCCESSOR_SKEW_MS);
-  yield* exit.waitUntil(() => isAlone() || !sharing.areSuccessorsStopping!(), STOPPING_SUCCESSORS_WAIT_MS - SUCCESSOR_SKEW_MS);
-  return sharing.handOver!(undefined) && !isAlone();
+  yield* exit.waitUntil(() => isAlone() || !successors.areStopping, STOPPING_SUCCESSORS_WAIT_MS - SUCCESSOR_SKEW_MS);
+  successors.callRoll();
+  yield* exit.waitUntil(() => isAlone() || successors.areCounted);
+  return successors.resign() && successors.areCounted && !isAlone();
 }

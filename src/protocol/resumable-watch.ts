@@ -2,17 +2,20 @@
  * Tracks a watch's position so that it resumes on the next connection without gaps or duplicates,
  * transparently to its reader.
  */
-import { decodeKv } from "../../core/kv/table/packed-kv.ts";
-import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
-import type { FromNode, WatchUpdate } from "../../protocol/messages.ts";
-import type { Call } from "../../protocol/call-table.ts";
-import type { MemberConnection } from "./member-connection.ts";
-import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
-import { assert } from "../../core/assert.ts";
+import { decodeKv } from "../core/kv/table/packed-kv.ts";
+import { decodeWatchEvent } from "../core/kv/watches/event.ts";
+import type { FromNode, ToNode, WatchUpdate } from "./messages.ts";
+import type { Call } from "./call-table.ts";
+import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../core/limits.ts";
+import { assert } from "../core/assert.ts";
+
+interface WatchConnection {
+  send(message: ToNode): void;
+}
 
 export class ResumableWatch {
   readonly #request: Call<"watch">;
-  #connection: MemberConnection | undefined;
+  #connection: WatchConnection | undefined;
   /** The first revision that the reader has not received. Undefined before the first connection and reset. */
   #nextRevision: number | undefined;
   #isInitial: boolean;
@@ -32,7 +35,7 @@ export class ResumableWatch {
   }
 
   /** Opens the watch on a connection. `seenRevision` is the highest revision that the client has seen. */
-  open(connection: MemberConnection, seenRevision: number): void {
+  open(connection: WatchConnection, seenRevision: number): void {
     this.#connection = connection;
     this.#resentCount = 0;
     connection.send({
@@ -66,8 +69,13 @@ export class ResumableWatch {
     return code === "UNAVAILABLE" || code === "TIMEOUT" || code === "CLOSED" || (code === "OVERLOADED" && this.#isRegistered);
   }
 
-  credit(bytes: number): void {
+  /** Records credit that the caller sends itself. */
+  addCredit(bytes: number): void {
     this.#creditBytes += bytes;
+  }
+
+  credit(bytes: number): void {
+    this.addCredit(bytes);
     this.#connection?.send({ kind: "watchCredit", watches: [this.#request.call], bytes: [bytes] });
   }
 

@@ -1,10 +1,10 @@
 /** Reports what an operator must see, also in an application that has no `log`. */
-import type { LogOption } from "../client/logger.ts";
-import { callLogger, type LogRecord } from "../client/settings.ts";
+import type { LogOption } from "./logger.ts";
+import { callLogger, type LogRecord } from "./settings.ts";
 import { emitProcessWarning } from "../host/process/node-process.ts";
-import type { StatusTracker } from "../client/cluster/status-tracker.ts";
-import type { ClientContext } from "../client/calls/client-context.ts";
-import { CLUSTER_WAIT_WARNING_DELAY_MS, CLUSTER_WAIT_WARNING_INTERVAL_MS } from "../client/limits.ts";
+import type { StatusTracker } from "./cluster/status-tracker.ts";
+import type { ClientContext } from "./calls/client-context.ts";
+import { CLUSTER_WAIT_WARNING_DELAY_MS, CLUSTER_WAIT_WARNING_INTERVAL_MS } from "./limits.ts";
 import { withPeerProblems } from "../protocol/peer-problems.ts";
 
 /** Maximum number of distinct errors that an engine without a logger emits as process warnings. */

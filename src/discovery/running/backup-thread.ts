@@ -1,0 +1,3 @@
+/** All that the backup thread uses of discovery. */
+export { AgentHost } from "./agent-thread.ts";
+export { departAtExit, type DeparturePlan } from "./exit-departure.ts";

@@ -1,0 +1,35 @@
+/**
+ * The runtime's own timers. An application's tests may replace the globals with fakes, but the node's thread and the peers go on
+ * in real time, so a client must too.
+ */
+import { setImmediate } from "node:timers";
+import { runInThisContext } from "node:vm";
+
+/** Jest runs modules in a context of their own, whose timers may already be fake when this one loads. */
+const root = runInThisContext("globalThis") as typeof globalThis;
+
+export const realTime: {
+  readonly setTimeout: (callback: () => void, delayMs: number) => NodeJS.Timeout;
+  readonly clearTimeout: (timeout: NodeJS.Timeout | undefined) => void;
+  readonly setImmediate: (callback: () => void) => unknown;
+  readonly queueMicrotask: (callback: () => void) => void;
+  readonly hrtime: () => [number, number];
+} = {
+  setTimeout: root.setTimeout.bind(root),
+  clearTimeout: root.clearTimeout.bind(root),
+  // Deno may have it only in node:timers.
+  setImmediate: root.setImmediate ?? setImmediate,
+  queueMicrotask: root.queueMicrotask.bind(root),
+  hrtime: (root.process ?? process).hrtime,
+};
+
+/** Resolves after `ms` of real time. */
+export function sleepInRealTime(ms: number): Promise<void> {
+  return new Promise((resolve) => realTime.setTimeout(resolve, ms));
+}
+
+/** Returns milliseconds on the monotonic clock, whose origin is the same in all threads. */
+export function monotonicMs(): number {
+  const time = realTime.hrtime();
+  return time[0] * 1000 + time[1] / 1e6;
+}
