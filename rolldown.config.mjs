@@ -79,7 +79,6 @@ const CHUNKS = {
     ...["backoff", "node-clock", "time-text", "time-units"].map((name) => `host/time/${name}`),
     ...["certificate-rules", "der", "node-pem"].map((name) => `host/tls/${name}`),
     "features/machines/client/define-machine",
-    "host/async/awaited-promise",
     "host/files/node-file-system",
     "host/ipc/node-private-pipe",
     "host/network/address",
@@ -100,6 +99,7 @@ const CHUNKS = {
     "core/key-spans",
     "features/client",
     "host/telemetry/node-tracing",
+    "protocol/resumable-watch",
   ],
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them. It is small enough for import().
@@ -117,6 +117,7 @@ const CHUNKS = {
     ...["engine-internals", "factory", "options/resolve-options"].map((name) => `engine/${name}`),
     "client/urgent-log",
     "host/files/node-line-output",
+    "node/call-errors",
     "node/threads/thread-port",
     "sharing/node-options",
     "sharing/process-leases",

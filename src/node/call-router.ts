@@ -235,9 +235,13 @@ export class CallRouter {
   inspect(limitsFor?: Call<"inspect">["limitsFor"]): NodeInspection {
     const reports = [...this.#certificateReports.values()];
     // Processes that share a directory have the same peer certificate, and may serve clients with the same one.
-    const distinct = new Map(reports.flatMap(({ certificates }) => certificates).map((each) => [JSON.stringify(each), each]));
+    const certificates: NodeInspection["certificates"][number][] = [];
+    for (const report of reports) {
+      const known = new Set(certificates.map((each) => JSON.stringify(each)));
+      certificates.push(...report.certificates.filter((each) => !known.has(JSON.stringify(each))));
+    }
     const peerPortWarning = reports.find((report) => report.peerPortWarning !== undefined)?.peerPortWarning;
-    return { ...inspect(this.#context, this.#options, limitsFor), certificates: [...distinct.values()], peerPortWarning };
+    return { ...inspect(this.#context, this.#options, limitsFor), certificates, peerPortWarning };
   }
 
   #postFailure(call: CallId, error: EngineError): void {

@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { test } from "node:test";
-import { Script } from "node:vm";
 import { parse } from "yaml";
 import { repoPath, readText } from "../support/paths.ts";
 import { DOCUMENTS, assertCompiles } from "./documents.ts";
@@ -16,9 +15,9 @@ import { pipeline } from "node:stream/promises";
 import { ThrottlerModule } from "@nestjs/throttler";
 import { schedule, setRunCoordinator } from "node-cron";
 import { z } from "zod";
-import { Engine, connect, type Client, type ObjectStore, type Queue, type QueueJobContext } from "d-engine";
+import { Engine, connect, defineMachine, type Client, type ObjectStore, type Queue, type QueueJobContext } from "d-engine";
 import { createPostgresStore, runDrizzleTransaction, type Outbox, type PostgresConnection, type SqlExecutor } from "d-engine/postgres";
-import { objectStoreSuite } from "d-engine/testing";
+import { objectStoreSuite, recordStoreSuite } from "d-engine/testing";
 import { test } from "node:test";
 import { setDefaultBackendFactory } from "bullmq";
 import { createBackendFactory, importFromRedis } from "d-engine/bullmq";
@@ -38,6 +37,12 @@ declare const pool: PostgresConnection & { end(): Promise<void> }, AzureStore: n
 declare const db: { transaction(work: (tx: SqlExecutor) => Promise<unknown>): Promise<unknown> };
 declare const outbox: Outbox, tx: { run(text: string, values: unknown[]): Promise<object[]> };
 declare const transfer: Work, exportCatalog: Work, runExport: Work, sync: Work, send: Work, backUp: Work, reconcile: Work;
+const counter = defineMachine({ name: "counter", initial: { count: 0 }, commands: { add: (_, n: number) => n } });
+const machine = await client.machine(defineMachine({
+  name: "ledger",
+  initial: { balances: new Map<string, number>() },
+  commands: { deposit: (_, input: { account: string; amount: number }) => input.amount },
+}));
 `;
 const EXPRESS = `import { rateLimit } from "express-rate-limit"; import session from "express-session";
 import { createExpressSessionStore } from "d-engine/express-session"; declare const app: import("express").Express;`;
@@ -72,7 +77,7 @@ function checkShell(script: string): void {
 const CHECKERS: Readonly<Record<string, (code: string) => unknown>> = {
   sh: checkShell,
   console: (code) => checkShell([...code.matchAll(/^\$ (.*\n)/gm)].map((match) => match[1]).join("")),
-  js: (code) => new Script(code),
+  js: (code) => execFileSync(process.execPath, ["--check", "--input-type=module"], { input: code, stdio: "pipe" }),
   json: JSON.parse,
   yaml: parse,
 };
