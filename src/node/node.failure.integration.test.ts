@@ -103,7 +103,7 @@ for (const thread of ["worker", "inline"] as const) {
     rmSync(join(directory, "data"), { recursive: true });
     const deadline = performance.now() + 30_000;
     while (idle.state.kind !== "failed" && performance.now() < deadline) await new Promise((resolve) => setTimeout(resolve, 50));
-    assert.ok(idle.state.kind === "failed" && idle.state.error.code === "DISK_FAILED", idle.state.kind);
+    assert.ok(idle.state.kind === "failed" && /was deleted or replaced/.test(idle.state.error.message), idle.state.kind);
     await idle.close();
     rmSync(directory, { recursive: true });
   });

@@ -103,7 +103,7 @@ test("a node does not join a cluster of an earlier candidate", async () => {
   await using older = await OlderEngine.open(first);
   await older.waitReady();
   await using engine = await Engine.open({ ...common, dataDir: temporaryDirectory(), name: "b", peer: { listen: b }, join: [a] });
-  await assert.rejects(engine.waitReady(), { message: /peer protocol 5; run its version/ });
+  await assert.rejects(engine.waitReady({ timeoutMs: 5_000 }), { message: /peer protocol 5; run its version/ });
 });
 
 test("a node does not bootstrap a cluster with one of an earlier candidate, and both log why", async () => {

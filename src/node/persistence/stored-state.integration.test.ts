@@ -3,7 +3,7 @@
  * and switching between store types.
  */
 import assert from "node:assert/strict";
-import { closeSync, openSync, readdirSync, statSync, truncateSync, writeFileSync, writeSync } from "node:fs";
+import { closeSync, openSync, readdirSync, rmSync, statSync, truncateSync, writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
@@ -146,7 +146,7 @@ test("one store type can replace another, in either direction, without data loss
   });
 });
 
-test("a user module's store runs in the disk thread, and if it throws, the node fails but the process survives", async () => {
+test("a user module's store runs in the disk thread, and if it throws, the process survives and the member reopens", async () => {
   await withDataDir(async (dataDir) => {
     const store = { module: JSON_STORE, options: { file: "mine.json" } };
     const engine = await Engine.open({ dataDir, recordStore: store });
@@ -162,11 +162,10 @@ test("a user module's store runs in the disk thread, and if it throws, the node 
     const failsIf = join(dataDir, "broken");
     const broken = await Engine.open({ dataDir, recordStore: { module: JSON_STORE, options: { file: "mine.json", failsIf } } });
     writeFileSync(failsIf, "");
-    for (let round = 0; round < 40 && broken.state.kind !== "failed"; round++) {
-      await Promise.allSettled(Array.from({ length: 1_000 }, (_, i) => broken.put(`k${i}`, `${round}${value}`)));
-    }
-    assert.ok(broken.state.kind === "failed" && EngineError.is(broken.state.error, "DISK_FAILED"), JSON.stringify(broken.state));
-    assert.equal(broken.state.error.details.errno, "EBROKEN");
+    await assert.rejects(broken.put("k999", "unsynced"), { message: /EBROKEN/ });
+    rmSync(failsIf);
+    await broken.waitReady({ timeoutMs: 60_000 });
+    assert.equal((await broken.get("k998"))?.text(), `9${value}`);
     await broken.close();
     await assert.rejects(Engine.open({ dataDir, recordStore: { module: new URL("./none.js", JSON_STORE) } }), {
       code: "INVALID_ARGUMENT",
