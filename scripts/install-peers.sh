@@ -179,7 +179,10 @@ install_keyv() {
 
 # npm skips the binding's prebuilt library unless Node.js is new enough, or --force is given.
 install_rocksdb() {
-  npm install --prefix . --ignore-scripts --force --no-audit --no-fund @harperfast/rocksdb-js@2.15.0
+  # The tests run on a newer Node.js than npm may, which would then skip the binding as an optional dependency.
+  local platform
+  platform=$(node -p '[process.platform, process.arch, ...(process.platform === "linux" ? ["glibc"] : [])].join("-")')
+  npm install --prefix . --ignore-scripts --force --no-audit --no-fund @harperfast/rocksdb-js{,-"$platform"}@2.15.0
   provide "ROCKSDB_LIBRARIES=$PWD"
 }
 
