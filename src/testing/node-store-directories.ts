@@ -1,4 +1,7 @@
-/** The conformance suite's test of several stores. A member has its log and its state open together, and recovery renames both. */
+/**
+ * The conformance suite's test of several stores. A member has its log and its state open together, and recovery renames
+ * both.
+ */
 import { encodeText } from "../host/text.ts";
 import { assertEqual } from "../storage/log-store-suite.ts";
 import type { RecordStore } from "../storage/records/record-store.ts";
