@@ -64,7 +64,7 @@ export function startLeaderTask(
 async function abandonIfStuck(clock: Clock, name: string, signal: AbortSignal, running: unknown): Promise<void> {
   const stuck = new Cancellation();
   const timeoutMs = PREDECESSOR_GRACE_MS;
-  const message = `the function of ${name} is still running ${timeoutMs} ms after its signal aborted, and may overlap the next run`;
+  const message = `the function of ${name} still runs ${timeoutMs} ms after its signal aborted, and may overlap the next run`;
   let timer: Timer | undefined;
   const undo = onAbort(signal, () => {
     if (!EngineError.is(signal.reason, "LOST")) return;
