@@ -38,7 +38,7 @@ test("a function that ignores its signal is reported, and runs again when its me
   await sim.advance(3_000);
   assert.deepEqual([tokens.length, errors], [1, []]);
   await sim.advance(2_000);
-  assert.match(String(errors), /^TimeoutError: the function of hangs is still running 5000 ms after its signal aborted/);
+  assert.match(String(errors), /^TimeoutError: the function of hangs still runs 5000 ms after its signal aborted/);
   assert.ok(tokens.length === 2 && tokens[1]! > tokens[0]!);
 });
 
