@@ -11,10 +11,14 @@ testMutants("test/simulation/reopening-scenarios.ts", [
   ["holders are not told", SYNCS_FAIL, /not told/, [MEMBER, "this.#receive(this.#streams.detach());", "this.#streams.detach();"]],
   ["watches are not resumed", SYNCS_FAIL, /missed or repeated/, [MEMBER, "this.#streams.resume(reads.revision())", "[]"]],
   [
-    "watches start over",
+    "watches resume at the present",
     SYNCS_FAIL,
     /missed or repeated/,
-    ["member/client-streams.ts", "watch.isDetached ? undefined : watch.filter(response)", "response"],
+    [
+      "protocol/resumable-watch.ts",
+      "fromRevision: this.#nextRevision,",
+      "fromRevision: this.#isRegistered ? undefined : this.#nextRevision,",
+    ],
   ],
   [
     "a client waits for a node that is gone",
