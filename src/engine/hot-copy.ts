@@ -17,6 +17,8 @@ const SCRATCH_DIRECTORY = "hot-copy.tmp";
 /** Calls `use` with a temporary directory that holds the consistent part of the copy, which must be locked. */
 export async function withTrimmedCopy<T>(copy: string, use: (directory: string) => Promise<T>): Promise<T> {
   const fileSystem = createNodeFileSystem({ sync: false });
+  if (!fileSystem.exists(join(copy, IDENTITY_FILE.name)))
+    throw invalidArgument("from", `${copy} has no identity file, so it is not a copy of a data directory`);
   const backend = loadBackendRecord(fileSystem, copy);
   if (backend !== undefined) {
     const reason = `only the built-in record store can be read from a hot copy, and this one is ${backend.name}`;

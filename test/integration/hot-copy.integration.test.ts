@@ -172,3 +172,8 @@ test("a copy that lacks live records is rejected, and stays as it was", () =>
       files,
     );
   }));
+
+test("a wrong directory is not taken for an incomplete copy", async () => {
+  const recovery = Engine.recover({ from: temporaryDirectory(), hotCopy: true });
+  await assert.rejects(recovery, { code: "INVALID_ARGUMENT", message: /not a copy of a data directory/ });
+});

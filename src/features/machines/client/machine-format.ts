@@ -86,7 +86,7 @@ export interface SnapshotManifest extends Readonly<ReplicaPosition> {
   readonly id: string;
   readonly stateBytes: number;
   readonly sha256: string;
-  /** How long encoding took, from which other processes judge the cost of doing so. */
+  /** How long encoding took, which other processes use to estimate their own cost. */
   readonly encodeMs: number;
 }
 
