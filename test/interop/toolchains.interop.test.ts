@@ -165,12 +165,17 @@ test("an engine and a test cluster work under the fake timers of Jest, Vitest an
       test("cluster", async () => { ${UNDER_FAKE_TIMERS} }, 120000);`,
     "fake-vitest.test.mjs": `${imports} import { test, vi } from "vitest";
       test("cluster", async () => { vi.useFakeTimers(); ${UNDER_FAKE_TIMERS} }, 120000);`,
+    "fake-vitest-late.test.mjs": `import assert from "node:assert"; import { test, vi } from "vitest";
+      vi.useFakeTimers();
+      const { Engine } = await import("d-engine");
+      const { createTestCluster } = await import("d-engine/testing");
+      test("cluster", async () => { ${UNDER_FAKE_TIMERS} vi.useRealTimers(); { ${UNDER_FAKE_TIMERS} } }, 120000);`,
     "fake-node.mjs": `${imports} import { mock } from "node:test";
       mock.timers.enable({ apis: ["setTimeout", "setInterval", "setImmediate", "Date"] });
       ${UNDER_FAKE_TIMERS}
       console.log("done");`,
   });
   assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "fake-jest"), /^Tests: +1 passed, 1 total$/m);
-  assert.match(runNode(directory, "node_modules/vitest/vitest.mjs", "run", "--no-color", "fake-vitest"), /Tests +1 passed/);
+  assert.match(runNode(directory, "node_modules/vitest/vitest.mjs", "run", "--no-color", "fake-vitest"), /Tests +2 passed/);
   assert.match(runNode(directory, "fake-node.mjs"), /^done$/m);
 });

@@ -8,6 +8,12 @@ import { runInThisContext } from "node:vm";
 /** Jest runs modules in a context of their own, whose timers may already be fake when this one loads. */
 const root = runInThisContext("globalThis") as typeof globalThis;
 
+/** Vitest fakes the timers of that context too. Its fakes, from @sinonjs/fake-timers, keep the originals on their clock. */
+function unfaked<Target extends object, Name extends keyof Target & string>(target: Target, name: Name): Target[Name] {
+  const { clock } = (target[name] ?? {}) as { readonly clock?: Record<string, Target[Name]> };
+  return clock?.[`_${name}`] ?? target[name];
+}
+
 export const realTime: {
   readonly setTimeout: (callback: () => void, delayMs: number) => NodeJS.Timeout;
   readonly clearTimeout: (timeout: NodeJS.Timeout | undefined) => void;
@@ -15,12 +21,12 @@ export const realTime: {
   readonly queueMicrotask: (callback: () => void) => void;
   readonly hrtime: () => [number, number];
 } = {
-  setTimeout: root.setTimeout.bind(root),
-  clearTimeout: root.clearTimeout.bind(root),
+  setTimeout: unfaked(root, "setTimeout").bind(root),
+  clearTimeout: unfaked(root, "clearTimeout").bind(root),
   // Deno may have it only in node:timers.
-  setImmediate: root.setImmediate ?? setImmediate,
-  queueMicrotask: root.queueMicrotask.bind(root),
-  hrtime: (root.process ?? process).hrtime,
+  setImmediate: unfaked(root, "setImmediate") ?? setImmediate,
+  queueMicrotask: unfaked(root, "queueMicrotask").bind(root),
+  hrtime: unfaked(root.process ?? process, "hrtime"),
 };
 
 /** Resolves after `ms` of real time. */
