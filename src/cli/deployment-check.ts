@@ -2,6 +2,7 @@
  * Tries a replica's stores, keys and peer port without starting it. It writes only tables and temporary objects, so its cluster
  * may be running.
  */
+import type { Bucket } from "../backup/buckets/bucket.ts";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { prepareBucket } from "../backup/buckets/bucket-source.ts";
@@ -17,9 +18,7 @@ import { createOutboxTable, prepareOutboxTable } from "../postgres/outbox-schema
 import { checkTableSchema, readUrlParameter } from "../postgres/sql-table.ts";
 import { resolveOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
-import { Ledger, withoutSocketPaths } from "../discovery/ledger/ledger.ts";
-import { StoreProbe } from "../discovery/ledger/store-probe.ts";
-import { checkDeploymentKeys } from "../discovery/startup/deployment-keys.ts";
+import { loadLedgerTools } from "../discovery/index.ts";
 
 /** Checks that run at the same time publish their addresses under this cluster ID. */
 const CHECK_CLUSTER_ID = "0000000000000000";
@@ -49,6 +48,7 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }:
     sources.map(async (source, at) => (await prepareBucket(source, variables[at]!, undefined))(clock)),
   );
   const servers: Server[] = [];
+  const { Ledger, StoreProbe, checkDeploymentKeys } = await loadLedgerTools();
   try {
     for (const bucket of buckets) {
       await Promise.all([bucket.readEpoch?.(), new Ledger(bucket).readNewest()]);
@@ -71,7 +71,7 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }:
     yield listen === undefined ? "this replica only dials" : `listening on ${listen}, and advertising ${advertise}`;
     const databaseUrl = outboxUrl ?? sources.filter((source) => typeof source === "string").find(isPostgresUrl);
     if (databaseUrl !== undefined) yield await checkOutbox(databaseUrl, { isRequired: outboxUrl !== undefined });
-    if (stop !== undefined) yield* reachOthers(new Ledger(buckets[0]!), advertise, stop);
+    if (stop !== undefined) yield* reachOthers(buckets[0]!, advertise, stop);
   } finally {
     for (const each of [...servers, ...buckets]) each.close();
   }
@@ -102,7 +102,9 @@ function rejectPort(cause: unknown): never {
 }
 
 /** Continues until `signal` aborts, because the others may still have to reach this check. */
-async function* reachOthers(ledger: Ledger, own: string, signal: AbortSignal): AsyncGenerator<string> {
+async function* reachOthers(bucket: Bucket, own: string, signal: AbortSignal): AsyncGenerator<string> {
+  const { Ledger, withoutSocketPaths } = await loadLedgerTools();
+  const ledger = new Ledger(bucket);
   const isReached = new Map<string, boolean>();
   await ledger.addAddress(CHECK_CLUSTER_ID, own);
   for (let isLast = false; !isLast; isLast = await sleep(CHECK_DIAL_MS, false, { signal }).catch(() => true))

@@ -101,7 +101,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "peers admit any run",
     "without a bucket",
     SPLIT_BRAIN,
-    ["node/membership/connections/admission.ts", "this.twins.checkHello(hello) ??", ""],
+    ["node/membership/connections/admission.ts", "this.#twins.checkHello(hello) ??", ""],
   ],
   [
     "an unfinished claim of a run makes a copy",

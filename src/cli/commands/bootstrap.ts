@@ -1,7 +1,7 @@
 /** `bootstrap` lets one waiting replica start the first cluster of a deployment that uses DNS discovery. */
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { BOOTSTRAP_REQUEST_FILE } from "../../discovery/startup/bootstrap-request.ts";
+import { loadLedgerTools } from "../../discovery/index.ts";
 import { messageOf } from "../../errors.ts";
 import { defineCommand, OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
@@ -24,6 +24,7 @@ export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
     const existing = readMemberIdentity(directory);
     if (existing?.phase === "active")
       throw new ExitError(EXIT.rejected, `${directory} already belongs to cluster ${existing.clusterId}`);
+    const { BOOTSTRAP_REQUEST_FILE } = await loadLedgerTools();
     const request = path.join(directory, BOOTSTRAP_REQUEST_FILE);
     try {
       writeFileSync(request, "");

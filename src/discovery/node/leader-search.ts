@@ -21,7 +21,7 @@ import {
 } from "../../node/frames/join-frames.ts";
 import { JOIN_RETRY_MS } from "../../node/limits.ts";
 
-interface LeaderSearchEvents {
+export interface LeaderSearchEvents {
   onMoved(raft: Raft, id: MemberId, peerAddress: string): void;
   onLeaderFound(leader: PeerAddress): void;
 }

@@ -27,7 +27,7 @@ const CATCH_UP_FAILED = "failed to bring the backup up to date; until that succe
 const TAIL_STALLED = "the backup is too slow or failing; while that lasts, losing all replicas and their disks needs an operator";
 
 /** As in MembershipOptions. */
-interface BackupProgress {
+export interface BackupFacts {
   getBackupReport(): BackupReport | undefined;
   awaitsBackupBase(): boolean;
   isBackupLagging(): boolean;
@@ -41,7 +41,7 @@ export class LedgerLink implements PolledComponent {
   unsafeRegions: readonly string[] | undefined;
   readonly #context: NodeContext;
   readonly #detector: TiebreakDetector;
-  readonly #backup: BackupProgress;
+  readonly #backup: BackupFacts;
   /** The commit rule, and the term in which it applies. */
   #commits = { term: 0, rule: ELECTED };
   #heartbeat: Report<"heartbeat"> | undefined;
@@ -55,7 +55,7 @@ export class LedgerLink implements PolledComponent {
   /** The term, leader and configuration of the last check, and when the next is due at the latest. */
   #checked = { term: 0, leader: "", index: 0, dueAt: 0 };
 
-  constructor(context: NodeContext, detector: TiebreakDetector, backup: BackupProgress) {
+  constructor(context: NodeContext, detector: TiebreakDetector, backup: BackupFacts) {
     this.#backup = backup;
     this.#context = context;
     this.#detector = detector;

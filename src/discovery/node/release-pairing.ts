@@ -6,7 +6,7 @@ import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../../node/context/node-context.ts";
-import type { PlacementFrame } from "../../node/frames/member-frames.ts";
+import type { MemberPlacement } from "../../node/frames/member-frames.ts";
 import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../../node/membership/voters.ts";
 import type { LedgerLink } from "./ledger-link.ts";
@@ -14,8 +14,6 @@ import type { Probation } from "./probation.ts";
 import { findOverlap, type Overlap } from "./release-overlap.ts";
 
 /** A member's zone and release, and when its process started on this node's clock. */
-export type MemberPlacement = Omit<PlacementFrame, "uptimeMs"> & { readonly startedAt: number };
-
 interface Dependencies {
   readonly liveness: PeerLiveness;
   readonly probation: Probation;

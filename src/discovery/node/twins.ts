@@ -26,7 +26,7 @@ const TWIN_CONNECT_HEARTBEATS = { alone: 2, withVoters: 0.5 } as const;
 /** How long it then waits for the response, in election timeouts. A member that is slower than that loses its role anyway. */
 const TWIN_RESPONSE_TIMEOUTS = 2;
 /** Starts the rejection of a copy's handshake. */
-export const TWIN_REJECTION = "twin: ";
+const TWIN_REJECTION = "twin: ";
 
 const COPY = "data directory copy";
 
@@ -102,6 +102,12 @@ export class TwinGuard {
 
   constructor(context: NodeContext) {
     this.#context = context;
+  }
+
+  /** Returns the error if a peer has rejected this node as a copy. */
+  checkRejection(reason: string): EngineError | undefined {
+    const { identity, options } = this.#context;
+    return reason.startsWith(TWIN_REJECTION) ? copyError(identity, options, reason.slice(TWIN_REJECTION.length)) : undefined;
   }
 
   /** Returns undefined for any other kind of request. */

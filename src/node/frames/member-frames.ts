@@ -163,3 +163,6 @@ export function decodeRelay(frame: Uint8Array): RelayFrame | undefined {
   if (!isMemberId(member) || payload[0] === FRAME_RELAY) return undefined;
   return { isForwarded: frame[1] === 1, lane: frame[2] === 1 ? "bulk" : "urgent", member, payload };
 }
+
+/** What a node keeps of a PlacementFrame. */
+export type MemberPlacement = Omit<PlacementFrame, "uptimeMs"> & { readonly startedAt: number };

@@ -52,15 +52,7 @@ import { MemberChanges } from "./changes/member-changes.ts";
 import { Autopilot } from "./changes/autopilot.ts";
 import { ElectionTimeoutRecord } from "./identity/election-timeout-record.ts";
 import { FailureDomains } from "./changes/failure-domains.ts";
-import {
-  LedgerLink,
-  PairReadiness,
-  TiebreakDetector,
-  copyError,
-  TWIN_REJECTION,
-  Probation,
-  LeaderSearch,
-} from "../../discovery/node/policy.ts";
+import { MembershipPolicy } from "../../discovery/index.ts";
 
 /** A run that may have a twin claims no tiebreaker for this long, unless it finds a leader. By then the twin has stopped. */
 const TWIN_CLAIM_DELAY_MS = 15_000;
@@ -96,9 +88,9 @@ export class Membership {
   readonly laggingLearners: LaggingLearners;
   readonly liveness: PeerLiveness;
   readonly reportedLiveness: ReportedLiveness;
-  readonly ledger: LedgerLink;
+  readonly ledger: MembershipPolicy["ledger"];
   readonly readiness: Readiness;
-  readonly pairReadiness: PairReadiness;
+  readonly pairReadiness: MembershipPolicy["readiness"];
   readonly leaderProbe: LeaderProbe;
   readonly relay: Relay;
   readonly frameHandlers: FrameHandlers;
@@ -109,10 +101,8 @@ export class Membership {
   readonly #corruptionCheck: CorruptionCheck;
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
-  readonly #leaderSearch: LeaderSearch;
-  readonly #probation: Probation;
+  readonly #policy: MembershipPolicy;
   readonly domains: FailureDomains;
-  readonly #detector: TiebreakDetector;
   /** Until when a run that may be a copy waits for a peer to admit it, or to reject it as a twin. */
   #admissionUntil = 0;
 
@@ -138,33 +128,33 @@ export class Membership {
         this.onConfiguration();
       },
     });
-    this.#admission = new Admission(context, logger, this.levels, (name) => this.formation.onDialed(name));
+    const policy = (this.#policy = new MembershipPolicy(context, {
+      liveness,
+      backup: options,
+      isJoining: options.identity.phase === "joining",
+      placementOf: (id) => this.domains.placementOf(id),
+      onMoved: (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress),
+      onLeaderFound: (leader) => this.#admission.onLeaderFound(leader),
+    }));
+    this.#admission = new Admission(context, logger, this.levels, policy.twins, (name) => this.formation.onDialed(name));
     this.#corruptionCheck = new CorruptionCheck(context, {
       onChecked: (isConsistent) => this.#onCorruptionChecked({ isConsistent }),
       isReceiving: () => options.isReceivingSnapshot(),
     });
     const oneWayProbe = new OneWayProbe(context, liveness);
-    this.#detector = new TiebreakDetector(context, liveness);
-    const ledger = (this.ledger = new LedgerLink(context, this.#detector, options));
-    this.#probation = new Probation(context, liveness, ledger);
+    const ledger = (this.ledger = policy.ledger);
     const isBackupLagging = (): boolean => options.isBackupLagging();
     const isNew = options.identity.phase !== "active";
-    const domains = (this.domains = new FailureDomains(context, {
-      liveness,
-      ledger,
-      probation: this.#probation,
-      isNew,
-      isJoining: options.identity.phase === "joining",
-      isBackupLagging,
-    }));
+    const domains = (this.domains = new FailureDomains(context, { liveness, policy, isNew, isBackupLagging }));
     this.leaderProbe = new LeaderProbe(context);
     this.readiness = new Readiness(context, ledger, liveness, this.leaderProbe);
-    this.pairReadiness = new PairReadiness(context, ledger, domains.releases, () => domains.isDeferringVote);
+    this.pairReadiness = policy.readiness;
     this.#changes = new MemberChanges(context, {
       liveness,
       ledger,
-      probation: this.#probation,
-      needsPair: (raft, now) => domains.releases.needsPair(raft, now),
+      probation: policy.probation,
+      departures: policy.departures,
+      needsPair: (raft, now) => policy.releases.needsPair(raft, now),
       seeksVote: (id, now) => domains.seeksVote(id, now),
       isBackupLagging,
       levels: this.levels,
@@ -176,10 +166,6 @@ export class Membership {
     this.laggingLearners = new LaggingLearners(context);
     this.addresses = new ClientAddressAnnouncer(context);
     this.timeoutRecord = new ElectionTimeoutRecord(context, (identity) => this.#persist(identity));
-    this.#leaderSearch = new LeaderSearch(context, {
-      onMoved: (raft, id, peerAddress) => this.#changes.onMoved(raft, id, peerAddress),
-      onLeaderFound: (leader) => this.#admission.onLeaderFound(leader),
-    });
     this.relay = new Relay(context);
     this.parts = [
       this.relay,
@@ -191,13 +177,13 @@ export class Membership {
       new AckTimer(context, liveness),
       this.reportedLiveness,
       ledger,
-      this.#probation,
+      policy.probation,
       // A dead voter is replaced before any other change, which would count on its vote.
       new Autopilot(context, liveness, ledger),
       this.#changes,
       this.#joinRequests,
       domains,
-      this.#leaderSearch,
+      policy.leaderSearch,
       this.laggingLearners,
       this.levels,
       this.#corruptionCheck,
@@ -231,16 +217,13 @@ export class Membership {
   /** Returns undefined before the node has joined its cluster. */
   redundancy(): Redundancy | undefined {
     const { raft } = this.#context;
-    return (
-      raft &&
-      describeRedundancy(this.#context, raft, { ledger: this.ledger, probation: this.#probation, liveness: this.liveness })
-    );
+    return raft && describeRedundancy(this.#context, raft, { ...this.#policy, liveness: this.liveness });
   }
 
   /** Opens the peer listener. `events` receives the input of the node's loop. */
   openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown" | "onRedialFailed">): Promise<Transport> {
     const { clock } = this.#context.environment;
-    const { twins } = this.#admission;
+    const { twins } = this.#policy;
     return this.#context.environment.createTransport(() => this.#admission.hello(), {
       onFrame: events.onFrame,
       admit: (hello) => this.#admission.admit(hello),
@@ -269,15 +252,15 @@ export class Membership {
       },
       onProblem: (peer, problem) => this.peerProblems.onProblem(peer, problem),
       onRejected: (peer, reason) => {
-        if (!reason.startsWith(TWIN_REJECTION)) return this.#admission.onRejected(peer, reason);
-        const { options, defer } = this.#context;
-        defer(() => this.#supersede(copyError(this.#identity, options, reason.slice(TWIN_REJECTION.length))));
+        const error = twins.checkRejection(reason);
+        if (error === undefined) this.#admission.onRejected(peer, reason);
+        else this.#context.defer(() => this.#supersede(error));
       },
       onRejectedConnection: (caller) => this.peerProblems.onRejectedConnection(caller),
       onRequest: (request, isTrusted) =>
         this.formation.handleRequest(request) ??
         twins.handleRequest(request) ??
-        this.#leaderSearch.handleRequest(request, isTrusted) ??
+        this.#policy.leaderSearch.handleRequest(request, isTrusted) ??
         this.#joinRequests.handleRequest(request, isTrusted),
     });
   }
@@ -291,7 +274,7 @@ export class Membership {
   /** Called if the data directory's former address did not respond (twins.ts). */
   onPossibleTwin(): void {
     const { environment, options } = this.#context;
-    this.#detector.twinUntil = environment.clock.now() + TWIN_CLAIM_DELAY_MS;
+    this.#policy.tiebreak.twinUntil = environment.clock.now() + TWIN_CLAIM_DELAY_MS;
     this.#admissionUntil = environment.clock.now() + options.electionTimeoutMs;
   }
 
@@ -343,7 +326,7 @@ export class Membership {
 
   /** Returns whether the other members no longer recognize this one. */
   wasRemoved(raft: Raft): boolean {
-    return this.#leaderSearch.isRemoved || this.#admission.isRemoved(raft);
+    return this.#policy.leaderSearch.isRemoved || this.#admission.isRemoved(raft);
   }
 
   /** Persists that this member was removed, and whom it can contact to rejoin. Stops the node. */
@@ -357,7 +340,7 @@ export class Membership {
   onLedgerReport(report: LedgerReport): void {
     // The node cannot stop in the middle of an iteration.
     if (report.kind === "lost") this.#context.defer(() => this.#onClaimLost(report));
-    else if (report.kind === "addresses") this.#leaderSearch.publishedAddresses = report.addresses;
+    else if (report.kind === "addresses") this.#policy.leaderSearch.publishedAddresses = report.addresses;
     else this.ledger.onReport(report);
   }
 

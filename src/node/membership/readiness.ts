@@ -6,14 +6,14 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { LeaderProbe } from "./liveness/leader-probe.ts";
 import type { PeerLiveness } from "./liveness/peer-liveness.ts";
-import type { LedgerLink } from "../../discovery/node/policy.ts";
+import type { MembershipPolicy } from "../../discovery/index.ts";
 
 /** A member is not ready if an entry takes this many election timeouts to be applied. A call times out after five, by default. */
 const READY_STALL_TIMEOUTS = 4;
 
 export class Readiness {
   readonly #context: NodeContext;
-  readonly #ledger: LedgerLink;
+  readonly #ledger: MembershipPolicy["ledger"];
   readonly #liveness: PeerLiveness;
   readonly #probe: LeaderProbe;
   /** The entry that is being timed, since when, and whether the previous one took too long. */
@@ -21,7 +21,7 @@ export class Readiness {
   #timedSince = 0;
   #wasSlow = false;
 
-  constructor(context: NodeContext, ledger: LedgerLink, liveness: PeerLiveness, probe: LeaderProbe) {
+  constructor(context: NodeContext, ledger: MembershipPolicy["ledger"], liveness: PeerLiveness, probe: LeaderProbe) {
     this.#probe = probe;
     this.#context = context;
     this.#ledger = ledger;

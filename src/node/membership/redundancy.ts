@@ -3,11 +3,11 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { Redundancy } from "../../protocol/ledger-messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PeerLiveness } from "./liveness/peer-liveness.ts";
-import type { LedgerLink, Probation } from "../../discovery/node/policy.ts";
+import type { MembershipPolicy } from "../../discovery/index.ts";
 
 interface Sources {
-  readonly ledger: LedgerLink;
-  readonly probation: Probation;
+  readonly ledger: MembershipPolicy["ledger"];
+  readonly probation: MembershipPolicy["probation"];
   readonly liveness: PeerLiveness;
 }
 

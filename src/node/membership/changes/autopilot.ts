@@ -23,7 +23,7 @@ import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
-import type { LedgerLink } from "../../../discovery/node/policy.ts";
+import type { MembershipPolicy } from "../../../discovery/index.ts";
 
 /**
  * Unreachable voters are demoted without a replacement only if this many voters remain, the fewest
@@ -46,11 +46,11 @@ interface Proposal {
 export class Autopilot implements PolledComponent {
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
-  readonly #ledger: LedgerLink;
+  readonly #ledger: MembershipPolicy["ledger"];
   #term = 0;
   #nextCheckAt = 0;
 
-  constructor(context: NodeContext, liveness: PeerLiveness, ledger: LedgerLink) {
+  constructor(context: NodeContext, liveness: PeerLiveness, ledger: MembershipPolicy["ledger"]) {
     this.#context = context;
     this.#liveness = liveness;
     this.#ledger = ledger;

@@ -11,26 +11,21 @@ import type { MemberId } from "../../../core/raft/configuration.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import type { NodeContext } from "../../context/node-context.ts";
-import { decodePlacement, encodePlacement } from "../../frames/member-frames.ts";
+import { decodePlacement, encodePlacement, type MemberPlacement } from "../../frames/member-frames.ts";
 import { RELEASE_READY_WAIT_TIMEOUTS } from "../../limits.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
-import { type LedgerLink, type Probation, ReleasePairing, type MemberPlacement } from "../../../discovery/node/policy.ts";
+import type { MembershipPolicy } from "../../../discovery/index.ts";
 
 interface Dependencies {
   readonly liveness: PeerLiveness;
-  readonly probation: Probation;
-  readonly ledger: LedgerLink;
+  readonly policy: MembershipPolicy;
   /** Whether this node has started without a cluster. */
   readonly isNew: boolean;
-  /** Whether it joins one, rather than creating it. */
-  readonly isJoining: boolean;
   isBackupLagging(): boolean;
 }
 
 export class FailureDomains implements PolledComponent {
-  readonly releases: ReleasePairing;
-  isDeferringVote: boolean;
   readonly #context: NodeContext;
   readonly #dependencies: Dependencies;
   #own: MemberPlacement;
@@ -46,15 +41,13 @@ export class FailureDomains implements PolledComponent {
     this.#dependencies = dependencies;
     const { zone, release } = context.options;
     this.#own = { zone, release, isNew: dependencies.isNew, isStopping: false, startedAt: context.environment.clock.now() };
-    this.isDeferringVote = context.options.defersVote === true && dependencies.isJoining;
-    this.releases = new ReleasePairing(context, { ...dependencies, placementOf: (id) => this.#placementOf(id) });
   }
 
   /** During its probation, a learner can get only a vacant vote. Afterward, the leader waits to learn its release. */
   seeksVote(id: MemberId, now: number): boolean {
     const { options, raft } = this.#context;
     if (options.discovered === undefined || this.#reported.has(id)) return true;
-    return raft!.configuration.incoming.length === 1 || this.#dependencies.probation.remainingMs(id, now) > 0;
+    return raft!.configuration.incoming.length === 1 || this.#dependencies.policy.probation.remainingMs(id, now) > 0;
   }
 
   prepareToStop(): void {
@@ -94,16 +87,16 @@ export class FailureDomains implements PolledComponent {
 
   poll(raft: Raft, now: number): void {
     const { options, phase } = this.#context;
-    if (raft.configurationIndex !== this.#reportedIndex) this.releases.onConfiguration(raft);
+    if (raft.configurationIndex !== this.#reportedIndex) this.#dependencies.policy.releases.onConfiguration(raft);
     if (now >= this.#reportAt || raft.configurationIndex !== this.#reportedIndex) this.#report(raft, now);
     if (raft.role !== "leader" || now < this.#checkAt) return;
     // A new replica is not ready until its release has a vote.
     this.#checkAt = now + (raft.configuration.learners.length > 0 ? options.heartbeatMs : options.electionTimeoutMs);
     if (phase !== "open" || !raft.ready || !isConfigurationSettled(raft)) return;
     if (this.#wantsTransfer && this.#transferBeforeStop(raft, now)) return;
-    const overlap = this.releases.findOverlap(raft, now);
+    const overlap = this.#dependencies.policy.releases.findOverlap(raft, now);
     if (overlap === undefined) return this.#balanceZones(raft, now);
-    const step = this.releases.formPair(raft, overlap, now);
+    const step = this.#dependencies.policy.releases.formPair(raft, overlap, now);
     // A transfer that fails holds back writes for an election timeout, so it is not repeated at once.
     if (step === "transfer") this.#checkAt = now + RELEASE_READY_WAIT_TIMEOUTS * options.electionTimeoutMs;
   }
@@ -111,7 +104,7 @@ export class FailureDomains implements PolledComponent {
   /** Returns whether a transfer has started. It is not repeated, because a failed one holds back writes. */
   #transferBeforeStop(raft: Raft, now: number): boolean {
     const { liveness, isBackupLagging } = this.#dependencies;
-    const stays = (id: MemberId): boolean => this.#placementOf(id)?.isStopping !== true;
+    const stays = (id: MemberId): boolean => this.placementOf(id)?.isStopping !== true;
     const target = raft.configuration.incoming.find((id) => stays(id) && liveness.isPromotable(raft, id, now));
     if (target === undefined || isBackupLagging() || raft.transferLeadership(target) !== undefined) return false;
     this.#wantsTransfer = false;
@@ -123,9 +116,9 @@ export class FailureDomains implements PolledComponent {
     this.#reportAt = now + options.electionTimeoutMs;
     this.#reportedIndex = configurationIndex;
     const { startedAt, ...placement } = this.#own;
-    const { liveness, probation } = this.#dependencies;
-    this.isDeferringVote &&= !incoming.includes(self) && probation.remainingMs(self, now) > 0;
-    if (this.isDeferringVote) return;
+    const { liveness, policy } = this.#dependencies;
+    policy.isDeferringVote &&= !incoming.includes(self) && policy.probation.remainingMs(self, now) > 0;
+    if (policy.isDeferringVote) return;
     for (const { id } of members) {
       const isEitherVoter = incoming.includes(self) || incoming.includes(id);
       if (id !== self && isEitherVoter && liveness.isConnected(id))
@@ -133,22 +126,22 @@ export class FailureDomains implements PolledComponent {
     }
   }
 
-  #placementOf(id: MemberId | undefined): MemberPlacement | undefined {
+  placementOf(id: MemberId | undefined): MemberPlacement | undefined {
     return id === this.#context.identity.memberId ? this.#own : this.#reported.get(id!);
   }
 
   #balanceZones(raft: Raft, now: number): void {
-    const { liveness, probation } = this.#dependencies;
+    const { liveness, policy } = this.#dependencies;
     const { incoming } = raft.configuration;
     // A cluster that has lost a voter is the autopilot's concern.
     if (!incoming.every((id) => liveness.isActive(raft, id))) return;
-    const zoneOf = (id: MemberId): string | undefined => this.#placementOf(id)?.zone;
+    const zoneOf = (id: MemberId): string | undefined => this.placementOf(id)?.zone;
     const votersWith = (id: MemberId): number => incoming.filter((voter) => zoneOf(voter) === zoneOf(id)).length;
     const leastCrowdedFirst = (ids: readonly MemberId[]): readonly MemberId[] =>
       ids.filter((id) => zoneOf(id) !== undefined).sort((a, b) => votersWith(a) - votersWith(b));
     const demoted = leastCrowdedFirst(incoming.filter((id) => id !== raft.id)).at(-1);
     const candidates = promotableLearners(raft).filter((id) => liveness.isPromotable(raft, id, now));
-    const [promoted] = leastCrowdedFirst(candidates.filter((id) => probation.remainingMs(id, now) === 0));
+    const [promoted] = leastCrowdedFirst(candidates.filter((id) => policy.probation.remainingMs(id, now) === 0));
     if (demoted === undefined || promoted === undefined || votersWith(demoted) - votersWith(promoted) < 2) return;
     const voters = incoming.map((id) => (id === demoted ? promoted : id));
     if (!proposeVoters(raft, voters)) return;

@@ -42,7 +42,7 @@ import { hasCaughtUp, isConfigurationSettled } from "../voters.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import { MEMBER_REJECTIONS } from "../../../protocol/member-rejections.ts";
 import { INTERNAL_CHANGE_RETRY_MS } from "../../limits.ts";
-import { Departures, type LedgerLink, type Probation } from "../../../discovery/node/policy.ts";
+import type { MembershipPolicy } from "../../../discovery/index.ts";
 
 /** Maximum number of pending membership changes from local callers. */
 export const MEMBER_CHANGES_MAX = 64;
@@ -68,8 +68,9 @@ interface PendingChange {
 interface Dependencies {
   readonly levels: FeatureLevels;
   readonly liveness: PeerLiveness;
-  readonly ledger: LedgerLink;
-  readonly probation: Probation;
+  readonly ledger: MembershipPolicy["ledger"];
+  readonly probation: MembershipPolicy["probation"];
+  readonly departures: MembershipPolicy["departures"];
   readonly isBackupLagging: () => boolean;
   needsPair(raft: Raft, now: number): boolean;
   seeksVote(id: MemberId, now: number): boolean;
@@ -82,13 +83,11 @@ interface Dependencies {
 export class MemberChanges implements PolledComponent, PendingCalls {
   readonly #context: NodeContext;
   readonly #dependencies: Dependencies;
-  readonly #departures: Departures;
   readonly #pending = new Map<CallId, PendingChange>();
 
   constructor(context: NodeContext, dependencies: Dependencies) {
     this.#context = context;
     this.#dependencies = dependencies;
-    this.#departures = new Departures(context, dependencies.liveness, dependencies.ledger, dependencies.isBackupLagging);
   }
 
   add({ call, change, timeoutMs }: Call<"changeMember">, now: number): void {
@@ -233,7 +232,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   #propose(raft: Raft, change: ClusterChange, deadline = Number.POSITIVE_INFINITY): string | undefined {
     if (!raft.ready || !isConfigurationSettled(raft) || isFulfilled(raft.configuration, change)) return undefined;
     if (change.what === "update") return this.#proposeAddress(raft, change);
-    if (change.what === "leave") return this.#departures.propose(raft, change, deadline);
+    if (change.what === "leave") return this.#dependencies.departures.propose(raft, change, deadline);
     return change.what === "finishUpgrade"
       ? this.#dependencies.levels.propose(raft, change.featureLevel)
       : proposeChange(raft, change, this.#dependencies.liveness);

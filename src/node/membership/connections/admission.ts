@@ -22,13 +22,13 @@ import { isDialOnly } from "../../context/node-options.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { OTHER_PROCESS_REJECTIONS } from "../../../transport/socket-errors.ts";
 import { PEER_REJECTION_VALID_MS } from "../../limits.ts";
-import { TwinGuard } from "../../../discovery/node/policy.ts";
+import type { MembershipPolicy } from "../../../discovery/index.ts";
 
 /** Maximum number of admitted peers that are not in the configuration. Above it, the oldest is evicted. */
 const UNKNOWN_PEERS_MAX = 64;
 
 export class Admission implements PolledComponent {
-  readonly twins: TwinGuard;
+  readonly #twins: MembershipPolicy["twins"];
   readonly #context: NodeContext;
   readonly #bootstrapLogger: BootstrapLogger;
   readonly #featureLevels: FeatureLevels;
@@ -46,8 +46,14 @@ export class Admission implements PolledComponent {
   readonly #onDialed: (name: string) => void;
 
   /** `onDialed` is invoked when a member of a cluster dials this node before it has a cluster. */
-  constructor(context: NodeContext, bootstrapLogger: BootstrapLogger, levels: FeatureLevels, onDialed: (name: string) => void) {
-    this.twins = new TwinGuard(context);
+  constructor(
+    context: NodeContext,
+    bootstrapLogger: BootstrapLogger,
+    levels: FeatureLevels,
+    twins: MembershipPolicy["twins"],
+    onDialed: (name: string) => void,
+  ) {
+    this.#twins = twins;
     this.#context = context;
     this.#onDialed = onDialed;
     this.#bootstrapLogger = bootstrapLogger;
@@ -91,7 +97,7 @@ export class Admission implements PolledComponent {
     if (recorded.incarnation !== hello.incarnation) {
       return `incarnation: the cluster has recorded a different data directory for ${hello.name}`;
     }
-    return this.#featureLevels.checkHello(hello) ?? this.twins.checkHello(hello) ?? this.#recordHello(hello);
+    return this.#featureLevels.checkHello(hello) ?? this.#twins.checkHello(hello) ?? this.#recordHello(hello);
   }
 
   #describeClusterMismatch(clusterId: string): string {

@@ -42,7 +42,7 @@ import {
   decodeFields,
 } from "../../frames/join-frames.ts";
 import { isConfigurationSettled } from "../voters.ts";
-import type { LedgerLink } from "../../../discovery/node/policy.ts";
+import type { MembershipPolicy } from "../../../discovery/index.ts";
 
 /**
  * The leader drops a join request that is not repeated within this time, and reserves a new
@@ -58,7 +58,7 @@ const OTHER_DATABASE =
 interface JoinRequestsOptions {
   readonly lostDisks: LostDisks;
   readonly liveness: PeerLiveness;
-  readonly ledger: LedgerLink;
+  readonly ledger: MembershipPolicy["ledger"];
   /** Until a synchronous backup has its base, the only member is not open yet, and no other may accept writes. */
   readonly awaitsBackupBase: () => boolean;
   readonly sendSnapshot: (to: MemberId, raft: Raft, now: number) => void;
@@ -72,7 +72,7 @@ export class JoinRequests implements PolledComponent {
   readonly #needSnapshot = new Map<MemberId, number>();
   readonly #lostDisks: LostDisks;
   readonly #liveness: PeerLiveness;
-  readonly #ledger: LedgerLink;
+  readonly #ledger: MembershipPolicy["ledger"];
   readonly #awaitsBackupBase: () => boolean;
   readonly #sendSnapshot: JoinRequestsOptions["sendSnapshot"];
 
