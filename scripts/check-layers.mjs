@@ -21,13 +21,15 @@ const LAYERS = {
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
   "discovery/limits.ts": "",
+  // The only file of discovery that another layer may import.
+  "discovery/index.ts": "discovery/node discovery",
   protocol: "errors.ts core core/raft core/kv host storage transport",
   client:
     "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts",
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
   // The part of discovery that runs on the node's thread. Membership calls it, and it uses membership's lower directories.
   "discovery/node": "errors.ts core core/raft host transport protocol node discovery/limits.ts",
-  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts discovery/node",
+  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts discovery/index.ts",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol node client",
   doctor: "protocol client",
   member: "errors.ts core core/raft core/kv host protocol node client backup",
@@ -35,7 +37,7 @@ const LAYERS = {
   discovery:
     "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup member engine discovery/limits.ts discovery/node",
   engine:
-    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup member features/client.ts features/lazy-modules.ts features/metrics.ts discovery",
+    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup member features/client.ts features/lazy-modules.ts features/metrics.ts discovery/index.ts",
   wire: "errors.ts core core/kv host rpc protocol",
   remote:
     "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
@@ -48,15 +50,13 @@ const LAYERS = {
   "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
   "postgres.ts": "host postgres client backup",
   adapters: "errors.ts host client engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts discovery discovery/limits.ts",
-  testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts discovery/index.ts",
+  testing:
+    "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery/index.ts",
 };
 
-/** The only files of discovery that the layers below it may import: one for each thread, and the ledger for a restore. */
-const DISCOVERY_ENTRIES = {
-  node: ["discovery/node/policy.ts"],
-  engine: ["discovery/startup/open-replica.ts", "discovery/running/backup-thread.ts", "discovery/ledger/ledger.ts"],
-};
+/** Its dynamic imports lead back to the layers that call it, and so are no part of a cycle. */
+const LAZY_DISCOVERY = "discovery/lazy-parts.ts";
 
 /**
  * A feature's roles, each a file or a directory of that name. For each: the feature's other roles, and the kernel's layers, that
@@ -140,7 +140,6 @@ function checkImport(file, target) {
   const [importer, imported] = [placeOf(file), placeOf(target)];
   const allows = (list, name) => list.split(" ").includes(name);
   if (importer === undefined) {
-    if (target.startsWith("discovery/") && DISCOVERY_ENTRIES[from]?.includes(target) === false) return from;
     if (imported !== undefined && ENTRY_POINTS.has(file)) return undefined;
     return to === from || allows(LAYERS[from], to) ? undefined : imported?.feature === undefined ? from : "the kernel";
   }
@@ -184,7 +183,7 @@ for (const source of listFiles("src")) {
     const target = path.posix.join(path.posix.dirname(file), match[1] ?? match[2]);
     const importer = checkImport(file, target);
     if (importer !== undefined) problems.push(`${source}: ${importer} may not import ${target}`);
-    else if (!isTest(file)) {
+    else if (!isTest(file) && file !== LAZY_DISCOVERY) {
       addEdge(fileGraph, file, target);
       addEdge(partGraph, partOf(file), partOf(target));
     }

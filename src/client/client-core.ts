@@ -39,6 +39,7 @@ export class ClientCore {
     const { port, clock, settings, opened } = options;
     const calls = new Calls({
       clock,
+      timeoutMs: settings.timeoutMs,
       maxPendingCalls: settings.maxPendingCalls,
       maxRequestBytes: settings.maxRequestBytes,
       maxUserResultBytes: settings.maxResponseBytes,

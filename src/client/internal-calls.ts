@@ -3,6 +3,7 @@ import type { ListingQuery, ListingResult } from "../core/listings.ts";
 import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
 import { toKey, toValue } from "./calls/arguments.ts";
 import { withDeniedKeys } from "./calls/auth-errors.ts";
+import type { Timeout } from "./calls/call-sender.ts";
 import type { SenderContext } from "./calls/client-context.ts";
 import { packingError, unsupportedByMember } from "./calls/rejection-errors.ts";
 import { RecordWaiter } from "./calls/record-waiter.ts";
@@ -69,9 +70,9 @@ export class InternalCalls {
   /** Undefined for engine.as(), whose reads are authorized one by one. */
   copies: RecordCopies | undefined;
   /** Puts a key, and counts the others that have the same prefix up to its last slash. */
-  readonly putCandidate: (key: string, value: Value, lease: LeaseId, timeoutMs: number) => Promise<Placement>;
+  readonly putCandidate: (key: string, value: Value, lease: LeaseId, timeoutMs: Timeout) => Promise<Placement>;
   /** Deletes a key if it has this create revision and lease, and resolves with whether it did. */
-  readonly deleteCandidate: (key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number) => Promise<boolean>;
+  readonly deleteCandidate: (key: string, createRevision: Revision, lease: LeaseId, timeoutMs: Timeout) => Promise<boolean>;
 
   constructor(context: SenderContext, tracing?: Tracing, propagate?: Propagate) {
     this.context = context;
@@ -111,7 +112,9 @@ export class InternalCalls {
   async lookUp(key: Uint8Array, query: object, options: LookupOptions = {}): Promise<Uint8Array> {
     const { context } = this;
     const { signal, waitMs = 0 } = options;
-    const timeoutMs = Math.min(Number.MAX_SAFE_INTEGER, context.timeout(options.timeoutMs, signal) + waitMs);
+    const timeout = context.timeout(options.timeoutMs, signal);
+    const timeoutMs =
+      waitMs === 0 ? timeout : Math.min(Number.MAX_SAFE_INTEGER, (timeout ?? context.settings.timeoutMs) + waitMs);
     const { consistency = "linearizable" } = options;
     const maxStalenessMs = consistency === "eventual" ? ANY_STALENESS : undefined;
     const { call: id, reply } = context.calls.request<"listing">(timeoutMs, (call) => ({
@@ -157,11 +160,11 @@ export class InternalCalls {
     throw unsupportedByMember("inspect", "the member returned a malformed listing");
   }
 
-  #putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: number): Promise<Placement> {
+  #putCandidate(key: string, value: Value, lease: LeaseId, timeoutMs: Timeout): Promise<Placement> {
     const enrichError = (error: EngineError): EngineError =>
       withDeniedKeys(error, () => countingPutPermissions(Buffer.from(key), lease));
     const placement = this.context.command(
-      { signal: undefined, timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER), enrichError },
+      { signal: undefined, timeoutMs: this.context.timeout(timeoutMs, undefined), enrichError },
       (batch) => batch.countingPut(toKey(key), toValue(value), lease),
       readPlacement,
     );
@@ -169,7 +172,7 @@ export class InternalCalls {
     return placement;
   }
 
-  #deleteCandidate(key: string, createRevision: Revision, lease: LeaseId, timeoutMs: number): Promise<boolean> {
+  #deleteCandidate(key: string, createRevision: Revision, lease: LeaseId, timeoutMs: Timeout): Promise<boolean> {
     const wasHeld = this.context.command(
       { signal: undefined, timeoutMs },
       (batch) => batch.deleteIfHeld(toKey(key), createRevision, lease),

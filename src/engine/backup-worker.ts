@@ -1,7 +1,7 @@
 /**
  * Entry point of the backup thread, which compresses, encrypts and uploads, and runs discovery's ledger agent. It has its own
  * port to the node, and needs the application's thread only for logging, new credentials and a store that it cannot open itself.
- * When the process exits, it finishes the member's work (member-exit.ts).
+ * When the process exits, it finishes the member's work (member/member-stop.ts).
  */
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import type { Bucket } from "../backup/buckets/bucket.ts";
@@ -22,7 +22,7 @@ import { Calls } from "../client/calls/calls.ts";
 import { PENDING_CALLS_DEFAULT } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { REQUEST_BYTES_MAX } from "../core/limits.ts";
-import { AgentHost, departAtExit, type DeparturePlan } from "../discovery/running/backup-thread.ts";
+import { loadLedgerAgent } from "../discovery/index.ts";
 import type { NodeAccess } from "../member/node-access.ts";
 import { EngineError, fromWire } from "../errors.ts";
 import { createBufferCollector } from "../host/memory/buffer-collector.ts";
@@ -40,12 +40,15 @@ const DRIVER_WARNING =
   "the backup thread cannot load the PostgreSQL driver, so the store depends on the application's event loop; " +
   "install the driver beside the bundle";
 
+type Discovery = Awaited<ReturnType<typeof loadLedgerAgent>>;
+
 class BackupWorker {
   readonly #parent: MessagePort;
   readonly #clock = createNodeClock();
   #uploader: Uploader | undefined;
   #ledgerBucket: Bucket | undefined;
-  #agentHost: AgentHost | undefined;
+  #discovery!: Discovery;
+  #agentHost: InstanceType<Discovery["AgentHost"]> | undefined;
   /** Whether a store is usable only through the application's thread. */
   #isForwarding = false;
   #onPong: (() => void) | undefined;
@@ -59,6 +62,7 @@ class BackupWorker {
   }
 
   async start({ nodePort, target, ledger }: BackupWorkerStart): Promise<void> {
+    this.#discovery = await loadLedgerAgent();
     const bucket = target && (await this.#openStore("backup", target.store));
     this.#ledgerBucket = ledger === undefined ? bucket : await this.#openStore("ledger", ledger);
     const log = (record: LogRecord): void => this.#post({ kind: "log", record });
@@ -101,7 +105,7 @@ class BackupWorker {
   #onMessage(node: NodeAccess, message: ToBackupWorker): void {
     switch (message.kind) {
       case "agent":
-        this.#agentHost = new AgentHost(node, this.#ledgerBucket!, message.port);
+        this.#agentHost = new this.#discovery.AgentHost(node, this.#ledgerBucket!, message.port);
         return;
       case "pong":
         return this.#onPong?.();
@@ -119,14 +123,13 @@ class BackupWorker {
     }
   }
 
-  async #finishAtExit(node: NodeAccess, { plan, port }: ExitNotice): Promise<string | undefined> {
-    const deadline = await new Promise<number>((resolve) => port.once("message", resolve));
+  async #finishAtExit(node: NodeAccess, { plan, deadline }: ExitNotice): Promise<string | undefined> {
     const timeoutMs = Math.max(0, deadline - this.#clock.now());
     const uploader = this.#isForwarding
       ? `its store is usable only on the application's thread; pass a URL with an installed driver, or ${CLOSE_ADVICE}`
       : (this.#uploader ?? "it has no backup");
     if (plan !== undefined)
-      return await departAtExit(plan as DeparturePlan, { node, uploader, agentHost: this.#agentHost }, timeoutMs);
+      return await this.#discovery.departAtExit(plan, { node, uploader, agentHost: this.#agentHost }, timeoutMs);
     const { role } = node.status.node;
     if (this.#uploader === undefined) return undefined;
     if (typeof uploader === "string") return role === "leader" ? describeUnflushedExit(uploader) : undefined;

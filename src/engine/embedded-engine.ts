@@ -10,7 +10,7 @@ import { AUDIT_FLUSH_MS_MAX, createAuditLog } from "./audit/audit-writer.ts";
 import type { EngineCloseOptions, Engine } from "./engine.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
-import { exposeInternals, type CloseHooks } from "./engine-internals.ts";
+import { exposeInternals, internalsOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
 import { gauge } from "./metrics/prometheus-format.ts";
 import { NodeClient, openNodeClient } from "../member/node-client.ts";
@@ -70,7 +70,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #certificates: CertificateManager;
   readonly #scope: Scope;
   readonly #port: EnginePort;
-  readonly #closeHooks: CloseHooks[] = [];
   #closing: Promise<void> | undefined;
 
   constructor(port: EnginePort, clock: Clock, settings: EngineSettings, random: Random, opened: Opened) {
@@ -89,7 +88,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       finishClosing: (remainingMs) => this.#authCache.audit?.close(Math.min(AUDIT_FLUSH_MS_MAX, remainingMs)),
     });
     const { context, status, reads, watches, heldLeases } = core;
-    super(context, status);
+    super(core);
     this.#core = core;
     const threadReporter = startThreadReporter(context, reads);
     this.#port = port;
@@ -142,7 +141,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       addresses: new ClientAddresses(context.calls),
       certificates: this.#certificates,
       port,
-      closeHooks: this.#closeHooks,
       scrape: () => this.#scrape(),
     });
   }
@@ -169,10 +167,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       default:
         core.receive(message);
     }
-  }
-
-  onExit(reason: string | undefined): void {
-    this.#core.lifecycle.onExit(reason);
   }
 
   as(user: string): Client {
@@ -219,7 +213,6 @@ export class EmbeddedEngine extends NodeClient implements Engine {
 
   async #close(featuresClosed: Promise<void>, { leave }: EngineCloseOptions): Promise<void> {
     this.#port.onClosing?.(leave);
-    for (const hooks of this.#closeHooks) hooks.onClosing?.();
     // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await featuresClosed;
     const deadline = this.#scope.deadline!;
@@ -227,7 +220,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     try {
       await (this.#port.stop?.({ leave, deadline, closeClient }) ?? this.#closeNode(leave, deadline.remainingMs()));
     } finally {
-      for (const hooks of this.#closeHooks) hooks.onClosed();
+      internalsOf(this)!.onClosed?.();
       this.#scope.signals?.onClosed();
     }
   }

@@ -11,12 +11,6 @@ import type { AuthCache } from "./auth/auth-cache.ts";
 import type { EngineSettings } from "./options/resolve-options.ts";
 import type { ClientCore } from "../client/client-core.ts";
 import type { ScrapedMetrics } from "./feature-metrics.ts";
-import type { LogRecord } from "../client/settings.ts";
-
-export interface CloseHooks {
-  onClosing?(): void;
-  onClosed(): void;
-}
 
 export interface EngineInternals extends Pick<ClientCore, "context" | "status" | "reads" | "watches" | "heldLeases"> {
   readonly settings: EngineSettings;
@@ -29,8 +23,8 @@ export interface EngineInternals extends Pick<ClientCore, "context" | "status" |
   /** The certificates presented to peers and clients. */
   readonly certificates: CertificateManager;
   readonly port: EnginePort;
-  /** They run in order. */
-  readonly closeHooks: CloseHooks[];
+  /** Called when close() has finished, even if it rejects. */
+  onClosed?: () => void;
   /** Returns the text of Engine.metrics() in two parts. Never rejects. */
   readonly scrape: () => Promise<ScrapedMetrics>;
 }
@@ -45,9 +39,4 @@ export function exposeInternals(engine: Engine, parts: EngineInternals): void {
 /** Returns undefined unless `engine` is an embedded engine from this copy of the package. */
 export function internalsOf(engine: Engine): EngineInternals | undefined {
   return internals.get(engine);
-}
-
-/** The logger adds the names of members, and never throws. */
-export function loggerOf(engine: Engine): (record: LogRecord) => void {
-  return ({ level, message, fields }) => internals.get(engine)!.status.log(level, message, fields);
 }

@@ -1,7 +1,9 @@
 /** Starts a member, whose node runs on its own thread or inline, and returns an engine on it. */
 import { warnIfTtlIsShort, type LogRecord } from "../client/settings.ts";
+import { loadReplicaStartup } from "../discovery/index.ts";
 import { EngineError, asEngineError, invalidArgument, blameArgument } from "../errors.ts";
-import { withUnrefTimers, type Timer } from "../host/time/clock.ts";
+import { keepAliveUntil } from "../host/async/keep-alive.ts";
+import { withUnrefTimers } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
 import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
@@ -38,7 +40,7 @@ export function checkEngineOptions(options: EngineOptions): ResolvedOptions {
 
 /** Starts the member in this process, and connects an engine to it. Rejects like Engine.open. */
 export async function openResolvedEngine(resolved: ResolvedOptions): Promise<EmbeddedEngine> {
-  return await connectEngine(await openMember(resolved), resolved);
+  return await connectEngine(await keepAliveUntil(openMember(resolved)), resolved);
 }
 
 export async function connectEngine(member: LocalMember, { settings }: ResolvedOptions): Promise<EmbeddedEngine> {
@@ -56,11 +58,7 @@ export async function openMember(resolved: ResolvedOptions): Promise<LocalMember
     return await loadAndOpenMember(resolved);
   // The threads start while this one loads the client's code and discovers the cluster.
   const standby = preloadNodeThread(undefined, resolved.node);
-  try {
-    return await loadAndOpenMember({ ...resolved, standby });
-  } finally {
-    standby.close();
-  }
+  return await loadAndOpenMember({ ...resolved, standby }).finally(() => standby.close());
 }
 
 async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember> {
@@ -81,7 +79,7 @@ async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember
     return node;
   };
   const open = async (options: ResolvedOptions): Promise<RunningNode> => {
-    const replicas = discovery && (await import("../discovery/startup/open-replica.ts"));
+    const replicas = discovery && (await loadReplicaStartup());
     const node = await (replicas?.openReplica(options, run) ?? run(options.node));
     warnOfErrors(node.status);
     warnWhileWaitingForPeers(node);
@@ -112,32 +110,9 @@ export async function openNode({ node: requested, thread, workerUrl, host, stand
       import("../node/real-environment.ts"),
     ]);
     const environment = createInlineEnvironment(node);
-    return await withProcessRef(openInlineNode({ ...environment, clock: withUnrefTimers(environment.clock) }, node));
+    return await openInlineNode({ ...environment, clock: withUnrefTimers(environment.clock) }, node);
   } catch (cause) {
     if (thread === "inline" || EngineError.is(cause)) throw asEngineError(cause);
     throw invalidArgument("workerUrl", `failed to start worker thread: ${String(cause)}`);
   }
-}
-
-/** An inline node has no thread that could keep the process alive, so a timer stands in for one. */
-async function withProcessRef(opening: Promise<NodePort>): Promise<NodePort> {
-  const clock = createNodeClock();
-  let timer: Timer | undefined;
-  let isTerminated = false;
-  const ref = (): void => {
-    if (!isTerminated) timer ??= clock.setTimer(Number.POSITIVE_INFINITY, () => {});
-  };
-  const unref = (): void => {
-    timer?.cancel();
-    timer = undefined;
-  };
-  ref();
-  const port = await opening.finally(unref);
-  ref();
-  const terminate = (): Promise<void> => {
-    isTerminated = true;
-    unref();
-    return port.terminate();
-  };
-  return { ...port, ref, unref, terminate };
 }

@@ -1,10 +1,8 @@
-/** What a member's client has asked of its node beyond single calls, so that the next node can go on with it. */
-import { ReplayedCalls } from "../protocol/call-table.ts";
+/** The watches and leases of a member's client, which outlast a node or end with it. */
 import type { CallId, FromNode, NodePort, ToNode } from "../protocol/messages.ts";
 import { ResumableWatch } from "../protocol/resumable-watch.ts";
 
 export class ClientStreams {
-  readonly replayed: ReplayedCalls = new ReplayedCalls();
   readonly #watches = new Map<CallId, ResumableWatch>();
   readonly #keptAlive = new Set<CallId>();
   readonly #connection = { send: (message: ToNode): void => void this.#outbox.push(message) };
@@ -27,7 +25,6 @@ export class ClientStreams {
   }
 
   #observe(message: ToNode): void {
-    this.replayed.observe(message);
     if (message.kind === "keepAlive") this.#keptAlive.add(message.call);
     else if (message.kind === "cancel") {
       this.#watches.delete(message.call);

@@ -2,17 +2,14 @@
  * The member that runs in this process. It outlasts its nodes, and is the port of its client, which it reconnects to each
  * (docs/decisions/260-reopen-a-member-under-its-clients.md). member-state.ts has its lifecycle.
  */
-import type { ClientSettings } from "../client/settings.ts";
-import { logOrWarn } from "../client/urgent-log.ts";
 import { asEngineError, fromWire, toWire, type EngineError } from "../errors.ts";
 import { Cancellation } from "../host/async/cancellation.ts";
 import { nextBackoff } from "../host/time/backoff.ts";
-import { raceTimer, TIMER_MS_MAX, withUnrefTimers, type Clock, type Timer } from "../host/time/clock.ts";
+import { raceTimer, withUnrefTimers } from "../host/time/clock.ts";
 import { nodeStoppedError, removedError } from "../node/call-errors.ts";
-import { getResponseId } from "../protocol/call-table.ts";
 import type { FromNode, NodePort, NodeStatus, ToNode } from "../protocol/messages.ts";
 import { ClientStreams } from "./client-streams.ts";
-import { isNodeStopped, reopeningError, reopeningStatus, type EnginePort, type StopRequest } from "./engine-port.ts";
+import { ReconnectingPort, type EnginePort, type StopRequest } from "./engine-port.ts";
 import { REOPEN_BACKOFF_MS_MAX, REOPEN_BACKOFF_MS_MIN, REOPEN_STABLE_MS } from "./limits.ts";
 import { isTransientFailure, stepMember, type MemberAction, type LocalMemberEvent, type MemberPhase } from "./member-state.ts";
 import type { RunningNode } from "./running-node.ts";
@@ -22,47 +19,37 @@ export interface MemberOptions {
   reopen(signal: AbortSignal, last: NodeStatus): Promise<RunningNode>;
   /** If false, a node that has failed stays so, because its data is gone or the process exits on a failure. */
   readonly survivesFailures: boolean;
-  /** Called once no node of this member will run again. It must be idempotent. */
+  /** Called once no node of this member will run again. */
   readonly onEnded?: (() => void) | undefined;
 }
 
-export class LocalMember implements EnginePort {
+export class LocalMember extends ReconnectingPort implements EnginePort {
   readonly canRevokeAtExit: boolean;
   readonly runsNode: true | undefined;
   readonly attach?: NonNullable<NodePort["attach"]>;
   flushClient: (() => void) | undefined;
   readonly #options: MemberOptions;
-  readonly #clock: Clock;
-  readonly #settings: ClientSettings;
   readonly #streams = new ClientStreams();
   readonly #stopped = new Cancellation();
   #phase: MemberPhase = "running";
   /** The latest node, which may have closed. */
   #node: RunningNode;
-  /** Set while the client has no node. `status` and `revision` are the last that it has seen. */
-  #outage: { reason: string; failure?: EngineError; readonly status: NodeStatus; readonly revision: number } | undefined;
-  /** The messages for a client that does not listen yet. */
-  readonly #backlog: FromNode[] = [];
-  #receive = (messages: readonly FromNode[]): void => void this.#backlog.push(...messages);
+  /** Set while the client has no node, to what it has seen last. */
+  #outage: { readonly status: NodeStatus; readonly revision: number } | undefined;
   #onExit: (reason: string | undefined) => void = () => {};
   /** Never rejects. */
   #reopening: Promise<void> | undefined;
   #stopping: Promise<void> | undefined;
   #backoffMs = 0;
   #openedAt = 0;
-  #isReferenced = true;
-  /** Stands in for the node's thread while there is none to keep the process alive. */
-  #keepAliveTimer: Timer | undefined;
 
   constructor(node: RunningNode, options: MemberOptions) {
+    super(node.context.clock, node.status.node);
     this.#options = options;
     this.#node = node;
-    this.#clock = node.context.clock;
-    this.#settings = node.context.settings;
     this.canRevokeAtExit = node.port.canRevokeAtExit === true;
-    this.runsNode = node.port.successors && true;
+    this.runsNode = node.port.succession && true;
     if (node.port.attach !== undefined) this.attach = () => this.#attach();
-    this.#receive([{ kind: "opened", status: node.status.node, shared: undefined }]);
     this.#adopt(node);
   }
 
@@ -77,39 +64,18 @@ export class LocalMember implements EnginePort {
     return action;
   }
 
-  onMessages(receive: (messages: readonly FromNode[]) => void): void {
-    this.#receive = receive;
-    receive(this.#backlog.splice(0));
-  }
-
   onExit(listener: (reason: string | undefined) => void): void {
     this.#onExit = listener;
   }
 
   post(messages: readonly ToNode[]): void {
     const { node } = this;
+    for (const message of messages) this.replayed.observe(message);
     // A watch waits for the next node, unless there will be none.
-    const calls = this.#outage?.failure === undefined ? this.#streams.route(messages, node?.reads) : messages;
-    if (node === undefined) this.#clock.defer(() => this.#reject(calls));
+    const calls = this.failure === undefined ? this.#streams.route(messages, node?.reads) : messages;
+    if (node === undefined) for (const call of calls) this.reject(call);
     // The client's "close" comes by itself, and stop() closes the node.
     else if (calls.length > 0 && calls[0]!.kind !== "close") node.port.post(calls);
-  }
-
-  ref(): void {
-    this.#isReferenced = true;
-    this.#updateRef();
-  }
-
-  unref(): void {
-    this.#isReferenced = false;
-    this.#updateRef();
-  }
-
-  #updateRef(): void {
-    this.#node.context.processRef.setMode(this.#isReferenced ? "always" : "whileAwaited");
-    this.#keepAliveTimer?.cancel();
-    const isNeeded = this.#isReferenced && this.#phase === "reopening";
-    this.#keepAliveTimer = isNeeded ? this.#clock.setTimer(TIMER_MS_MAX, () => this.#updateRef()) : undefined;
   }
 
   /** The node's own close() terminates its thread. */
@@ -119,38 +85,42 @@ export class LocalMember implements EnginePort {
     this.#node.onClosing(leave);
   }
 
-  /** The one way to stop. Idempotent. Rejects like Engine.close. */
+  /** Idempotent. Rejects like Engine.close. */
   stop(request: StopRequest): Promise<void> {
     if (this.#step("stop") === "stop") this.#stopping = this.#stop(request);
     return this.#stopping!;
   }
 
   async #stop(request: StopRequest): Promise<void> {
-    const timeoutMs = request.deadline?.remainingMs() ?? this.#settings.closeTimeoutMs;
+    const timeoutMs = request.deadline?.remainingMs() ?? this.#node.context.settings.closeTimeoutMs;
     this.#stopped.cancel(() => nodeStoppedError(undefined, false));
     try {
       if (this.node !== undefined) return await this.#node.close(request);
       await request.closeClient?.(timeoutMs);
       // An aborted discovery leaves or seals a cluster that it has joined.
-      await raceTimer(this.#clock, timeoutMs, this.#reopening!);
+      await raceTimer(this.clock, timeoutMs, this.#reopening!);
       await this.#node.close(request);
     } finally {
-      if (this.#step("stopped") === "release") this.#options.onEnded?.();
-      this.#updateRef();
+      if (this.#step("stopped") === "release") this.end();
     }
   }
 
+  protected override end(): void {
+    if (!this.hasEnded) this.#options.onEnded?.();
+    super.end();
+  }
+
   #attach(): ReturnType<NonNullable<NodePort["attach"]>> {
-    if (this.node === undefined) throw this.#error(false);
+    if (this.node === undefined) throw this.outageError(false);
     return this.#node.port.attach!();
   }
 
   #adopt(node: RunningNode): void {
     const isCurrent = (): boolean => node === this.#node;
     this.#node = node;
-    this.#openedAt = this.#clock.now();
-    this.#updateRef();
-    this.#receive(
+    this.#openedAt = this.clock.now();
+    node.unref();
+    this.deliver(
       node.listen({
         onMessage: (message) => (isCurrent() ? this.#onMessage(message) : undefined),
         onThreadExit: (reason) => (isCurrent() ? this.#onThreadExit(reason) : undefined),
@@ -158,7 +128,7 @@ export class LocalMember implements EnginePort {
         onProcessExit: () => this.flushClient?.(),
       }),
     );
-    const { calls } = this.#streams.replayed;
+    const { calls } = this.replayed;
     if (calls.length > 0) node.port.post(calls);
     // The node may have ended while discovery was finishing.
     if (node.dismissal !== undefined) this.#onLost(node.dismissal);
@@ -167,41 +137,28 @@ export class LocalMember implements EnginePort {
   }
 
   #onMessage(message: FromNode): void {
-    if ("call" in message) return this.#onResponse(message);
+    if ("call" in message) return this.respond(message, () => this.#streams.filter(message, this.#node.port));
     // What remains of a lost node does not concern the client.
     if (this.#phase === "reopening") return;
     if (message.kind === "status") return this.#onStatus(message.status);
     // Only an exit closes the node by itself, and the program may go on after that.
     if (message.kind === "closed") this.stop({ leave: false }).catch(() => {});
-    this.#receive([message]);
-  }
-
-  #onResponse(response: FromNode & { readonly call: number }): void {
-    // A node rejects its pending calls just before it reports its failure, which decides what the callers are told.
-    if (response.kind === "failed" && isNodeStopped(response.error)) void Promise.resolve().then(() => this.#forward(response));
-    else this.#forward(response);
-  }
-
-  #forward(response: FromNode & { readonly call: number }): void {
-    const message = this.#streams.filter(response, this.#node.port);
-    if (message?.kind === "failed" && this.#outage !== undefined && isNodeStopped(message.error))
-      this.#receive([{ ...message, error: toWire(this.#error(message.error.mayHaveApplied)) }]);
-    else if (message !== undefined) this.#receive([message]);
+    this.deliver([message]);
   }
 
   #onStatus(status: NodeStatus): void {
     if (status.state.kind === "failed") this.#onFailure(fromWire(status.state.error));
     else if (status.state.kind === "removed" && this.#outage !== undefined) this.#onFailure(removedError());
     else if (status.hasCaughtUp === true && this.#step("caughtUp") === "resume") return this.#resume(status);
-    if (this.#outage === undefined) this.#receive([{ kind: "status", status }]);
-    else if (this.#phase === "catchingUp") this.#reportOutage(status.peerProblems);
+    if (this.#outage === undefined) this.deliver([{ kind: "status", status }]);
+    else if (this.#phase === "catchingUp") this.reportOutage(this.#outage.status, status.peerProblems);
   }
 
   #onThreadExit(reason: string | undefined): void {
     const { state } = this.#node;
     if (state.kind === "failed" && this.#phase !== "reopening") this.#onFailure(state.error);
     if (this.#outage === undefined) this.#onExit(reason);
-    if (this.#phase === "failed") this.#options.onEnded?.();
+    if (this.#phase === "failed") this.end();
   }
 
   #onFailure(failure: EngineError): void {
@@ -209,48 +166,36 @@ export class LocalMember implements EnginePort {
       return this.#onLost(`of ${failure.code}: ${failure.message}`);
     const hasNode = this.#phase === "catchingUp";
     if (this.#step("failed") !== "fail") return;
-    const outage = Object.assign(this.#outage!, { failure });
-    const message = "failed to reopen this member";
-    logOrWarn(
-      this.#settings.log,
-      { level: "error", message, fields: { reason: failure.message } },
-      `${message}: ${failure.message}`,
-    );
-    const state = { kind: "failed", error: toWire(failure) } as const;
-    this.#receive([{ kind: "status", status: { ...reopeningStatus(outage.status, ""), state } }]);
-    this.#updateRef();
-    if (!hasNode) this.#options.onEnded?.();
+    this.failure = failure;
+    this.#node.status.log("error", "failed to reopen this member", { reason: failure.message }, true);
+    this.reportOutage(this.#outage!.status);
+    if (!hasNode) this.end();
   }
 
   #onLost(reason: string): void {
     if (this.#step("lost") !== "reopen") return;
     const { status, reads } = this.#node;
-    this.#outage = { status: status.node, revision: reads.revision(), ...this.#outage, reason };
-    this.#receive(this.#streams.detach());
-    this.#reportOutage([]);
-    this.#updateRef();
+    this.#outage ??= { status: status.node, revision: reads.revision() };
+    this.reopenReason = reason;
+    this.deliver(this.#streams.detach());
+    this.reportOutage(this.#outage.status);
     this.#reopening = this.#reopen(this.#outage.status);
   }
 
-  #reportOutage(peerProblems: readonly string[]): void {
-    const { status, reason } = this.#outage!;
-    this.#receive([{ kind: "status", status: { ...reopeningStatus(status, reason), peerProblems } }]);
-  }
-
   async #reopen(last: NodeStatus): Promise<void> {
-    const wasStable = this.#clock.now() - this.#openedAt >= REOPEN_STABLE_MS;
+    const wasStable = this.clock.now() - this.#openedAt >= REOPEN_STABLE_MS;
     this.#backoffMs = nextBackoff(wasStable ? 0 : this.#backoffMs, REOPEN_BACKOFF_MS_MIN, REOPEN_BACKOFF_MS_MAX);
     try {
       await this.#node.close({ leave: false });
-      this.#receive([{ kind: "disconnected", error: toWire(this.#error(false)) }]);
-      await this.#stopped.sleep(withUnrefTimers(this.#clock), this.#backoffMs);
+      this.deliver([{ kind: "disconnected", error: toWire(this.outageError(false)) }]);
+      await this.#stopped.sleep(withUnrefTimers(this.clock), this.#backoffMs);
       if (this.#stopped.isCancelled()) return;
       const node = await this.#options.reopen(this.#stopped.signal, last);
       if (this.#step("opened") === "adopt") this.#adopt(node);
       else await node.close({ leave: false });
     } catch (error) {
       const failure = asEngineError(error);
-      this.#openedAt = this.#clock.now();
+      this.#openedAt = this.clock.now();
       this.#onFailure(failure);
       if (this.#phase === "reopening") this.#node.status.log("error", "failed to reopen; retrying", { reason: failure.message });
     }
@@ -259,26 +204,12 @@ export class LocalMember implements EnginePort {
   #resume(status: NodeStatus): void {
     const { status: last, revision } = this.#outage!;
     const { port, reads } = this.#node;
-    this.#outage = undefined;
+    this.#outage = this.reopenReason = undefined;
     const isOtherCluster = last.clusterId !== "" && status.clusterId !== last.clusterId;
     const isRestored = isOtherCluster || (status.caughtUpRevision ?? revision) < revision;
-    this.#receive([{ kind: "status", status }]);
+    this.deliver([{ kind: "status", status }]);
     // The client replaces its watches after a restore.
-    if (isRestored) this.#receive([{ kind: "restored" }]);
+    if (isRestored) this.deliver([{ kind: "restored" }]);
     else port.post(this.#streams.resume(reads.revision()));
-  }
-
-  #reject(messages: readonly ToNode[]): void {
-    for (const message of messages) {
-      const call = getResponseId(message);
-      if (message.kind === "close") this.#receive([{ kind: "closed" }]);
-      else if (message.kind === "keepAlive") this.#receive([{ kind: "lost", call: message.call }]);
-      else if (call !== undefined) this.#receive([{ kind: "failed", call, error: toWire(this.#error(false)) }]);
-    }
-  }
-
-  #error(mayHaveApplied: boolean): EngineError {
-    const { failure, reason = "its node was lost" } = this.#outage ?? {};
-    return failure === undefined ? reopeningError(reason, mayHaveApplied) : nodeStoppedError(failure, mayHaveApplied);
   }
 }

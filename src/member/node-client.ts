@@ -2,12 +2,12 @@
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { NodePort, FromNode, Opened } from "../protocol/messages.ts";
 import type { EngineState, LeaderInfo } from "../client/cluster.ts";
-import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 import type { CallOptions, ClusterId } from "../client/kv.ts";
-import { type ClientContext, throwIfCallAborted } from "../client/calls/client-context.ts";
+import type { ClientCore } from "../client/client-core.ts";
+import { nodeStoppedError, removedError } from "../node/call-errors.ts";
 import { EngineError, fromWire } from "../errors.ts";
 import { withPeerProblems } from "../protocol/peer-problems.ts";
-import { onAbort } from "../host/async/cancellation.ts";
+import { Cancellation } from "../host/async/cancellation.ts";
 import type { ClientSettings } from "../client/settings.ts";
 import { logOrWarn } from "../client/urgent-log.ts";
 import { WARNING_PHRASES } from "../protocol/warning-kinds.ts";
@@ -16,40 +16,38 @@ const STALLED = "stalled: writes have not been applied for several seconds; chec
 
 /** See the Engine interface for method documentation. */
 export abstract class NodeClient {
-  readonly #context: ClientContext;
-  readonly #status: StatusTracker;
+  readonly #core: ClientCore;
 
-  constructor(context: ClientContext, status: StatusTracker) {
-    this.#context = context;
-    this.#status = status;
+  constructor(core: ClientCore) {
+    this.#core = core;
   }
 
   get name(): string {
-    return this.#status.node.name;
+    return this.#core.status.node.name;
   }
 
   get memberId(): MemberId {
-    return this.#status.node.memberId;
+    return this.#core.status.node.memberId;
   }
 
   get clusterId(): ClusterId {
-    return this.#status.node.clusterId;
+    return this.#core.status.node.clusterId;
   }
 
   get state(): EngineState {
-    return this.#status.state.value;
+    return this.#core.status.state.value;
   }
 
   watchState(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<EngineState> {
-    return this.#status.state.watch(options, this.#context.processRef);
+    return this.#core.status.state.watch(options, this.#core.context.processRef);
   }
 
   leader(): LeaderInfo | undefined {
-    return this.#status.leader.value;
+    return this.#core.status.leader.value;
   }
 
   watchLeader(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<LeaderInfo | undefined> {
-    return this.#status.leader.watch(options, this.#context.processRef);
+    return this.#core.status.leader.watch(options, this.#core.context.processRef);
   }
 
   isLeader(): boolean {
@@ -58,11 +56,11 @@ export abstract class NodeClient {
 
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] } {
     // A brief change counts as ready. Otherwise no process would be ready for a moment in every deployment and crash.
-    const isChanging = this.#status.isChangingLeader || this.#status.isChangingHost;
-    const state: EngineState = isChanging ? { kind: "ready" } : this.#status.state.value;
-    const { peerProblems, isStalled, awaitsVote = false, ledgerProblem, reopenReason } = this.#status.node;
+    const isChanging = this.#core.status.isChangingLeader || this.#core.status.isChangingHost;
+    const state: EngineState = isChanging ? { kind: "ready" } : this.#core.status.state.value;
+    const { peerProblems, isStalled, awaitsVote = false, ledgerProblem, reopenReason } = this.#core.status.node;
     const isServing = state.kind === "ready" || (state.kind === "full" && !this.#fallsBehind(state.error));
-    const stalls = isServing && (isStalled === true || this.#context.calls.isNodeHung);
+    const stalls = isServing && (isStalled === true || this.#core.context.calls.isNodeHung);
     const ready = isServing && !stalls && !awaitsVote;
     const live = state.kind !== "failed" && state.kind !== "closed";
     const reasons = [...(state.kind === "ready" ? [] : [describeState(state)]), ...(stalls ? [STALLED] : [])];
@@ -77,7 +75,7 @@ export abstract class NodeClient {
    * that the others accept. If not, it still serves reads and deletes.
    */
   #fallsBehind({ details }: EngineError<"NO_SPACE">): boolean {
-    const { memberId, role, members, spaceAlarms, hasCaughtUp, ready } = this.#status.node;
+    const { memberId, role, members, spaceAlarms, hasCaughtUp, ready } = this.#core.status.node;
     if (hasCaughtUp !== true || !ready) return true;
     if (details.resource !== "disk" || role === "leader") return false;
     const voters = members.members.filter((member) => member.role === "voter");
@@ -86,51 +84,44 @@ export abstract class NodeClient {
   }
 
   async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
-    return await this.#context.processRef.retainUntil(this.#waitReady(options));
+    const { context, status } = this.#core;
+    const { signal } = context.checkCall(options);
+    const { timeoutMs = Number.POSITIVE_INFINITY } = options;
+    const waiting = new Cancellation();
+    const undoAbort = waiting.cancelOnAbort(signal);
+    const undoTimeout = waiting.cancelAfter(context.clock, timeoutMs, () => {
+      const message = withPeerProblems(`timed out after ${timeoutMs} ms waiting for a leader`, status.node.peerProblems);
+      return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "leader" });
+    });
+    return await context.processRef.retainUntil(this.#waitForLeader(waiting)).finally(undoTimeout).finally(undoAbort);
   }
 
-  async #waitReady(options: CallOptions): Promise<LeaderInfo> {
-    const { signal } = this.#context.checkCall(options);
-    const { timeoutMs = Number.POSITIVE_INFINITY } = options;
-    const waitController = new AbortController();
-    const { clock } = this.#context;
-    const timer =
-      timeoutMs >= Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => waitController.abort("timeout"));
-    const undo = onAbort(signal, () => waitController.abort("signal"));
-    try {
-      for await (const state of this.#status.state.subscribe(waitController.signal)) {
-        const leader = this.leader();
-        if ((state.kind === "ready" || state.kind === "full") && leader !== undefined) return leader;
-        if (state.kind === "failed") {
-          const { error: cause } = state;
-          throw new EngineError("UNAVAILABLE", `node has failed: ${cause.message}`, { reason: "failed" }, { cause });
-        }
-        if (state.kind === "removed")
-          throw new EngineError("UNAVAILABLE", "node was removed from the cluster", { reason: "removed" });
-        if (state.kind === "closed") break;
-      }
-      throwIfCallAborted(signal);
-      if (!waitController.signal.aborted) throw new EngineError("CLOSED", "the engine is closed", {});
-      const message = withPeerProblems(`timed out after ${timeoutMs} ms waiting for a leader`, this.#status.node.peerProblems);
-      throw new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "leader" });
-    } finally {
-      timer?.cancel();
-      undo();
+  async #waitForLeader(waiting: Cancellation): Promise<LeaderInfo> {
+    for await (const state of this.#core.status.state.subscribe(waiting.signal)) {
+      const leader = this.leader();
+      if ((state.kind === "ready" || state.kind === "full") && leader !== undefined) return leader;
+      if (state.kind === "failed") throw nodeStoppedError(state.error, false);
+      if (state.kind === "removed") throw removedError();
+      if (state.kind === "closed") break;
     }
+    throw waiting.reason ?? nodeStoppedError(undefined, false);
   }
 
   ref(): this {
-    this.#context.processRef.setMode("always");
+    this.#core.context.processRef.setMode("always");
     return this;
   }
 
   unref(): this {
-    this.#context.processRef.setMode("whileAwaited");
+    this.#core.context.processRef.setMode("whileAwaited");
     return this;
   }
 
+  onExit(reason: string | undefined): void {
+    this.#core.lifecycle.onExit(reason);
+  }
+
   abstract receive(message: FromNode): void;
-  abstract onExit(reason: string | undefined): void;
   abstract close(): Promise<void>;
 
   [Symbol.asyncDispose](): Promise<void> {

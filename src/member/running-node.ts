@@ -2,6 +2,7 @@
  * One run of a member's node, with its backup and its departure. It calls the node like any client, in the upper half of this
  * thread's call IDs, and passes on everything else.
  */
+import { describeUnflushedExit } from "../backup/upload/backup-thread-messages.ts";
 import type { ExitWorker, RunningBackup } from "../backup/upload/start-backup.ts";
 import type { ClientContext } from "../client/calls/client-context.ts";
 import { ClientCore } from "../client/client-core.ts";
@@ -15,17 +16,22 @@ import type { Undo } from "../host/async/cancellation.ts";
 import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import type { Random } from "../host/random.ts";
 import { raceTimer, type Clock } from "../host/time/clock.ts";
+import { stopNodeAtExit } from "../node/threads/thread-port.ts";
 import { CALL_IDS_PER_THREAD } from "../protocol/call-ids.ts";
-import type { FromNode, NodePort, Opened, Successors } from "../protocol/messages.ts";
+import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import type { StopRequest } from "./engine-port.ts";
 import { SUCCESSOR_POLL_MS } from "./limits.ts";
-import { exitMember, SUCCESSOR_SKEW_MS, type PlannedDeparture } from "./member-exit.ts";
+import { awaitSteps, stopNode, SUCCESSOR_SKEW_MS, type StopSteps } from "./member-stop.ts";
 import { NodeClient, openNodeClient } from "./node-client.ts";
 import { receiveSharedMemory } from "./shared-memory.ts";
 
 const OWN_CALL_FIRST = CALL_IDS_PER_THREAD / 2;
 /** Time reserved for stopping the node after leaving or sealing the cluster. Capped at a tenth of `closeTimeoutMs`. */
 const NODE_STOP_MS_MAX = 1_000;
+/** Time that an exit reserves for the backup thread's response, and for the node to close. */
+const EXIT_RESERVE_MS = 200;
+/** How long an exit waits for processes that have all begun to stop. The rest of its time is for the seal. */
+const EXIT_STOPPING_WAIT_MS = 1_000;
 
 /** How a replica that discovered its cluster leaves it. */
 export interface Departure {
@@ -34,8 +40,10 @@ export interface Departure {
   onRemoved(): void;
   /** Rejects with UNAVAILABLE if this is the last replica and it has failed to seal the backup. */
   leave(timeoutMs: number): Promise<void>;
-  /** Called when the process exits. Returns undefined if the cluster does not depend on this member's departure. */
-  planExit(): PlannedDeparture | undefined;
+  /** Returns the plan for an ExitNotice, or undefined if the cluster does not depend on this member's departure. */
+  planExit(): unknown;
+  /** Returns the warning, if any, for a plan that the backup thread has not carried out. */
+  describeFailedExit(reason: string): string | undefined;
   /** Called when the node has ended, whether or not it has left. */
   stop(): void;
   /** Called once its files are closed. Never rejects. */
@@ -82,7 +90,7 @@ export class RunningNode extends NodeClient {
       this.#removeExitHandler?.();
     };
     const core = new ClientCore({ ...host, port, opened: { ...opened, firstCall: OWN_CALL_FIRST }, onEnd });
-    super(core.context, core.status);
+    super(core);
     this.#core = core;
     this.port = port;
     this.context = core.context;
@@ -110,8 +118,8 @@ export class RunningNode extends NodeClient {
     if (message.kind !== "log") this.#listener?.onMessage(message);
   }
 
-  onExit(reason: string | undefined): void {
-    this.#core.lifecycle.onExit(reason);
+  override onExit(reason: string | undefined): void {
+    super.onExit(reason);
     this.#listener?.onThreadExit(reason);
   }
 
@@ -122,20 +130,37 @@ export class RunningNode extends NodeClient {
     this.close({ leave: false }).catch(() => {}); // Only an earlier close() can fail, and its caller gets the error.
   }
 
-  /** Ends the member if the process exits first. `spareWorker` is used unless the backup has a thread. */
-  watchExit(spareWorker: ExitWorker | undefined): void {
-    this.#removeExitHandler = addExitHandler("members", (exit) => this.#onProcessExit(exit, spareWorker));
+  /** Stops the member if the process exits first. `spareWorker` is used unless the backup has a thread. */
+  watchExit(spareWorker: ExitWorker | undefined, addHandler: typeof addExitHandler = addExitHandler): void {
+    this.#removeExitHandler = addHandler("members", (exit) => this.#stopAtExit(exit, spareWorker));
   }
 
-  *#onProcessExit(exit: Exit, spareWorker: ExitWorker | undefined): ExitSteps {
-    const { port, status, backup } = this;
+  *#stopAtExit(exit: Exit, spareWorker: ExitWorker | undefined): ExitSteps {
+    const { port, status, backup, departure } = this;
     const isRunning = !this.#core.lifecycle.isClosing && this.state.kind !== "removed";
-    const departure = isRunning && this.#staysMember !== true ? this.departure?.planExit() : undefined;
+    const plan = isRunning && this.#staysMember !== true ? departure?.planExit() : undefined;
     const needsFlush = isRunning && backup !== undefined && status.node.isSealed !== true;
-    const worker = departure !== undefined || needsFlush ? (backup?.thread ?? spareWorker) : undefined;
+    const worker = plan !== undefined || needsFlush ? (backup?.thread ?? spareWorker) : undefined;
     this.#listener?.onProcessExit();
     this.context.calls.flush();
-    yield* exitMember(exit, { port, status: status.node, departure, worker });
+    // The leases are revoked meanwhile, which a sealed cluster would reject.
+    yield;
+    yield* stopNode(port, {
+      handover: worker && { waitMs: SUCCESSOR_SKEW_MS, stoppingWaitMs: EXIT_STOPPING_WAIT_MS, endsProcess: exit.endsProcess },
+      waitUntil: (isDone, timeoutMs) => exit.waitUntil(isDone, timeoutMs),
+      *depart() {
+        if (worker === undefined) return;
+        const channel = worker.beginExit({ plan, deadline: exit.deadline - EXIT_RESERVE_MS });
+        const response = typeof channel === "string" ? undefined : yield* exit.receive<string | undefined>(channel);
+        const reason = typeof channel === "string" ? channel : "its backup thread did not respond in time";
+        if (response !== undefined) exit.warn(response.message);
+        else exit.warn(plan === undefined ? describeUnflushedExit(reason) : departure!.describeFailedExit(reason));
+      },
+      *closeNode() {
+        // Closing does nothing for a node that is alone, because its log has every acknowledged write.
+        if (status.node.members.members.length > 1 || port.succession?.hasSuccessor === true) yield* stopNodeAtExit(exit, port);
+      },
+    });
   }
 
   /** Idempotent. */
@@ -149,47 +174,38 @@ export class RunningNode extends NodeClient {
     return (this.#closing ??= this.context.processRef.retainUntil(this.#close(request)));
   }
 
-  /** If there is nothing to wait for, it closes the client in this tick. */
-  async #close({ leave = this.departure !== undefined, deadline, closeClient }: StopRequest): Promise<void> {
-    const { clock, settings } = this.context;
-    const { successors } = this.port;
-    deadline ??= new CloseDeadline(clock, settings);
+  #close({ leave = this.departure !== undefined, deadline, closeClient }: StopRequest): Promise<void> {
+    const { port, departure, backup } = this;
+    const { context, lifecycle } = this.#core;
+    const { clock } = context;
+    deadline ??= new CloseDeadline(clock, context.settings);
     const endsAt = clock.now() + deadline.remainingMs();
     const remainingMs = (): number => Math.max(0, endsAt - clock.now());
-    const stopMs = Math.min(NODE_STOP_MS_MAX, settings.closeTimeoutMs / 10);
+    const waitMs = deadline.isTight ? deadline.abortWaitMs : Math.max(0, deadline.start() + SUCCESSOR_SKEW_MS - clock.now());
+    const stoppingWaitMs = departure === undefined ? 0 : Math.max(0, deadline.halfwayAt - clock.now()) + deadline.abortWaitMs;
     this.onClosing(leave);
-    try {
-      if (successors?.exist === true && (this.departure ?? this.backup) !== undefined)
-        await this.#countSuccessors(successors, deadline);
-      // If another process takes over the node, the member stays in the cluster and the backup continues.
-      if (successors?.resign() === true) return;
-      this.status.isLeaving = leave;
-      if (leave && this.departure !== undefined) await this.departure.leave(Math.max(0, remainingMs() - stopMs));
-      // A sealed cluster needs no flush: sealing has already flushed the backup, or has timed out.
-      if (this.backup !== undefined && this.status.node.isSealed !== true)
-        await this.#flushBackup(this.backup, remainingMs() / 2);
-      if (leave && this.departure === undefined) await leaveCluster(this.#core, remainingMs() / 2);
-    } finally {
-      await Promise.all([closeClient?.(remainingMs()), this.#core.lifecycle.close(remainingMs())]);
-      await this.departure?.onClosed();
-    }
+    const steps = stopNode<Promise<unknown>>(port, {
+      handover: (departure ?? backup) && { waitMs, stoppingWaitMs, endsProcess: false },
+      *waitUntil(isDone, timeoutMs = remainingMs()) {
+        for (const until = clock.now() + timeoutMs; !isDone() && clock.now() < until;)
+          yield new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
+      },
+      depart: () => this.#depart(leave, remainingMs),
+      *closeNode() {
+        yield Promise.all([closeClient?.(remainingMs()), lifecycle.close(remainingMs())]);
+        if (departure !== undefined) yield departure.onClosed();
+      },
+    });
+    return awaitSteps(steps);
   }
 
-  /**
-   * Lets attached processes that are signaled with this one close first, so that the member leaves from here. A takeover would
-   * restart the node, which its peers take for a crash, and may not fit in the deadline.
-   */
-  async #countSuccessors(successors: Successors, deadline: CloseDeadline): Promise<void> {
-    const { clock } = this.context;
-    const waitUntil = async (endsAt: () => number): Promise<void> => {
-      while (successors.exist && clock.now() < endsAt())
-        await new Promise<void>((resolve) => clock.setTimer(SUCCESSOR_POLL_MS, resolve));
-    };
-    const stoppingUntil = Math.max(clock.now(), deadline.halfwayAt) + deadline.abortWaitMs;
-    const silentUntil = deadline.isTight ? clock.now() + deadline.abortWaitMs : deadline.start() + SUCCESSOR_SKEW_MS;
-    if (this.departure !== undefined) await waitUntil(() => (successors.areStopping ? stoppingUntil : silentUntil));
-    successors.callRoll();
-    await waitUntil(() => (successors.areCounted ? 0 : deadline.endsAt));
+  *#depart(leave: boolean, remainingMs: () => number): StopSteps<Promise<unknown>> {
+    const stopMs = Math.min(NODE_STOP_MS_MAX, this.context.settings.closeTimeoutMs / 10);
+    this.status.isLeaving = leave;
+    if (leave && this.departure !== undefined) yield this.departure.leave(Math.max(0, remainingMs() - stopMs));
+    // A sealed cluster needs no flush: sealing has already flushed the backup, or has timed out.
+    if (this.backup !== undefined && this.status.node.isSealed !== true) yield this.#flushBackup(this.backup, remainingMs() / 2);
+    if (leave && this.departure === undefined) yield leaveCluster(this.#core, remainingMs() / 2);
   }
 
   /** Uploads the last writes, and verifies the chain. */

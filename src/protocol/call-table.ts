@@ -173,7 +173,10 @@ export function getUnreadBytes(response: FromNode): number {
 }
 
 /** A call that gets exactly one response. */
-export type UnaryNodeCall = Extract<ToNode, { readonly call: CallId; readonly timeoutMs: number }>;
+export type UnaryNodeCall = Extract<ToNode, { readonly call: CallId; readonly timeoutMs: number }> & {
+  /** Tells an attached engine's router that the application has set no timeout. */
+  readonly isDefaultTimeout?: true;
+};
 
 export function permissionsForCall(call: ToNode): readonly RequiredPermission[] {
   return getRule(call).requires(call);

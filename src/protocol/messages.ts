@@ -5,6 +5,7 @@
  * Most of them also pass between processes of different versions (processes/process-messages.ts).
  */
 // oxlint-disable-next-line no-restricted-imports -- type-only import
+import type { Succession } from "./succession.ts";
 import type { MessagePort } from "node:worker_threads";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import type { ClusterChange } from "../core/raft/membership.ts";
@@ -348,7 +349,7 @@ export interface NodeStatus {
   /** Present if the node was opened with a ledger. */
   readonly ledgerRequests?: LedgerRequests;
   /** Set by a port while it waits for the next node. It completes "because". */
-  readonly reopenReason?: string;
+  readonly reopenReason?: string | undefined;
   /** Why its store cannot be reached. */
   readonly ledgerProblem?: string;
 }
@@ -609,20 +610,6 @@ export const SHARED_CLUSTER_TIME_OFFSET = 10;
 /** The sequence number through which the unversioned records are settled (node/data/settled-sequence.ts). */
 export const SHARED_SETTLED_SEQUENCE = 11;
 
-/** The attached engines that would take over a node, as its host sees them (processes/succession.ts). */
-export interface Successors {
-  readonly exist: boolean;
-  /** Whether one would take over if this thread exited now. */
-  readonly outliveExit: boolean;
-  /** Whether all have begun to close too. */
-  readonly areStopping: boolean;
-  /** Whether callRoll() has finished. Each that exits from then on knows that the host relies on it. */
-  readonly areCounted: boolean;
-  callRoll(): void;
-  /** Leaves the member to them. Returns false if there is none. */
-  resign(): boolean;
-}
-
 /** The caller's end of the thread boundary. Messages arrive in order, in batches. */
 export interface NodePort {
   post(messages: readonly ToNode[]): void;
@@ -640,10 +627,10 @@ export interface NodePort {
   attach?(): MessagePort;
   /** Attaches the processes that a provisional node has kept waiting (process-listener.ts). */
   acceptProcesses?(): void;
-  /** Makes the node find out which attached processes still run, and then report that in their Succession. */
+  /** Makes the node stop listening, find out which attached processes still run, and report that in `succession`. */
   callRoll?(): void;
   /** Present if other processes may attach. */
-  readonly successors?: Successors;
+  readonly succession?: Succession | undefined;
   /** Returns the latest revision seen. Present only on ports without shared memory. */
   revision?(): number;
   /** Whether another thread carries out "revokeAtExit" while the caller's is blocked. */

@@ -4,12 +4,10 @@ import type { LogRecord } from "../client/settings.ts";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../engine/embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
 import type { EngineSettings } from "../engine/options/resolve-options.ts";
-import { createNodeClock } from "../host/time/node-clock.ts";
-import { digestOption } from "../protocol/processes/option-digest.ts";
 import { openProcessConnection, type ProcessConnectionOptions } from "../remote/local/process-connection.ts";
 import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";
-import { ProcessPort, type Successor } from "./process-port.ts";
+import { createProcessEnvironment, ProcessPort, type ProcessEnvironment, type Successor } from "./process-port.ts";
 import { withTakeoverWaits } from "./takeover-clock.ts";
 import { onAbort } from "../host/async/cancellation.ts";
 import { warnOfErrors } from "../client/urgent-log.ts";
@@ -22,6 +20,7 @@ export interface AttachOptions extends Pick<ProcessConnectionOptions, "directory
   readonly signal?: AbortSignal | undefined;
   /** Omitted by a guest, which never runs the node. */
   readonly successor?: OptionsOfProcess & Successor;
+  readonly environment?: ProcessEnvironment;
 }
 
 /**
@@ -29,14 +28,14 @@ export interface AttachOptions extends Pick<ProcessConnectionOptions, "directory
  * conflict, and like openProcessConnection().
  */
 export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngine | undefined> {
-  const { directory, settings, timeoutMs, signal, onDenied, successor } = options;
-  const clock = createNodeClock();
+  const { directory, settings, timeoutMs, signal, onDenied, successor, environment = createProcessEnvironment() } = options;
+  const { clock, random } = environment;
   const controller = new AbortController();
   const abort = (): void => controller.abort();
   const timer = clock.setTimer(timeoutMs, abort);
   const undo = onAbort(signal, abort);
-  const opening = openProcessConnection({ directory, isSuccessor: successor !== undefined, signal: controller.signal, onDenied });
-  const connection = await opening.finally(() => {
+  const dial = { ...environment, directory, isSuccessor: successor !== undefined, signal: controller.signal };
+  const connection = await openProcessConnection({ ...dial, onDenied }).finally(() => {
     timer.cancel();
     undo();
   });
@@ -44,10 +43,7 @@ export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngi
   const { host, status } = connection;
   let warning: LogRecord | undefined;
   try {
-    if (successor !== undefined) {
-      const digests = Object.fromEntries(Object.entries(successor.options).map(([name, text]) => [name, digestOption(text)]));
-      warning = compareNodeOptions({ name: successor.name, options: digests }, { ...host, name: status.name }, host.pid);
-    }
+    warning = successor && compareNodeOptions(successor, { ...host, name: status.name }, host.pid);
   } catch (error) {
     controller.abort();
     throw error;
@@ -55,24 +51,12 @@ export async function attachToHost(options: AttachOptions): Promise<EmbeddedEngi
   // The port calls this only after the engine has opened.
   const log = ({ level, message, fields }: LogRecord, isUrgent?: boolean): void =>
     internals.status.log(level, message, fields, isUrgent);
-  const seals =
-    successor?.options["discovery"] !== undefined &&
-    (successor.options["backup.url"] ?? successor.options["backup.store"]) !== undefined;
-  const port = new ProcessPort({
-    seals,
-    directory,
-    clock,
-    connection,
-    controller,
-    successor,
-    log,
-  });
-  const engine = await openEmbeddedEngine(port, withTakeoverWaits(clock, port), {
-    ...settings,
-    ...host.limits,
-    // A member in this process already reports its state.
-    log: settings.log && ((record) => (port.runsNode && record.level === "info" ? undefined : settings.log!(record))),
-  });
+  const port = new ProcessPort({ ...dial, connection, controller, successor, log });
+  // A member in this process already reports its state.
+  const ownLog: EngineSettings["log"] =
+    settings.log && ((record) => (port.runsNode && record.level === "info" ? undefined : settings.log!(record)));
+  const engineClock = successor?.hasDefaultTimeout === true ? withTakeoverWaits(clock, port) : clock;
+  const engine = await openEmbeddedEngine(port, engineClock, { ...settings, ...host.limits, log: ownLog }, random);
   const internals: EngineInternals = internalsOf(engine)!;
   internals.reads.ofMember = () => port.memberReads;
   if (successor !== undefined) warnOfErrors(internals.status);

@@ -6,7 +6,7 @@ import { dirname } from "node:path";
 import { MessageChannel, Worker, type MessagePort } from "node:worker_threads";
 import type { EngineOptions } from "../engine/options/engine-options.ts";
 import { messageOf } from "../errors.ts";
-import { printAtExit, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
+import { type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { releaseLocksAtExit } from "../storage/data-directory-lock.ts";
 import { hasThreadFile, takeoverThreadFile } from "../thread-files.ts";
 
@@ -23,7 +23,7 @@ export function* takeOverAtExit(exit: Exit, directory: string, options: EngineOp
   for (const locked of [dataDir, directory]) releaseLocksAtExit(locked);
   const failure = yield* runThread(exit, directory, { ...options, dataDir, log: undefined, signal: undefined, audit: undefined });
   if (failure === undefined) return;
-  printAtExit(
+  exit.warn(
     `this process is exiting while it starts the node of ${dataDir}, and failed to close it (${failure}). ` +
       "Unless another process takes over, the backup may be incomplete. A start with this data directory loses nothing",
   );

@@ -3,25 +3,22 @@
  * `processes` subdirectory. It is separate from the node's lock on the data directory, which alone
  * protects the data, so that a loser starts no thread, and knows that a socket will appear.
  */
-import { closeSync, constants, existsSync, fchmodSync, lstatSync, openSync, rmdirSync, rmSync, type Stats } from "node:fs";
+import { closeSync, constants, existsSync, fchmodSync, lstatSync, openSync, rmdirSync, type Stats } from "node:fs";
 import { dirname } from "node:path";
-import { isMainThread } from "node:worker_threads";
 import type { LocalMember } from "../member/member.ts";
-import type { RunningNode } from "../member/running-node.ts";
 import { openMember } from "../engine/open-engine.ts";
 import type { ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
-import { addExitHandler } from "../host/process/node-exit.ts";
+import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { ownProcessKey } from "../host/process/node-process-identity.ts";
 import { stopNodeAtExit } from "../node/threads/thread-port.ts";
 import { retireDeadListener } from "../host/ipc/node-private-socket.ts";
 import { createNodeRandom } from "../host/node-random.ts";
-import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { loadUserSecret } from "../host/ipc/node-user-secret.ts";
 import { randomId } from "../host/random.ts";
-import type { NodePort, Successors } from "../protocol/messages.ts";
+import type { NodePort } from "../protocol/messages.ts";
 import { NODE_SOCKET } from "../protocol/processes/process-messages.ts";
-import { Succession } from "../protocol/processes/succession.ts";
+import { Succession } from "../protocol/succession.ts";
 import { lockOnThisHost, type DataDirectoryLock } from "../storage/data-directory-lock.ts";
 import { VERSION } from "../version.ts";
 import type { NodeOptionValues } from "./node-options.ts";
@@ -66,15 +63,11 @@ async function runElection(directory: string): Promise<DataDirectoryLock | undef
     const mode = isGroupDirectory(stats) ? GROUP_DIRECTORY_MODE : 0o700;
     if (process.platform !== "win32" && (stats.mode & 0o077 & ~mode) !== 0) restrictMode(directory, mode);
     const lock = await lockOnThisHost(directory, createNodeRandom());
-    let isReleased = false;
-    return {
-      release: () => {
-        if (isReleased) return;
-        isReleased = true;
-        lock.release();
-        removeIfEmpty(directory);
-      },
+    const release = (): void => {
+      lock.release();
+      removeIfEmpty(directory);
     };
+    return { release };
   } catch (error) {
     // The previous host may just have removed the directory.
     const errno = EngineError.is(error, "DISK_FAILED") ? error.details.errno : (error as NodeJS.ErrnoException).code;
@@ -116,13 +109,20 @@ export function removeIfEmpty(directory: string): void {
   bestEffort(() => rmdirSync(directory));
 }
 
+interface HostHooks {
+  /** Called first. It may throw to prevent the start. */
+  readonly onElected?: () => void;
+  /** Closes a cluster that an exit leaves claimed, so that the next start need not wait for this process's disk. */
+  readonly closeClaim?: ((exit: Exit) => ExitSteps) | undefined;
+}
+
 /** Starts the member and lets other processes attach. Releases `election` when the member has ended or has failed to open. */
 export async function openHost(
   directory: string,
   election: DataDirectoryLock,
   resolved: ResolvedOptions,
   options: NodeOptionValues,
-  standby?: StandbyThread,
+  { onElected, closeClaim }: HostHooks = {},
 ): Promise<LocalMember> {
   const { node, settings } = resolved;
   const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = settings;
@@ -137,18 +137,19 @@ export async function openHost(
   };
   const waitForDirMs = Math.max(node.waitForDirMs ?? 0, existsSync(`${directory}/${NODE_SOCKET}`) ? DEAD_HOST_WAIT_MS : 0);
   retireDeadListener(`${directory}/${NODE_SOCKET}`);
-  const isProvisional = resolved.discovery !== undefined;
+  let hasClaimed = false;
+  const discovery = resolved.discovery && { ...resolved.discovery, onClaiming: () => void (hasClaimed = true) };
+  const isProvisional = discovery !== undefined;
   let reaper: LeaseReaper | undefined;
   /** The port of the latest node. With discovery, opening may start and stop several nodes. */
   let current: NodePort | undefined;
   const host: ResolvedOptions["host"] = {
     openPort: (open) => {
-      const succession = new Succession();
       const nodeId = randomId(createNodeRandom());
-      const port = open({ directory, description: { ...description, nodeId }, succession: succession.memory, isProvisional });
+      const succession = new Succession().memory;
+      const port = open({ directory, description: { ...description, nodeId }, succession, isProvisional });
       return (current = {
         ...port,
-        successors: watchSuccessors(directory, port, succession),
         onMessages: (receive) =>
           port.onMessages((messages) => (messages[0]?.kind === "processDetached" ? reaper?.wake() : receive(messages))),
       });
@@ -156,7 +157,7 @@ export async function openHost(
     onOpened: (opened) => {
       if (isProvisional) opened.port.acceptProcesses!();
       reaper?.close();
-      reaper = startReaper(directory, opened);
+      reaper = new LeaseReaper(directory, opened);
     },
     onEnded: () => {
       reaper?.close();
@@ -166,58 +167,16 @@ export async function openHost(
   // Another thread may have to finish this opening, and needs the directory for that (exit-takeover.ts).
   const removeExitHandler = addExitHandler("openings", function* (exit) {
     yield;
-    if (current !== undefined && (resolved.discovery ?? resolved.backup) !== undefined) yield* stopNodeAtExit(exit, current);
+    if (current !== undefined && (discovery ?? resolved.backup) !== undefined) yield* stopNodeAtExit(exit, current);
+    if (hasClaimed && closeClaim !== undefined) yield* closeClaim(exit);
   });
   try {
-    return await openMember({ ...resolved, node: { ...node, waitForDirMs }, host, standby });
+    onElected?.();
+    return await openMember({ ...resolved, node: { ...node, waitForDirMs }, discovery, host });
   } catch (error) {
     election.release();
     throw error;
   } finally {
     removeExitHandler();
   }
-}
-
-function watchSuccessors(directory: string, port: NodePort, succession: Succession): Successors {
-  const directoryId = readStats(directory)?.ino;
-  const removeSocket = (): void => {
-    // If the directory has been moved, or the node has stopped, the path may lead to another host's socket.
-    const ownsSocket = !port.hasStopped!() && readStats(directory)?.ino === directoryId;
-    if (succession.hasSuccessor && ownsSocket) bestEffort(() => rmSync(`${directory}/${NODE_SOCKET}`));
-  };
-  return {
-    get exist() {
-      return succession.hasSuccessor;
-    },
-    get outliveExit() {
-      return isMainThread ? succession.hasSuccessorElsewhere : succession.hasSuccessor;
-    },
-    get areStopping() {
-      return succession.areAllStopping;
-    },
-    get areCounted() {
-      return succession.isCounted || port.hasStopped!();
-    },
-    callRoll: () => {
-      removeSocket();
-      port.callRoll!();
-    },
-    resign: () => {
-      removeSocket();
-      return succession.resign();
-    },
-  };
-}
-
-function startReaper(directory: string, node: RunningNode): LeaseReaper {
-  const { status, context } = node;
-  const reaper = new LeaseReaper(directory, node, context.clock, ({ level, message, fields }) =>
-    status.log(level, message, fields),
-  );
-  reaper.wake();
-  // Wake the reaper as soon as there is a quorum, instead of leaving it to its backoff of up to a second.
-  void (async () => {
-    for await (const { kind } of status.state.subscribe(undefined)) if (kind === "ready") reaper.wake();
-  })();
-  return reaper;
 }

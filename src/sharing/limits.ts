@@ -1,11 +1,5 @@
 /** The defaults, intervals and shared limits of src/sharing. */
 
-/**
- * The timeout of an attached engine's calls if the application sets none, and the only one that a takeover suspends. It is a
- * millisecond more than the owner's, which tells it from an explicit five seconds in every layer that passes it on.
- */
-export const ATTACHED_TIMEOUT_MS_DEFAULT = 5_001;
-
 // hosting.ts
 /** How often a process checks on another that is starting or stopping the node. */
 export const HOST_POLL_MS = 10;

@@ -3,6 +3,7 @@ import type { LogRecord } from "../client/settings.ts";
 import type { EngineOptions } from "../engine/options/engine-options.ts";
 import { invalidArgument } from "../errors.ts";
 import { isObjectStore } from "../backup/options.ts";
+import { digestOption } from "../protocol/processes/option-digest.ts";
 import { isPostgresConnection } from "../postgres/connection.ts";
 
 /** Options by path, such as "peer.listen". */
@@ -81,12 +82,14 @@ export interface OptionsOfProcess {
   readonly options: NodeOptionValues;
 }
 
-/** Throws INVALID_ARGUMENT if they conflict, and otherwise returns a warning if they differ. Neither reveals a value. */
+/** Throws INVALID_ARGUMENT if they conflict, and otherwise returns a warning if they differ. The host's values are digests. */
 export function compareNodeOptions(own: OptionsOfProcess, host: OptionsOfProcess, pid: number): LogRecord | undefined {
   const names = [...new Set([...Object.keys(own.options), ...Object.keys(host.options)])].sort();
   // A process without `recordStore` keeps whichever the directory has, so it agrees with any.
   const isInherited = (name: string): boolean => name === "recordStore" && own.options[name] === undefined;
-  const differing = names.filter((name) => own.options[name] !== host.options[name] && !isInherited(name));
+  const differing = names.filter(
+    (name) => (own.options[name] && digestOption(own.options[name])) !== host.options[name] && !isInherited(name),
+  );
   const conflicts = differing.filter(
     (name) => IDENTITY_OR_SECURITY.has(name) && (name !== "recordStore" || name in host.options),
   );

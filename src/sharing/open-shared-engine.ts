@@ -6,7 +6,7 @@ import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { checkFlag } from "../client/validation.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
-import { internalsOf, loggerOf } from "../engine/engine-internals.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
 import { checkEngineOptions, connectEngine, openResolvedEngine } from "../engine/open-engine.ts";
 import type { EngineOptions, OpenOptions } from "../engine/options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
@@ -17,15 +17,13 @@ import { createNodeFileSystem } from "../host/files/node-file-system.ts";
 import { restartsOnWrite } from "../host/process/node-file-watchers.ts";
 import { isBuildStep } from "../host/process/node-process.ts";
 import { createNodeRandom } from "../host/node-random.ts";
-import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { preloadNodeThread } from "../node/threads/thread-port.ts";
 import { NODE_SOCKET, PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { scopeOf } from "../client/scope/scope.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { DataDirectoryLock } from "../storage/data-directory-lock.ts";
-import { describeNodeOptions, type NodeOptionValues } from "./node-options.ts";
+import { describeNodeOptions, type NodeOptionValues, type OptionsOfProcess } from "./node-options.ts";
 import { isOwnDirectory, openHost, removeIfEmpty, tryBecomeHost } from "./hosting.ts";
-import { addExitHandler } from "../host/process/node-exit.ts";
 import { keepAliveUntil } from "../host/async/keep-alive.ts";
 import { takeOverAtExit } from "./exit-takeover.ts";
 import { ProcessLeaseIds } from "./process-leases.ts";
@@ -38,8 +36,7 @@ import { findMemoryShortage } from "../node/needed-quota-file.ts";
 import { announceNewStore } from "../engine/settings/default-data-dir.ts";
 import { isOnVolume } from "../host/files/node-volume.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
-import { ATTACHED_TIMEOUT_MS_DEFAULT, HOST_POLL_MS } from "./limits.ts";
-import type { LocalMember } from "../member/member.ts";
+import { HOST_POLL_MS } from "./limits.ts";
 import { removedError } from "../node/call-errors.ts";
 
 /**
@@ -64,8 +61,6 @@ export const DISTINCT_ENGINES_PER_PROCESS_MAX = 128;
 interface LocalEngine {
   readonly engine: Engine;
   readonly options: EngineOptions;
-  /** Adds a reference, so that one more close() is needed to close the engine. */
-  retain(): void;
 }
 
 /**
@@ -75,7 +70,7 @@ interface LocalEngine {
  */
 interface LocalEngines {
   readonly declarations: Declarations;
-  /** Those that are not closing, oldest first. */
+  /** Oldest first. */
   readonly engines: Set<LocalEngine>;
   /** Number of engines that are opening, open or closing. */
   users: number;
@@ -108,12 +103,15 @@ async function openInProcess(input: OpenOptions | undefined): Promise<Engine> {
   const open = (options: OpenOptions | undefined): Promise<Engine> =>
     withEnvironment(options, async (merged: EngineOptions & OpenOptions, surroundings) => {
       const { handleSignals: _, ...completed } = merged;
-      const resolved = { ...checkEngineOptions(completed), survivesFailures: true };
+      const checked = checkEngineOptions(completed);
+      // A script may import the module that opens the engine (docs/decisions/261-vote-by-options-and-time.md).
+      const defersVote = checked.discovery !== undefined && completed.role === undefined;
+      const resolved = { ...checked, node: { ...checked.node, defersVote }, survivesFailures: true };
       if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
       warnIfWatched(resolved.node.directory, completed.log);
       const { directory } = resolved.node;
       const isNew = surroundings.dataDirSource === "default" && !hasStore(directory!);
-      const engine = await openSharedEngine(completed, withProbation(completed, resolved), handler);
+      const engine = await openSharedEngine(completed, resolved, handler);
       const isAttached = internalsOf(engine)?.port.runsNode === false;
       if (isNew && !isAttached && hasStore(directory!)) announceNewStore(directory!, completed.log);
       if (!isAttached && directory !== undefined) warnIfAlone(engine, completed, directory, surroundings);
@@ -143,13 +141,6 @@ function hasStore(directory: string): boolean {
   return existsSync(join(directory, IDENTITY_FILE.name));
 }
 
-/** A script may import the module that opens the engine (docs/decisions/261-vote-by-options-and-time.md). */
-function withProbation({ role }: EngineOptions, resolved: ResolvedOptions): ResolvedOptions {
-  return resolved.discovery === undefined
-    ? resolved
-    : { ...resolved, node: { ...resolved.node, defersVote: role === undefined } };
-}
-
 /** Settles like Engine.open. */
 async function openSharedEngine(options: EngineOptions, resolved: ResolvedOptions, handler?: SignalHandler): Promise<Engine> {
   if (isBuildStep(options)) return await openForBuildStep(options);
@@ -168,9 +159,7 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
   if (handler !== undefined) handler.siblings = local.engines;
   const directory = join(realPath, PROCESSES_DIRECTORY);
   let leaseIds: ProcessLeaseIds | undefined;
-  const onClosed = (hasAbandonedLeases = false): void => {
-    // With the record, the work of a function that has ignored its signal moves as soon as this process has ended.
-    if (!hasAbandonedLeases) leaseIds?.close();
+  const onClosed = (): void => {
     removeIfEmpty(directory);
     release();
   };
@@ -178,7 +167,8 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
     const reused = findReusable(local, options);
     if (reused !== undefined) {
       release();
-      reused.retain();
+      // One more close() is now needed to close it.
+      scopeOf(reused.engine).references++;
       return reused.engine;
     }
     const localWork = { declarations: local.declarations, newLeaseId: () => leaseIds?.next() };
@@ -186,13 +176,16 @@ async function openSharedEngine(options: EngineOptions, resolved: ResolvedOption
     // A symbolic link may point elsewhere by the time of a takeover.
     const node = { ...resolved.node, directory: realPath };
     const engine = await openOrAttach(directory, { ...options, dataDir }, { ...resolved, node, settings }, described);
-    if (settings.releaseOnExit) leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), loggerOf(engine));
-    const entry: LocalEngine = { engine, options, retain: () => void internalsOf(engine)!.scope.references++ };
+    const internals = internalsOf(engine)!;
+    if (settings.releaseOnExit) leaseIds = new ProcessLeaseIds(directory, createNodeRandom(), internals.status);
+    const entry: LocalEngine = { engine, options };
     local.engines.add(entry);
-    internalsOf(engine)!.closeHooks.push({
-      onClosing: () => void local.engines.delete(entry),
-      onClosed: () => onClosed(internalsOf(engine)!.scope.hasAbandonedLeases),
-    });
+    internals.onClosed = () => {
+      local.engines.delete(entry);
+      // With the record, the work of a function that has ignored its signal moves as soon as this process has ended.
+      if (!internals.scope.hasAbandonedLeases) leaseIds?.close();
+      onClosed();
+    };
     return engine;
   } catch (error) {
     onClosed();
@@ -211,26 +204,24 @@ async function openOrAttach(
   const waitMs = resolved.discovery === undefined ? Math.max(HOST_WAIT_MS, options.waitForDirMs ?? 0) : Number.POSITIVE_INFINITY;
   const deadline = clock.now() + waitMs;
   const signal = resolved.discovery?.signal;
-  const takeOver: Successor["takeOver"] = async (closing, onElected, standby) => {
-    const election = await tryBecomeHost(directory);
-    if (election === undefined) return undefined;
-    try {
-      onElected();
-    } catch (error) {
-      election.release();
-      throw error;
-    }
-    // The caller's signal aborts only Engine.open.
-    const discovery = resolved.discovery && { ...resolved.discovery, signal: closing };
-    return await openHost(directory, election, { ...resolved, discovery }, described, standby);
-  };
-  const followsRecovery = resolved.discovery !== undefined;
-  const preload = (): StandbyThread => preloadNodeThread(resolved.workerUrl);
   const findShortage = (): EngineError | undefined => findMemoryShortage(resolved.node);
+  const successor: Successor & OptionsOfProcess = {
+    name: options.name,
+    options: described,
+    followsRecovery: resolved.discovery !== undefined,
+    seals: resolved.discovery !== undefined && resolved.backup !== undefined,
+    hasDefaultTimeout: options.timeoutMs === undefined,
+    findShortage,
+    preload: () => preloadNodeThread(resolved.workerUrl),
+    closeAtExit: (resolved.discovery ?? resolved.backup) && ((exit) => takeOverAtExit(exit, directory, options)),
+    takeOver: async (closing, onElected, standby) => {
+      const election = await tryBecomeHost(directory);
+      // The caller's signal aborts only Engine.open.
+      const discovery = resolved.discovery && { ...resolved.discovery, signal: closing };
+      return election && (await openHost(directory, election, { ...resolved, discovery, standby }, described, { onElected }));
+    },
+  };
   const largerHostDeadline = clock.now() + Math.max(LARGER_HOST_WAIT_MS, options.waitForDirMs ?? 0);
-  const closeAtExit: Successor["closeAtExit"] =
-    (resolved.discovery ?? resolved.backup) && ((exit) => takeOverAtExit(exit, directory, options));
-  const successor = { name: options.name, options: described, takeOver, followsRecovery, preload, findShortage, closeAtExit };
   let denials = 0;
   let warnAt = clock.now() + HOST_WAIT_WARNING_MS;
   while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
@@ -241,17 +232,7 @@ async function openOrAttach(
       const { attachToHost } = await import("./attach.ts");
       const timeoutMs = deadline - clock.now();
       const onDenied = (): boolean => (isDenied = true);
-      const engine = await attachToHost({
-        directory,
-        settings: {
-          ...resolved.settings,
-          timeoutMs: options.timeoutMs === undefined ? ATTACHED_TIMEOUT_MS_DEFAULT : resolved.settings.timeoutMs,
-        },
-        timeoutMs,
-        signal,
-        onDenied,
-        successor,
-      });
+      const engine = await attachToHost({ directory, settings: resolved.settings, timeoutMs, signal, onDenied, successor });
       if (engine !== undefined) return engine;
     }
     if (clock.now() >= warnAt) {
@@ -268,9 +249,7 @@ async function openOrAttach(
       return await openUnshared(resolved, error);
     }
     if (election !== undefined) {
-      const member = await closeClaimAtExit(resolved, closeAtExit, (watched) =>
-        openHost(directory, election, watched, described),
-      );
+      const member = await openHost(directory, election, resolved, described, { closeClaim: successor.closeAtExit });
       return await connectEngine(member, resolved);
     }
     await new Promise<void>((resolve) => clock.setTimer(HOST_POLL_MS, resolve));
@@ -278,22 +257,6 @@ async function openOrAttach(
   const at = String(options.dataDir);
   const holder = denials > 0 ? "of another user, or with other privileges" : `that has not responded for ${waitMs} ms`;
   throw new EngineError("IN_USE", `${at} is in use by a process ${holder}`, { resource: "dataDir", location: at });
-}
-
-/** Runs `open`. If the process exits after that has claimed a cluster, the next start need not wait for this one's disk. */
-async function closeClaimAtExit(
-  resolved: ResolvedOptions,
-  closeAtExit: Successor["closeAtExit"],
-  open: (resolved: ResolvedOptions) => Promise<LocalMember>,
-): Promise<LocalMember> {
-  if (resolved.discovery === undefined) return await open(resolved);
-  let hasClaimed = false;
-  const removeExitHandler = addExitHandler("takeovers", function* (exit) {
-    yield;
-    if (hasClaimed) yield* closeAtExit!(exit);
-  });
-  const discovery = { ...resolved.discovery, onClaiming: () => void (hasClaimed = true) };
-  return await open({ ...resolved, discovery }).finally(removeExitHandler);
 }
 
 /**
@@ -307,13 +270,14 @@ async function openUnshared(resolved: ResolvedOptions, cause: unknown): Promise<
 }
 
 /** Returns undefined if another engine may be opened. Throws OVERLOADED. */
-function findReusable({ engines }: LocalEngines, options: EngineOptions): LocalEngine | undefined {
-  if (engines.size < ENGINES_PER_PROCESS_MAX) return undefined;
+function findReusable(local: LocalEngines, options: EngineOptions): LocalEngine | undefined {
+  const engines = [...local.engines].filter(({ engine }) => scopeOf(engine).references > 0);
+  if (engines.length < ENGINES_PER_PROCESS_MAX) return undefined;
   // The signal concerns only the call.
   const isSame = (other: LocalEngine): boolean => isDeepStrictEqual({ ...other.options, signal: 0 }, { ...options, signal: 0 });
-  const same = [...engines].findLast(isSame);
+  const same = engines.findLast(isSame);
   const max = DISTINCT_ENGINES_PER_PROCESS_MAX;
-  if (same !== undefined || engines.size < max) return same;
+  if (same !== undefined || engines.length < max) return same;
   const message =
     `this process already has ${max} engines on ${String(options.dataDir)}, none of them with these options; ` +
     "close those that it no longer uses, or restart it if hot reloading has opened them";

@@ -8,14 +8,13 @@
 import { readdirSync } from "node:fs";
 import { assert } from "../core/assert.ts";
 import type { LeaseId } from "../client/kv.ts";
-import type { LogRecord } from "../client/settings.ts";
+import type { StatusTracker } from "../client/cluster/status-tracker.ts";
 import { wordsToHex } from "../core/bytes.ts";
 import { SpeckCipher } from "../core/kv/auth/speck-cipher.ts";
 import { leaseHigh, leaseLow } from "../core/kv/table/lease-id.ts";
-import type { Engine } from "../engine/engine.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { nextBackoff } from "../host/time/backoff.ts";
-import type { Clock, Timer } from "../host/time/clock.ts";
+import type { Timer } from "../host/time/clock.ts";
 import { LogRateLimiter } from "../host/telemetry/log-rate-limiter.ts";
 import { checkLivenessSocket, openLivenessSocket, type LivenessSocket } from "../host/ipc/node-liveness-socket.ts";
 import {
@@ -29,6 +28,7 @@ import { randomSecret, type Random } from "../host/random.ts";
 import { readFileSync, rmSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { writeForOwner } from "../host/files/node-file-owner.ts";
+import type { RunningNode } from "../member/running-node.ts";
 import { EXIT_CHECK_MS_MIN, EXIT_CHECK_MS_MAX } from "./limits.ts";
 
 /**
@@ -57,14 +57,14 @@ interface StoredRecord extends ProcessIdentity {
 export class ProcessLeaseIds {
   readonly #directory: string;
   readonly #random: Random;
-  readonly #log: (record: LogRecord) => void;
+  readonly #status: StatusTracker;
   readonly #secrets: string[] = [];
   readonly #sockets: LivenessSocket[] = [];
   #cipher: SpeckCipher;
   #count = 0;
 
-  constructor(directory: string, random: Random, log: (record: LogRecord) => void) {
-    this.#log = log;
+  constructor(directory: string, random: Random, status: StatusTracker) {
+    this.#status = status;
     this.#directory = directory;
     this.#random = random;
     this.#cipher = this.#addSecret();
@@ -97,7 +97,7 @@ export class ProcessLeaseIds {
 
   #writeRecord(secret: string): void {
     const warn = (reason: string): void =>
-      this.#log({ level: "warn", message: "if this process dies, its locks and tasks keep their TTL", fields: { reason } });
+      this.#status.log("warn", "if this process dies, its locks and tasks keep their TTL", { reason });
     const identity = ownProcessIdentity();
     if (identity.scope === "") return warn(`/proc cannot be read${RUNTIME === "Deno" ? " without --allow-all" : ""}`);
     const socket = openLivenessSocket(this.#directory, socketName(secret));
@@ -122,9 +122,7 @@ interface LeaseRecord {
 /** Runs in the host, and is idle while no other process has a record. */
 export class LeaseReaper {
   readonly #directory: string;
-  readonly #client: Pick<Engine, "leases" | "state">;
-  readonly #clock: Clock;
-  readonly #log: (record: LogRecord) => void;
+  readonly #node: RunningNode;
   readonly #logLimiter = new LogRateLimiter();
   #timer: Timer | undefined;
   #intervalMs = 0;
@@ -133,11 +131,16 @@ export class LeaseReaper {
   #isFirstSweep = true;
   #isClosed = false;
 
-  constructor(directory: string, client: Pick<Engine, "leases" | "state">, clock: Clock, log: (record: LogRecord) => void) {
+  constructor(directory: string, node: RunningNode) {
     this.#directory = directory;
-    this.#client = client;
-    this.#clock = clock;
-    this.#log = log;
+    this.#node = node;
+    void this.#followState();
+  }
+
+  /** Sweeps as soon as there is a quorum, instead of leaving that to a backoff of up to a second. */
+  async #followState(): Promise<void> {
+    for await (const { kind } of this.#node.status.state.subscribe(undefined))
+      if (kind === "ready" || kind === "full") this.wake();
   }
 
   /** Checks now, and then at growing intervals. */
@@ -162,7 +165,7 @@ export class LeaseReaper {
     this.#isSweeping = false;
     if (this.#isClosed || !(hasMore || this.#isSweepDue)) return;
     this.#intervalMs = nextBackoff(this.#intervalMs, EXIT_CHECK_MS_MIN, EXIT_CHECK_MS_MAX);
-    this.#timer = this.#clock.setTimer(this.#intervalMs, () => void this.#run());
+    this.#timer = this.#node.context.clock.setTimer(this.#intervalMs, () => void this.#run());
     this.#timer.unref?.();
   }
 
@@ -170,8 +173,8 @@ export class LeaseReaper {
   #onFailure(error: unknown): boolean {
     if (this.#isClosed || EngineError.is(error, "CLOSED")) return false;
     const message = "failed to release the locks and tasks of dead processes";
-    const times = this.#logLimiter.record(message, this.#clock.now());
-    if (times > 0) this.#log({ level: "warn", message, fields: { reason: messageOf(error), times } });
+    const times = this.#logLimiter.record(message, this.#node.context.clock.now());
+    if (times > 0) this.#node.status.log("warn", message, { reason: messageOf(error), times });
     return EngineError.is(error);
   }
 
@@ -182,9 +185,9 @@ export class LeaseReaper {
     // Nothing will ever confirm the exit of an unknown process, so each new host drops such records once they have no leases.
     const due = records.filter(({ state }) => state === "exited" || (state === "unknown" && this.#isFirstSweep));
     // A call that waits for a quorum would keep the process alive in spite of unref().
-    const { kind } = this.#client.state;
+    const { kind } = this.#node.state;
     if (due.length > 0 && kind !== "ready" && kind !== "full") return true;
-    const leases = due.length === 0 ? [] : await this.#client.leases.list();
+    const leases = due.length === 0 ? [] : await this.#node.leases.list();
     for (const { name, secret, pid, state } of due) {
       const held = generatedWith(secret, leases);
       if (state === "unknown" && held.length > 0) continue;
@@ -193,7 +196,7 @@ export class LeaseReaper {
         await Promise.all(held.slice(i, i + REVOCATIONS_IN_FLIGHT_MAX).map((id) => this.#revoke(id)));
       removeRecord(this.#directory, name, secret);
       const fields = { pid, leases: held.length };
-      if (held.length > 0) this.#log({ level: "info", message: "released the locks and tasks of a dead process", fields });
+      if (held.length > 0) this.#node.status.log("info", "released the locks and tasks of a dead process", fields);
     }
     this.#isFirstSweep = false;
     return records.some(({ state, isOwn }) => state === "running" && !isOwn);
@@ -201,7 +204,7 @@ export class LeaseReaper {
 
   async #revoke(id: LeaseId): Promise<void> {
     try {
-      await this.#client.leases.revoke(id);
+      await this.#node.leases.revoke(id);
     } catch (error) {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
     }

@@ -9,29 +9,29 @@ import { assert, InvariantError } from "../core/assert.ts";
 import { TAKEOVER_WARNING_MS } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import type { LocalReads } from "../client/data/reads.ts";
-import { isNodeStopped, reopeningError, reopeningStatus, type EnginePort, type StopRequest } from "../member/engine-port.ts";
+import { ReconnectingPort, type EnginePort, type StopRequest } from "../member/engine-port.ts";
 import type { LocalMember } from "../member/member.ts";
 import { isTransientFailure } from "../member/member-state.ts";
-import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
+import { asEngineError, EngineError, fromWire, messageOf } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/time/clock.ts";
 import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { NODE_SOCKET, SHARED_CALLS } from "../protocol/processes/process-messages.ts";
+import type { Random } from "../host/random.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
-import { nodeStoppedError, removedError } from "../node/call-errors.ts";
-import { getResponseId, ReplayedCalls } from "../protocol/call-table.ts";
+import { removedError } from "../node/call-errors.ts";
 import type { FromNode, NodeStatus, ToNode } from "../protocol/messages.ts";
 import { LeaseRenewer } from "../remote/lease-renewer.ts";
 import { startLeaseThread } from "../remote/lease-thread.ts";
 import { REMOTE_CLOSE_DRAIN_MS } from "../remote/limits.ts";
 import { createLocalRouter, reconnectToNode } from "../remote/local/local-router.ts";
-import { leaderlessStatus, type ProcessConnection } from "../remote/local/process-connection.ts";
+import { leaderlessStatus, type ProcessConnection, type ProcessConnectionOptions } from "../remote/local/process-connection.ts";
 import type { Router } from "../remote/routing/router.ts";
 import { hasThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { AttachedData } from "./attached-data.ts";
 import { physicalDataMemory } from "../host/memory/node-memory.ts";
-import { ATTACHED_TIMEOUT_MS_DEFAULT, TAKEOVER_RETRY_MS } from "./limits.ts";
-import { realTime } from "../host/time/node-timers.ts";
+import { TAKEOVER_RETRY_MS } from "./limits.ts";
 
 /**
  * How long the other processes leave a takeover to the standby, which needs about 20 ms to win the
@@ -58,13 +58,30 @@ export interface Successor {
   preload(): StandbyThread;
   /** Whether the replica rejoins after a recovery, in which case the next node may belong to a new cluster. */
   readonly followsRecovery: boolean;
-}
-
-export interface ProcessPortOptions {
   /** Whether the last replica seals the backup. */
   readonly seals: boolean;
-  readonly directory: string;
+  /** Whether the application has set no `timeoutMs` for its engine. */
+  readonly hasDefaultTimeout: boolean;
+}
+
+/** What an attached engine needs of its process. The simulator has its own. */
+export interface ProcessEnvironment extends Pick<ProcessConnectionOptions, "connect" | "processKey"> {
   readonly clock: Clock;
+  readonly random: Random;
+  readonly addExitHandler: typeof addExitHandler;
+  readonly hasLeaseThread: boolean;
+}
+
+export function createProcessEnvironment(): ProcessEnvironment {
+  return {
+    clock: createNodeClock(),
+    random: createNodeRandom(),
+    addExitHandler,
+    hasLeaseThread: hasThreadFile(leaseThreadFile()),
+  };
+}
+
+export interface ProcessPortOptions extends ProcessEnvironment, ProcessConnectionOptions {
   /** The first connection, which ends when `controller` aborts. */
   readonly connection: ProcessConnection;
   readonly controller: AbortController;
@@ -82,27 +99,21 @@ function isPermanent(error: unknown): boolean {
   return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.resource);
 }
 
-export class ProcessPort implements EnginePort {
-  readonly canRevokeAtExit: boolean = hasThreadFile(leaseThreadFile());
+export class ProcessPort extends ReconnectingPort implements EnginePort {
+  readonly canRevokeAtExit: boolean;
   readonly #options: ProcessPortOptions;
+  /** Its timers do not keep the process alive. */
+  readonly #clock: Clock;
   readonly #data: AttachedData;
   readonly #router: Router;
   readonly #leaseRenewer: LeaseRenewer;
   /** The latest connection, which the router may not have yet. */
   #connection: ProcessConnection;
   #connecting: Promise<ProcessConnection> | undefined;
-  #receive: (messages: readonly FromNode[]) => void = () => {};
   /** Set once this process has taken over. */
   #member: LocalMember | undefined;
-  #stopRequest: StopRequest = {};
-  /** Set from a failure of the node until the next is attached. */
-  #reopenReason: string | undefined;
   #standby: StandbyThread | undefined;
   #takingOver: Promise<boolean> | undefined;
-  readonly #replayed = new ReplayedCalls();
-  /** Why the node has stopped permanently. Only a person can help then. */
-  #failure: EngineError | undefined;
-  #keepAliveTimer: Timer | undefined;
   #slowTakeover: Timer | undefined;
   /**
    * Whether a closing host has made this process responsible for the final close of the node, and no other
@@ -114,26 +125,29 @@ export class ProcessPort implements EnginePort {
   #onIdle: (() => void) | undefined;
 
   constructor(options: ProcessPortOptions) {
-    const { directory, connection, log } = options;
-    const clock = withUnrefTimers(options.clock);
+    const { directory, connection, random, signal, log } = options;
+    super(options.clock, connection.status);
+    const clock = (this.#clock = withUnrefTimers(options.clock));
+    this.canRevokeAtExit = options.hasLeaseThread;
     this.#options = options;
     this.#connection = connection;
     this.#data = new AttachedData(dirname(directory), connection, options.successor);
-    options.controller.signal.addEventListener("abort", () => this.#data.close());
-    if (options.successor?.closeAtExit !== undefined) {
-      const removeExitHandler = addExitHandler("takeovers", (exit) => this.#onProcessExit(exit));
-      options.controller.signal.addEventListener("abort", removeExitHandler);
-    }
+    signal.addEventListener("abort", () => this.#data.close());
+    if (options.successor?.closeAtExit !== undefined)
+      signal.addEventListener(
+        "abort",
+        options.addExitHandler("takeovers", (exit) => this.#onProcessExit(exit)),
+      );
     this.#adopt(connection);
     // A guest cannot know that any process is left to take over.
-    const patience = options.successor && { maxMs: TAKEOVER_WAIT_MS_MAX, timeoutMs: ATTACHED_TIMEOUT_MS_DEFAULT };
-    this.#router = createLocalRouter({ clock, random: createNodeRandom(), patience }, () => this.#connect(), {
+    const patienceMs = options.successor && TAKEOVER_WAIT_MS_MAX;
+    this.#router = createLocalRouter({ clock, random, patienceMs }, () => this.#connect(), {
       onResponse: (response) => this.#onResponse(response),
       onUnreachable: () => {},
       onConnection: (_connection, isRestored) => {
         this.#slowTakeover?.cancel();
         if (!isRestored) return;
-        this.#receive([{ kind: "restored" }]);
+        this.deliver([{ kind: "restored" }]);
         this.#leaseRenewer.loseAll();
       },
     });
@@ -141,11 +155,10 @@ export class ProcessPort implements EnginePort {
       clock,
       log,
       write: (write) => this.#router.write(write),
-      onLost: (call) => this.#receive([{ kind: "lost", call }]),
+      onLost: (call) => this.deliver([{ kind: "lost", call }]),
       startThread: this.canRevokeAtExit ? (events) => startLeaseThread({ directory }, log, events) : undefined,
       threadIdleMs: LEASE_THREAD_IDLE_MS,
     });
-    this.ref();
   }
 
   /** Whether the node runs in this process. */
@@ -156,7 +169,7 @@ export class ProcessPort implements EnginePort {
   /** Undefined unless this process runs the node, and has checked that it has the expected data. */
   get memberReads(): LocalReads | undefined {
     const node = this.#member?.node;
-    if (node === undefined || this.#failure !== undefined || this.#connection.isEnded) return undefined;
+    if (node === undefined || this.failure !== undefined || this.#connection.isEnded) return undefined;
     const { reads, context } = node;
     return context.isClosed || this.#connection.status.hasCaughtUp !== true ? undefined : reads;
   }
@@ -169,11 +182,6 @@ export class ProcessPort implements EnginePort {
     return this.#router.isPatient;
   }
 
-  onMessages(receive: (messages: readonly FromNode[]) => void): void {
-    this.#receive = receive;
-    receive([{ kind: "opened", status: this.#connection.status, shared: undefined }]);
-  }
-
   /** The exit of a node is a takeover, not the end of this engine. */
   onExit(): void {}
 
@@ -182,25 +190,17 @@ export class ProcessPort implements EnginePort {
   }
 
   post(messages: readonly ToNode[]): void {
-    if (this.#failure === undefined && messages.some(({ kind }) => kind === "keepAlive")) this.#leaseRenewer.ensureThread();
+    if (this.failure === undefined && messages.some(({ kind }) => kind === "keepAlive")) this.#leaseRenewer.ensureThread();
     if (messages.length > 1) this.#connection.cork();
     for (const message of this.#leaseRenewer.intercept(messages)) {
       if (message.kind === "close") void this.#close();
-      else if (this.#failure !== undefined) this.#reject(message, this.#failure);
-      else if (this.#replayed.observe(message)) this.#sendReplayed(message);
+      else if (this.failure !== undefined) this.reject(message);
+      else if (this.replayed.observe(message)) this.#sendReplayed(message);
+      // The router has only calls with a response, and a lost report needs no retry.
+      else if (message.kind === "threadReport") this.#connection.send(message);
       else this.#router.post(message);
     }
     this.#connection.flush();
-  }
-
-  ref(): void {
-    if (!this.#options.controller.signal.aborted)
-      this.#keepAliveTimer ??= this.#options.clock.setTimer(Number.POSITIVE_INFINITY, () => {});
-  }
-
-  unref(): void {
-    this.#keepAliveTimer?.cancel();
-    this.#keepAliveTimer = undefined;
   }
 
   /** Called when the engine begins to close, which may take its whole grace period. */
@@ -217,17 +217,24 @@ export class ProcessPort implements EnginePort {
   }
 
   async stop({ closeClient, ...request }: Required<StopRequest>): Promise<void> {
-    this.#stopRequest = request;
     await closeClient(request.deadline.remainingMs());
-    await this.#closeMember();
+    if (this.#member !== undefined) return await this.#member.stop(request);
+    // A takeover that has outlasted the deadline may still succeed.
+    this.#takingOver?.then(() => this.#member?.stop(request)).catch(() => {}); // The member logs a failed seal.
+    if (!this.#isLeftInCharge || !this.#options.successor!.seals || request.leave === false) return;
+    const message =
+      "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; " +
+      "keep this data directory and start a replica with it";
+    throw new EngineError("UNAVAILABLE", message, { reason: "unsealed" }, { mayHaveApplied: true });
   }
 
   async terminate(): Promise<void> {
     this.#options.controller.abort();
     this.#leaseRenewer.close();
     this.#router.close();
-    this.unref();
-    await this.#closeMemberAfterTakeover();
+    this.end();
+    await this.#takingOver?.catch(() => {});
+    this.#standby?.close();
   }
 
   /** Either the host closes the member, or this process learns that it must (succession.ts). */
@@ -236,7 +243,7 @@ export class ProcessPort implements EnginePort {
     const connection = this.#connection;
     // A member in this process has a handler of its own.
     const isHostedHere = this.runsNode || (connection.isInHostProcess && !connection.isLost);
-    if (isHostedHere || connection.isReleased || this.#failure !== undefined) return;
+    if (isHostedHere || connection.isReleased || this.failure !== undefined) return;
     this.#data.checkDirectory();
     const hasLostNode = connection.isLost;
     controller.abort();
@@ -248,12 +255,10 @@ export class ProcessPort implements EnginePort {
 
   #connect(): Promise<ProcessConnection> {
     if (!this.#connection.isEnded) return Promise.resolve(this.#connection);
-    const { directory, clock, controller, successor } = this.#options;
+    const { successor } = this.#options;
     return (this.#connecting ??= reconnectToNode({
-      directory,
-      clock: withUnrefTimers(clock),
-      signal: controller.signal,
-      isSuccessor: successor !== undefined,
+      ...this.#options,
+      clock: this.#clock,
       check: () => this.#data.checkDirectory(),
       takeOver: successor && (() => (this.#takingOver = this.#takeOver(successor))),
       takeOverIntervalMs: this.#headStartOfOthersMs(),
@@ -291,14 +296,14 @@ export class ProcessPort implements EnginePort {
   #adopt(connection: ProcessConnection): void {
     this.#connection = connection;
     this.#hasReportedShortage = false;
-    this.#reopenReason = undefined;
+    this.reopenReason = undefined;
     connection.onStandby = () => {
       this.#standby?.close();
       if (!connection.isEnded && connection.standby === "self") this.#standby = this.#options.successor?.preload();
     };
     connection.onStandby();
     connection.onNotice = (notice) => {
-      if (notice.kind !== "status") return this.#receive([notice]);
+      if (notice.kind !== "status") return this.deliver([notice]);
       try {
         this.#data.checkNode(connection);
       } catch (error) {
@@ -306,30 +311,29 @@ export class ProcessPort implements EnginePort {
       }
       this.#onStatus(notice.status);
     };
-    const { clock, log } = this.#options;
-    connection.monitor(withUnrefTimers(clock), (message) => log({ level: "warn", message, fields: {} }));
-    for (const call of this.#replayed.calls) this.#sendReplayed(call);
+    connection.monitor(this.#clock, (message) => this.#options.log({ level: "warn", message, fields: {} }));
+    for (const call of this.replayed.calls) this.#sendReplayed(call);
     if (this.#isStopping) connection.announceStop();
-    void connection.ended.then(() => this.#warnIfTakeoverIsSlow());
-    void connection.ended.then(() =>
-      this.#onStatus(leaderlessStatus(connection.status, { kind: "starting", phase: "locking", progress: 0 })),
-    );
+    void connection.ended.then(() => {
+      this.#warnIfTakeoverIsSlow();
+      this.#onStatus(leaderlessStatus(connection.status, { kind: "starting", phase: "locking", progress: 0 }));
+    });
   }
 
   #warnIfTakeoverIsSlow(): void {
-    const { clock, controller, directory, log } = this.#options;
+    const { signal, directory, log } = this.#options;
     const message =
       `the takeover of ${dirname(directory)} is slow, ` +
       `and calls without a timeout wait for up to ${TAKEOVER_WAIT_MS_MAX / 1_000} seconds; ` +
       "much data, a busy machine or a blocked event loop can cause that";
     this.#slowTakeover?.cancel();
-    this.#slowTakeover = withUnrefTimers(clock).setTimer(TAKEOVER_WARNING_MS, () => {
-      if (this.isAwaitingNode && !controller.signal.aborted) log({ level: "warn", message, fields: {} }, true);
+    this.#slowTakeover = this.#clock.setTimer(TAKEOVER_WARNING_MS, () => {
+      if (this.isAwaitingNode && !signal.aborted) log({ level: "warn", message, fields: {} }, true);
     });
   }
 
   async #takeOver(successor: Successor): Promise<boolean> {
-    const { clock, controller, log } = this.#options;
+    const { signal, log } = this.#options;
     const shortage = successor.findShortage();
     if (shortage !== undefined) {
       const message = "waiting for a process with more memory to take over the node";
@@ -339,7 +343,7 @@ export class ProcessPort implements EnginePort {
     }
     try {
       assert(this.#connection.isEnded, "a process takes over only after losing its node");
-      const member = await successor.takeOver(controller.signal, () => this.#data.checkFiles(), this.#standby);
+      const member = await successor.takeOver(signal, () => this.#data.checkFiles(), this.#standby);
       if (member === undefined) return false;
       // This engine's calls take the socket, so that they are deduplicated across the takeover.
       member.onMessages(() => {});
@@ -347,71 +351,54 @@ export class ProcessPort implements EnginePort {
       this.#member = member;
       return true;
     } catch (error) {
-      if (controller.signal.aborted) return false;
+      if (signal.aborted) return false;
       if (isPermanent(error)) throw error;
       log({ level: "error", message: "failed to take over the node; retrying", fields: { reason: messageOf(error) } });
-      await new Promise<void>((resolve) => withUnrefTimers(clock).setTimer(TAKEOVER_RETRY_MS, resolve));
+      await new Promise<void>((resolve) => this.#clock.setTimer(TAKEOVER_RETRY_MS, resolve));
       throw asEngineError(error);
     }
   }
 
   /** Fails this engine, and leaves the directory to others. */
   #abandon(failure: EngineError): void {
-    this.#fail(leaderlessStatus(this.#connection.status, { kind: "failed", error: toWire(failure) }));
+    this.#fail(this.failure ?? failure);
+    this.reportOutage(this.#connection.status);
     this.#options.controller.abort();
     this.#standby?.close();
     this.#member?.stop({ leave: false }).catch(() => {}); // The engine's close() reports a failed seal.
   }
 
   #onStatus(status: NodeStatus): void {
-    if (this.#failure !== undefined) return;
+    if (this.failure !== undefined) return;
+    const { successor } = this.#options;
     const failure = status.state.kind === "failed" ? fromWire(status.state.error) : undefined;
     // The host closes such a node, and opens another.
-    if (failure !== undefined && this.#options.successor !== undefined && isTransientFailure(failure))
-      this.#reopenReason = `of ${failure.code}: ${failure.message}`;
-    else if (status.state.kind === "removed" && this.#options.successor?.followsRecovery === true)
-      this.#reopenReason = "it was removed from its cluster";
-    if (this.#reopenReason !== undefined)
-      return this.#receive([{ kind: "status", status: reopeningStatus(status, this.#reopenReason) }]);
-    if (failure !== undefined || status.state.kind === "removed") this.#fail(status);
-    else this.#receive([{ kind: "status", status }]);
+    if (failure !== undefined && successor !== undefined && isTransientFailure(failure))
+      this.reopenReason = `of ${failure.code}: ${failure.message}`;
+    else if (status.state.kind === "removed" && successor?.followsRecovery === true)
+      this.reopenReason = "it was removed from its cluster";
+    if (this.reopenReason !== undefined) return this.reportOutage(status);
+    this.deliver([{ kind: "status", status }]);
+    if (failure !== undefined || status.state.kind === "removed") this.#fail(failure ?? removedError());
   }
 
-  #fail(status: NodeStatus): void {
-    if (this.#failure !== undefined) return;
-    this.#receive([{ kind: "status", status }]);
-    this.#failure = status.state.kind === "failed" ? fromWire(status.state.error) : removedError();
+  #fail(failure: EngineError): void {
+    this.failure = failure;
     this.#leaseRenewer.close();
     // The router is still processing this message.
-    realTime.queueMicrotask(() => this.#router.close());
+    void Promise.resolve().then(() => this.#router.close());
   }
 
   #onResponse(response: FromNode): void {
-    // A node rejects its pending calls just before it reports its failure, which decides what the callers are told.
-    if (response.kind === "failed" && isNodeStopped(response.error)) void Promise.resolve().then(() => this.#onStopped(response));
-    else if (response.kind !== "status") this.#receive([response]);
+    if (response.kind !== "status") this.respond(response);
     if (!this.#router.isAwaited) this.#onIdle?.();
-  }
-
-  #onStopped(response: FromNode & { readonly kind: "failed" }): void {
-    const { mayHaveApplied } = response.error;
-    let error: EngineError | undefined;
-    if (this.#failure !== undefined) error = nodeStoppedError(this.#failure, mayHaveApplied);
-    else if (this.#reopenReason !== undefined) error = reopeningError(this.#reopenReason, mayHaveApplied);
-    this.#receive([error === undefined ? response : { ...response, error: toWire(error) }]);
-  }
-
-  #reject(message: ToNode, failure: EngineError): void {
-    const call = getResponseId(message);
-    if (call !== undefined)
-      realTime.queueMicrotask(() => this.#receive([{ kind: "failed", call, error: toWire(nodeStoppedError(failure, false)) }]));
   }
 
   /** The engine limits how long this may take, and then calls terminate(). */
   async #close(): Promise<void> {
     this.#leaseRenewer.close();
     if (this.#router.isAwaited) await new Promise<void>((resolve) => (this.#onIdle = resolve));
-    if (this.#failure === undefined) await new Promise<void>((resolve) => this.#router.drain(REMOTE_CLOSE_DRAIN_MS, resolve));
+    if (this.failure === undefined) await new Promise<void>((resolve) => this.#router.drain(REMOTE_CLOSE_DRAIN_MS, resolve));
     try {
       // A host that closed at the same time has left it to this process to close the node for good (succession.ts).
       for (this.#connection.close(); !(await this.#connection.ended) && this.#mustSucceed();) {
@@ -424,30 +411,11 @@ export class ProcessPort implements EnginePort {
     } catch {
       // The failure of the takeover has been logged.
     }
-    await this.#closeMemberAfterTakeover();
-    this.#data.close();
-    this.#receive([{ kind: "closed" }]);
+    await this.#takingOver?.catch(() => {});
+    this.deliver([{ kind: "closed" }]);
   }
 
   #mustSucceed(): boolean {
-    return this.#options.successor !== undefined && this.#failure === undefined;
-  }
-
-  async #closeMemberAfterTakeover(): Promise<void> {
-    await this.#takingOver?.catch(() => {});
-    this.#standby?.close();
-    await this.#closeMember().catch(() => {}); // stop() reports a failed seal.
-  }
-
-  /** Closes the node if it runs in this process, within the same deadline. Idempotent. Rejects like Engine.close. */
-  async #closeMember(): Promise<void> {
-    if (this.#member === undefined) {
-      if (!this.#isLeftInCharge || !this.#options.seals || this.#stopRequest.leave === false) return;
-      const message =
-        "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; " +
-        "keep this data directory and start a replica with it";
-      throw new EngineError("UNAVAILABLE", message, { reason: "unsealed" }, { mayHaveApplied: true });
-    }
-    await this.#member.stop(this.#stopRequest);
+    return this.#options.successor !== undefined && this.failure === undefined;
   }
 }

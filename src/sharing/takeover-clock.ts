@@ -1,8 +1,8 @@
 /** Keeps a takeover out of the default timeout of calls that take several steps (docs/decisions/200-wait-out-a-takeover.md). */
 import type { Clock, Timer } from "../host/time/clock.ts";
-import { ATTACHED_TIMEOUT_MS_DEFAULT, SUSPENDED_POLL_MS_MIN } from "./limits.ts";
+import { SUSPENDED_POLL_MS_MIN } from "./limits.ts";
 
-/** Adds Clock.forTimeout(). `waits` has the total time for which calls have waited for a node. */
+/** Adds Clock.suspendable. `waits` has the total time for which calls have waited for a node. */
 export function withTakeoverWaits(clock: Clock, waits: { readonly waitedMs: number }): Clock {
   const now = (): number => clock.now() - waits.waitedMs;
   const setTimer = (delayMs: number, callback: () => void): Timer => {
@@ -14,6 +14,5 @@ export function withTakeoverWaits(clock: Clock, waits: { readonly waitedMs: numb
     let timer = clock.setTimer(delayMs, check);
     return { cancel: () => timer.cancel() };
   };
-  const suspendable = { ...clock, now, setTimer, isSuspendable: true as const };
-  return { ...clock, forTimeout: (timeoutMs) => (timeoutMs === ATTACHED_TIMEOUT_MS_DEFAULT ? suspendable : clock) };
+  return { ...clock, suspendable: { ...clock, now, setTimer, isSuspendable: true } };
 }

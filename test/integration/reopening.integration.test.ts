@@ -107,6 +107,29 @@ test("an attached engine's certificate is reported across a takeover, until that
   await until(async () => (await count()) === 0);
 });
 
+test(
+  "an owner and an attached engine report the same, including the delays of each other's threads",
+  TIMEOUT,
+  async (context) => {
+    const dataDir = path.join(temporaryDirectory(), "data");
+    const engines = [await open(context, dataDir), await open(context, dataDir)];
+    const describe = async (engine: Engine): Promise<unknown> => {
+      const metrics = await engine.metrics();
+      const { threads } = (await engine.maintenance.diagnostics()).members[0]!;
+      const { warnings, certificates, alarms, revision } = await engine.maintenance.status();
+      return {
+        health: engine.health(),
+        status: { warnings, certificates, alarms, revision },
+        metrics: metrics.match(/^# TYPE .*/gm),
+        threads: threads.map(({ thread }) => thread).sort(),
+      };
+    };
+    for (const engine of engines) await until(async () => (await engine.metrics()).includes('thread="process-1"'));
+    await until(async () => (await engines[0]!.metrics()).includes('thread="application"'));
+    assert.deepEqual(await describe(engines[1]!), await describe(engines[0]!));
+  },
+);
+
 test("calls, workers and a takeover work under fake timers, and afterward", TIMEOUT, async (context) => {
   const cwd = writeApplication(`
     import { mock } from "node:test";

@@ -161,7 +161,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a survivor keeps its leases",
     "survivors rejoin",
     /outlived/,
-    [MEMBER, "this.#receive(this.#streams.detach());", "this.#streams.detach();"],
+    [MEMBER, "this.deliver(this.#streams.detach());", "this.#streams.detach();"],
   ],
   ["a survivor's watches are not reset", "survivors rejoin", /missed the recovery/, [MEMBER, '[{ kind: "restored" }]', "[]"]],
   [

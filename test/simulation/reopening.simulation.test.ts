@@ -8,7 +8,7 @@ testScenarios(SCENARIOS);
 
 testMutants("test/simulation/reopening-scenarios.ts", [
   ["a failed member stays failed", SYNCS_FAIL, /stays failed/, [MEMBER, "this.#options.survivesFailures &&", "false &&"]],
-  ["holders are not told", SYNCS_FAIL, /not told/, [MEMBER, "this.#receive(this.#streams.detach());", "this.#streams.detach();"]],
+  ["holders are not told", SYNCS_FAIL, /not told/, [MEMBER, "this.deliver(this.#streams.detach());", "this.#streams.detach();"]],
   ["watches are not resumed", SYNCS_FAIL, /missed or repeated/, [MEMBER, "this.#streams.resume(reads.revision())", "[]"]],
   [
     "watches resume at the present",

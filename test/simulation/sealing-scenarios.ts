@@ -392,7 +392,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     const deployment = await deploy(seed);
     const [last] = deployment.running;
     let hasRunHook = false;
-    internalsOf(last!.engine!)!.closeHooks.push({ onClosed: () => void (hasRunHook = true) });
+    internalsOf(last!.engine!)!.onClosed = () => void (hasRunHook = true);
     deployment.bucket.cutOff.add(last!.process);
     deployment.stop(last!);
     await deployment.until("it has stopped", () => !last!.process.alive, 29_000);

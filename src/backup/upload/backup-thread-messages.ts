@@ -26,12 +26,17 @@ export interface BackupWorkerStart {
   readonly ledger?: ThreadStore | undefined;
 }
 
-/** Sent from the exit listener, after which the application's thread responds to nothing. */
-export interface ExitNotice {
-  readonly kind: "exit";
+export interface ExitTask {
   /** Discovery's DeparturePlan, or undefined if the member stays in its cluster. */
   readonly plan: unknown;
-  /** Delivers a deadline on the monotonic clock once the thread may leave or flush. The response is a warning, or undefined. */
+  /** On the monotonic clock. */
+  readonly deadline: number;
+}
+
+/** Sent from the exit listener, after which the application's thread responds to nothing. */
+export interface ExitNotice extends ExitTask {
+  readonly kind: "exit";
+  /** Gets a warning, or undefined. */
   readonly port: MessagePort;
 }
 

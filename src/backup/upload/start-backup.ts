@@ -11,7 +11,7 @@ import { backupThreadFile, checkThreadFile, hasThreadFile } from "../../thread-f
 import { VERSION } from "../../version.ts";
 import { createCredentialsLoader } from "../buckets/bucket-environment.ts";
 import type { ResolvedBackup } from "../options.ts";
-import type { BackupWorkerStart, ExitNotice, FromBackupWorker, ToBackupWorker } from "./backup-thread-messages.ts";
+import type { BackupWorkerStart, ExitNotice, ExitTask, FromBackupWorker, ToBackupWorker } from "./backup-thread-messages.ts";
 import { threadHeapLimits } from "../../host/memory/node-memory.ts";
 import type { UploadTarget } from "./create-uploader.ts";
 import type { FlushOptions } from "./upload-term.ts";
@@ -29,7 +29,7 @@ const CREDENTIALS_PUSH_MS = 240_000;
 
 export interface ExitWorker {
   /** Sends an ExitNotice, and returns the other end of its port, or the reason why no thread can do the work. */
-  beginExit(plan: unknown): MessagePort | string;
+  beginExit(task: ExitTask): MessagePort | string;
 }
 
 export interface StoreThread extends ExitWorker {
@@ -103,11 +103,11 @@ export async function prepareBackup(options: ThreadOptions): Promise<((host: Bac
 
 /** For an engine without a backup thread. It starts one only at the exit, and only to hand over the vote. */
 export function createExitWorker({ workerUrl }: ThreadOptions, { attach }: NodePort): ExitWorker {
-  const beginExit: ExitWorker["beginExit"] = (plan) => {
+  const beginExit: ExitWorker["beginExit"] = (task) => {
     if (attach === undefined) return `it runs with thread: "inline"; ${CLOSE_ADVICE}`;
     const file = locateThreadFile(workerUrl);
     if (!hasThreadFile(file)) return `${file.href} is missing`;
-    return sendExitNotice(spawnBackupThread(file, attach(), {}), plan);
+    return sendExitNotice(spawnBackupThread(file, attach(), {}), task);
   };
   return { beginExit };
 }
@@ -124,9 +124,9 @@ function spawnBackupThread(file: URL, nodePort: MessagePort, stores: Pick<Backup
   return new Worker(file, { ...options, resourceLimits: threadHeapLimits() });
 }
 
-function sendExitNotice(worker: Worker, plan: unknown): MessagePort {
+function sendExitNotice(worker: Worker, task: ExitTask): MessagePort {
   const { port1, port2: port } = new MessageChannel();
-  worker.postMessage({ kind: "exit", plan, port } satisfies ExitNotice, [port]);
+  worker.postMessage({ kind: "exit", ...task, port } satisfies ExitNotice, [port]);
   return port1;
 }
 
@@ -168,9 +168,9 @@ class BackupThread implements RunningBackup, StoreThread {
     return new Promise((resolve) => this.#flushes.push(resolve));
   }
 
-  beginExit(plan: unknown): MessagePort | string {
+  beginExit(task: ExitTask): MessagePort | string {
     if (this.#worker === undefined) return "its backup has stopped";
-    return sendExitNotice(this.#worker, plan);
+    return sendExitNotice(this.#worker, task);
   }
 
   connectAgent(onPort: (port: MessagePort) => void): void {

@@ -6,7 +6,7 @@ import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import type { EngineError } from "../../errors.ts";
-import type { CallId, FromNode, ToNode, ReadCall } from "../../protocol/messages.ts";
+import type { CallId, FromNode, ToNode, ReadCall, TimedCall } from "../../protocol/messages.ts";
 import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 
 export type RangeReply = FromNode & { readonly kind: "range" };
@@ -32,8 +32,16 @@ export interface ReadWaiter {
   reject(error: EngineError): void;
 }
 
+/** In milliseconds. Undefined stands for an attached engine's default, which a takeover suspends. */
+export type Timeout = number | undefined;
+
+/** A message whose timeout Calls has yet to fill in. */
+export type Unsent<Message = ToNode> = Message extends TimedCall
+  ? Omit<Message, "timeoutMs"> & { readonly timeoutMs: Timeout }
+  : Message;
+
 /** A read's freshness requirements and timeout. */
-export type Freshness = Omit<ReadCall, "call" | "issuedAt">;
+export type Freshness = Omit<Unsent<ReadCall>, "call" | "issuedAt">;
 
 /**
  * Decides how a write is batched, and which reserved capacity it may use.
@@ -55,7 +63,7 @@ export abstract class CallSender {
    * Returns the current tick's batch. The caller packs one command into it, then calls finishWrite().
    * Throws if the call must be rejected.
    */
-  abstract beginWrite(timeoutMs: number, writeClass?: WriteClass): CommandBatch;
+  abstract beginWrite(timeoutMs: Timeout, writeClass?: WriteClass): CommandBatch;
   /** Registers the waiter for the command just packed into the batch from beginWrite(). */
   abstract finishWrite(waiter: WriteWaiter): void;
   /** Reports how many jobs or locks the last write acquires or releases. This may send the batch before the tick ends. */
@@ -64,8 +72,8 @@ export abstract class CallSender {
   abstract read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void;
   /** Sends an unbatched request, whose response has its own kind. */
   abstract request<K extends FromNode["kind"]>(
-    timeoutMs: number,
-    createRequest: (call: CallId) => ToNode,
+    timeoutMs: Timeout,
+    createRequest: (call: CallId) => Unsent,
     isWrite?: boolean,
   ): InFlightCall<K>;
   /** Sends a one-way message, in order, at the end of the tick. */
@@ -73,7 +81,7 @@ export abstract class CallSender {
   /** Abandons a request. Its promise never settles. */
   abstract cancel(call: CallId): void;
 
-  range(request: Omit<ToNode & { readonly kind: "range" }, "kind" | "call">): InFlightCall<"range"> {
+  range(request: Omit<Unsent<ToNode & { readonly kind: "range" }>, "kind" | "call">): InFlightCall<"range"> {
     return this.request(request.timeoutMs, (call) => ({ kind: "range", call, ...request }));
   }
 
@@ -85,20 +93,20 @@ export abstract class CallSender {
     return this.request(options.timeoutMs, (call) => ({ kind: "readTxn", call, txn, maxBytes, ...options }));
   }
 
-  members(timeoutMs: number): InFlightCall<"members"> {
+  members(timeoutMs: Timeout): InFlightCall<"members"> {
     return this.request(timeoutMs, (call) => ({ kind: "members", call, timeoutMs }));
   }
 
   /** If `to` is undefined, the most up-to-date voter takes over. */
-  moveLeader(to: string | undefined, timeoutMs: number): InFlightCall<"leaderMoved"> {
+  moveLeader(to: string | undefined, timeoutMs: Timeout): InFlightCall<"leaderMoved"> {
     return this.request(timeoutMs, (call) => ({ kind: "moveLeader", call, to, timeoutMs }), true);
   }
 
-  changeMember(change: ClusterChange, timeoutMs: number): InFlightCall<"memberChanged"> {
+  changeMember(change: ClusterChange, timeoutMs: Timeout): InFlightCall<"memberChanged"> {
     return this.request(timeoutMs, (call) => ({ kind: "changeMember", call, change, timeoutMs }), true);
   }
 
-  inspect(timeoutMs: number): InFlightCall<"inspect"> {
+  inspect(timeoutMs: Timeout): InFlightCall<"inspect"> {
     return this.request(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs }));
   }
 
@@ -106,7 +114,7 @@ export abstract class CallSender {
    * Requests the next chunk of a snapshot. A `snapshot` of 0 starts a new one, which that call's ID
    * then identifies.
    */
-  snapshot(snapshot: CallId, timeoutMs: number, etcdClusterId?: string): InFlightCall<"snapshot"> {
+  snapshot(snapshot: CallId, timeoutMs: Timeout, etcdClusterId?: string): InFlightCall<"snapshot"> {
     return this.request(timeoutMs, (call) => ({ kind: "snapshot", call, snapshot, timeoutMs, etcdClusterId }));
   }
 }

@@ -21,6 +21,8 @@ import {
   type InFlightCall,
   type Freshness,
   type ReadWaiter,
+  type Timeout,
+  type Unsent,
   type WriteWaiter,
   type WriteClass,
 } from "./call-sender.ts";
@@ -69,6 +71,8 @@ export interface CallsOptions {
   readonly maxUserResultBytes?: number | undefined;
   /** The first call ID; defaults to 1. Threads that share a node must use distinct IDs. */
   readonly firstCall?: CallId | undefined;
+  /** Stands in for an undefined Timeout. */
+  readonly timeoutMs?: number;
   /** As in NodePort. */
   isAwaitingNode?(): boolean;
   post(messages: readonly ToNode[]): void;
@@ -79,7 +83,7 @@ interface OpenWriteBatch {
   readonly waiters: WriteWaiter[];
   /** For each waiter, whether its command has a caller. */
   readonly hasCaller: boolean[];
-  readonly timeoutMs: number;
+  readonly timeoutMs: Timeout;
   readonly isAuthChange: boolean;
   readonly featureLevel: number;
 }
@@ -96,7 +100,7 @@ export class Calls extends CallSender {
   readonly #options: CallsOptions;
   readonly #valueFetcher: ValueFetcher;
   readonly #calls = new Map<CallId, PendingCall>();
-  #outbox: ToNode[] = [];
+  #outbox: Unsent[] = [];
   #writes: OpenWriteBatch | undefined;
   /** A separate batch for writes that must not queue behind others, such as lease keep-alives. */
   #urgentWrites: OpenWriteBatch | undefined;
@@ -153,7 +157,7 @@ export class Calls extends CallSender {
     this.#isolateAboveBytes = 2 * bytes;
   }
 
-  beginWrite(timeoutMs: number, writeClass: WriteClass = "normal"): CommandBatch {
+  beginWrite(timeoutMs: Timeout, writeClass: WriteClass = "normal"): CommandBatch {
     this.#admit(reserveForWrite(writeClass));
     const isUrgent = writeClass === "renewal";
     const isLeased = writeClass === "leased";
@@ -245,8 +249,8 @@ export class Calls extends CallSender {
   }
 
   request<K extends FromNode["kind"]>(
-    timeoutMs: number,
-    createRequest: (call: CallId) => ToNode,
+    timeoutMs: Timeout,
+    createRequest: (call: CallId) => Unsent,
     isWrite = false,
   ): InFlightCall<K> {
     return this.requestWithId(this.#nextCallId++, timeoutMs, createRequest, isWrite);
@@ -255,18 +259,18 @@ export class Calls extends CallSender {
   /** Like request(), with an ID from newId(). `reserve` overrides the default for the call's kind. */
   requestWithId<K extends FromNode["kind"]>(
     call: CallId,
-    timeoutMs: number,
-    createRequest: (call: CallId) => ToNode,
+    timeoutMs: Timeout,
+    createRequest: (call: CallId) => Unsent,
     isWrite: boolean,
     reserve?: number,
   ): InFlightCall<K> {
     const request = createRequest(call);
-    this.#admit(reserve ?? reserveForCall(request));
+    this.#admit(reserve ?? reserveForCall(request as ToNode));
     const reply = new Promise<FromNode & { readonly kind: K }>((resolve) => {
       this.#pendingCount++;
       this.#addBatch(call, timeoutMs, 1, {
         isWrite,
-        isWaiting: isWaitingCall(request),
+        isWaiting: isWaitingCall(request as ToNode),
         fail: (error) => resolve(rejectWithCallerStack(error)),
         succeed: (message) => resolve(message as FromNode & { readonly kind: K }),
       });
@@ -362,7 +366,7 @@ export class Calls extends CallSender {
   /**
    * Sends a batch from within collectBatches(). `count` admitted callers await its single response, and each needs its own error.
    */
-  sendBatch(batch: CallHandlers & { timeoutMs: number; count: number; message(call: CallId): ToNode }): void {
+  sendBatch(batch: CallHandlers & { timeoutMs: Timeout; count: number; message(call: CallId): Unsent }): void {
     const call = this.#nextCallId++;
     this.#addBatch(call, batch.timeoutMs, batch.count, batch);
     this.#outbox.push(batch.message(call));
@@ -377,8 +381,12 @@ export class Calls extends CallSender {
     if (this.#outbox.length === 0) return;
     const messages = this.#outbox;
     this.#outbox = [];
-    for (const message of messages) if ("timeoutMs" in message) (message as { issuedAt?: number }).issuedAt = this.#issuedAt;
-    this.#options.post(messages);
+    for (const message of messages) {
+      if (!("timeoutMs" in message)) continue;
+      (message as { issuedAt?: number }).issuedAt = this.#issuedAt;
+      if (message.timeoutMs === undefined) Object.assign(message, { timeoutMs: this.#options.timeoutMs, isDefaultTimeout: true });
+    }
+    this.#options.post(messages as readonly ToNode[]);
   }
 
   #admit(reserve = 0): void {
@@ -390,7 +398,7 @@ export class Calls extends CallSender {
     }
   }
 
-  #post(message: ToNode): void {
+  #post(message: Unsent): void {
     // Seal the open batches first to preserve ordering. A cancellation never refers to an open
     // batch, so it may overtake them; sealing for cancellations would put every lock release in its own log entry.
     if (message.kind !== "cancel") {
@@ -464,12 +472,12 @@ export class Calls extends CallSender {
   }
 
   /** Settles a write when the omitted values of its result have been read. It counts as pending until then. */
-  #fetchOmittedValues(reader: ResultReader, waiter: WriteWaiter, timeoutMs: number, hasCaller: boolean, done: () => void): void {
+  #fetchOmittedValues(reader: ResultReader, waiter: WriteWaiter, timeoutMs: Timeout, hasCaller: boolean, done: () => void): void {
     this.#pendingCount++;
     this.#valueFetcher.add({
       result: reader.bytes(),
       revision: reader.revision,
-      timeoutMs,
+      timeoutMs: timeoutMs ?? this.#options.timeoutMs!,
       maxBytes: (hasCaller ? this.#options.maxUserResultBytes : undefined) ?? this.maxResultBytes,
       isCongested: () => waiter.outlet?.isCongested === true,
       done: (result) => {
@@ -524,7 +532,8 @@ export class Calls extends CallSender {
   }
 
   /** Registers a call whose response `count` callers await. */
-  #addBatch(call: CallId, timeoutMs: number, count: number, handlers: CallHandlers): void {
+  #addBatch(call: CallId, timeout: Timeout, count: number, handlers: CallHandlers): void {
+    const timeoutMs = timeout ?? this.#options.timeoutMs!;
     const { isWrite, isWaiting = false, fail, succeed } = handlers;
     if (this.#sweepTimer === undefined || (this.#isSweepUnref && !isWaiting)) this.#armSweep(isWaiting);
     this.#calls.set(call, {

@@ -4,18 +4,18 @@
  * call.
  */
 import type { ProcessRef } from "../process-ref.ts";
-import { ANY_STALENESS, type FromNode, type CallId, type ToNode } from "../../protocol/messages.ts";
+import { ANY_STALENESS, type FromNode, type CallId } from "../../protocol/messages.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, withOverallTimeout } from "../../errors.ts";
-import type { Clock, Timer } from "../../host/time/clock.ts";
+import { stepTimeoutMs, timeoutClock, type Clock, type Timer } from "../../host/time/clock.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "../../host/async/abort-listeners.ts";
 import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { CALL_OPTIONS, checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, timeoutError } from "../validation.ts";
 import { packingError, rejectionError } from "./rejection-errors.ts";
 import type { Calls } from "./calls.ts";
 import type { CallOptions, ReadOptions } from "../kv.ts";
-import type { CallSender, Freshness, InFlightCall, WriteClass } from "./call-sender.ts";
+import type { CallSender, Freshness, InFlightCall, Timeout, Unsent, WriteClass } from "./call-sender.ts";
 import type { ClientSettings } from "../settings.ts";
 import type { UnaryNodeCall } from "../../protocol/call-table.ts";
 
@@ -25,7 +25,7 @@ export const READ_OPTIONS: ReadonlySet<string> = new Set([...CALL_OPTIONS, ...FR
 
 export interface CommandCall {
   readonly signal: AbortSignal | undefined;
-  readonly timeoutMs: number;
+  readonly timeoutMs: Timeout;
   readonly writeClass?: WriteClass;
   /** Enriches the members' error with context that only the caller has. */
   readonly enrichError?: (error: EngineError) => EngineError;
@@ -43,6 +43,7 @@ export class ClientContext<Sender extends CallSender = Calls> {
   readonly clock: Clock;
   readonly settings: ClientSettings;
   readonly processRef: ProcessRef;
+  readonly defaultTimeout: Timeout;
   /**
    * Set once the client starts closing or its node is gone. Nothing may be served from shared
    * memory after that.
@@ -56,17 +57,18 @@ export class ClientContext<Sender extends CallSender = Calls> {
     this.calls = deps.calls;
     this.clock = deps.clock;
     this.settings = deps.settings;
+    this.defaultTimeout = deps.clock.suspendable === undefined ? deps.settings.timeoutMs : undefined;
   }
 
   /**
    * Returns the effective timeout in milliseconds. Throws if `timeoutMs` is invalid or the signal
    * is already aborted.
    */
-  timeout(timeoutMs: number | undefined, signal: AbortSignal | undefined): number {
+  timeout(timeoutMs: number | undefined, signal: AbortSignal | undefined): Timeout {
     checkTimeout(timeoutMs);
     checkSignal(signal);
     throwIfCallAborted(signal);
-    const effectiveMs = timeoutMs ?? this.settings.timeoutMs;
+    const effectiveMs = timeoutMs ?? this.defaultTimeout;
     return effectiveMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : effectiveMs;
   }
 
@@ -129,7 +131,7 @@ export class ClientContext<Sender extends CallSender = Calls> {
     const { signal } = options;
     const timeoutMs = this.timeout(options.timeoutMs, signal);
     // Processes exchange calls as JSON, in which the kind comes first.
-    const toMessage = (id: CallId): ToNode => Object.assign({ kind: fields.kind, call: id }, fields, { timeoutMs });
+    const toMessage = (id: CallId): Unsent => Object.assign({ kind: fields.kind, call: id }, fields, { timeoutMs });
     const { call, reply } = this.calls.request<Kind>(timeoutMs, toMessage, isWrite);
     return this.cancellable(signal, call, reply, isWrite);
   }
@@ -139,15 +141,16 @@ export class ClientContext<Sender extends CallSender = Calls> {
    * node may not know the level yet, so it is first fetched with a linearizable read. If it is too
    * low, the call rejects with UNSUPPORTED and nothing reaches the log.
    */
-  async withFeatureLevel<T>(level: number, call: CommandCall, send: (remainingMs: number) => Promise<T>): Promise<T> {
-    const { calls, clock } = this;
-    const { timeoutMs } = call;
+  async withFeatureLevel<T>(level: number, call: CommandCall, send: (remainingMs: Timeout) => Promise<T>): Promise<T> {
+    const { calls } = this;
+    const { timeoutMs = this.settings.timeoutMs } = call;
+    const clock = timeoutClock(this.clock, call.timeoutMs);
     const startedAt = clock.now();
     const { members } = await this.request<"members">(call, { kind: "members" });
     calls.featureLevel = Math.max(calls.featureLevel, members.featureLevel);
     if (calls.featureLevel < level) throw rejectionError({ code: "unsupported", max: 0, lease: undefined });
     try {
-      return await send(Math.max(0, Math.ceil(timeoutMs - (clock.now() - startedAt))));
+      return await send(stepTimeoutMs(clock, Math.max(0, Math.ceil(timeoutMs - (clock.now() - startedAt)))));
     } catch (error) {
       throw withOverallTimeout(error, timeoutMs);
     }

@@ -92,7 +92,7 @@ export class LocalMaintenance implements Maintenance {
   snapshot(options: CallOptions = {}): AsyncIterable<Bytes> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
-    return new SnapshotDownload(this.#context, this.#status.node.clusterId, signal, this.#context.timeout(timeoutMs, signal));
+    return new SnapshotDownload(this.#context, this.#status.node.clusterId, signal, this.#context.timeout(timeoutMs, signal)!);
   }
 
   async hash(options: CallOptions & { readonly revision?: number | undefined } = {}): Promise<HashResult> {

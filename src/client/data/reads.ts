@@ -82,7 +82,8 @@ export class LocalReads {
   get(key: Key, options?: ReadOptions): Promise<KeyValue | undefined> {
     try {
       const { settings } = this.#context;
-      if (options === undefined) return this.#get(key, settings.consistency, 0, undefined, settings.timeoutMs, undefined);
+      if (options === undefined)
+        return this.#get(key, settings.consistency, 0, undefined, this.#context.defaultTimeout, undefined);
       const read = this.#context.checkRead(options, READ_OPTIONS);
       if (options.revision !== undefined)
         return this.#getAll([toKey(key)], options.revision, read, options.signal).then(([kv]) => kv);
@@ -97,7 +98,7 @@ export class LocalReads {
     consistency: Consistency,
     minRevision: number,
     maxStalenessMs: number | undefined,
-    timeoutMs: number,
+    timeoutMs: number | undefined,
     signal: AbortSignal | undefined,
   ): Promise<KeyValue | undefined> {
     // Only the node knows how stale its state may be.

@@ -31,7 +31,7 @@ interface AnyTxnResult {
 export function runTransaction(context: SenderContext, input: unknown, options?: CallOptions): Promise<AnyTxnResult> {
   try {
     const call = options === undefined ? undefined : context.checkCall(options);
-    return send(context, toTxnCommand(input), call?.timeoutMs ?? context.settings.timeoutMs, call?.signal);
+    return send(context, toTxnCommand(input), call?.timeoutMs ?? context.defaultTimeout, call?.signal);
   } catch (error) {
     return Promise.reject(packingError(error) as Error);
   }
@@ -43,7 +43,12 @@ function maxBytesOf({ success }: TxnCommand, { maxRequestBytes, isRemote }: Send
   return Math.min(hasJobs ? JOBS_REQUEST_FACTOR * maxRequestBytes : maxRequestBytes, COMMAND_BYTES_MAX);
 }
 
-function send(context: SenderContext, txn: TxnCommand, timeoutMs: number, signal?: AbortSignal): Promise<AnyTxnResult> {
+function send(
+  context: SenderContext,
+  txn: TxnCommand,
+  timeoutMs: number | undefined,
+  signal?: AbortSignal,
+): Promise<AnyTxnResult> {
   const { settings, calls } = context;
   const packed = packTxn(txn, settings.maxTxnOps);
   if (isReadOnly(txn)) {

@@ -35,10 +35,10 @@ export class LocalWrites {
   put(key: Key, value: Value | undefined, options?: AnyPutOptions): Promise<PutResult> {
     try {
       if (options !== undefined) return this.#putWithOptions(key, value, options);
-      const { calls, settings } = this.#context;
+      const { calls, defaultTimeout } = this.#context;
       const keyBytes = toKey(key);
       const valueBytes = toValue(value!);
-      calls.beginWrite(settings.timeoutMs).put(keyBytes, valueBytes);
+      calls.beginWrite(defaultTimeout).put(keyBytes, valueBytes);
       const waiter = new PutWaiter(key);
       calls.finishWrite(waiter);
       return waiter.promise;

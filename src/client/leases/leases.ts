@@ -72,7 +72,7 @@ export class LocalLeases implements Leases {
     }
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     const callClock = timeoutClock(clock, timeoutMs);
-    const deadline = callClock.now() + timeoutMs;
+    const deadline = callClock.now() + (timeoutMs ?? settings.timeoutMs);
     const slot = new LeaseDeadline();
     // Features always pass an ID, so `requestedId` is set.
     const entry: FeatureLease | undefined = isFeatureLease ? { id: requestedId!, caller: this.#caller, slot } : undefined;
@@ -87,7 +87,7 @@ export class LocalLeases implements Leases {
         // The response was slow, perhaps because of a failover. Nothing relies on the lease yet, so
         // restart its TTL.
         sentAt = readClocks(clock);
-        await this.#renew(granted.id, stepTimeoutMs(callClock, timeoutMs, Math.max(1, deadline - callClock.now())), signal);
+        await this.#renew(granted.id, stepTimeoutMs(callClock, Math.max(1, deadline - callClock.now())), signal);
         slot.extend(sentAt, ttlMs);
       }
       const renewal = keepAlive ? { sentAt: sentAt.now, maxAppLagMs, caller: this.#caller } : undefined;
@@ -100,14 +100,14 @@ export class LocalLeases implements Leases {
       return lease;
     } catch (error) {
       onEnded();
-      throw withOverallTimeout(error, timeoutMs);
+      throw withOverallTimeout(error, timeoutMs ?? settings.timeoutMs);
     }
   }
 
   async #grant(
     requestedId: LeaseId | undefined,
     { ttlMs, countsOutages }: { readonly ttlMs: number; readonly countsOutages: boolean },
-    timeoutMs: number,
+    timeoutMs: number | undefined,
     signal: AbortSignal | undefined,
   ): Promise<Grant> {
     const { clock } = this.#context;
@@ -147,7 +147,7 @@ export class LocalLeases implements Leases {
     return { ttlMs: await this.#renew(lease, timeoutMs, signal) };
   }
 
-  async #renew(id: LeaseId, timeoutMs: number, signal: AbortSignal | undefined): Promise<number> {
+  async #renew(id: LeaseId, timeoutMs: number | undefined, signal: AbortSignal | undefined): Promise<number> {
     const ttlMs = await this.#context.command(
       { signal, timeoutMs, writeClass: "renewal" },
       (batch) => batch.renewLeases([id]),

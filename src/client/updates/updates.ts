@@ -102,7 +102,7 @@ class QueuedUpdate {
     this.#queue = queue;
     this.#options = options;
     this.#timeoutMs = options.timeoutMs ?? scope.host.timeoutMs;
-    this.#clock = timeoutClock(scope.host.clock, this.#timeoutMs);
+    this.#clock = timeoutClock(scope.host.clock, options.timeoutMs);
     this.#calledAt = this.#clock.now();
     this.#position = queue.enqueuedCount++;
   }
@@ -118,8 +118,7 @@ class QueuedUpdate {
       if (waiters.size > 1) await this.#cancellation.race(woken);
       assert(waiters.values().next().value === wake, "the updates of a key run one at a time, in order");
       const result = await this.#tryUntilWritten(key, change);
-      const { clock, timeoutMs } = this.#scope.host;
-      this.#queue.advancedAt = timeoutClock(clock, timeoutMs).now();
+      this.#queue.advancedAt = timeoutClock(this.#scope.host.clock, undefined).now();
       return result;
     } finally {
       undo();
@@ -172,8 +171,8 @@ class QueuedUpdate {
   /** Makes a call with the remaining time as its timeout. */
   async #call<T>(call: (options: CallOptions) => Promise<T>): Promise<T> {
     // Round up, because calls share a batch only if their timeouts are equal.
-    const timeoutMs = stepTimeoutMs(this.#clock, this.#timeoutMs, Math.ceil(this.#remainingMs()));
-    if (timeoutMs <= 0) throw this.#timeoutError();
+    const timeoutMs = stepTimeoutMs(this.#clock, Math.ceil(this.#remainingMs()));
+    if (timeoutMs !== undefined && timeoutMs <= 0) throw this.#timeoutError();
     try {
       return await call({ signal: this.#options.signal, timeoutMs });
     } catch (error) {

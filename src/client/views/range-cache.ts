@@ -97,7 +97,7 @@ export class RangeCache {
     const undos = [
       wait.cancelWith(this.#cancellation),
       wait.cancelOnAbort(signal),
-      wait.cancelAfter(timeoutClock(this.#scope.host.clock, timeoutMs), timeoutMs, () =>
+      wait.cancelAfter(timeoutClock(this.#scope.host.clock, options.timeoutMs), timeoutMs, () =>
         timeoutError(message, timeoutMs, "quorum"),
       ),
     ];
@@ -199,7 +199,7 @@ export class RangeCache {
     const { timeoutMs } = this.#scope.host;
     const requestedAt = this.#elapsedNow();
     try {
-      const revision = await this.#readRevision({ timeoutMs });
+      const revision = await this.#readRevision({});
       await this.waitForRevision(revision, { timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - requestedAt)) });
       this.#confirmedAt = requestedAt;
     } finally {

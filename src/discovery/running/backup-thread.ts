@@ -1,3 +1,3 @@
 /** All that the backup thread uses of discovery. */
 export { AgentHost } from "./agent-thread.ts";
-export { departAtExit, type DeparturePlan } from "./exit-departure.ts";
+export { departAtExit } from "./exit-departure.ts";

@@ -21,17 +21,14 @@ export interface DeparturePlan {
 
 export interface ExitResources {
   readonly node: NodeAccess;
-  readonly agentHost: AgentHost | undefined;
+  readonly agentHost: Pick<AgentHost, "agentFor" | "isObsolete"> | undefined;
   /** A string says why this thread cannot upload. The member can then hand over its vote, but not seal. */
   readonly uploader: Uploader | string;
 }
 
 /** Resolves with a warning if the cluster still depends on this member. */
-export async function departAtExit(
-  plan: DeparturePlan,
-  resources: ExitResources,
-  timeoutMs: number,
-): Promise<string | undefined> {
+export async function departAtExit(notice: unknown, resources: ExitResources, timeoutMs: number): Promise<string | undefined> {
+  const plan = notice as DeparturePlan;
   const { node, agentHost, uploader } = resources;
   const { clusterId, role, leader } = node.status.node;
   if (clusterId === "" || (role === "learner" && leader === undefined)) return undefined;

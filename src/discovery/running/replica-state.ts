@@ -7,8 +7,7 @@
  *   starting            ready                   running      start the background work
  *   starting, running   close() leaves          closing      leave or seal, unless a claim was lost
  *   starting, running   ended, or dismissed     closing      close the node, without leaving
- *   any but stopped     the node has stopped    stopped      release the stores, unless the cluster ended
- *   stopped             its files are closed    stopped      if the cluster ended, offer the copy first
+ *   any but stopped     the node has stopped    stopped      none
  */
 
 export interface ReplicaState {
@@ -20,14 +19,14 @@ export interface ReplicaState {
 }
 
 /** A replica is "dismissed" if it was removed, or if another one has sealed its cluster. */
-export type ReplicaEvent = "ready" | "leave" | "ended" | "lost" | "dismissed" | "stopped" | "closed";
+export type ReplicaEvent = "ready" | "leave" | "ended" | "lost" | "dismissed" | "stopped";
 
-export type ReplicaAction = "none" | "start" | "leave" | "close" | "release" | "offerCopy";
+export type ReplicaAction = "none" | "start" | "leave" | "close";
 
 export const INITIAL_REPLICA_STATE: ReplicaState = { phase: "starting", standing: "member", wasReady: false };
 
 export function stepReplica(state: ReplicaState, event: ReplicaEvent): readonly [ReplicaState, ReplicaAction] {
-  const { phase, standing, wasReady } = state;
+  const { phase, standing } = state;
   const isOpen = phase === "starting" || phase === "running";
   switch (event) {
     case "ready":
@@ -42,11 +41,6 @@ export function stepReplica(state: ReplicaState, event: ReplicaEvent): readonly 
     case "dismissed":
       return isOpen ? [{ ...state, phase: "closing" }, "close"] : [state, "none"];
     case "stopped":
-      // The offer of a copy still needs the stores.
-      return [{ ...state, phase: "stopped" }, standing === "ended" ? "none" : "release"];
-    case "closed":
-      if (standing !== "ended") return [state, "none"];
-      // Until the replica is ready, startup offers the copy.
-      return [state, wasReady ? "offerCopy" : "release"];
+      return [{ ...state, phase: "stopped" }, "none"];
   }
 }

@@ -18,7 +18,6 @@ import { AgentProxy } from "./agent-thread.ts";
 import { LedgerAgent } from "./ledger-agent.ts";
 import { INITIAL_REPLICA_STATE, stepReplica, type ReplicaAction, type ReplicaEvent } from "./replica-state.ts";
 import type { Generation, Ledger, MemberRun } from "../ledger/ledger.ts";
-import type { PlannedDeparture } from "../../member/member-exit.ts";
 import type { DeparturePlan } from "./exit-departure.ts";
 import { isOnlyVoter, MemberDeparture } from "./member-departure.ts";
 import { describeUnsealedExit } from "./unsealed-exit.ts";
@@ -45,7 +44,7 @@ export interface ReplicaContext extends Pick<AgentSettings, "epoch" | "recoversA
 
 export class Replica implements Departure {
   readonly node: RunningNode;
-  /** Called when the node has ended. */
+  /** Called when the node has closed, and the stores are no longer needed. */
   onStopped: (() => void) | undefined;
   readonly #context: ReplicaContext;
   readonly #clock: Clock;
@@ -123,13 +122,7 @@ export class Replica implements Departure {
   }
 
   get #members(): NodeStatus["members"]["members"] {
-    const { members } = this.status;
-    return members.members;
-  }
-
-  #log(...record: Parameters<RunningNode["status"]["log"]>): void {
-    const { status } = this.node;
-    status.log(...record);
+    return this.status.members.members;
   }
 
   /** By the configuration that this member knows. */
@@ -191,20 +184,22 @@ export class Replica implements Departure {
   }
 
   stop(): void {
-    const action = this.#step("stopped");
+    this.#step("stopped");
     this.#wakeup.notify();
     this.#agent?.stop();
-    if (action === "release") this.onStopped?.();
   }
 
-  planExit(): PlannedDeparture | undefined {
+  planExit(): DeparturePlan | undefined {
     const agent = this.#agentSettings;
     const mayBeCopy = agent !== undefined && agent.run === undefined;
     if (mayBeCopy || this.#departure.isComplete || this.#state.standing !== "member") return undefined;
     this.onClosing();
     const { peer, electionTimeoutMs } = this.#context.node;
-    const plan: DeparturePlan = { agent, address: peer!.advertise, electionTimeoutMs, isStarted: this.#state.wasReady };
-    return { plan, describeFailure: (reason) => describeUnsealedExit(this.status, reason, this.#context) };
+    return { agent, address: peer!.advertise, electionTimeoutMs, isStarted: this.#state.wasReady };
+  }
+
+  describeFailedExit(reason: string): string | undefined {
+    return describeUnsealedExit(this.status, reason, this.#context);
   }
 
   async leave(timeoutMs: number): Promise<void> {
@@ -219,7 +214,7 @@ export class Replica implements Departure {
     const message = isLast
       ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
       : "failed to leave the cluster";
-    this.#log("warn", message, { reason });
+    this.node.status.log("warn", message, { reason });
   }
 
   /** Completes the seal of an earlier process. See MemberDeparture.finishSeal(). */
@@ -236,16 +231,16 @@ export class Replica implements Departure {
 
   /** Offers the copy at once, because the disk may vanish with this process. */
   async onClosed(): Promise<void> {
-    const action = this.#step("closed");
-    if (action === "offerCopy") await this.#context.offerCopy();
-    if (action !== "none") this.onStopped?.();
+    // Until the replica is ready, startup offers it.
+    if (this.#state.standing === "ended" && this.#state.wasReady) await this.#context.offerCopy();
+    this.onStopped?.();
   }
 
   #close(event: "ended" | "dismissed", reason: string): void {
     if (this.#step(event) !== "close") return;
     // A seal removes all learners, which is routine for a replica that is meant to stay one.
     const isRoutine = event === "dismissed" && (this.#context.node.staysLearner || !this.#state.wasReady);
-    this.#log(isRoutine ? "info" : "error", `this replica will rejoin, because ${reason}`, {});
+    this.node.status.log(isRoutine ? "info" : "error", `this replica will rejoin, because ${reason}`, {});
     this.node.dismiss(reason);
   }
 
@@ -276,7 +271,7 @@ export class Replica implements Departure {
       await request;
     } catch (error) {
       const times = this.#isStopped ? 0 : this.#logLimiter.record(action, this.#clock.now());
-      if (times > 0) this.#log("warn", `failed to ${action}`, { reason: messageOf(error), times });
+      if (times > 0) this.node.status.log("warn", `failed to ${action}`, { reason: messageOf(error), times });
     }
   }
 
@@ -287,7 +282,7 @@ export class Replica implements Departure {
     this.#pruneAt = this.#clock.now() + DISCOVERY_PRUNE_INTERVAL_MS;
     const horizonMs = this.#clock.wallNow() - backup.retentionMs;
     const timelines = await pruneSealedTimelines(ledger, backup.bucket, { current, horizonMs });
-    if (timelines > 0) this.#log("info", "deleted expired timelines of earlier clusters", { timelines });
+    if (timelines > 0) this.node.status.log("info", "deleted expired timelines of earlier clusters", { timelines });
   }
 
   /** A leaderless member closes if its cluster was sealed. The leader keeps the members' addresses in the ledger current. */

@@ -25,6 +25,8 @@ import {
   type InFlightCall,
   type Freshness,
   type ReadWaiter,
+  type Timeout,
+  type Unsent,
   type WriteWaiter,
   type WriteClass,
 } from "../../client/calls/call-sender.ts";
@@ -53,6 +55,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
   readonly maxResultBytes: number;
   readonly #calls: Calls;
   readonly #clock: Clock;
+  readonly #defaultTimeoutMs: number;
   readonly #authCache: AuthCache;
   /** In-flight requests that must be reported to the audit log. */
   readonly #auditedCalls = new Map<CallId, AuditedCall>();
@@ -75,6 +78,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
     this.maxResultBytes = settings.maxResponseBytes;
     this.#calls = calls;
     this.#clock = clock;
+    this.#defaultTimeoutMs = settings.timeoutMs;
     this.#authCache = authCache;
   }
 
@@ -86,7 +90,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
     this.#calls.featureLevel = level;
   }
 
-  beginWrite(timeoutMs: number, writeClass?: WriteClass): CommandBatch {
+  beginWrite(timeoutMs: Timeout, writeClass?: WriteClass): CommandBatch {
     this.#checkOpen();
     this.#authCache.openInBackground();
     if (this.caller.alwaysAuthorize === true) this.#authCache.initSecret();
@@ -131,13 +135,13 @@ export class UserCalls extends CallSender implements WatchPermissions {
   }
 
   request<K extends FromNode["kind"]>(
-    timeoutMs: number,
-    createRequest: (call: CallId) => ToNode,
+    timeoutMs: Timeout,
+    createRequest: (call: CallId) => Unsent,
     isWrite = false,
   ): InFlightCall<K> {
     this.#checkOpen();
     const call = this.#calls.newId();
-    const request = createRequest(call);
+    const request = createRequest(call) as ToNode;
     const required = permissionsForCall(request);
     const { audit } = this.#authCache;
     const audited = audit && new AuditedCall(audit, this.caller, request, required);
@@ -155,7 +159,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
     call: CallId,
     message: ToNode,
     required: readonly RequiredPermission[],
-    timeoutMs: number,
+    timeoutMs: Timeout,
     isWrite: boolean,
   ): Reply<K> {
     const send = (): Reply<K> => {
@@ -246,9 +250,10 @@ export class UserCalls extends CallSender implements WatchPermissions {
     throw error;
   }
 
-  #admitWithin(timeoutMs: number, required: readonly RequiredPermission[], mustCatchUp: boolean): Promise<void> {
+  #admitWithin(timeout: Timeout, required: readonly RequiredPermission[], mustCatchUp: boolean): Promise<void> {
+    const timeoutMs = timeout ?? this.#defaultTimeoutMs;
     return new Promise((resolve, reject) => {
-      const timer = timeoutClock(this.#clock, timeoutMs).setTimer(Math.min(timeoutMs, TIMER_MS_MAX), () => {
+      const timer = timeoutClock(this.#clock, timeout).setTimer(Math.min(timeoutMs, TIMER_MS_MAX), () => {
         const message = `timed out after ${timeoutMs} ms waiting for the leader to confirm the user's permissions`;
         reject(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "leader" }));
       });

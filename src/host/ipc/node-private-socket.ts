@@ -61,12 +61,13 @@ export class PrivateListener {
     }
   }
 
-  /** Established connections stay open. */
+  /** Idempotent. Established connections stay open. */
   close(): void {
     clearTimeout(this.#retryTimer);
     // If the directory has been moved, the path may lead to another listener's file. A leftover is replaced by the next listener.
     if (this.#fileId !== undefined && bestEffort(() => identifyFile(this.#file)) === this.#fileId)
       bestEffort(() => rmSync(this.#file));
+    this.#fileId = undefined;
     this.#server.close();
     this.#authenticator?.close();
   }

@@ -3,7 +3,8 @@
  * rejection or an empty event loop. No promise or timer runs by then, but other threads do, so this one can block on them.
  */
 import { writeSync } from "node:fs";
-import { receiveMessageOnPort, type MessagePort } from "node:worker_threads";
+import { isMainThread, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
+import type { Clock } from "../time/clock.ts";
 import { createNodeClock } from "../time/node-clock.ts";
 import { bestEffort } from "../best-effort.ts";
 import type { Undo } from "../async/cancellation.ts";
@@ -18,16 +19,42 @@ const EXIT_STAGES = ["leases", "members", "openings", "takeovers"] as const;
 /** Work that yields whenever it must wait, so that the handlers of one stage wait at the same time. */
 export type ExitSteps<Result = void> = Generator<void, Result, void>;
 
-interface ExitHandler {
+export interface ExitHandler {
   readonly stage: (typeof EXIT_STAGES)[number];
   run(exit: Exit): ExitSteps;
 }
 
 /** The waits of one exit, all of which end by its deadline. */
 export class Exit {
-  readonly #clock = createNodeClock();
   /** On the monotonic clock, which the threads of a process share. */
-  readonly deadline: number = this.#clock.now() + EXIT_WAIT_MS_MAX;
+  readonly deadline: number;
+  readonly endsProcess: boolean = isMainThread;
+  readonly #clock: Clock;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+    this.deadline = clock.now() + EXIT_WAIT_MS_MAX;
+  }
+
+  /** Runs the handlers. The caller waits for EXIT_POLL_MS at each yield. */
+  *run(handlers: Iterable<ExitHandler>): ExitSteps {
+    const advance = ({ stage, steps }: { readonly stage: string; readonly steps: ExitSteps }): boolean => {
+      try {
+        return steps.next().done === false;
+      } catch (error) {
+        // An exception would change the exit status, and skip the application's own listeners.
+        this.warn(`a step of the exit has failed (${stage}): ${(error instanceof Error && error.stack) || String(error)}`);
+        return false;
+      }
+    };
+    const started = [...handlers].map(({ stage, run }) => ({ stage, steps: run(this) })).filter(advance);
+    for (const stage of EXIT_STAGES)
+      for (let waiting = started.filter((each) => each.stage === stage); (waiting = waiting.filter(advance)).length > 0;) yield;
+  }
+
+  warn(message: string | undefined): void {
+    if (message !== undefined) printAtExit(message);
+  }
 
   *waitUntil(isDone: () => boolean, timeoutMs: number = EXIT_WAIT_MS_MAX): ExitSteps {
     const until = Math.min(this.deadline, this.#clock.now() + timeoutMs);
@@ -58,28 +85,13 @@ interface Registry {
 
 const globals = globalThis as { [REGISTRY]?: Registry };
 
-/** Returns whether steps remain. An exception would change the exit status, and skip the application's own listeners. */
-function advance({ stage, steps }: Pick<ExitHandler, "stage"> & { readonly steps: ExitSteps }): boolean {
-  try {
-    return steps.next().done === false;
-  } catch (error) {
-    printAtExit(`a step of the exit has failed (${stage}): ${(error instanceof Error && error.stack) || String(error)}`);
-    return false;
-  }
-}
-
 function runHandlers(): void {
   const registry = globals[REGISTRY];
   // An earlier listener may have closed the last client.
   if (registry === undefined) return;
   registry.isRunning = true;
-  const exit = new Exit();
-  const started = [...registry.handlers].map(({ stage, run }) => ({ stage, steps: run(exit) })).filter(advance);
   const neverNotified = new Int32Array(new SharedArrayBuffer(4));
-  for (const stage of EXIT_STAGES) {
-    let waiting = started.filter((handler) => handler.stage === stage);
-    while ((waiting = waiting.filter(advance)).length > 0) Atomics.wait(neverNotified, 0, 0, EXIT_POLL_MS);
-  }
+  for (const _ of new Exit(createNodeClock()).run(registry.handlers)) Atomics.wait(neverNotified, 0, 0, EXIT_POLL_MS);
   registry.isRunning = false;
 }
 

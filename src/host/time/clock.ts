@@ -18,9 +18,9 @@ export interface Clock {
   elapsedNow?(): number;
   /** Returns the total time for which this thread's event loop has not been idle. Absent if time is virtual. */
   busyMs?(): number;
-  /** See timeoutClock(). Absent if all time counts. */
-  forTimeout?(timeoutMs: number): Clock;
-  /** Set on the clock that forTimeout() returns for such a timeout. */
+  /** A clock that stands still during a takeover. Present only if that suspends the client's default timeout. */
+  readonly suspendable?: Clock;
+  /** Set on such a clock. */
   readonly isSuspendable?: true;
   /** Calls `callback` once, no earlier than `delayMs` from now. */
   setTimer(delayMs: number, callback: () => void): Timer;
@@ -60,14 +60,14 @@ export function raceTimer<T>(clock: Clock, ms: number, work: Promise<T>): Promis
   });
 }
 
-/** Returns the clock that measures a call's timeout. For an attached engine's default, it stands still during a takeover. */
-export function timeoutClock(clock: Clock, timeoutMs: number): Clock {
-  return clock.forTimeout?.(timeoutMs) ?? clock;
+/** Returns the clock that measures a call's timeout. `timeoutMs` is undefined if the caller has set none. */
+export function timeoutClock(clock: Clock, timeoutMs: number | undefined): Clock {
+  return timeoutMs === undefined ? (clock.suspendable ?? clock) : clock;
 }
 
-/** Returns the timeout of a call's next step. One that a takeover suspends is recognized by its value, so it stays whole. */
-export function stepTimeoutMs(clock: Clock, timeoutMs: number, remainingMs: number): number {
-  return clock.isSuspendable === true && remainingMs > 0 ? timeoutMs : remainingMs;
+/** Returns the timeout of a call's next step. If a takeover suspends the call's, the step has the default timeout too. */
+export function stepTimeoutMs(clock: Clock, remainingMs: number): number | undefined {
+  return clock.isSuspendable === true && remainingMs > 0 ? undefined : remainingMs;
 }
 
 /** Returns a clock whose timers do not keep the process alive. */

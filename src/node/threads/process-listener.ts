@@ -26,7 +26,7 @@ import {
   type StandbyNotice,
   type ToProcess,
 } from "../../protocol/processes/process-messages.ts";
-import { Succession } from "../../protocol/processes/succession.ts";
+import { Succession } from "../../protocol/succession.ts";
 import type { Attachment, AttachmentPort, Attachments } from "./attachments.ts";
 import type { Clock } from "../../host/time/clock.ts";
 
@@ -59,14 +59,17 @@ export interface ListenerNode {
   notifyHost(message: FromNode): void;
 }
 
+/** The simulator has its own sockets. */
+type Listen = (...args: ConstructorParameters<typeof PrivateListener>) => Pick<PrivateListener, "close">;
+
 export class ProcessListener {
-  readonly #listener: PrivateListener;
+  readonly #listener: Pick<PrivateListener, "close">;
   readonly #connections = new Map<Socket, AttachedProcess>();
   readonly #succession: Succession;
   #isAccepting: boolean;
 
   /** Starts listening. A failure is logged, and leaves the node to this process alone. */
-  constructor(options: ProcessListenerOptions, node: ListenerNode) {
+  constructor(options: ProcessListenerOptions, node: ListenerNode, listen: Listen = (...args) => new PrivateListener(...args)) {
     const { directory } = options;
     const succession = (this.#succession = new Succession(options.succession));
     const candidates = new StandbyCandidates();
@@ -85,7 +88,7 @@ export class ProcessListener {
       socket.once("close", () => this.#connections.delete(socket));
       if (this.#isAccepting) connection.accept();
     };
-    this.#listener = new PrivateListener(`${directory}/${NODE_SOCKET}`, onConnection, warn);
+    this.#listener = listen(`${directory}/${NODE_SOCKET}`, onConnection, warn);
   }
 
   accept(): void {
@@ -95,6 +98,7 @@ export class ProcessListener {
 
   /** A write to a connection that its process has closed fails by the next iteration of the event loop (succession.ts). */
   async callRoll(clock: Clock): Promise<void> {
+    this.#listener.close();
     for (const connection of this.#connections.values()) connection.pong();
     await new Promise<void>((resolve) => clock.defer(() => clock.defer(resolve)));
     for (const [socket, connection] of this.#connections) if (!socket.writable) connection.leaveSuccession();

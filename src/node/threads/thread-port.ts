@@ -10,6 +10,7 @@ import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
 import { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import { getTransferList } from "./attached-port.ts";
 import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";
+import { Succession } from "../../protocol/succession.ts";
 import { threadHeapLimits } from "../../host/memory/node-memory.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-files.ts";
@@ -65,6 +66,7 @@ export function openNodeThread(
       onExit = callback;
     },
     canRevokeAtExit: true,
+    succession: listener && new Succession(listener.succession),
     hasStopped: () => Atomics.load(hasStopped, 0) === 1 || worker.threadId === -1,
     ref: () => worker.ref(),
     unref: () => worker.unref(),

@@ -37,7 +37,7 @@ export async function reconnectToNode(options: ReconnectOptions): Promise<Proces
 
 /** `connect` is called once at the start, and again whenever its connection has ended or it has failed. */
 export function createLocalRouter(
-  { clock, random, patience }: Pick<RouterOptions, "clock" | "random" | "patience">,
+  { clock, random, patienceMs }: Pick<RouterOptions, "clock" | "random" | "patienceMs">,
   connect: () => Promise<ProcessConnection>,
   listener: RouterListener,
 ): Router {
@@ -60,7 +60,7 @@ export function createLocalRouter(
   };
   const never = Number.POSITIVE_INFINITY;
   const options = { clock, random, dial, addresses, pingTimeoutMs: never, connectTimeoutMs: never, log: () => {} };
-  return new Router({ ...options, patience, isTrusted: true }, listener);
+  return new Router({ ...options, patienceMs, isTrusted: true }, listener);
 }
 
 function waitUntilCaughtUp(connection: ProcessConnection): Promise<void> {

@@ -40,6 +40,9 @@ export interface ProcessConnectionOptions {
   readonly signal: AbortSignal;
   /** Called if the listener belongs to another user. */
   readonly onDenied?: (() => void) | undefined;
+  /** The simulator has its own sockets and processes. */
+  readonly connect?: typeof connectPrivately | undefined;
+  readonly processKey?: string | undefined;
 }
 
 /**
@@ -48,11 +51,11 @@ export interface ProcessConnectionOptions {
  */
 export function openProcessConnection(options: ProcessConnectionOptions): Promise<ProcessConnection | undefined> {
   return new Promise((resolve, reject) => {
-    const { directory, signal, onDenied } = options;
+    const { directory, signal, onDenied, connect = connectPrivately } = options;
     if (signal.aborted) return resolve(undefined);
     let socket: Socket;
     try {
-      socket = connectPrivately(`${directory}/${NODE_SOCKET}`, () => {
+      socket = connect(`${directory}/${NODE_SOCKET}`, () => {
         const connection: ProcessConnection = new ProcessConnection(socket, options, (error) =>
           error === undefined ? resolve(connection) : reject(error),
         );
@@ -90,6 +93,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   /** Whether the node has acknowledged close(). */
   isReleased = false;
   readonly #socket: Socket;
+  readonly #processKey: string;
   readonly #onHandshake: (error?: EngineError) => void;
   #firstCall = 0;
   /** The frames that wait for flush(). */
@@ -98,8 +102,10 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   /** The node's own status, while `status` reports its silence. */
   #statusBeforeSilence: NodeStatus | undefined;
 
-  constructor(socket: Socket, { isSuccessor }: ProcessConnectionOptions, onHandshake: (error?: EngineError) => void) {
+  constructor(socket: Socket, options: ProcessConnectionOptions, onHandshake: (error?: EngineError) => void) {
     super();
+    const { isSuccessor, processKey = ownProcessKey() } = options;
+    this.#processKey = processKey;
     this.#socket = socket;
     this.#onHandshake = onHandshake;
     const reader = new ProcessFrameReader(Number.POSITIVE_INFINITY);
@@ -121,11 +127,11 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     );
     // A standby thread relies on Node.js to queue messages while it has no listener.
     const canStandBy = isSuccessor && RUNTIME === "Node.js";
-    this.#write({ kind: "hello", protocol: PROCESS_PROTOCOL, isSuccessor, canStandBy, processKey: ownProcessKey() });
+    this.#write({ kind: "hello", protocol: PROCESS_PROTOCOL, isSuccessor, canStandBy, processKey });
   }
 
   get isInHostProcess(): boolean {
-    return this.host.processKey === ownProcessKey();
+    return this.host.processKey === this.#processKey;
   }
 
   /** Unlike `isEnded`, this is not true yet while the node acknowledges close(). */
@@ -240,6 +246,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
   #toNodeCall(call: ToNode): ToNode {
     if (call.kind === "watchCredit") return { ...call, watches: Array.from(call.watches, (id) => this.#toNodeId(id)) };
     if (call.kind === "watchProgress") return { ...call, watch: this.#toNodeId(call.watch) };
+    if (call.kind === "threadReport") return { ...call, sender: this.#toNodeId(call.sender) };
     if (!("call" in call)) return call;
     const id = this.#toNodeId(call.call);
     if (call.kind === "write") return { ...call, call: id, inSessions: readBatchSession(call.record) !== undefined };

@@ -39,8 +39,8 @@ export const INTERNAL_CALL_ID_FIRST: number = 2 ** 52;
 export interface RouterOptions extends ConnectionManagerOptions {
   /** Whether the calls are an application's own, and bypass a server's validation and authentication. */
   readonly isTrusted?: boolean;
-  /** Makes calls with exactly this timeout outlast a lost connection. Up to `maxMs` without one does not count toward it. */
-  readonly patience?: { readonly maxMs: number; readonly timeoutMs: number } | undefined;
+  /** Up to this long without a connection does not count toward the timeout of a call with `isDefaultTimeout`. */
+  readonly patienceMs?: number | undefined;
 }
 
 export interface RouterListener {
@@ -121,7 +121,7 @@ export class Router implements ConnectionConsumer {
     return this.#calls.size > this.#internalCalls;
   }
 
-  /** Whether timeouts are suspended. See RouterOptions.patience. */
+  /** Whether timeouts are suspended. See RouterOptions.patienceMs. */
   get isPatient(): boolean {
     return this.#options.clock.now() < this.#patientUntil;
   }
@@ -133,12 +133,12 @@ export class Router implements ConnectionConsumer {
   }
 
   get #patientUntil(): number {
-    const { patience } = this.#options;
-    return patience === undefined || this.#lostAt === undefined ? Number.NEGATIVE_INFINITY : this.#lostAt + patience.maxMs;
+    const { patienceMs } = this.#options;
+    return patienceMs === undefined || this.#lostAt === undefined ? Number.NEGATIVE_INFINITY : this.#lostAt + patienceMs;
   }
 
   #outlastsOutage({ call }: RoutedCall): boolean {
-    return this.isPatient && call.timeoutMs === this.#options.patience!.timeoutMs;
+    return this.isPatient && call.isDefaultTimeout === true;
   }
 
   /** Each call starts afresh, because a blocked thread may have noticed the loss only after the call's timeout. */

@@ -89,16 +89,17 @@ export class CacheCalls {
   async runToEnd(command: CacheCommand, call: CallOptions | undefined): Promise<CacheResult> {
     const { context } = this.#calls;
     const signal = call?.signal;
-    const timeoutMs = context.timeout(call?.timeoutMs, signal);
-    const clock = timeoutClock(context.clock, timeoutMs);
+    const timeoutMs = context.timeout(call?.timeoutMs, signal) ?? context.settings.timeoutMs;
+    const clock = timeoutClock(context.clock, call?.timeoutMs);
     const deadline = clock.now() + timeoutMs;
     let { outcome, number } = await this.run(command, call, (result) => result);
     try {
       for (let steps = 1; outcome === "again";) {
-        const remainingMs = stepTimeoutMs(clock, timeoutMs, Math.min(timeoutMs, Math.ceil(deadline - clock.now())));
+        const remainingMs = Math.min(timeoutMs, Math.ceil(deadline - clock.now()));
         if (remainingMs <= 0) throw timeoutError(`the cache did not finish within ${timeoutMs} ms`, timeoutMs, "queue");
         if (command.kind === "deletePrefix") steps = Math.min(2 * steps, DELETE_STEPS_IN_FLIGHT_MAX);
-        const step = async (): Promise<CacheResult> => this.run(command, { signal, timeoutMs: remainingMs }, (result) => result);
+        const options = { signal, timeoutMs: stepTimeoutMs(clock, remainingMs) };
+        const step = async (): Promise<CacheResult> => this.run(command, options, (result) => result);
         for (const result of await Promise.all(Array.from({ length: steps }, step))) {
           number += result.number;
           if (result.outcome !== "again") ({ outcome } = result);

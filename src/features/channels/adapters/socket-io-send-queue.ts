@@ -90,7 +90,7 @@ export class SocketIoSendQueue implements ScopedResource {
   /** Publishes small messages ahead of the queue. Resolves with the number of subscribers. */
   async sendNow(messages: readonly object[], from: string, to: string = EVERYONE): Promise<number> {
     const parts = messages.flatMap((message) => this.#split(message, from, to));
-    return await publisherOf(this.#scope).addBatch(this.#key, parts, this.#scope.host.timeoutMs);
+    return await publisherOf(this.#scope).addBatch(this.#key, parts, undefined);
   }
 
   /** Waits for what is queued. */
@@ -121,7 +121,7 @@ export class SocketIoSendQueue implements ScopedResource {
     const accepted = new Set<Promise<void>>();
     try {
       for (const part of parts) {
-        accepted.add(publisher.add(this.#key, part, part.length, this.#scope.host.timeoutMs));
+        accepted.add(publisher.add(this.#key, part, part.length, undefined));
         if ((this.#windowBytes += part.length) < OUTBOX_WINDOW_BYTES) continue;
         await Promise.all(accepted);
         accepted.clear();

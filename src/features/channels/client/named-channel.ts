@@ -55,7 +55,7 @@ export class NamedChannel<In, Out> implements Channel<In, Out> {
   // Not async, so that the messages of a batch can share its promise.
   publish(message: In, options?: CallOptions): Promise<void> {
     try {
-      return options === undefined ? this.#publish(message, this.#scope.host.timeoutMs) : this.#publishWithin(message, options);
+      return options === undefined ? this.#publish(message, undefined) : this.#publishWithin(message, options);
     } catch (error) {
       return Promise.reject(error as Error);
     }
@@ -69,19 +69,19 @@ export class NamedChannel<In, Out> implements Channel<In, Out> {
     const undoAbort = wait.cancelOnAbort(signal, (reason) => {
       return new EngineError("ABORTED", "publish was aborted", { reason }, { ...outcome, cause: reason });
     });
-    const undoTimeout = wait.cancelAfter(timeoutClock(this.#scope.host.clock, timeoutMs), timeoutMs, () => {
+    const undoTimeout = wait.cancelAfter(timeoutClock(this.#scope.host.clock, options.timeoutMs), timeoutMs, () => {
       return new EngineError("TIMEOUT", `publish timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }, outcome);
     });
     try {
       wait.throwIfCancelled();
-      await wait.race(this.#publish(message, timeoutMs));
+      await wait.race(this.#publish(message, options.timeoutMs));
     } finally {
       undoAbort();
       undoTimeout();
     }
   }
 
-  #publish(message: In, timeoutMs: number): Promise<void> {
+  #publish(message: In, timeoutMs: number | undefined): Promise<void> {
     if (this.#scope.isClosed) throw closedError("client");
     let encoded: string | Buffer;
     try {

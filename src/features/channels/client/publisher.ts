@@ -2,6 +2,7 @@
  * Batches a client's messages and sends them in order, one window at a time. What is published while a window is in flight
  * joins the next one, so batches grow with the load, and a lone message does not wait.
  */
+import type { Timeout } from "../../../client/calls/call-sender.ts";
 import { stepTimeoutMs, timeoutClock } from "../../../host/time/clock.ts";
 import type { InternalCalls } from "../../../client/internal-calls.ts";
 import { FlowWindow } from "../../../core/flow-window.ts";
@@ -33,7 +34,7 @@ const PUBLISHER_CALLS_MAX = 256;
 /** Messages to one channel, which share a promise, or one part of a message. */
 class PendingBatch {
   readonly key: string;
-  readonly timeoutMs: number;
+  readonly timeoutMs: Timeout;
   readonly createdAt: number;
   readonly part: MessagePart | undefined;
   readonly accepted: Promise<void>;
@@ -44,7 +45,7 @@ class PendingBatch {
   bytes: number;
   subscribers = 0;
 
-  constructor(key: string, timeoutMs: number, now: number, part?: MessagePart) {
+  constructor(key: string, timeoutMs: Timeout, now: number, part?: MessagePart) {
     this.key = key;
     this.timeoutMs = timeoutMs;
     this.createdAt = now;
@@ -101,7 +102,7 @@ export class Publisher implements ScopedResource {
   }
 
   /** `bytes` is the size of the message, which must not change afterward. Throws OVERLOADED. */
-  add(key: string, message: string | Uint8Array, bytes: number, timeoutMs: number, startsBatch = false): Promise<void> {
+  add(key: string, message: string | Uint8Array, bytes: number, timeoutMs: Timeout, startsBatch = false): Promise<void> {
     const { clock, maxRequestBytes } = this.#scope.host;
     const isLarge = bytes > CHANNEL_WHOLE_MESSAGE_BYTES_MAX;
     const max = withLargeMessage(PUBLISHER_PENDING_BYTES_MAX, this.#hasLargeMessage || isLarge);
@@ -128,7 +129,7 @@ export class Publisher implements ScopedResource {
   }
 
   /** The member accepts the message with its last part, and only if it has all others. */
-  async #addParts(key: string, message: string | Uint8Array, timeoutMs: number): Promise<void> {
+  async #addParts(key: string, message: string | Uint8Array, timeoutMs: Timeout): Promise<void> {
     const { clock, random, maxRequestBytes } = this.#scope.host;
     const parts = splitMessage(randomId(random), typeof message === "string" ? Buffer.from(message) : message, maxRequestBytes);
     await Promise.all(
@@ -143,7 +144,7 @@ export class Publisher implements ScopedResource {
   }
 
   /** Publishes a few small messages, which arrive together or not at all. Resolves with the number of subscribers. */
-  async addBatch(key: string, messages: readonly Uint8Array[], timeoutMs: number): Promise<number> {
+  async addBatch(key: string, messages: readonly Uint8Array[], timeoutMs: Timeout): Promise<number> {
     const accepted = messages.map(async (message, at) => this.add(key, message, message.length, timeoutMs, at === 0));
     const batch = this.#queue.at(-1);
     await Promise.all(accepted);
@@ -174,12 +175,12 @@ export class Publisher implements ScopedResource {
 
   /** Settles the batch, and resolves with whether it was accepted. */
   async #send(batch: PendingBatch): Promise<boolean> {
-    const { timeoutMs, createdAt } = batch;
-    const clock = timeoutClock(this.#scope.host.clock, timeoutMs);
-    const remainingMs = stepTimeoutMs(clock, timeoutMs, Math.ceil(timeoutMs - (clock.now() - createdAt)));
+    const { timeoutMs = this.#scope.host.timeoutMs, createdAt } = batch;
+    const clock = timeoutClock(this.#scope.host.clock, batch.timeoutMs);
+    const remainingMs = Math.ceil(timeoutMs - (clock.now() - createdAt));
     try {
       if (remainingMs < 0) throw timeoutError(`publish timed out after ${timeoutMs} ms`, timeoutMs, "queue");
-      const fields = { batch: batch.pack(), timeoutMs: Math.min(remainingMs, Number.MAX_SAFE_INTEGER) };
+      const fields = { batch: batch.pack(), timeoutMs: stepTimeoutMs(clock, Math.min(remainingMs, Number.MAX_SAFE_INTEGER)) };
       const { calls } = this.#scope.internalCalls.context;
       const { reply } = calls.request<"publish">(fields.timeoutMs, (call) => ({ kind: "publish", call, ...fields }), true);
       batch.subscribers = (await reply).subscribers;

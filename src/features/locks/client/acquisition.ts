@@ -2,6 +2,7 @@
  * One caller's acquisition of a lock. A waiter that loses its position in an outage requeues until
  * it times out. However the wait ends, it never leaves behind a key that is still kept alive.
  */
+import { timeoutClock } from "../../../host/time/clock.ts";
 import { assert } from "../../../core/assert.ts";
 import { EngineError } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
@@ -27,6 +28,8 @@ export interface WaitOptions {
   /** May be Infinity. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
+  /** Whether `timeoutMs` is the client's default, which a takeover suspends. */
+  readonly isDefaultTimeout?: boolean;
   /** Don't wait if there is an older candidate. */
   readonly isTry?: boolean;
   /** Use the scope's lease pool. The holder returns its lease with finish(). */
@@ -77,16 +80,17 @@ export class Acquisition {
     }, resume);
   }
 
-  get #callTimeoutMs(): number {
-    const { timeoutMs } = this.#waitOptions;
-    return Number.isFinite(timeoutMs) ? timeoutMs : this.#scope.host.timeoutMs;
+  get #callTimeoutMs(): number | undefined {
+    const { timeoutMs, isDefaultTimeout } = this.#waitOptions;
+    return Number.isFinite(timeoutMs) && isDefaultTimeout !== true ? timeoutMs : undefined;
   }
 
   /** `started` is the first attempt, if it was sent with an idle lease. */
   async #runUntil(deadline: number, started: Promise<Candidate> | undefined): Promise<Candidate | undefined> {
     const { clock } = this.#scope.host;
+    const timerClock = this.#waitOptions.isDefaultTimeout === true ? timeoutClock(clock, undefined) : clock;
     const undoAbort = this.cancellation.cancelOnAbort(this.#waitOptions.signal);
-    const undoTimer = this.cancellation.cancelAfter(clock, Math.max(0, deadline - clock.now()), () =>
+    const undoTimer = this.cancellation.cancelAfter(timerClock, Math.max(0, deadline - clock.now()), () =>
       this.#timeoutError("quorum"),
     );
     try {

@@ -1,4 +1,5 @@
 /** A candidate puts its keys into the queues of its lock, and learns in the same round trip whether it must wait. */
+import type { Timeout } from "../../../client/calls/call-sender.ts";
 import { EngineError } from "../../../errors.ts";
 import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";
 import { toFeatureLease, type Scope } from "../../../client/scope/scope.ts";
@@ -12,7 +13,12 @@ import type { Primitives } from "../../../client/primitives.ts";
 import { ObservedLease } from "../../../client/scope/lease-pool.ts";
 
 /** Puts a key with an idle lease. If the put fails, the lease is revoked. */
-export function enqueueWithLease(scope: Scope, request: LockRequest, idle: ObservedLease, timeoutMs: number): Promise<Candidate> {
+export function enqueueWithLease(
+  scope: Scope,
+  request: LockRequest,
+  idle: ObservedLease,
+  timeoutMs: Timeout,
+): Promise<Candidate> {
   const { lease } = idle;
   const key = formatCandidateKey(request.names[0]!, lease.id);
   return putKeys(scope, request, key, lease.id, timeoutMs).then(
@@ -30,7 +36,7 @@ export async function enqueue(
   request: LockRequest,
   grantor: Primitives,
   id: LeaseId,
-  timeoutMs: number,
+  timeoutMs: Timeout,
 ): Promise<Candidate> {
   const { ttlMs, maxAppLagMs } = request;
   const key = formatCandidateKey(request.names[0]!, id);
@@ -56,7 +62,7 @@ export async function enqueue(
 /**
  * `key` is the one in the first queue. Shared locks and those with several names need a transaction, which does not count keys.
  */
-function putKeys(scope: Scope, request: LockRequest, key: string, lease: LeaseId, timeoutMs: number): Promise<Placement> {
+function putKeys(scope: Scope, request: LockRequest, key: string, lease: LeaseId, timeoutMs: Timeout): Promise<Placement> {
   const { names, isShared, value } = request;
   if (names.length === 1 && !isShared) return scope.internalCalls.putCandidate(scope.namespace + key, value, lease, timeoutMs);
   const puts = names.map((name) => ({ put: formatCandidateKey(name, lease), value, lease }));

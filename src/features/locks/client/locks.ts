@@ -34,7 +34,11 @@ export async function acquireLock(scope: Scope, parse: Parse, options: LockOptio
 
 export async function tryLock(scope: Scope, parse: Parse, options: LockOptions = {}): Promise<Lock | undefined> {
   const request = parse(options, scope.host);
-  const holder = await acquire(scope, request, { ...toWaitOptions(options, scope.host.timeoutMs), isTry: true });
+  const holder = await acquire(scope, request, {
+    ...toWaitOptions(options, scope.host.timeoutMs),
+    isTry: true,
+    isDefaultTimeout: options.timeoutMs === undefined,
+  });
   return holder === undefined ? undefined : new HeldLock(holder);
 }
 

@@ -47,7 +47,7 @@ export class MachineRuntime {
     this.code = code;
     this.host = host;
     this.log = new MachineLog(rootClient, host, new MachineKeys(namespace, code.name));
-    this.waits = new MachineWaits(code.name, timeoutClock(host.clock, host.timeoutMs));
+    this.waits = new MachineWaits(code.name, timeoutClock(host.clock, undefined));
     this.#onError = onError;
     this.#failureLog = new FailureLog(host.clock, host.log);
   }

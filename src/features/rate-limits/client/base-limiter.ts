@@ -177,11 +177,12 @@ export abstract class BaseLimiter {
   }
 
   /** Starts a call's timeout. The function returns the options of the call's next request. */
-  protected startTimeout({ signal, timeoutMs = this.scope.host.timeoutMs }: CallOptions): () => CallOptions {
-    const clock = timeoutClock(this.clock, timeoutMs);
+  protected startTimeout(options: CallOptions): () => CallOptions {
+    const { signal, timeoutMs = this.scope.host.timeoutMs } = options;
+    const clock = timeoutClock(this.clock, options.timeoutMs);
     const startedAt = clock.now();
     const remainingMs = (): number => Math.max(0, Math.ceil(timeoutMs - (clock.now() - startedAt)));
-    return () => ({ signal, timeoutMs: stepTimeoutMs(clock, timeoutMs, remainingMs()) });
+    return () => ({ signal, timeoutMs: stepTimeoutMs(clock, remainingMs()) });
   }
 
   protected isPresumedFull(): boolean {

@@ -34,12 +34,12 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const leaseOptions = { ttlMs, maxAppLagMs, [OUTLASTS_OUTAGES]: true };
   const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
-  const clock = timeoutClock(host.clock, timeoutMs);
+  const clock = timeoutClock(host.clock, options.timeoutMs);
   return await waitForCluster(host, `register("${Buffer.from(entry.key).toString()}")`, options, async () => {
     const deadline = clock.now() + timeoutMs;
-    const lease = await client.lease(toFeatureLease(host, { ...leaseOptions, timeoutMs, signal }));
+    const lease = await client.lease(toFeatureLease(host, { ...leaseOptions, timeoutMs: options.timeoutMs, signal }));
     try {
-      const remainingMs = stepTimeoutMs(clock, timeoutMs, Math.max(1, Math.ceil(deadline - clock.now())));
+      const remainingMs = stepTimeoutMs(clock, Math.max(1, Math.ceil(deadline - clock.now())));
       const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
       return new PresenceKey(scope, { ...entry, lease, leaseOptions, revision }, onError);
     } catch (error) {

@@ -9,7 +9,7 @@
  * A successor that exits cannot wait for an acknowledgment, so the socket's file decides:
  *
  *   successor: 1. closes its connection    2. takes over unless the file is still there
- *   host:      1. removes the file         2. has the node write to each connection, and counts those that are still open
+ *   the node:  1. removes the file         2. writes to each connection, and counts those that are still open
  *
  * Whichever step 2 comes last sees the other's step 1. Both may try to close the member, which the election orders.
  *
