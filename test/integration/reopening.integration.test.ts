@@ -115,7 +115,7 @@ test(
     const engines = [await open(context, dataDir), await open(context, dataDir)];
     const describe = async (engine: Engine): Promise<unknown> => {
       const metrics = await engine.metrics();
-      const { threads } = (await engine.maintenance.diagnostics()).members[0]!;
+      const { threads } = (await engine.maintenance.getDiagnostics()).members[0]!.report!;
       const { warnings, certificates, alarms, revision } = await engine.maintenance.status();
       return {
         health: engine.health(),
