@@ -5,8 +5,8 @@
  * Most of them also pass between processes of different versions (processes/process-messages.ts).
  */
 // oxlint-disable-next-line no-restricted-imports -- type-only import
-import type { Succession } from "./succession.ts";
 import type { MessagePort } from "node:worker_threads";
+import type { Succession } from "./succession.ts";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import type { ClusterChange } from "../core/raft/membership.ts";
 import type { AuthChange } from "../core/kv/auth/auth-change.ts";
