@@ -49,6 +49,7 @@ export interface QueueHost {
 class Call implements TimedWaiter {
   deadline: number;
   readonly timeoutMs: number;
+  isSuspendable = false;
   readonly name: string;
   /** A copy of the input, if it may have to be validated again for the next version. */
   kept: { readonly input: unknown } | undefined;
@@ -115,6 +116,7 @@ export class CommandQueue {
     }
     this.#checkLimits();
     const call = new Call(this, name, options?.timeoutMs ?? host.timeoutMs, waits.now);
+    call.isSuspendable = options?.timeoutMs === undefined && host.clock.suspendable !== undefined;
     if (options !== undefined) this.#applyOptions(call, input, options);
     const rules = this.#host.rules();
     if (rules !== code.newest) call.kept = { input: blameArgument("input", () => copyValue(input)) };
@@ -241,7 +243,8 @@ export class CommandQueue {
     const batch: Batch = { key: log.nextKey(revision), calls, decoded: { entry, bytes: bytes.length } };
     this.#batch = batch;
     const sent = (this.lastSent = { revision: Number.POSITIVE_INFINITY });
-    log.append(batch.key, bytes, { timeoutMs: Math.max(1, Math.round(deadline - waits.now)) }).then(
+    const timeoutMs = calls[0]!.isSuspendable ? undefined : Math.max(1, Math.round(deadline - waits.now));
+    log.append(batch.key, bytes, { timeoutMs }).then(
       (committedAt) => {
         sent.revision = committedAt ?? 0;
         waits.notify();
@@ -265,6 +268,8 @@ export class CommandQueue {
       if (call.command !== undefined && call.version !== rules.version) this.#prepareAgain(call, rules);
       if (call.isSettled) continue;
       if (call.command === undefined || (calls.length > 0 && call.characters > remaining)) break;
+      // A batch has one timeout.
+      if (calls.length > 0 && call.isSuspendable !== calls[0]!.isSuspendable) break;
       remaining -= call.characters;
       calls.push(call);
     }

@@ -6,6 +6,7 @@
  * Beside them, the process-registry knows who else has the machine open, and the checkpointer compares digests, stores
  * snapshots and changes versions.
  */
+import { timeoutClock } from "../../../host/time/clock.ts";
 import type { CloseOptions } from "../../../client/background-work.ts";
 import { waitForCluster } from "../../../client/cluster/cluster-wait.ts";
 import type { Revision } from "../../../client/kv.ts";
@@ -244,7 +245,8 @@ class MachineHandle {
     const { serving } = this.#follower;
     if (serving !== undefined && this.#isLocalQuery(options)) return serving.query(read);
     const { log, host, waits } = this.#runtime;
-    const startedAt = host.clock.now();
+    const clock = timeoutClock(host.clock, options.timeoutMs);
+    const startedAt = clock.now();
     // The head is as recent as the consistency requires, and has the revision of the last entry.
     const head = await log.client.get(log.keys.head, options);
     if (head?.createRevision !== log.createdAt) await this.#confirmExistence(options);
@@ -256,7 +258,8 @@ class MachineHandle {
         const message = `too many queries are waiting for machine ${this.name} (limit ${MACHINE_WAITERS_MAX})`;
         throw overLimitError(message, "machineQueries", MACHINE_WAITERS_MAX, RETRY_AFTER_QUEUE_MS);
       }
-      await waits.until(isOver, options.timeoutMs ?? host.timeoutMs, options.signal, host.clock.now() - startedAt);
+      const wait = { signal: options.signal, spentMs: clock.now() - startedAt, isSuspendable: clock.isSuspendable === true };
+      await waits.until(isOver, options.timeoutMs ?? host.timeoutMs, wait);
     }
     this.#throwUnlessUsable();
     return this.#follower.serving!.query(read);

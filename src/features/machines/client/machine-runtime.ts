@@ -6,7 +6,6 @@ import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { isInExitHandler } from "../../../host/process/node-exit.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
-import { timeoutClock } from "../../../host/time/clock.ts";
 import type { MachineOptions } from "../api.ts";
 import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN } from "../limits.ts";
 import { MachineKeys } from "./machine-format.ts";
@@ -47,7 +46,7 @@ export class MachineRuntime {
     this.code = code;
     this.host = host;
     this.log = new MachineLog(rootClient, host, new MachineKeys(namespace, code.name));
-    this.waits = new MachineWaits(code.name, timeoutClock(host.clock, undefined));
+    this.waits = new MachineWaits(code.name, host.clock);
     this.#onError = onError;
     this.#failureLog = new FailureLog(host.clock, host.log);
   }

@@ -2,7 +2,7 @@
 import { timeoutError } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
 import { onAbort, type Undo } from "../../../host/async/cancellation.ts";
-import type { Clock, Timer } from "../../../host/time/clock.ts";
+import { timeoutClock, type Clock, type Timer } from "../../../host/time/clock.ts";
 import { MACHINE_SWEEP_INTERVAL_MS } from "../limits.ts";
 
 export type CreateCallError = (mayHaveApplied: boolean) => EngineError;
@@ -11,12 +11,21 @@ export interface TimedWaiter {
   /** On the clock of MachineWaits.now. */
   deadline: number;
   readonly timeoutMs: number;
+  /** Whether that is an attached engine's default, which a takeover suspends. */
+  readonly isSuspendable: boolean;
   fail(createError: CreateCallError): void;
 }
 
 interface ConditionWaiter extends TimedWaiter {
   readonly isMet: () => boolean;
   readonly resolve: () => void;
+}
+
+interface WaitOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** How much of the timeout the call has used. */
+  readonly spentMs?: number;
+  readonly isSuspendable?: boolean;
 }
 
 /** Returns the same error, for a call that may or may not have been applied. */
@@ -61,14 +70,20 @@ export class MachineWaits {
   /** Sweeps until nothing is waiting. The timer keeps the process alive meanwhile. */
   startSweeping(): void {
     if (this.#timer !== undefined) return;
+    const suspendable = timeoutClock(this.#clock, undefined);
     const scheduledAt = this.#clock.now();
+    const suspendedBefore = scheduledAt - suspendable.now();
     this.#timer = this.#clock.setTimer(MACHINE_SWEEP_INTERVAL_MS, () => {
       this.#timer = undefined;
       const timed = [...this.#conditions].filter(({ deadline }) => deadline < Number.POSITIVE_INFINITY);
       const waiters = this.listCalls().concat(timed);
       for (const waiter of waiters) if (waiter.deadline <= this.now) this.#expire(waiter);
       // A waiter may have been added just before this sweep, so the interval counts only now.
-      this.now += Math.min(this.#clock.now() - scheduledAt, 2 * MACHINE_SWEEP_INTERVAL_MS);
+      const now = this.#clock.now();
+      const elapsedMs = Math.min(now - scheduledAt, 2 * MACHINE_SWEEP_INTERVAL_MS);
+      const suspendedMs = Math.min(elapsedMs, now - suspendable.now() - suspendedBefore);
+      this.now += elapsedMs;
+      for (const waiter of waiters) if (waiter.isSuspendable) waiter.deadline += suspendedMs;
       if (waiters.length > 0) this.startSweeping();
     });
   }
@@ -81,7 +96,11 @@ export class MachineWaits {
   }
 
   /** Resolves once `isMet` returns true, now or at a notify(). Rejects with TIMEOUT or ABORTED, or by failConditions(). */
-  until(isMet: () => boolean, timeoutMs: number = Number.POSITIVE_INFINITY, signal?: AbortSignal, spentMs = 0): Promise<void> {
+  until(
+    isMet: () => boolean,
+    timeoutMs: number = Number.POSITIVE_INFINITY,
+    { signal, spentMs = 0, isSuspendable = false }: WaitOptions = {},
+  ): Promise<void> {
     if (isMet()) return Promise.resolve();
     return new Promise((resolve, reject) => {
       const undos: (Undo | undefined)[] = [];
@@ -92,6 +111,7 @@ export class MachineWaits {
       const waiter: ConditionWaiter = {
         isMet,
         timeoutMs,
+        isSuspendable,
         deadline: this.now + timeoutMs - spentMs,
         resolve: () => (end(), resolve()),
         fail: (createError) => (end(), reject(createError(false))),
