@@ -1,11 +1,19 @@
 /** Processes that share a data directory, and stop in every way. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
 import { EngineError } from "../../src/errors.ts";
+import { defineMachine } from "../../src/features/machines/client/define-machine.ts";
+// A client imports this lazily, which must not take real time.
+import "../../src/features/machines/client/machine-handle.ts";
 import { CLIENT_LEASE_MS } from "../../src/protocol/leased-lookup.ts";
 import type { Scenarios } from "./scenario-tests.ts";
 import { SharedMachine, type SimApplication } from "./shared-machine.ts";
 
 const STOPS = ["kill", "close", "exit"] as const;
+const COUNTER = defineMachine({
+  name: "counter",
+  initial: { count: 0 },
+  commands: { add: (state, by: number) => (state.count += by) },
+});
 
 /** Each process writes new keys with the default timeout, and watches those of all. */
 class Load {
@@ -46,7 +54,7 @@ class Load {
     return application;
   }
 
-  async check(): Promise<void> {
+  async check({ resumes = true } = {}): Promise<void> {
     const machine = this.#machine;
     this.#isPaused = true;
     await machine.until("the writes return", () => machine.running.every((application) => !this.#pending.has(application)));
@@ -61,7 +69,7 @@ class Load {
       const own = [...versions.keys()].filter((key) => key.startsWith(`${application.name}/`));
       assert.ok(String(this.#watched.get(application)) === String(own), "a watch has missed or repeated a write");
     }
-    this.#isPaused = false;
+    this.#isPaused = !resumes;
   }
 }
 
@@ -90,9 +98,10 @@ export const SCENARIOS: Scenarios = {
         // The first kills land between a write's commit and its response.
         machine[round < 6 && !hasBucket ? "kill" : STOPS[round % 3]!](owner);
         await machine.until("another process has taken over", () => !owner.main.alive && machine.owner !== undefined);
+        await machine.until("it is ready", () => machine.owner!.engine!.state.kind === "ready");
+        assert.ok(machine.owner!.engine!.clusterId === clusterId, "the cluster has ended although a process has stayed");
         await load.check();
         assert.deepEqual(load.errors.map(String), [], "a call has failed");
-        assert.ok(machine.owner!.engine!.clusterId === clusterId, "the cluster has ended although a process has stayed");
         assert.deepEqual(owner.complaints, []);
       }
     }
@@ -102,6 +111,7 @@ export const SCENARIOS: Scenarios = {
     using machine = new SharedMachine(seed, { hasBucket: false });
     const [owner, other] = [await machine.start(), await machine.start()];
     const engine = other.engine!;
+    const counter = await machine.call(other, () => engine.machine(COUNTER));
     machine.loadMs = 20_000;
     machine.kill(owner);
     await machine.scheduler.advance(10);
@@ -118,6 +128,10 @@ export const SCENARIOS: Scenarios = {
       cached: (options) => engine.cache("c").get("a", options),
       publish: (options) => engine.channel("c").publish("", options),
       limit: (options) => engine.rateLimiter("r", { max: 100, windowMs: 1_000 }).consume("a", options),
+      execute: (options) => counter.execute("add", 1, options),
+      query: (options) => counter.query(options, (state) => state.count),
+      leases: (options) => engine.leases.list(options),
+      delete: (options) => engine.namespace("n/").delete("a", options),
       tryLock: (options) => engine.tryLock(`l${options.timeoutMs}`, { leaseTtlMs: 60_000, ...options }),
     };
     const startedAt = machine.scheduler.now;
@@ -184,6 +198,24 @@ export const SCENARIOS: Scenarios = {
         machine.scheduler.after(100 + delayMs, () => machine[second](other));
         await expectSeal(machine, load, `the owner's ${first}, and ${second} ${Math.round(delayMs)} ms later`);
       }
+  },
+
+  "a process that stops before it has noticed that the owner left the member to it seals": async (seed) => {
+    using machine = new SharedMachine(seed, { hasBucket: true });
+    const load = new Load(machine);
+    for (const stop of ["close", "exit"] as const) {
+      while (machine.running.length < 2) await load.start();
+      const [owner, other] = machine.running as [SimApplication, SimApplication];
+      await load.check({ resumes: false });
+      other.main.pause();
+      // A blocked thread runs this before it looks at its socket.
+      if (stop === "close") machine.close(other);
+      machine.close(owner);
+      await machine.until("the owner has ended", () => !owner.main.alive);
+      if (stop === "close") other.main.resume();
+      else machine.exit(other);
+      await expectSeal(machine, load, `a late ${stop}`);
+    }
   },
 
   "an owner seals if the other process has exited while the node's thread was stalled": async (seed) => {

@@ -44,7 +44,12 @@ testMutants("test/simulation/takeover-scenarios.ts", [
     ...FORGETS_FORMER_OWNER.map(({ file, find, replace }) => [file, find, replace] as const),
   ],
   ["an exiting process ignores a takeover", TOGETHER, UNSEALED, [PORT, "yield* successor!.closeAtExit!(exit);", ""]],
-  ["a closing process ignores a takeover", TOGETHER, UNSEALED, [PORT, "&& this.#mustSucceed();", "&& false;"]],
+  [
+    "a closing process ignores a takeover",
+    "a process that stops before",
+    UNSEALED,
+    [PORT, "&& this.#mustSucceed();", "&& false;"],
+  ],
   [
     "an exit does not wait for the seal",
     TOGETHER,
