@@ -52,8 +52,11 @@ function formatWithMeta(kv: Omit<KeyMeta, "key" | "keyBytes">, bytes: Record<str
   return { ...bytes, createRevision, modRevision, version, ...(lease === undefined ? {} : { lease }) };
 }
 
-export function formatKeyValueFields(kv: KeyValueParts): Record<string, unknown> {
-  return formatWithMeta(kv, { ...formatBytesField("key", kv.key), ...formatBytesField("value", kv.value) });
+export function formatKeyValueFields(
+  kv: KeyValueParts,
+  valueField: Record<string, string> = formatBytesField("value", kv.value),
+): Record<string, unknown> {
+  return formatWithMeta(kv, { ...formatBytesField("key", kv.key), ...valueField });
 }
 
 class StoredKeyValue implements KeyValue {

@@ -18,6 +18,7 @@ import { encodeProto } from "../../src/wire/codec/message-codec.ts";
 import { BATCH_PREFIX_BYTES } from "../../src/core/batch.ts";
 import { CommandBatch } from "../../src/core/kv/commands/command.ts";
 import { packTxn } from "../../src/core/kv/commands/txn-codec.ts";
+import { firstIfShort, IS_SHORT } from "../support/depth.ts";
 import { compiledPath } from "../support/paths.ts";
 
 const LIMIT_MB = 300;
@@ -358,12 +359,22 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
   },
 };
 
+/** The short form has the attack that takes the most memory for each way of encoding a response. */
+const SHORT_FORM: ReadonlySet<string> = new Set([
+  "large values, requested individually",
+  "write transactions with large reads over HTTP/1.1",
+  "the keys of a lease",
+  "lists over HTTP/1.1 for very many connections",
+  "ranges and watches over WebSockets",
+]);
+
 test(
   "clients that do not read responses or finish requests cannot exhaust a small process's memory",
   // Each attack has its own server and spends most of its time waiting.
   { skip, timeout: 900_000, concurrency: 2 },
   async (suite) => {
-    const tests = Object.entries(ATTACKS).map(([name, attack]) =>
+    const attacks = Object.entries(ATTACKS).filter(([name]) => !IS_SHORT || SHORT_FORM.has(name));
+    const tests = attacks.map(([name, attack]) =>
       suite.test(name, async (context) => {
         const { address, peakMb } = await start(context);
         const observed = new Observations();
@@ -422,8 +433,8 @@ test(
   "clients that repeatedly overwrite large values cannot exhaust a small process's memory",
   { skip, timeout: 900_000 },
   async (suite) => {
-    for (const storage of ["in memory", "on disk"]) {
-      for (const clients of [1, 8]) {
+    for (const storage of firstIfShort(["on disk", "in memory"])) {
+      for (const clients of firstIfShort([8, 1])) {
         await suite.test(`concurrency ${clients}, data ${storage}`, async (context) => {
           const directory = storage === "on disk" ? mkdtempSync(join(tmpdir(), "d-engine-memory-")) : undefined;
           const { address, peakMb } = await start(context, directory);

@@ -9,7 +9,7 @@ import { RpcError, GrpcStatus } from "./status.ts";
 /** A handler returns this instead of an encoded response, or passes it to `sendLong`. */
 export class LongMessage {
   readonly bytes: number;
-  /** The content, `bytes` long in total. A chunk must not be modified once it has been yielded. */
+  /** The content, `bytes` long in total. A chunk belongs to the consumer once it has been yielded. */
   readonly chunks: AsyncIterable<Uint8Array>;
 
   /** Throws RpcError if the length exceeds gRPC's maximum. */

@@ -21,7 +21,7 @@ import type { Caller } from "../../core/kv/auth/caller.ts";
 import { RpcError, GrpcStatus } from "../../rpc/grpc/status.ts";
 import { TooManyFields, MalformedMessage } from "../../wire/codec/proto-reader.ts";
 
-/** A response, either as a message or already encoded. */
+/** A response, either as a message or already encoded. The bytes of a unary response must not be shared, as they may be freed. */
 export type ServiceResponse<Name extends MessageName> = MessageInit<Name> | Uint8Array;
 export type ServiceStream<Name extends MessageName> = ResponseStream<ServiceResponse<Name>>;
 export type ServiceDuplex<In extends MessageName, Out extends MessageName> = DuplexStream<ProtoMessage<In>, ServiceResponse<Out>>;

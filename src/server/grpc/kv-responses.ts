@@ -8,6 +8,7 @@ import { KV_HEADER_BYTES, type UnpackedKv } from "../../core/kv/table/packed-kv.
 import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
 import { varintBytes, varint64Bytes, writeVarint, writeVarint64 } from "../../core/varint.ts";
 import { encodeProto } from "../../wire/codec/message-codec.ts";
+import { freeBuffer } from "../../host/memory/free-buffer.ts";
 import { assert } from "../../core/assert.ts";
 
 /** Encodes a response header (field 1). */
@@ -192,7 +193,7 @@ export function encodeDeleteResponse(
   return checkFilled(buffer, position);
 }
 
-/** Encodes a TxnResponse. `responses` holds the already encoded chunks of the field of that name. */
+/** Encodes a TxnResponse. `responses` holds the already encoded chunks of the field of that name, and is freed. */
 export function encodeTxnResponse(
   headerEncoder: HeaderEncoder,
   revision: number,
@@ -206,6 +207,7 @@ export function encodeTxnResponse(
   for (const response of responses) {
     buffer.set(response, position);
     position += response.length;
+    freeBuffer(response);
   }
   return buffer;
 }
@@ -259,6 +261,15 @@ export function writePackedKv(
   position = writeRevisions(buffer, position, create, view.getFloat64(at + 8, true), view.getFloat64(at + 16, true));
   position = writeBytes(buffer, position, 0x2a, kvs.subarray(valueOffset, packedEnd(view, at)));
   return writeLease(buffer, position, view.getUint32(at + 24, true), view.getUint32(at + 28, true));
+}
+
+/** Encodes a LeaseTimeToLiveResponse from its other fields, which are already encoded, and its keys. */
+export function encodeLeaseKeys(head: Uint8Array, keys: readonly Uint8Array[]): Uint8Array {
+  const buffer = Buffer.allocUnsafe(keys.reduce((size, key) => size + optionalBytes(key.length), head.length));
+  buffer.set(head);
+  let position = head.length;
+  for (const key of keys) position = writeBytes(buffer, position, 0x2a, key);
+  return checkFilled(buffer, position);
 }
 
 export function encodeLeases(headerEncoder: HeaderEncoder, revision: number, { count, idHigh, idLow }: LeaseIds): Uint8Array {

@@ -8,6 +8,7 @@ import { keyAfter, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
 import { decodeKv, decodeKvs, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { PackedRange } from "./kv-responses.ts";
 import { RANGE_PAGE_INITIAL_BYTES, SERVER_RANGE_PAGE_BYTES } from "../limits.ts";
+import { freeBuffer } from "../../host/memory/free-buffer.ts";
 import { assert } from "../../core/assert.ts";
 
 /**
@@ -50,6 +51,7 @@ export class RangePages {
     this.#source = source;
     this.#cachedFirstPage = !isPageTruncated(request, first) || source.tryRetain(first.kvs.length) ? first : undefined;
     this.first = isPageTruncated(request, first) ? { ...first, kvs: NO_KVS } : first;
+    if (this.#cachedFirstPage === undefined) freeBuffer(first.kvs);
   }
 
   /** Reads the first page, of roughly `maxFirstBytes` bytes. */
@@ -75,7 +77,7 @@ export class RangePages {
   /**
    * Iterates once over the results of `mapPage` for each page, from the first. `isLast` is true for the
    * last page. This is not a generator, which would keep the page alive while the caller waits for
-   * its client.
+   * its client. The page is freed afterwards, so the result must not refer to its bytes.
    */
   read<T>(mapPage: (page: PackedRange, isLast: boolean) => T): AsyncIterable<T> {
     const { limit, sortBy } = this.#request;
@@ -96,7 +98,9 @@ export class RangePages {
       returned += page.returned;
       if (!isDone && isByKey)
         request = { ...request, interval: remainingInterval(request, page), limit: limit === 0 ? 0 : limit - returned };
-      return { done: false, value: mapPage(page, isDone) };
+      const value = mapPage(page, isDone);
+      if (page !== this.#cachedFirstPage) freeBuffer(page.kvs);
+      return { done: false, value };
     };
     return { [Symbol.asyncIterator]: () => ({ next }) };
   }

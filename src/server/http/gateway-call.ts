@@ -1,17 +1,17 @@
 /** Adapts a gateway call, with JSON requests and responses, to the interface that handlers expect. */
 import { decodeProto } from "../../wire/codec/message-codec.ts";
-import { messageToJson, messageToJsonBytes } from "../../wire/codec/json-codec.ts";
+import { messageToJson } from "../../wire/codec/json-codec.ts";
 import type { ServiceResponse, ServedMethod } from "../grpc/handlers.ts";
 import type { MessageName } from "../../wire/schema/messages.ts";
 import { MessageQueue, LongMessage, parseTimeout, RpcError, GrpcStatus, type MessageListener } from "../../rpc/index.ts";
+import { freeBuffer } from "../../host/memory/free-buffer.ts";
 import { TIMER_MS_MAX } from "../../host/time/clock.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { DeferredResponse } from "../../rpc/grpc/deferred-response.ts";
+import { toJsonBytes, type EmbedBytes } from "./json-bytes.ts";
 import { GuardedCall } from "./guarded-call.ts";
 import { MalformedMessage } from "../../wire/codec/proto-reader.ts";
 
-/** Length in characters from which a JSON line is too large to copy. */
-const GATEWAY_LARGE_LINE_LENGTH = 65_536;
 const HALF_CLOSED = "client half-closed the connection during a call that may block indefinitely";
 
 /** The HTTP status for each gRPC status. The others map to 500. */
@@ -90,9 +90,11 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
       }, reject);
     }).finally(() => clearTimeout(this.#timer));
     const call = this.#call;
-    const name = this.#method.response;
-    if (!(response instanceof LongMessage))
-      return call.respond(200, JSON_TYPE, messageToJsonBytes(name, decodeResponse(name, response)));
+    if (!(response instanceof LongMessage)) {
+      const json = toJsonBytes((embed) => this.#stringify(response, embed));
+      if (response instanceof Uint8Array) freeBuffer(response);
+      return call.respond(200, JSON_TYPE, json);
+    }
     call.writeHead(200, JSON_TYPE);
     // An error partway through aborts the response, because status 200 has already been sent.
     await this.#writeLong(response).then(
@@ -108,15 +110,23 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
   /** Fails the call if the response cannot be serialized as JSON, for example because it is too large. */
   send(response: ServiceResponse<MessageName>): boolean {
     try {
-      return this.#writeLine({ result: messageToJson(this.#method.response, decodeResponse(this.#method.response, response)) });
+      return this.#writeLine(toJsonBytes((embed) => `{"result":${this.#stringify(response, embed)}}\n`));
     } catch (error) {
       this.fail(error);
       return false;
     }
   }
 
+  #stringify(response: ServiceResponse<MessageName>, embed: EmbedBytes): string {
+    const name = this.#method.response;
+    return JSON.stringify(messageToJson(name, response instanceof Uint8Array ? decodeProto(name, response) : response, embed));
+  }
+
   sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): boolean {
-    return this.send(Buffer.concat([first, second, third]));
+    const response = Buffer.concat([first, second, third]);
+    const isWritable = this.send(response);
+    freeBuffer(response);
+    return isWritable;
   }
 
   async sendLong(message: LongMessage): Promise<void> {
@@ -137,9 +147,9 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
     /** The name of the list that may continue in the next chunk. */
     let openList = "";
     let isFirst = true;
-    const serializeChunk = (chunk: Uint8Array): string => {
+    const serializeChunk = (chunk: Uint8Array, embed: EmbedBytes): string => {
       let text = "";
-      for (const [key, value] of Object.entries(messageToJson(name, decodeProto(name, chunk)) as object)) {
+      for (const [key, value] of Object.entries(messageToJson(name, decodeProto(name, chunk), embed) as object)) {
         const isList = Array.isArray(value);
         const json = isList ? JSON.stringify(value).slice(1, -1) : JSON.stringify(value);
         if (isList && key === openList) {
@@ -159,8 +169,10 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
      */
     const writeNext = async (): Promise<boolean> => {
       const chunk = await chunks.next();
-      if (chunk.done !== true) call.write(serializeChunk(chunk.value));
-      return chunk.done !== true;
+      if (chunk.done === true) return false;
+      call.write(toJsonBytes((embed) => serializeChunk(chunk.value, embed)));
+      freeBuffer(chunk.value);
+      return true;
     };
     call.write("{");
     try {
@@ -174,14 +186,10 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
     call.write(`${openList === "" ? "" : "]"}}`);
   }
 
-  #writeLine(json: object): boolean {
+  #writeLine(line: string | Uint8Array): boolean {
     if (this.#isEnded) return true;
     this.#ensureHeaders();
-    const text = JSON.stringify(json);
-    if (text.length < GATEWAY_LARGE_LINE_LENGTH) return this.#call.write(`${text}\n`);
-    // Write the newline separately, because concatenating would copy the large string.
-    this.#call.write(text);
-    return this.#call.write("\n");
+    return this.#call.write(line);
   }
 
   #ensureHeaders(): void {
@@ -208,7 +216,7 @@ export class GatewayCall extends GuardedCall implements AsyncIterable<unknown> {
     if (this.#isEnded) return;
     this.reportIfInternal(error);
     if (this.#headersSent) {
-      this.#writeLine({ error: toGatewayError(error) });
+      this.#writeLine(`${JSON.stringify({ error: toGatewayError(error) })}\n`);
       return this.end();
     }
     this.#finish();
@@ -237,11 +245,6 @@ function discard({ chunks }: LongMessage): void {
     .next()
     .then(() => iterator.return?.())
     .catch(() => {});
-}
-
-/** Returns a response as a message object, decoding it if the handler encoded it. */
-function decodeResponse(name: MessageName, response: ServiceResponse<MessageName>): object {
-  return response instanceof Uint8Array ? decodeProto(name, response) : response;
 }
 
 /**

@@ -8,6 +8,7 @@ import { getCallPeer, TICKET_ITEM_BYTES, type CallPeer, type HttpExchange, type 
 import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { ResponseBacklog, type ResponseBacklogBudget } from "./response-backlog.ts";
+import { freeSentJson } from "./json-bytes.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
 import { formatHttpRejection } from "../../rpc/grpc/http-rejection.ts";
 
@@ -223,7 +224,11 @@ class Http1Call extends Http1Head implements HttpCall {
     const bytes = toChunkBytes(chunk);
     this.#backlog.add(bytes.length);
     this.#corkSocket();
-    return this.#response.write(bytes, () => this.#backlog.release(bytes.length)) && !this.#isQueued;
+    const onWritten = (error?: Error | null): void => {
+      this.#backlog.release(bytes.length);
+      freeSentJson(bytes, error);
+    };
+    return this.#response.write(bytes, onWritten) && !this.#isQueued;
   }
 
   /**

@@ -4,9 +4,10 @@
  * are sent as base64, in fields named accordingly.
  */
 import { isUtf8 } from "node:buffer";
-import { formatBytesField, formatKeyValueFields } from "../../client/decoded-kv.ts";
+import { formatBytesField, formatKeyValueFields, type KeyValueParts } from "../../client/decoded-kv.ts";
 import { toErrorBody } from "./http-errors.ts";
 import { JSON_TYPE, respondJson, type HttpCall } from "./http-call.ts";
+import { toJsonBytes, type EmbedBytes } from "./json-bytes.ts";
 import type { Consistency, KeyValue, ReadOptions, Target } from "../../client/kv.ts";
 import type { Client } from "../../client/client.ts";
 import type { WatchBatch } from "../../client/watch.ts";
@@ -28,8 +29,6 @@ const HTTP_LIST_KEYS_MAX = 1_000;
  * can be six times larger as JSON.
  */
 const HTTP_LIST_CONCURRENT_PAGES_MAX = 4;
-/** Longer JSON of a listed key is not joined with its neighbors, because each copy is garbage that V8 collects late. */
-const HTTP_LIST_JOINED_LENGTH_MAX = 16_384;
 export const KV_PATH: RegExp = /^\/kv(?:\/|$)/;
 const PREFIX = "/kv/";
 const ANY_KEY = Uint8Array.of(0);
@@ -102,7 +101,12 @@ function parseReadOptions(call: HttpCall): ReadOptions {
 async function getKey(client: Client, call: HttpCall): Promise<void> {
   const kv = await client.get(parseKey(call), parseReadOptions(call));
   if (kv === undefined) return respondJson(call, 404, { error: "key not found" });
-  if (call.query.has("json")) return respondJson(call, 200, kvJson(kv));
+  if (call.query.has("json"))
+    return call.respond(
+      200,
+      JSON_TYPE,
+      toJsonBytes((embed) => `${JSON.stringify(kvJson(kv, embed))}\n`),
+    );
   const headers = {
     "content-type": isUtf8(kv.value) ? "text/plain; charset=utf-8" : "application/octet-stream",
     // Keeps browsers from rendering the value as a page.
@@ -126,32 +130,23 @@ async function listKeys(backend: Backend, request: AdmittedRequest, pageQueue: F
   const limit = Math.min(requestedLimit, HTTP_LIST_KEYS_MAX);
   const options = { ...parseReadOptions(call), limit: 1, keysOnly: true };
   const { count, revision } = await backend.clientFor(caller).range(toRange(prefix), options);
-  let text = `${JSON.stringify({ revision, count, more: count > limit }).slice(0, -1)},"kvs":[`;
-  let separator = "";
+  let lead = `${JSON.stringify({ revision, count, more: count > limit }).slice(0, -1)},"kvs":[`;
   let cancellation: Error | undefined;
   context.onCancel((reason) => (cancellation = reason));
-  const encode = (page: PackedRange, isLast: boolean): Buffer[] => {
+  const encode = (page: PackedRange, isLast: boolean): Uint8Array => {
     // Permission may have been revoked while the page was read.
     if (cancellation !== undefined) throw cancellation;
-    const chunks: Buffer[] = [];
-    for (const kv of unpackRange(page)) {
-      const json = JSON.stringify(formatKeyValueFields(kv));
-      text += separator;
-      separator = ",";
-      if (json.length < HTTP_LIST_JOINED_LENGTH_MAX) text += json;
-      else {
-        chunks.push(Buffer.from(text), Buffer.from(json));
-        text = "";
-      }
-    }
-    chunks.push(Buffer.from(isLast ? `${text}]}\n` : text));
-    text = "";
-    return chunks;
+    const chunk = toJsonBytes((embed) => {
+      const kvs = unpackRange(page).map((kv) => JSON.stringify(formatKv(kv, embed)));
+      return `${lead}${kvs.join(",")}${isLast ? "]}\n" : ""}`;
+    });
+    lead = ",";
+    return chunk;
   };
   // An eventual read suffices, because the node has just served this revision.
   const pages = await pageQueue.run({ source: "" }, async () => {
     const result = await backend.range(prefixRange(prefix, { limit, revision }), "eventual", undefined, caller);
-    if (result.isSinglePage) call.respond(200, JSON_TYPE, Buffer.concat(encode(result.first, true)));
+    if (result.isSinglePage) call.respond(200, JSON_TYPE, encode(result.first, true));
     return result;
   });
   if (pages.isSinglePage) return;
@@ -163,7 +158,7 @@ async function listKeys(backend: Backend, request: AdmittedRequest, pageQueue: F
     const writeNext = async (): Promise<boolean> => {
       if (cancellation !== undefined) return false;
       const chunk = await chunks.next();
-      for (const bytes of chunk.value ?? []) if (bytes.length > 0) call.write(bytes);
+      if (chunk.done !== true) call.write(chunk.value);
       return chunk.done !== true;
     };
     do await call.drained();
@@ -206,7 +201,7 @@ async function watchKeys(backend: Backend, { call, context, caller }: AdmittedRe
     call.write(": watching\n\n");
     for await (const batch of watch) {
       if (cancellation !== undefined) break;
-      if (!call.write(formatEvents(batch))) await call.drained();
+      if (!call.write(toJsonBytes((embed) => formatEvents(batch, embed)))) await call.drained();
     }
   } catch (error) {
     cancellation ??= error as Error;
@@ -232,21 +227,26 @@ async function checkHistory(client: Client, fromRevision: number): Promise<void>
  * Formats the events of one revision. The last event carries the revision as its ID, so a resuming
  * client misses nothing, and sees duplicates only if it was disconnected mid-revision.
  */
-function formatEvents(batch: WatchBatch): string {
+function formatEvents(batch: WatchBatch, embed: EmbedBytes): string {
   if (batch.kind !== "events")
     return `event: ${batch.kind}\nid: ${batch.revision}\ndata: ${JSON.stringify({ revision: batch.revision })}\n\n\n`;
   const last = batch.more === true ? -1 : batch.events.length - 1;
   const texts = batch.events.map((event, i) => {
     const data =
       event.kind === "put"
-        ? { ...kvJson(event.kv), created: event.created }
+        ? { ...kvJson(event.kv, embed), created: event.created }
         : { ...formatBytesField("key", event.keyBytes), modRevision: batch.revision, cause: event.cause };
-    const line = JSON.stringify({ ...data, prevKv: event.prevKv && kvJson(event.prevKv) });
+    const line = JSON.stringify({ ...data, prevKv: event.prevKv && kvJson(event.prevKv, embed) });
     return `event: ${event.kind}\n${i === last ? `id: ${batch.revision}\n` : ""}data: ${line}\n\n\n`;
   });
   return texts.join("");
 }
 
-function kvJson(kv: KeyValue): object {
-  return formatKeyValueFields({ ...kv, key: kv.keyBytes, value: kv.value });
+function kvJson(kv: KeyValue, embed: EmbedBytes): object {
+  return formatKv({ ...kv, key: kv.keyBytes, value: kv.value }, embed);
+}
+
+function formatKv(kv: KeyValueParts, embed: EmbedBytes): object {
+  const { value } = kv;
+  return formatKeyValueFields(kv, isUtf8(value) ? { value: embed(value, "utf8") } : { valueBase64: embed(value) });
 }

@@ -8,6 +8,7 @@ import type { Duplex } from "node:stream";
 import type { WebSocket, WebSocketServer } from "ws";
 import { TICKET_ITEM_BYTES, type Ticket } from "../../rpc/index.ts";
 import { Http1Head, toChunkBytes, type HttpCall } from "./http-call.ts";
+import { freeSentJson } from "./json-bytes.ts";
 import loadWs from "./load-ws.cts";
 import { ResponseBacklog, type ResponseBacklogBudget } from "./response-backlog.ts";
 import { WEB_SOCKET_PING_INTERVAL_MS } from "../limits.ts";
@@ -148,8 +149,9 @@ export class WebSocketCall extends Http1Head implements HttpCall {
     const { length } = bytes;
     this.#backlog.add(length);
     this.#isMidMessage = !fin;
-    this.#webSocket.send(bytes, { fin, binary: false }, () => {
+    this.#webSocket.send(bytes, { fin, binary: false }, (error) => {
       this.#backlog.release(length);
+      freeSentJson(bytes, error);
       if (this.#webSocket.bufferedAmount < WEB_SOCKET_SEND_BYTES_HIGH) this.#notifyDrained();
     });
   }

@@ -1,13 +1,15 @@
 /** The Lease service. Renewals go through the log like any other command, batched per event-loop tick. */
 import { SERVER_REQUEST_TIMEOUT_MS, SERVER_CALL_OPTIONS } from "../limits.ts";
 import { randomLeaseId } from "../../host/random.ts";
-import { EngineError } from "../../errors.ts";
 import { etcdError, isEtcdError } from "../grpc/etcd-errors.ts";
 import type { ServiceResponse, ServiceHandlers, ServiceDuplex } from "../grpc/handlers.ts";
-import { encodeLeases } from "../grpc/kv-responses.ts";
+import { encodeLeaseKeys, encodeLeases } from "../grpc/kv-responses.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
+import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
+import { freeBuffer } from "../../host/memory/free-buffer.ts";
+import { encodeProto } from "../../wire/codec/message-codec.ts";
 import { REQUIRES_ADMIN } from "../../core/kv/auth/authorizer.ts";
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 
@@ -36,18 +38,28 @@ export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserv
     LeaseGrant: (request, _call, caller) => grantLease(context, request, caller),
     LeaseRevoke: (request, _call, caller) => context.writeForHeader(caller, (batch) => batch.revokeLease(request.ID)),
     LeaseKeepAlive: (call, caller) => keepAlive(context, call, caller),
-    LeaseTimeToLive: async ({ ID, keys }, _call, caller) => {
-      const { leases } = context.backend.clientFor(caller);
-      const ifMissing = (reason: Error) => (EngineError.is(reason, "NOT_FOUND") ? undefined : Promise.reject(reason));
-      const read = () => leases.get(ID, { keys, ...SERVER_CALL_OPTIONS }).catch(ifMissing);
-      const lease = ID === NO_ID ? undefined : await (keys ? context.backend.readLarge(read) : read());
-      const header = context.header();
-      if (lease === undefined) return { header, ID, TTL: -1 };
-      const TTL = Math.floor(lease.remainingMs / 1_000);
-      return { header, ID, TTL, grantedTTL: toTtlSeconds(lease.ttlMs), keys: keys ? lease.keys : [] };
-    },
+    LeaseTimeToLive: (request, _call, caller) => timeToLive(context, request, caller),
     LeaseLeases: (_request, _call, caller) => listLeases(context, caller),
   };
+}
+
+/** Reads the keys in their packed form, because they may take megabytes, which the client's API would copy. */
+async function timeToLive(
+  context: ServiceContext,
+  { ID, keys }: ProtoMessage<"etcdserverpb.LeaseTimeToLiveRequest">,
+  caller: Caller,
+): Promise<ServiceResponse<"etcdserverpb.LeaseTimeToLiveResponse">> {
+  const { backend } = context;
+  const query = { kind: "lease", lease: ID, keys, consistency: "linearizable", minRevision: 0 } as const;
+  const read = async () => (await backend.contextFor(caller).request<"lease">(SERVER_CALL_OPTIONS, query)).info;
+  const lease = ID === NO_ID ? undefined : await (keys ? backend.readLarge(read) : read());
+  const header = context.header();
+  if (lease === undefined) return { header, ID, TTL: -1 };
+  const fields = { header, ID, TTL: Math.floor(lease.remainingMs / 1_000), grantedTTL: toTtlSeconds(lease.ttlMs) };
+  const head = encodeProto("etcdserverpb.LeaseTimeToLiveResponse", fields);
+  const response = encodeLeaseKeys(head, unpackLeaseKeys(lease.keys, lease.count));
+  freeBuffer(lease.keys);
+  return response;
 }
 
 /** Grants a lease. TTLs are in seconds. Rejects with a client-facing error. */

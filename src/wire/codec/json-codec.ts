@@ -11,12 +11,8 @@ import { MESSAGE_NESTING_MAX, REQUEST_FIELDS_MAX } from "../limits.ts";
 import { ENUMS, type ProtoMessage, type MessageName } from "../schema/messages.ts";
 import { MalformedMessage, TooManyFields } from "./proto-reader.ts";
 
-/** Size from which messageToJsonBytes() treats a bytes field as large. */
-const JSON_LARGE_FIELD_BYTES_MIN = 1_024;
 /** Maximum nesting depth of JSON objects: more than any valid message needs, yet cheap to track. */
 const JSON_NESTING_MAX = 1_000;
-/** Placeholder for a large field in the JSON text. Not in the base64 alphabet. */
-const LARGE_FIELD_PLACEHOLDER = "~";
 
 type Json = string | number | boolean | null | readonly Json[] | { readonly [name: string]: Json };
 
@@ -133,33 +129,6 @@ export function messageToJson(name: MessageName, message: object, encodeBytes: (
     } else if (field.explicit || !isDefaultValue(field, value)) json[field.name] = scalarToJson(field, value, encodeBytes);
   }
   return json;
-}
-
-/**
- * Serializes a message to JSON bytes. Large bytes fields are written directly into the output,
- * which avoids three more copies as strings.
- */
-export function messageToJsonBytes(name: MessageName, message: object): Uint8Array {
-  const largeFields: Uint8Array[] = [];
-  const json = messageToJson(name, message, (bytes) => {
-    if (bytes.length < JSON_LARGE_FIELD_BYTES_MIN) return toBase64(bytes);
-    largeFields.push(bytes);
-    return LARGE_FIELD_PLACEHOLDER;
-  });
-  const text = JSON.stringify(json);
-  if (largeFields.length === 0) return Buffer.from(text);
-  const parts = text.split(LARGE_FIELD_PLACEHOLDER);
-  // A string field may also contain the placeholder.
-  if (parts.length !== largeFields.length + 1) return Buffer.from(JSON.stringify(messageToJson(name, message)));
-  let length = Buffer.byteLength(text);
-  for (const bytes of largeFields) length += 4 * Math.ceil(bytes.length / 3) - LARGE_FIELD_PLACEHOLDER.length;
-  const output = Buffer.allocUnsafe(length);
-  let offset = 0;
-  for (const [i, part] of parts.entries()) {
-    offset += output.write(part, offset);
-    if (i < largeFields.length) offset += output.write(toBase64(largeFields[i]!), offset, "latin1");
-  }
-  return output;
 }
 
 function toBase64(bytes: Uint8Array): string {

@@ -1,0 +1,16 @@
+/**
+ * Frees large intermediate buffers without a garbage collection. V8 lets about 64 MB of dead buffers accumulate, and we may not
+ * prompt it on a thread of the application (decision 273).
+ */
+
+/** Smaller buffers are not worth the call, and may be slices of Node.js's shared pool. */
+const FREED_BUFFER_BYTES_MIN = 32 << 10;
+
+/**
+ * Frees the memory behind `bytes`, after which every view of it is empty. The caller must own it, and no socket or file may
+ * still read it. Does nothing for the inner part of a buffer, or before Node.js 21.
+ */
+export function freeBuffer({ buffer, byteOffset, length }: Uint8Array): void {
+  if (length < FREED_BUFFER_BYTES_MIN || byteOffset > 0) return;
+  (buffer as { transfer?(length: number): ArrayBuffer }).transfer?.(0);
+}
