@@ -2,7 +2,7 @@
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { EngineError } from "../errors.ts";
 import { CallRouter, type CallRouterOptions } from "./call-router.ts";
-import { FRAME_RELAY, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK, snapshotRequestFrame } from "./frames/member-frames.ts";
+import { FRAME_RELAY, FRAME_SNAPSHOT_REQUEST, FRAME_WALL_CLOCK } from "./frames/member-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { Proposals } from "./consensus/proposals.ts";
 import { RaftOutput } from "./consensus/raft-output.ts";
@@ -191,10 +191,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_SNAPSHOT_BEGIN]: (from, bytes, raft) => snapshots.onBegin(from, bytes, raft),
     [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => snapshots.onChunk(from, bytes),
     [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, at) => snapshots.onAck(from, bytes, at),
-    [FRAME_SNAPSHOT_REQUEST]: (from, bytes, raft, at) => {
-      const index = snapshotRequestFrame.decode(bytes)?.index ?? Number.POSITIVE_INFINITY;
-      if (raft.progress().some(({ id }) => id === from) && state.appliedIndex >= index) snapshots.send(from, raft, at);
-    },
+    [FRAME_SNAPSHOT_REQUEST]: (from, bytes, raft, at) => snapshots.onRequest(from, bytes, raft, at),
     [FRAME_MOVE_LEADER]: (from, bytes, raft) => transfers.onMoveLeader(from, bytes, raft),
     [FRAME_MOVE_LEADER_RESPONSE]: (from, bytes, raft, at) => transfers.onResponse(from, bytes, raft, at),
     [FRAME_PRIORITY]: (from, bytes, raft, at) => priorities.onPriority(from, bytes, raft, at),

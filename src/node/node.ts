@@ -491,7 +491,8 @@ export class Node {
     }
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
     if (message === undefined || this.#membership.levels.isTooNew(from, levelOfEntries(message))) return;
-    if (this.#components.fullDisk.accepts(message)) raft.step(message);
+    const accepted = this.#components.fullDisk.acceptedPart(message, raft);
+    if (accepted !== undefined) raft.step(accepted);
     liveness.onRaftMessage(from, raft, now);
   }
 

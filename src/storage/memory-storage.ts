@@ -107,6 +107,8 @@ class MemoryStorage implements Storage {
 
   async releaseReserveAndRoll(): Promise<void> {}
 
+  async releaseHalfOfReserve(): Promise<void> {}
+
   #checkOpen(): void {
     if (this.#closed) throw new EngineError("CLOSED", "storage is closed", {});
   }

@@ -196,6 +196,8 @@ export interface Storage extends LogStore {
    * the space back.
    */
   releaseReserveAndRoll(): Promise<void>;
+  /** On a full disk, makes space for a snapshot, which will replace the log and the store. */
+  releaseHalfOfReserve(): Promise<void>;
   /**
    * Resolves with DISK_FAILED, NO_SPACE or CORRUPT if a file operation fails or a file is corrupt.
    * Every later call rejects with the same error.

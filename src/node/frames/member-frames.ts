@@ -1,7 +1,7 @@
 /** Frames for membership changes, for comparing and repairing members' data, and for their clocks, placement and links. */
 import { decodeText, encodeText } from "../../host/text.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
-import { decodeJsonFrame, encodeJsonFrame, jsonFrame, isOneOf, type JsonFrame } from "./json-frame.ts";
+import { decodeJsonFrame, encodeJsonFrame, jsonFrame, isAbsentOr, isOneOf, type JsonFrame } from "./json-frame.ts";
 import { isCount } from "../../core/count.ts";
 import { MEMBERS_MAX } from "../../core/limits.ts";
 import { isFeatureLevel, isMemberId, isMemberName, isTiebreaker } from "../../core/raft/configuration-codec.ts";
@@ -90,8 +90,16 @@ export function decodeDataHash(frame: Uint8Array): DataHashFrame | undefined {
   return hash === undefined || isCount(hash) ? { term, round, index, hash } : undefined;
 }
 
-/** Requests the leader's full state as of entry `index` or later. */
-export const snapshotRequestFrame: JsonFrame<{ readonly index: number }> = jsonFrame(FRAME_SNAPSHOT_REQUEST, { index: isCount });
+/** Requests the leader's full state as of entry `index` or later. A member with a full disk has space for only `maxBytes`. */
+export interface SnapshotRequest {
+  readonly index: number;
+  readonly maxBytes?: number | undefined;
+}
+
+export const snapshotRequestFrame: JsonFrame<SnapshotRequest> = jsonFrame<SnapshotRequest>(FRAME_SNAPSHOT_REQUEST, {
+  index: isCount,
+  maxBytes: isAbsentOr(isCount),
+});
 
 /** A follower's wall clock, reported to the leader of `term`. */
 export const wallClockFrame: JsonFrame<{ readonly term: number; readonly wallMs: number }> = jsonFrame(FRAME_WALL_CLOCK, {

@@ -8,13 +8,14 @@
  * If there is no space, the node reclaims some of its own. It first compacts history, up to and
  * including the current revision, if history is a large part of the files. The store and the log
  * then drop whatever is no longer in the state. A disk filled by this node's own data therefore
- * recovers once callers delete something.
+ * recovers once callers delete something. A follower that lags asks for a snapshot instead.
  *
  * Everything is accepted while more than half of the reserve remains, because all members' disks
  * may have filled up at once, and the entries already in their logs must be written before the
  * deletions that follow them. The other half is for votes, configurations, deletions, compactions
- * and leases. A write that exceeds the reserve, such as a batch that was accepted before the disk
- * filled up, waits in the storage until a probe finds space.
+ * and leases. A follower spends the last quarter only if the cluster cannot continue without it, because
+ * reclaiming files needs some of it. A write that exceeds the reserve, such as a batch that was accepted
+ * before the disk filled up, waits in the storage until a probe finds space.
  */
 import { classifyGrowth } from "../../core/kv/commands/no-space.ts";
 import { assert } from "../../core/assert.ts";
@@ -37,9 +38,11 @@ const FULL_DISK_RECLAIM_MS_MAX = 10_000;
 /** On a full disk, history is compacted if it exceeds this fraction of the files' size. */
 const FULL_DISK_HISTORY_FRACTION = 1 / 64;
 const FULL_DISK_COMPACTION_TIMEOUT_MS = 10_000;
+/** How long the leader's commit index stands still before a follower spends its last reserve. A snapshot may arrive first. */
+const FULL_DISK_STALL_MS = 2 * FULL_DISK_PROBE_INTERVAL_MS;
 
 export interface FullDiskOptions {
-  readonly snapshots: Pick<RaftSnapshots, "isReclaiming" | "reclaimDisk">;
+  readonly snapshots: Pick<RaftSnapshots, "isReclaiming" | "reclaimDisk" | "requestSmallSnapshot">;
   /** Writes like any caller, through the current leader. */
   write(write: InternalWrite): void;
 }
@@ -51,6 +54,10 @@ export class FullDisk implements PolledComponent {
   #isRetrying = false;
   /** Size of the reserve when the disk was found to be full. */
   #initialReserveBytes = 0;
+  /** Size of the entries accepted since the log was last entirely durable, which `reserveBytes` may not reflect yet. */
+  #unwrittenBytes = 0;
+  /** The leader's commit index, and since when it has been that, while this follower holds back the end of its reserve. */
+  #stall: { readonly commitIndex: number; readonly since: number } | "expired" | undefined;
   #isCompacting = false;
   #reclaimAt = 0;
   #reclaimBackoffMs = FULL_DISK_PROBE_INTERVAL_MS;
@@ -90,7 +97,9 @@ export class FullDisk implements PolledComponent {
           if (!storage.full) return;
           const finishedAt = environment.clock.now();
           this.#retryAt = finishedAt + (hasMore ? 0 : FULL_DISK_PROBE_INTERVAL_MS);
-          if (!hasMore) this.#reclaim(finishedAt);
+          if (hasMore) return;
+          this.#options.snapshots.requestSmallSnapshot();
+          this.#reclaim(finishedAt);
         }),
       () => {}, // Storage reports its own failures.
     );
@@ -120,11 +129,31 @@ export class FullDisk implements PolledComponent {
     this.#options.write({ record, commands, timeoutMs: FULL_DISK_COMPACTION_TIMEOUT_MS, done: onSettled, failed: onSettled });
   }
 
-  /** Returns whether a message may be passed to Raft. */
-  accepts(message: Message): boolean {
+  /** Returns the part of a message that may be passed to Raft. A follower that lags gets more at once than its reserve holds. */
+  acceptedPart(message: Message, raft: Raft): Message | undefined {
     const { storage } = this.#context;
-    if (!storage.full || message.kind !== "AppendEntries") return true;
-    return storage.reserveBytes > this.#initialReserveBytes / 2 || !message.entries.some((entry) => this.#growsState(entry));
+    if (!storage.full || message.kind !== "AppendEntries") return message;
+    if (raft.persistedIndex === raft.lastIndex) this.#unwrittenBytes = 0;
+    for (const [at, entry] of message.entries.entries()) {
+      if (entry.index <= raft.lastIndex && raft.termAt(entry.index) === entry.term) continue;
+      if (!this.#hasSpaceFor(entry, message.commitIndex))
+        return at === 0 ? undefined : { ...message, entries: message.entries.slice(0, at) };
+      this.#unwrittenBytes += entry.record.byteLength;
+    }
+    return message;
+  }
+
+  #hasSpaceFor(entry: Entry, commitIndex: number): boolean {
+    const { storage, environment, options } = this.#context;
+    const bytes = storage.reserveBytes - this.#unwrittenBytes;
+    if (bytes > this.#initialReserveBytes / 2) return true;
+    if (this.#growsState(entry)) return false;
+    if (bytes > this.#initialReserveBytes / 4 || this.#stall === "expired") return true;
+    const now = environment.clock.now();
+    const stallMs = entry.index > commitIndex ? options.heartbeatMs : FULL_DISK_STALL_MS;
+    if (this.#stall?.commitIndex !== commitIndex) this.#stall = { commitIndex, since: now };
+    else if (now - this.#stall.since >= stallMs) this.#stall = "expired";
+    return this.#stall === "expired";
   }
 
   #growsState(entry: Entry): boolean {
@@ -140,6 +169,7 @@ export class FullDisk implements PolledComponent {
     const { storage, environment } = this.#context;
     if (storage.full) {
       this.#initialReserveBytes = storage.reserveBytes;
+      this.#stall = undefined;
       this.#retryAt = environment.clock.now() + FULL_DISK_PROBE_INTERVAL_MS;
     } else {
       this.#retryAt = Number.POSITIVE_INFINITY;

@@ -29,6 +29,7 @@ import { StoreSink } from "./store-sink.ts";
 import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoreProgress } from "./stored-state.ts";
 import { PINNED_HISTORY_BYTES_MIN, MEMORY_TRIM_INTERVAL_MS } from "../limits.ts";
+import { snapshotRequestFrame } from "../frames/member-frames.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 
@@ -41,6 +42,8 @@ const CHECKPOINT_LOG_BYTES_MAX = 64 << 20;
 const MAINTENANCE_SLICE_RECORDS = 1_000;
 /** A log that has not grown for this long counts as idle. The node notices at its next heartbeat. */
 const LOG_IDLE_MS = 1_000;
+/** On a full disk, a snapshot may take this fraction of the log's reserve, well within the half that is released for it. */
+const FULL_DISK_SNAPSHOT_FRACTION = 1 / 8;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => undefined, cancel: () => {} };
 
@@ -50,7 +53,7 @@ export interface RaftSnapshotsOptions {
   /** Returns the index after which the continuous backup needs the log, if it does. */
   backedUpIndex(): number | undefined;
   onSending(lastIncludedIndex: number): void;
-  /** Returns whether a member has reported a full disk, in which case it accepts no snapshot. */
+  /** Returns whether a member has reported a full disk, in which case it accepts only a snapshot that it has requested. */
   hasFullDisk(id: MemberId): boolean;
   /** Returns whether a peer's data at this feature level must be dropped. */
   isTooNew(from: MemberId, level: number): boolean;
@@ -78,6 +81,8 @@ export class RaftSnapshots implements PolledComponent {
   #receiver: SnapshotReceiver | undefined;
   /** The commit index when a snapshot last did not fit on the disk. */
   #lackedSpaceAt: number | undefined;
+  /** The commit index when this node last requested a snapshot for its full disk. */
+  #requestedAt: number | undefined;
   readonly #retention: LogRetention;
   readonly #logLimiter = new LogRateLimiter();
   #nextTransferId = 1;
@@ -258,7 +263,7 @@ export class RaftSnapshots implements PolledComponent {
 
   /** Whether the node is reclaiming files on a full disk, which uses part of the log's reserve. */
   get isReclaiming(): boolean {
-    return this.#writer?.isReclaiming === true;
+    return this.#writer?.isReclaiming === true || this.#receiver !== undefined;
   }
 
   /** Reclaims files on a full disk if a large share of them is no longer needed by the state. */
@@ -266,6 +271,26 @@ export class RaftSnapshots implements PolledComponent {
     if (this.#writer === undefined || this.#receiver !== undefined || this.#writer.reclaim()) return;
     // Followers may have caught up since the log was last discarded, so more entries may be discardable now.
     this.#discard(this.#context.state.appliedIndex).catch(() => {}); // Storage reports its own failures.
+  }
+
+  /**
+   * Asks the leader for its state, in case that is ahead and small. A follower whose disk has filled up before the others accepts
+   * no more entries, so it never reaches the deletions that would let it reclaim its own files.
+   */
+  requestSmallSnapshot(): void {
+    const { raft, storage, send } = this.#context;
+    if (raft?.leader === undefined || raft.role === "leader" || this.#writer === undefined || this.isReclaiming) return;
+    this.#requestedAt = raft.commitIndex;
+    const maxBytes = Math.floor(storage.reserveBytes * FULL_DISK_SNAPSHOT_FRACTION);
+    send(raft.leader, "urgent", snapshotRequestFrame.encode({ index: raft.commitIndex + 1, maxBytes }));
+  }
+
+  onRequest(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
+    const { state } = this.#context;
+    const request = snapshotRequestFrame.decode(frame);
+    if (request === undefined || state.appliedIndex < request.index || !raft.progress().some(({ id }) => id === from)) return;
+    if (request.maxBytes === undefined) this.send(from, raft, now);
+    else if (state.kv.storedBytes <= request.maxBytes && !this.#isBackingOff(from, now)) this.#startSending(from, raft, now);
   }
 
   /**
@@ -288,11 +313,13 @@ export class RaftSnapshots implements PolledComponent {
   }
 
   send(to: MemberId, raft: Raft, now: number): void {
+    if (!this.#mustWait(to, now)) this.#startSending(to, raft, now);
+    else if (!this.#senders.has(to)) this.#waitingMembers.add(to);
+  }
+
+  #startSending(to: MemberId, raft: Raft, now: number): void {
     if (this.#senders.has(to)) return;
-    if (this.#mustWait(to, now)) {
-      this.#waitingMembers.add(to);
-      return;
-    }
+    this.#waitingMembers.delete(to);
     const { options, send, defer } = this.#context;
     const isConsistent = this.#context.identity.isDiverged !== true;
     const meta = isConsistent && this.#options.isBetweenEntries() ? this.#meta() : undefined;
@@ -327,7 +354,11 @@ export class RaftSnapshots implements PolledComponent {
   }
 
   #mustWait(id: MemberId, now: number): boolean {
-    return this.#options.hasFullDisk(id) || (this.#backoffs.get(id)?.until ?? 0) > now;
+    return this.#options.hasFullDisk(id) || this.#isBackingOff(id, now);
+  }
+
+  #isBackingOff(id: MemberId, now: number): boolean {
+    return (this.#backoffs.get(id)?.until ?? 0) > now;
   }
 
   /**
@@ -359,7 +390,11 @@ export class RaftSnapshots implements PolledComponent {
     const current = this.#receiver;
     if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onDuplicateBegin();
     // Ignore the offer for now. The leader resends it, for example once this node's disk has space again.
-    if (current?.installing === true || !isExpected || storage.full) return;
+    if (current?.installing === true || !isExpected) return;
+    if (storage.full) {
+      if (this.#requestedAt !== raft.commitIndex) return;
+      storage.releaseHalfOfReserve().catch(() => {}); // Storage reports its own failures.
+    }
     current?.abort("superseded by another transfer");
     const fields = { from, index: begin.meta.lastIncludedIndex };
     const log = (message: string): void => this.#context.log("info", message, fields);

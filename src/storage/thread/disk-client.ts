@@ -201,6 +201,10 @@ class DiskClient implements Storage {
     await this.request({ kind: "releaseReserveAndRoll" });
   }
 
+  async releaseHalfOfReserve(): Promise<void> {
+    await this.request({ kind: "releaseHalfOfReserve" });
+  }
+
   appendInline(entries: readonly Entry[]): boolean {
     const inline = this.#inlineAppender;
     const write = { vote: undefined, entries };

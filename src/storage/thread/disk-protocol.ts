@@ -37,6 +37,7 @@ type OtherRequestBody =
   | { readonly kind: "restoreReserve" }
   /** Releases some of the log's reserved space on a full disk, and starts a new segment. */
   | { readonly kind: "releaseReserveAndRoll" }
+  | { readonly kind: "releaseHalfOfReserve" }
   | StoreRequestBody
   | { readonly kind: "close" };
 

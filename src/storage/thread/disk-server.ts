@@ -221,6 +221,9 @@ export class DiskServer {
       case "releaseReserveAndRoll":
         if (!this.#isLogBlocked) this.#log?.releaseReserveAndRoll();
         return undefined;
+      case "releaseHalfOfReserve":
+        this.#releaseHalfOfReserve(this.#requireLog());
+        return undefined;
       case "openStore":
         return this.#openStore(request);
       default:
@@ -260,6 +263,12 @@ export class DiskServer {
     }
     this.#unsavedIdentity = undefined;
     this.#identityBytes = identityFileBytes(bytes);
+  }
+
+  #releaseHalfOfReserve(log: DiskLog): void {
+    if (!log.full || this.#isLogBlocked) return;
+    const retainedBytes = log.reserveBytes / 2;
+    while (log.reserveBytes > retainedBytes && log.releaseReserve());
   }
 
   /** Free space goes to the writes that wait for it, and only then to the reserve. */

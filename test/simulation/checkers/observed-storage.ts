@@ -76,6 +76,10 @@ export class ObservedStorage implements Storage {
     return this.#storage.releaseReserveAndRoll();
   }
 
+  releaseHalfOfReserve(): Promise<void> {
+    return this.#storage.releaseHalfOfReserve();
+  }
+
   get failed(): Promise<EngineError> {
     return this.#storage.failed;
   }

@@ -1,6 +1,7 @@
 /** A busy queue supersedes records without changing the revision. Nothing may keep them in memory or on disk without a limit. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { seeds } from "../../../../test/support/depth.ts";
 import type { Engine } from "../../../engine/engine.ts";
 import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
@@ -86,14 +87,15 @@ test("a slow snapshot transfer is restarted before it pins many jobs", async () 
   assert.ok(bytes > 3 * LIMIT_BYTES && bytes < 15 * LIMIT_BYTES, `${bytes} bytes were retained`);
 });
 
-for (const nodes of [1, 3]) {
-  test(`disks that a backlog has filled regain space once it is drained, with ${nodes} members`, async () => {
-    await using cluster = await createTestCluster({ nodes, seed: 21 });
+// With seed 8, a follower's disk fills up first, and its reserve cannot hold all the deletions.
+for (const [nodes, seed] of [[1, 21], ...seeds([8]).map((each) => [3, each])]) {
+  test(`disks that a backlog has filled regain space once it is drained, with ${nodes} members, seed ${seed}`, async () => {
+    await using cluster = await createTestCluster({ nodes, seed });
     const engine = await cluster.leader();
     const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
     for (let i = 0; i < 300; i++) await queue.add(PAYLOAD);
     await cluster.clock.advance(2_000);
-    for (let at = 1; at <= nodes; at++) cluster.disk(`n${at}`, "full");
+    for (let at = 1; at <= nodes!; at++) cluster.disk(`n${at}`, "full");
     for (let round = 0; round < 3; round++) {
       await assert.rejects(
         async () => {
@@ -110,6 +112,27 @@ for (const nodes of [1, 3]) {
         `round ${round}: ${JSON.stringify(await queue.getCounts())} ${cluster.engines.map(({ state }) => state.kind).join()}`,
       );
       for (let i = 0; i < 20; i++) await queue.add(PAYLOAD);
+    }
+  });
+}
+
+for (const seed of seeds(1)) {
+  test(`a follower whose disk fills up long before the others catches up once the backlog is drained, seed ${seed}`, async () => {
+    await using cluster = await createTestCluster({ seed });
+    const engine = await cluster.leader();
+    const follower = cluster.engines.find((each) => each !== engine)!;
+    const queue = engine.queue("q", { keepCompleted: { maxCount: 0 } });
+    for (let i = 0; i < 100; i++) await queue.add(PAYLOAD);
+    await cluster.clock.advance(2_000);
+    cluster.disk(follower.name, "full");
+    for (let round = 0; round < 2; round++) {
+      for (let i = 0; i < 300; i++) await queue.add(PAYLOAD);
+      await cluster.clock.advance(5_000);
+      assert.equal(follower.state.kind, "full");
+      await using _ = queue.work({ concurrency: 50 }, () => {});
+      await cluster.clock.advance(15_000);
+      assert.equal(follower.state.kind, "ready", `round ${round}`);
+      assert.equal(cluster.inspect(follower.name)!.commitIndex, cluster.inspect(engine.name)!.commitIndex);
     }
   });
 }
