@@ -105,7 +105,9 @@ class AgingMember extends FaultyCluster {
 
 test("after a month, a restore, the store and an idle cluster cost what they did after a week", async (context) => {
   const retentionMs = inSimulatedDays(BACKUP_RETENTION_MS_DEFAULT);
-  const member = new AgingMember({ seed: 1, nodes: 1, engine: { electionTimeoutMs: 60_000, heartbeatMs: 6_000 } });
+  // So few writes would take months to fill the default of 10,000 revisions.
+  const history = { minRevisions: 100 };
+  const member = new AgingMember({ seed: 1, nodes: 1, engine: { electionTimeoutMs: 60_000, heartbeatMs: 6_000, history } });
   await member.open(retentionMs);
   const measure = async (): Promise<Record<string, number>> => {
     const { dataBytes, cacheBytes, keys } = await member.call((engine) => engine.maintenance.status());
