@@ -161,6 +161,12 @@ export const SCENARIOS: Scenarios = {
     await expectResumed(deployment, 45_000);
   },
 
+  "a successor fences a lone replica as soon as its silence is long enough": async (seed) => {
+    const deployment = await deploy(1, withOldCluster(seed));
+    await deployment.scheduler.advance(10_000);
+    await expectResumed(deployment, 7_000);
+  },
+
   "a lone replica keeps its tail short, and its timeline outlives it": async (seed) => {
     const deployment = await deploy(1, withOldCluster(seed));
     await deployment.scheduler.advance(30_000);

@@ -83,6 +83,8 @@ export class LeaderWatch {
   /** The newest heartbeat, or 0, and since when every poll has found it. */
   #seen: { readonly number: number; since: number } | undefined;
   #polledAt = 0;
+  /** When the silence that the last poll has found will be long enough. */
+  #vanishesAt = 0;
   #fence: { readonly seenAt: number } | undefined;
 
   constructor(options: LeaderWatchOptions) {
@@ -110,6 +112,13 @@ export class LeaderWatch {
   /** The time since this replica saw the fence. */
   get fencedMs(): number {
     return this.#fence === undefined ? 0 : this.#options.clock.now() - this.#fence.seenAt;
+  }
+
+  /** Shortens the delay before the next poll if the phase is due to change sooner. */
+  limitDelay(delayMs: number): number {
+    const dueAt = this.#fence === undefined ? this.#vanishesAt : this.#fence.seenAt + this.#fenceWaitMs;
+    const remainingMs = Math.ceil(dueAt - this.#options.clock.now());
+    return remainingMs > 0 ? Math.min(delayMs, remainingMs) : delayMs;
   }
 
   onLeader(): void {
@@ -150,7 +159,8 @@ export class LeaderWatch {
     const { isAbandoned, recovers, resumes } = this.#options.getFencePolicy();
     const synchronous = resumes && this.#synchronous;
     const silenceMs = (resumes === "promptly" ? synchronous?.silenceMs : undefined) ?? LEADER_SILENCE_MS;
-    if (startedAt < Math.max(this.#seen.since, this.evidenceAt) + silenceMs + startMs) return "running";
+    this.#vanishesAt = Math.max(this.#seen.since, this.evidenceAt) + silenceMs + startMs;
+    if (startedAt < this.#vanishesAt) return "running";
     const mayFence = isAbandoned === true || synchronous !== undefined || (recovers === true && isLeased && this.#isInEpoch);
     if (!mayFence) return "vanished";
     assert(newest?.term !== "fence", "a cluster is fenced once");

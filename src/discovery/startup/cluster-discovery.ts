@@ -82,7 +82,7 @@ class ClusterDiscovery {
         delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
         const cancellation = new Cancellation();
         const undo = cancellation.cancelOnAbort(host.discovery.signal);
-        await cancellation.sleep(host.clock, delayMs);
+        await cancellation.sleep(host.clock, this.#monitor.limitDelay(delayMs));
         undo();
       }
     }

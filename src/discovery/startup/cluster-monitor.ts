@@ -168,6 +168,11 @@ export class ClusterMonitor {
     return withoutSocketPaths(generation.address);
   }
 
+  /** Shortens the delay before the next readPhase() if its result is due to change sooner. */
+  limitDelay(delayMs: number): number {
+    return this.#watched?.watch.limitDelay(delayMs) ?? delayMs;
+  }
+
   /** Called while this replica's node has a leader. */
   onLeader(): void {
     this.#watched?.watch.onLeader();

@@ -193,7 +193,7 @@ export class NodeStarter {
     const running = replica.node;
     for (let delayMs = 0; ;) {
       delayMs = nextBackoff(delayMs, DISCOVERY_POLL_MS_MIN, DISCOVERY_POLL_MS_MAX);
-      await running.waitReady({ timeoutMs: delayMs, signal }).catch(() => {}); // The state says why.
+      await running.waitReady({ timeoutMs: this.#monitor.limitDelay(delayMs), signal }).catch(() => {}); // The state says why.
       this.#context.throwIfAborted();
       const { state } = running;
       if (state.kind === "failed") throw state.error;
