@@ -15,7 +15,7 @@ type Run = (name: string) => readonly number[];
 interface FixedCost {
   readonly title: string;
   readonly unit: string;
-  /** The goal, relative to the version that docs/decisions/benchmark-goals.md names. */
+  /** The goal, relative to the version that bench/goals.md names. */
   readonly maxRatio?: number;
   readonly rounds: { readonly quick: number; readonly full: number };
   measure(run: Run): { readonly value: number; readonly note?: string };

@@ -48,6 +48,7 @@ const SECTIONS = [
       "guides/rate-limiting",
       "guides/channels",
       ["guides/other-languages", "Queues from other languages"],
+      ["ports", "Applications that we moved"],
     ],
   },
   {
@@ -133,7 +134,14 @@ const SECTIONS = [
   },
   {
     label: "Contributors",
-    items: ["contributing", "architecture", ["guarantee-tests", "Guarantees and their tests"], "formats", "decisions/readme"],
+    items: [
+      "contributing",
+      "architecture",
+      ["guarantee-tests", "Guarantees and their tests"],
+      "formats",
+      "dependencies",
+      "decisions/readme",
+    ],
   },
 ];
 

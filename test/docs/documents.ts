@@ -12,6 +12,8 @@ import { IS_WINE } from "../support/platform.ts";
 
 export const DOCUMENTS: readonly string[] = [
   ...readdirSync(ROOT),
+  "bench/README.md",
+  "bench/goals.md",
   ...readdirSync(path.join(ROOT, "docs"), { recursive: true, encoding: "utf8" }).map(
     (name) => `docs/${name.replaceAll(path.sep, "/")}`,
   ),
@@ -19,7 +21,10 @@ export const DOCUMENTS: readonly string[] = [
 
 /** What is written by hand for users, as opposed to generated pages and those for contributors. */
 export const USER_PAGES: readonly string[] = DOCUMENTS.filter(
-  (name) => !/^(?:ARCHITECTURE|CONTRIBUTING|docs\/(?:cli|evidence|formats|guarantee-tests|decisions\/.*))\.md$/.test(name),
+  (name) =>
+    !/^(?:ARCHITECTURE|CONTRIBUTING|docs\/(?:cli|dependencies|evidence|formats|guarantee-tests|decisions\/.*)|bench\/.*)\.md$/.test(
+      name,
+    ),
 );
 
 export interface Block {

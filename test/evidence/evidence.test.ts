@@ -52,7 +52,7 @@ const TREE = new Map([
 ]);
 
 test("the page shows exactly the recorded results", () => {
-  const expected = renderPage(JSON.parse(readText("docs/evidence.json")) as Results);
+  const expected = renderPage(JSON.parse(readText("test/evidence/evidence.json")) as Results);
   assert.ok(readText("docs/evidence.md") === expected, "docs/evidence.md is out of date: run npm run evidence -- --minutes 0");
 });
 

@@ -19,7 +19,7 @@ const JOBS_MAX = 8;
 
 const USAGE = `usage: npm run evidence -- [OPTIONS]
 
-Continues the campaign that is recorded in docs/evidence.json, and writes docs/evidence.md.
+Continues the campaign that is recorded in test/evidence/evidence.json, and writes docs/evidence.md.
 It runs what is missing, and starts a part over if the code that it runs has changed.
 
   --profile NAME       short (the default) takes under two hours on two cores, and full about a day
@@ -28,7 +28,7 @@ It runs what is missing, and starts a part over if the code that it runs has cha
   --jobs N             concurrent batches (default: one per core, at most ${JOBS_MAX})
   --retry              repeats the batches that failed; the page still lists their failures
   --reset              discards the selected parts' results for this code and profile
-  --output DIRECTORY   keeps its files there instead of in docs
+  --output DIRECTORY   keeps the record and the page there instead
   --no-install         uses only the peers that are already installed
 
 Parts, with their short and full sizes:
@@ -71,7 +71,10 @@ function parseOptions() {
     ...values,
     profile,
     sizes,
-    output: values.output ?? repoPath("docs"),
+    output: {
+      record: path.join(values.output ?? repoPath("test/evidence"), "evidence.json"),
+      pages: values.output ?? repoPath("docs"),
+    },
     jobs:
       values.jobs === undefined ? Math.min(JOBS_MAX, availableParallelism()) : parseNumber(values.jobs, "--jobs", 1, JOBS_MAX),
     deadlineMs:
@@ -80,8 +83,7 @@ function parseOptions() {
 }
 
 /** Returns the recorded runs, compared with the working tree. */
-function load(directory: string, tree: SourceTree): Record<string, readonly Run[]> {
-  const file = path.join(directory, "evidence.json");
+function load(file: string, tree: SourceTree): Record<string, readonly Run[]> {
   const recorded = existsSync(file) ? (JSON.parse(readFileSync(file, "utf8")) as Results).parts : {};
   return Object.fromEntries(
     PARTS.short.map((part, at) => {
@@ -91,8 +93,7 @@ function load(directory: string, tree: SourceTree): Record<string, readonly Run[
   );
 }
 
-function save(directory: string, results: Results): void {
-  const file = path.join(directory, "evidence.json");
+function save({ record: file, pages: directory }: { readonly record: string; readonly pages: string }, results: Results): void {
   mkdirSync(path.join(directory, "charts"), { recursive: true });
   writeFileSync(`${file}.tmp`, `${JSON.stringify(results, undefined, 2)}\n`);
   renameSync(`${file}.tmp`, file);
@@ -105,10 +106,11 @@ function save(directory: string, results: Results): void {
 async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
   const { profile, sizes, output, deadlineMs } = options;
   const head = git("rev-parse", "--short=10", "HEAD");
-  const isCommitted = git("status", "--porcelain", "--", ".", ":!docs/evidence.*", ":!docs/charts") === "";
+  const ownFiles = [":!test/evidence/evidence.json*", ":!docs/evidence.md", ":!docs/charts"];
+  const isCommitted = git("status", "--porcelain", "--", ".", ...ownFiles) === "";
   const commit = isCommitted ? head : `${head} with uncommitted changes`;
   const tree = readSourceTree();
-  const parts = load(output, tree);
+  const parts = load(output.record, tree);
   const runs = new Map<Part, Run>();
   const queue = [...sizes].flatMap(([part, limit]) => {
     const { name, size, units, batchSize = 1 } = part;
@@ -156,7 +158,7 @@ async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
   await Promise.all(Array.from({ length: options.jobs }, (_, slot) => drain(slot, false)));
   await drain(0, true);
 
-  process.stdout.write(`\nWrote ${path.join(output, "evidence.md")}\n`);
+  process.stdout.write(`\nWrote ${path.join(output.pages, "evidence.md")}\n`);
   for (const [{ name }, each] of runs) process.stdout.write(`  ${name.padEnd(15)}${describeStatus(each).replaceAll("*", "")}\n`);
   const rows = [...runs.values()].flatMap((each) => each.rows);
   return rows.every((row) => row.isSuperseded === true || isClean(row)) ? 0 : 1;

@@ -142,7 +142,7 @@ that memory, disk use and latency level off.
 
 After a kill, workers report the jobs that they take over. Any other error fails the soak, unless a probe outside the replicas shows that the machine, its
 disk or the bucket stalled, or that other processes took the CPUs, for at least half of the call's wait.
-\`docs/evidence.json\` has a timeline of each incident.`,
+\`test/evidence/evidence.json\` has a timeline of each incident.`,
     units: `runs of ${SOAK_MINUTES[profile]} minutes`,
     size: 1,
     shortSeconds: 700,
