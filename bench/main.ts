@@ -1,8 +1,8 @@
 /**
  * Benchmark entry point: `npm run bench -- [--quick] [--only NAME[,NAME]] [--json
- * FILE]`. With `--against DIRECTORY`, compares this build with another one instead (compare-builds.ts).
+ * FILE]`. With `--against DIRECTORY`, compares this build with another one instead (harness/compare-builds.ts).
  *
- * The main three-node workloads are compared with a floor (floor-member.ts, hop-floor.ts). After a
+ * The main three-node workloads are compared with a floor (keys/floor-member.ts). After a
  * warm-up, the engine and the floor run alternately. The first round of each is discarded, then
  * five pairs of rounds are measured (three with `--quick`). The result is the median of the
  * per-pair ratios. Most goals are ratios because absolute numbers depend on the machine and its
@@ -13,53 +13,48 @@ import os from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
 import type { Leadership } from "../test/support/process-cluster.ts";
-import { comparisons } from "./compare-builds.ts";
-import { measureAuth } from "./auth.ts";
+import type { BenchContext } from "./context.ts";
+import { comparisons } from "./harness/compare-builds.ts";
+import { measureAuth } from "./server/auth.ts";
 import { measureApplication } from "./replicas/application.ts";
 import { measureReplicaCalls } from "./replicas/calls.ts";
-import { measureSessions } from "./sessions.ts";
-import { measureSharing } from "./sharing.ts";
-import { measureConnect } from "./connect.ts";
-import { measureContinuousBackup, measureDisaster } from "./continuous-backup.ts";
-import { measureDiscovery } from "./discovery.ts";
-import { measureIncrements, measureViewReads } from "./data.ts";
-import { measureAuthorization } from "./authorization.ts";
-import { startEngine, type Mode } from "./engine.ts";
-import { startFloor, type Floor } from "./floor.ts";
-import { fixedCosts } from "./fixed-costs.ts";
-import { measureHop } from "./hop-floor.ts";
+import { measureSessions } from "./web/sessions.ts";
+import { measureSharing } from "./process/sharing.ts";
+import { measureConnect } from "./server/connect.ts";
+import { measureContinuousBackup, measureDisaster } from "./storage/continuous-backup.ts";
+import { measureDiscovery } from "./availability/discovery.ts";
+import { measureIncrements, measureViewReads } from "./keys/data.ts";
+import { startEngine, type Mode } from "./harness/engine.ts";
+import { startFloor, type Floor } from "./keys/floor.ts";
+import { fixedCosts } from "./process/fixed-costs.ts";
 import {
   measureSnapshotTransfer,
   measureJoin,
   measureRollingRestart,
   measureLeaderShutdown,
   measureFailover,
-  type BenchContext,
-} from "./interruptions.ts";
-import type { LoadResult } from "./load.ts";
-import { measureDashboard } from "./dashboard.ts";
-import { measureInspection } from "./inspection.ts";
-import { measureTakeover } from "./takeover.ts";
-import { measureTombstones } from "./tombstones.ts";
-import { measureBackends } from "./backends.ts";
+} from "./availability/interruptions.ts";
+import type { LoadResult } from "./harness/load.ts";
+import { measureTakeover } from "./availability/takeover.ts";
+import { measureBackends } from "./storage/backends.ts";
 import { measureMachineEndurance, measureMachines } from "./machines/comparison.ts";
-import { measureLocks } from "./locks.ts";
-import { measureChannels } from "./channels.ts";
-import { measureJobGroups } from "./job-groups.ts";
-import { measureBacklog, measureQueues } from "./queues.ts";
-import { measureSustainedLoad } from "./sustained-load.ts";
-import { availability } from "./availability.ts";
-import { measureLocksAgainstRedis, measureLockSignals, measureLockWaits } from "./redis-locks.ts";
-import { measureAuthentication } from "./authentication.ts";
-import { measure, type Measurement } from "./measure.ts";
+import { measureLocks } from "./locks/locks.ts";
+import { measureChannels } from "./web/channels.ts";
+import { measureJobGroups } from "./queues/job-groups.ts";
+import { measureBacklog, measureQueues } from "./queues/queues.ts";
+import { measureSustainedLoad } from "./queues/sustained-load.ts";
+import { availability } from "./availability/availability.ts";
+import { measureLocksAgainstRedis, measureLockSignals, measureLockWaits } from "./locks/redis-locks.ts";
+import { measureAuthentication } from "./server/authentication.ts";
+import { measure, type Measurement } from "./harness/measure.ts";
 import { goalsTable, isGoalMet, median, round, rowsTable, summarize, type Goal, type Row, type Series } from "./report.ts";
 import { compareDistantJoin, compareDistantMember, compareFailover, compareThinLinks } from "./server/network.ts";
-import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./protocol.ts";
-import { measureOutbox } from "./outbox.ts";
-import { measureBullMq } from "./bullmq.ts";
-import { measureCache, measureCacheFlood } from "./cache.ts";
-import { measureHotKeys, measureShapes } from "./shapes.ts";
-import { measureGrowth, measureTransferLatency } from "./growth.ts";
+import type { DeleteOutcome, Member, Members, Memory, Operation, Stalls, Watchers } from "./harness/protocol.ts";
+import { measureOutbox } from "./queues/outbox.ts";
+import { measureBullMq } from "./queues/bullmq.ts";
+import { measureCache, measureCacheFlood } from "./web/cache.ts";
+import { measureHotKeys, measureShapes } from "./replicas/shapes.ts";
+import { measureGrowth, measureTransferLatency } from "./storage/growth.ts";
 
 const { values: flags } = parseArgs({
   options: {
@@ -253,25 +248,6 @@ async function compareWithFloor(): Promise<void> {
           comparison: "atLeast",
         }),
       );
-      const hop: number[] = [];
-      for (const { perSecond } of engine) {
-        const result = await measureHop({ clients: load.clients, seconds: SECONDS, keys: KEYS }, floor.ports);
-        hop.push(perSecond / (result.operations / result.seconds));
-        if (hop.length === 1)
-          rows.push({
-            name: "the same floor, callers on a separate thread",
-            perSecond: result.operations / result.seconds,
-            cpuPerOperationUs: Number.NaN,
-            ...result,
-          });
-      }
-      goals.push(
-        summarize("the same, vs. floor with callers on a separate thread", hop, {
-          unit: "x",
-          required: 0.6,
-          comparison: "atLeast",
-        }),
-      );
       continue;
     }
     const options = { keys: KEYS, ...load, seconds: SECONDS };
@@ -294,13 +270,6 @@ async function compareWithFloor(): Promise<void> {
         ),
       );
   }
-  const hop = await measureHop({ clients: 100, seconds: SECONDS, keys: KEYS });
-  rows.push({
-    name: "cross-thread read, 100 clients: floor",
-    perSecond: hop.operations / hop.seconds,
-    cpuPerOperationUs: hop.cpuUs / hop.operations,
-    ...hop,
-  });
   await cluster.close();
   await Promise.all(floor.nodes.map((member) => member.kill()));
   rmSync(floorDirectory, { recursive: true, force: true });
@@ -552,13 +521,9 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   keys: measureManyKeys,
   increment: () => measureIncrements(context),
   view: () => measureViewReads(context),
-  dashboard: () => measureDashboard(context),
-  inspect: () => measureInspection(context),
-  tombstones: () => measureTombstones(context),
   connect: () => measureConnect(context),
   sharing: () => measureSharing(context),
   auth: () => measureAuth(context),
-  decisions: () => measureAuthorization(context),
   logins: () => measureAuthentication(context),
   steady: measureSteadyWrites,
   deletion: measureBulkDelete,

@@ -11,7 +11,7 @@ import path from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { compiledUrl, repoPath } from "../../test/support/paths.ts";
-import type { BenchContext } from "../interruptions.ts";
+import type { BenchContext } from "../context.ts";
 import { median, round, summarize, table } from "../report.ts";
 import type { MachineLoad, MachineReport } from "./member.ts";
 

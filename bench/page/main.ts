@@ -12,7 +12,7 @@ import { measureFsyncMs } from "../../src/cli/serve/fsync-latency.ts";
 import { readText, repoPath, ROOT } from "../../test/support/paths.ts";
 import { git, identifyShippedCode } from "../../test/support/shipped-code.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
-import { redisVersion } from "../redis.ts";
+import { redisVersion } from "../harness/redis.ts";
 import { median, type Series } from "../report.ts";
 import { getSideVersion } from "../server/bench-cluster.ts";
 import { renderPage } from "./performance-page.ts";

@@ -3,8 +3,8 @@
  * disks of a cloud. Both sides get the same delays (delays.c).
  */
 import { ProcessCluster } from "../../test/support/process-cluster.ts";
-import type { BenchContext } from "../interruptions.ts";
-import { redisVersion, startRedis } from "../redis.ts";
+import type { BenchContext } from "../context.ts";
+import { redisVersion, startRedis } from "../harness/redis.ts";
 import { median, round, summarize } from "../report.ts";
 import type { CallKind, CallsCommand, CallSide } from "./calls-member.ts";
 import { buildDelays } from "./delays.ts";

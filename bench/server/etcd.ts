@@ -42,9 +42,9 @@ const { quick, against } = flags;
 const selectedRows = flags.only?.split(",") ?? ROWS.filter((row) => !quick || row !== "more");
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
-/** The embedded rows consume the package as an application would, so their program is in bench/. */
+/** The embedded rows consume the package as an application would, so they have a program of their own. */
 function measureEmbedded({ directory, report }: Comparison): void {
-  const args = [compiledPath("bench/sequential-writes.ts"), JSON.stringify({ directory, quick, against })];
+  const args = [compiledPath("bench/server/sequential-writes.ts"), JSON.stringify({ directory, quick, against })];
   const output = execFileSync(process.execPath, args, { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });
   for (const { heading, rounds } of JSON.parse(output) as readonly { heading: RowHeading; rounds: Rounds }[])
     report(heading, rounds);

@@ -7,7 +7,7 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { decodeProto, encodeProto } from "../../src/wire/codec/message-codec.ts";
 import { ROOT } from "../../test/support/paths.ts";
-import type { BenchContext } from "../interruptions.ts";
+import type { BenchContext } from "../context.ts";
 import { median, round, summarize } from "../report.ts";
 import { createBuildSide, findEtcd, getSideVersion } from "./bench-cluster.ts";
 import { MEMBER_ADD, MEMBER_REMOVE, PUT, putRequest, VALUE } from "./etcd-messages.ts";

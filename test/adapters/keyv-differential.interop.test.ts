@@ -7,7 +7,7 @@ import { test, type TestContext } from "node:test";
 import { Engine, type EngineOptions } from "d-engine";
 import { createKeyvStore, type KeyvStore } from "d-engine/keyv";
 import { Redis } from "ioredis";
-import { redisVersion, startRedis } from "../../bench/redis.ts";
+import { redisVersion, startRedis } from "../../bench/harness/redis.ts";
 import { TURNS_PER_KEY_MAX } from "../../src/features/cache/adapters/call-order.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_TTL_MS_MAX, CACHE_VALUE_BYTES_MAX } from "../../src/features/cache/limits.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";

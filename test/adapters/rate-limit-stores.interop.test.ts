@@ -4,7 +4,7 @@ import { once } from "node:events";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { Redis } from "ioredis";
-import { startRedis } from "../../bench/redis.ts";
+import { startRedis } from "../../bench/harness/redis.ts";
 import { WindowLimiter } from "../../src/features/rate-limits/client/window-limiter.ts";
 import { createTestCluster } from "../../src/testing/test-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

@@ -9,7 +9,7 @@ import { RedisStore } from "connect-redis";
 import expressSession, { type SessionData } from "express-session";
 import fc from "fast-check";
 import { createClient } from "redis";
-import { redisVersion, startRedis } from "../../bench/redis.ts";
+import { redisVersion, startRedis } from "../../bench/harness/redis.ts";
 import { createExpressSessionStore } from "../../src/features/web-sessions/adapters/express-session.ts";
 import { createFastifySessionStore } from "../../src/features/web-sessions/adapters/fastify-session.ts";
 import { createTestCluster, type TestCluster } from "../../src/testing/test-cluster.ts";

@@ -4,7 +4,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { serve } from "d-engine/server";
 import { io } from "socket.io-client";
-import { redisVersion, startRedis } from "../../bench/redis.ts";
+import { redisVersion, startRedis } from "../../bench/harness/redis.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 import { NodeProcess } from "../support/process-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { createAdapter as createRedisAdapter } from "@socket.io/redis-adapter";
 import { createAdapter } from "d-engine/socket.io";
 import { Redis } from "ioredis";
-import { redisVersion, startRedis } from "../../bench/redis.ts";
+import { redisVersion, startRedis } from "../../bench/harness/redis.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { openReplicas, TEST_TIMEOUT } from "./replicas.ts";
 import { generateScenarios, observe } from "./socket-io-scenarios.ts";

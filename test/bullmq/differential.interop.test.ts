@@ -4,7 +4,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { createRedisBackend, type IQueueBackend } from "bullmq";
 import { createBackendFactory } from "d-engine/bullmq";
-import { startRedis } from "../../bench/redis.ts";
+import { startRedis } from "../../bench/harness/redis.ts";
 import { seeds, unlessShort } from "../support/depth.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { findDifference, type Comparison } from "./comparison.ts";

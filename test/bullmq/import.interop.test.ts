@@ -10,7 +10,7 @@ import * as bullmq6 from "bullmq";
 import { Engine, type EngineOptions } from "d-engine";
 import { createBackendFactory, importFromRedis, type RedisImportOptions } from "d-engine/bullmq";
 import { Cluster, Redis } from "ioredis";
-import { startRedis } from "../../bench/redis.ts";
+import { startRedis } from "../../bench/harness/redis.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { extractBlocks, PAGE_WITH_REDIS, runBlocks } from "../docs/documents.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

@@ -5,7 +5,7 @@ import { test, type TestContext } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { createRedisBackend, type BackendFactory } from "bullmq";
 import { createBackendFactory } from "d-engine/bullmq";
-import { startRedis } from "../../bench/redis.ts";
+import { startRedis } from "../../bench/harness/redis.ts";
 import { unlessShort } from "../support/depth.ts";
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

@@ -4,7 +4,7 @@ import { cpSync, renameSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { Redis } from "ioredis";
-import { redisVersion, startRedis } from "../../bench/redis.ts";
+import { redisVersion, startRedis } from "../../bench/harness/redis.ts";
 import { VERSION } from "../../src/version.ts";
 import { repoPath, ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
