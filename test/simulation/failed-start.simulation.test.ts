@@ -64,7 +64,7 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
     "a claimant gets no time to load the data",
     "replicas that are slow to load",
     /both are open/,
-    ["discovery/ledger/leader-watch.ts", " + startMs)", ")"],
+    ["discovery/ledger/leader-watch.ts", " + startMs;", ";"],
   ],
   [
     "dropping the lease needs the lease",
