@@ -1,6 +1,8 @@
 /** Visits every screen of `dev --demo` in both themes and on a phone, and checks it with axe. The short form audits one. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { defineMachine, Engine } from "d-engine";
+import { serve } from "d-engine/server";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { WITHOUT_BROWSER as skip } from "../support/browser.ts";
 import { IS_SHORT, unlessShort } from "../support/depth.ts";
@@ -66,6 +68,7 @@ test("a new server prints the URL, and its empty screens say what to do", { skip
     s: "No scheduled tasks",
     q: "No queues",
     i: "No rate limiters",
+    m: "No state machines",
     k: "The store is empty",
   };
   for (const [key, text] of Object.entries(shortcuts)) {
@@ -86,4 +89,24 @@ test("a new server prints the URL, and its empty screens say what to do", { skip
   // The mutant of the accessibility check.
   await page.evaluate("document.querySelector('h1').style.opacity = '0.15'");
   await assert.rejects(dashboard.audit("mutant"), /color-contrast/);
+});
+
+test("a state machine is listed with its version and its processes, and can be deleted", { skip }, async (context) => {
+  await using engine = await Engine.open({ dataDir: "memory:" });
+  await using server = await serve(engine, { listen: "127.0.0.1:0", http: { dashboard: "on" } });
+  const definition = defineMachine({
+    name: "seats",
+    version: 7,
+    initial: { sold: 0 },
+    commands: { sell: (state) => ++state.sold },
+  });
+  const machine = await engine.machine(definition, { onError: () => {} });
+  const dashboard = await DashboardPage.open(context, `http://${server.addresses[0]}/`);
+  await dashboard.go("machines");
+  await dashboard.sees("v7", dashboard.row("seats"));
+  if (!IS_SHORT) await dashboard.audit("machines");
+  await dashboard.click("Delete", dashboard.row("seats"));
+  await dashboard.confirm("Delete");
+  await dashboard.sees("No state machines");
+  await assert.rejects(machine.execute("sell"), { code: "NOT_FOUND" });
 });

@@ -11,6 +11,7 @@ import { connect as connectTls } from "node:tls";
 import { pathToFileURL } from "node:url";
 import {
   connect,
+  defineMachine,
   Engine,
   type ConnectTlsOptions,
   type EngineError,
@@ -132,6 +133,32 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
     await engine.lock("lock", { timeoutMs: Infinity, leaseTtlMs: 3_600_000 });
     process.stdout.write(`locked ${await engine.increment("count")}\n`);
     await once(process.stdin.resume(), "end");
+    await engine.close();
+  },
+
+  /** Adds three visits to a state machine, and prints the hash of its snapshot. */
+  async machine() {
+    const visits = defineMachine({
+      name: "visits",
+      initial: { byNumber: new Map<bigint, { at: Date; tags: Set<string>; bytes: Uint8Array; ratio: number }>() },
+      commands: {
+        add({ byNumber }, isRejected: boolean) {
+          const n = byNumber.size;
+          byNumber.set(BigInt(n), { at: new Date(n), tags: new Set(["é"]), bytes: Uint8Array.of(n, 255), ratio: 1e21 / (n + 3) });
+          if (isRejected) throw new RangeError("rejected");
+          return byNumber.size;
+        },
+      },
+    });
+    const engine = await Engine.open({ ...PATIENT, dataDir: addresses[0]! });
+    const machine = await engine.machine(visits);
+    await assert.rejects(machine.execute("add", true), RangeError);
+    while ((await machine.execute("add", false)) % 3 !== 0);
+    await machine.close();
+    const manifest = await engine.get("__d-engine/machines/visits/control/machine-manifest");
+    const first = await (await engine.machine(visits)).query(({ byNumber }) => byNumber.get(1n));
+    assert.deepEqual(first, { at: new Date(1), tags: new Set(["é"]), bytes: Uint8Array.of(1, 255), ratio: 2.5e20 });
+    process.stdout.write(`${(JSON.parse(manifest!.text()) as { sha256: string }).sha256}\n`);
     await engine.close();
   },
 

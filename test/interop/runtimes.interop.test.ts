@@ -115,6 +115,16 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
   });
 }
 
+test("a state machine's snapshot is the same on each runtime, and each continues that of another", options, async (context) => {
+  const addVisits = async (command: readonly string[], dataDir: string): Promise<string> => {
+    const application = start(context, command, "application.mjs", "machine", dataDir);
+    assert.equal(await application.exited, 0, application.stderr);
+    return application.stdout;
+  };
+  for (const command of [RUNTIMES.Bun, RUNTIMES.Deno, RUNTIMES["Node.js"]])
+    assert.equal(await addVisits(command, "machine-mixed"), await addVisits(RUNTIMES["Node.js"], "machine-node"));
+});
+
 test("on Deno, a process that cannot read /proc warns that its locks keep their TTL", options, async (context) => {
   await start(context, RUNTIMES.Deno, "application.mjs", "replica", "limited").waitForOutput(/keep their TTL.*--allow-all/);
 });

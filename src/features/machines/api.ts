@@ -25,6 +25,17 @@ export type MachineCommands<State, Schemas> = { readonly [name: string]: Machine
   readonly [Name in keyof Schemas]: MachineCommand<State, Schemas[Name] extends DocumentSchema<unknown, infer Out> ? Out : never>;
 };
 
+/** Makes a command that returns a promise a compile error. */
+export type SynchronousCommands<Commands> = {
+  readonly [Name in keyof Commands]: ResultOf<Commands[Name]> extends infer Result
+    ? [Result] extends [never]
+      ? unknown
+      : Result extends PromiseLike<unknown>
+        ? "a command must be synchronous"
+        : unknown
+    : never;
+};
+
 /** Encodes snapshots. Equal states must have equal bytes, because processes compare hashes of them. */
 export interface MachineCodec<State> {
   /** The bytes are copied at once, so they may be part of the state. */
@@ -148,7 +159,7 @@ export type MachineEvent<D extends AnyDefinedMachine = AnyDefinedMachine> =
   /** Has the command's `name`, `input` and `result`. */
   | ({ readonly kind: "command"; readonly revision: Revision; readonly sentAt: Date } & D["~types"]["applied"])
   /** The state has changed in a way that no event describes. Query what you need again. */
-  | { readonly kind: "reset"; readonly revision: Revision; readonly reason: "reloaded" | "migrated" | "overflow" };
+  | { readonly kind: "reset"; readonly revision: Revision; readonly reason: "reloaded" | "migrated" | "overflow" | "uncopyable" };
 
 /**
  * This process's copy of a replicated state machine. It keeps the process alive until it is closed.

@@ -17,7 +17,7 @@ import { copyValue, isObjectValue, kindOfValue } from "./machine-values.ts";
 /** Beyond either limit, a consumer's events are dropped and it gets a reset, so it never holds up the machine. */
 const BUFFER = { maxEvents: 10_000, maxBytes: 16 << 20 };
 
-type ResetReason = "reloaded" | "migrated" | "overflow";
+type ResetReason = "reloaded" | "migrated" | "overflow" | "uncopyable";
 type FeedEvent = { readonly kind: "command" | "reset"; readonly revision: Revision; readonly [field: string]: unknown };
 
 export class CommandFeed {

@@ -10,7 +10,8 @@ const KEYS_MAX = 100_000;
 /** The total length of the keys and their results. Replicated. */
 const CHARACTERS_MAX = 16 << 20;
 
-export type MachineOutcome = { readonly isError: boolean; readonly value: unknown };
+/** `wasApplied` marks the error of a command that has succeeded, but whose result cannot be copied. */
+export type MachineOutcome = { readonly isError: boolean; readonly value: unknown; readonly wasApplied?: true };
 
 /** `value` is encoded. */
 type Row = readonly [key: string, fingerprint: string, atMs: number, isError: boolean, value: string];

@@ -265,7 +265,8 @@ export class LogFollower {
         const publish = isLive ? this.#feed.prepare(command, origin) : undefined;
         outcome = replica.apply(command, origin, index, isOwn || publish !== undefined);
         if (!outcome.isError) publish?.(outcome.value);
-        if (isLive) counts[outcome.isError ? "failures" : "commands"]++;
+        else if (isLive && outcome.wasApplied === true) this.#feed.reset("uncopyable", revision);
+        if (isLive) counts[outcome.isError && outcome.wasApplied !== true ? "failures" : "commands"]++;
       }
       if (isOwn) outcomes.push(outcome);
     }

@@ -39,7 +39,8 @@ test("every process applies a command, with the same time and random numbers, an
 });
 
 test("a wrong call does not compile, and is rejected", async (t) => {
-  const machine = await (await openLedgerCluster(t, { nodes: 1 })).engine("n1").machine(shop);
+  const engine = (await openLedgerCluster(t, { nodes: 1 })).engine("n1");
+  const machine = await engine.machine(shop);
   // @ts-expect-error -- there is no such command
   await assert.rejects(machine.execute("sell"), /must be a command of machine shop \(restock, order, clear\)/);
   // @ts-expect-error -- the schema requires an item
@@ -52,6 +53,9 @@ test("a wrong call does not compile, and is rejected", async (t) => {
   // @ts-expect-error -- a query may not change the state
   const mutate = (): unknown => machine.query((state) => state.stock.delete("tea"));
   assert.equal(typeof mutate, "function");
+  // @ts-expect-error -- a command may not return a promise
+  const slow = defineMachine({ name: "slow", initial: {}, commands: { load: async () => 1 } });
+  await assert.rejects(engine.machine(slow), /commands\.load: must be synchronous/);
   await assert.rejects(machine.execute("order", { item: "tea", tags: [() => {}] as never }), /input: .*function at \.tags\[0\]/);
   await assert.rejects(machine.execute("order", { item: "é".repeat(1 << 20), tags: [] }), /limits\.maxRequestBytes/);
   await assert.rejects(
@@ -93,6 +97,18 @@ test("inputs, results and events are copies", async (t) => {
   assert.deepEqual(shop.initial, { stock: new Map([["tea", 3]]), orders: [] });
 });
 
+test("a command whose result cannot be copied is applied, and its watchers get a reset", async (t) => {
+  const names = defineMachine({
+    name: "names",
+    initial: { names: new Set<string>() },
+    commands: { add: (state, name: string) => state.names.add(name).values() },
+  });
+  const machine = await (await openLedgerCluster(t, { nodes: 1 })).engine("n1").machine(names);
+  const events = machine.watchCommands()[Symbol.asyncIterator]();
+  await assert.rejects(machine.execute("add", "ann"), { message: /was applied, but its result/, mayHaveApplied: true });
+  assert.deepEqual((await events.next()).value, { kind: "reset", reason: "uncopyable", revision: machine.revision });
+});
+
 test("an idempotency key returns the first outcome in any process, and rejects another input", async (t) => {
   const cluster = await openLedgerCluster(t, { nodes: 1 });
   const engine = cluster.engine("n1");
@@ -127,6 +143,17 @@ test("the test cluster names a command that uses Math.random() or the clock", as
   for (const name of ["roll", "stamp", "expire"] as const)
     await assert.rejects(machine.execute(name), new RegExp(`command ${name} of machine careless is not deterministic`));
   await machine.execute("fine");
+});
+
+test("a machine goes on after a member has been removed, although that member had it open", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const options = { onError: () => {} };
+  const [first, second, third] = await Promise.all(cluster.engines.map((engine) => engine.machine(ledgerWithFee(1), options)));
+  assert.equal(await third!.execute("pay", 9), 990);
+  const { members } = await cluster.engine("n1").listMembers();
+  await cluster.engine("n1").cluster.remove(members.find(({ name }) => name === "n3")!.id);
+  assert.equal(await first!.execute("pay", 9), 980);
+  assert.deepEqual(await second!.query((state) => state), { balance: 980, payments: 2 });
 });
 
 test("machines are listed in all namespaces, and deleting one stops its processes", async (t) => {

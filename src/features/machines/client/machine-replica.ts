@@ -45,6 +45,8 @@ export class MachineReplica {
   #state: object;
   /** Those of the version in effect or, if this process lacks them, of the next one. */
   #rules: MachineRules;
+  /** The journal of the entry that was applied last. */
+  #entry: { readonly origin: CommandOrigin; readonly journal: StateJournal } | undefined;
 
   /** `code` must have the snapshot's version or the next one. */
   constructor(code: MachineCode, snapshot: ReplicaSnapshot, checker?: DeterminismChecker) {
@@ -92,7 +94,8 @@ export class MachineReplica {
       this.#checker?.check(`command ${name}`, command, () =>
         this.#describeRun((state) => command(state, copyValue(inputOf(logged)), new LoggedContext(origin, index))),
       );
-      outcome = this.#run(command, inputOf(logged), new LoggedContext(origin, index), wantsResult || key !== undefined);
+      const journal = this.#rules.rollback ? this.#openJournal(origin) : undefined;
+      outcome = this.#run(command, inputOf(logged), new LoggedContext(origin, index), journal, wantsResult || key !== undefined);
     } catch (error) {
       outcome = { isError: true, value: error };
     }
@@ -100,8 +103,20 @@ export class MachineReplica {
     return outcome;
   }
 
-  #run(command: MachineCommand<object, unknown>, input: unknown, context: LoggedContext, wantsResult: boolean): MachineOutcome {
-    const journal = this.#rules.rollback ? new StateJournal(this.#rules.codec === DEFAULT_CODEC) : undefined;
+  /** A draft's path goes into the hash, so drafts must not outlast an entry, after which another process may load a snapshot. */
+  #openJournal(origin: CommandOrigin): StateJournal {
+    if (this.#entry?.origin === origin) this.#entry.journal.reopen();
+    else this.#entry = { origin, journal: new StateJournal(this.#rules.codec === DEFAULT_CODEC) };
+    return this.#entry.journal;
+  }
+
+  #run(
+    command: MachineCommand<object, unknown>,
+    input: unknown,
+    context: LoggedContext,
+    journal: StateJournal | undefined,
+    wantsResult: boolean,
+  ): MachineOutcome {
     try {
       const result = command(journal?.wrap(this.#state) ?? this.#state, input, context);
       if (isObjectValue(result) && types.isPromise(result)) {
@@ -207,7 +222,7 @@ function copyResult(result: unknown): MachineOutcome {
   } catch (error) {
     const reason = `the command was applied, but its result cannot be returned: ${messageOf(error)}`;
     const value = new EngineError("INVALID_ARGUMENT", reason, { argument: "definition", reason }, { mayHaveApplied: true });
-    return { isError: true, value };
+    return { isError: true, value, wasApplied: true };
   }
 }
 

@@ -75,11 +75,11 @@ export class ProcessRegistry {
     const { log, host, stopped } = this.#runtime;
     const { signal } = stopped;
     await this.#wakeup.wait(Number.POSITIVE_INFINITY);
+    const previous = this.#lease;
     try {
       stopped.throwIfCancelled();
       const isNew = this.#lease === undefined || this.#lease.signal.aborted;
       if (isNew) {
-        await this.#lease?.close();
         // An outage must not make a process with old code look as if it had gone.
         const options = { ttlMs: host.leaseTtlMs, signal, [OUTLASTS_OUTAGES]: true };
         this.#lease = await log.client.lease(toFeatureLease(host, options));
@@ -102,6 +102,8 @@ export class ProcessRegistry {
         throw error;
       }
     } finally {
+      // Revoking a lost lease earlier would delete the record, and let a version take effect that this process lacks.
+      if (previous !== this.#lease) void previous?.close();
       this.#runtime.waits.notify();
     }
   }

@@ -1,7 +1,8 @@
-/** The proxies through which a command reaches objects, arrays, maps and sets. See state-journal.ts. */
+/** The drafts through which a command reaches objects, arrays, maps and sets. See state-journal.ts. */
 import { isObjectValue, type ValueKind } from "./machine-values.ts";
 
 const DRAFT = Symbol("draft");
+const INSPECT = Symbol.for("nodejs.util.inspect.custom");
 
 /** A path is a hash of the keys that lead to a value. */
 export interface DraftHost {
@@ -19,8 +20,8 @@ type Properties = Record<PropertyKey, unknown>;
 
 /** Returns undefined for a kind of value that has no drafts. */
 export function createDraft(host: DraftHost, value: object, kind: ValueKind, path: number): object | undefined {
-  if (kind === "map") return new Proxy(value, new MapDraft(host, value as Map<unknown, unknown>, path));
-  if (kind === "set") return new Proxy(value, new SetDraft(host, value as Set<unknown>, path));
+  if (kind === "map") return createCollectionView(new MapDraft(host, value as Map<unknown, unknown>, path), MAP_METHODS);
+  if (kind === "set") return createCollectionView(new SetDraft(host, value as Set<unknown>, path), SET_METHODS);
   // A proxy must return the very properties of a frozen target, so it gets a stand-in.
   if (kind === "array")
     return new Proxy(
@@ -40,7 +41,7 @@ function unwrap(value: unknown): unknown {
   return isObjectValue(value) ? (draftOf(value)?.target ?? value) : value;
 }
 
-/** A draft is the handler of its proxy. */
+/** The draft of an object or an array is the handler of its proxy. */
 export abstract class Draft<Target extends object = object> implements ProxyHandler<object> {
   readonly host: DraftHost;
   readonly target: Target;
@@ -111,7 +112,9 @@ abstract class KeyedDraft<Target extends object> extends Draft<Target> {
     this.host.admit(undefined, this.host.pathOf(this.path, key));
     if (this.pending === undefined) {
       const { removed, appended } = (this.pending = { removed: new Set(), appended: new Map() });
+      this.host.onRollback(() => (this.pending = undefined));
       this.host.onCommit(() => {
+        this.pending = undefined;
         for (const each of removed) this.deleteStored(each);
         for (const [each, value] of appended) this.setStored(each, value);
       });
@@ -265,7 +268,7 @@ class ArrayDraft extends Draft<unknown[]> {
 
 type Method = (this: object, ...parameters: never[]) => unknown;
 
-/** Returns methods for proxies, each of which gets the draft of its receiver. */
+/** Returns methods for what a command sees, each of which gets the draft of its receiver. */
 function defineDraftMethods<D extends Draft>(
   methods: Record<PropertyKey, (this: object, draft: D, ...parameters: never[]) => unknown>,
 ): ReadonlyMap<PropertyKey, Method> {
@@ -292,8 +295,6 @@ const ARRAY_METHODS = defineDraftMethods<ArrayDraft>({
 });
 
 abstract class CollectionDraft<Target extends Map<unknown, unknown> | Set<unknown>> extends KeyedDraft<Target> {
-  protected abstract method(key: PropertyKey): Method | undefined;
-
   protected hasStored(key: unknown): boolean {
     return this.target.has(key);
   }
@@ -306,11 +307,9 @@ abstract class CollectionDraft<Target extends Map<unknown, unknown> | Set<unknow
     return this.target.keys();
   }
 
-  get(target: object, key: PropertyKey): unknown {
-    if (key === DRAFT) return this;
+  get size(): number {
     this.checkOpen();
-    if (key === "size") return this.target.size + (this.pending?.appended.size ?? 0) - (this.pending?.removed.size ?? 0);
-    return this.method(key) ?? Reflect.get(target, key);
+    return this.target.size + (this.pending?.appended.size ?? 0) - (this.pending?.removed.size ?? 0);
   }
 
   *iterate<T>(select: (key: unknown) => T): Generator<T, void> {
@@ -323,10 +322,6 @@ abstract class CollectionDraft<Target extends Map<unknown, unknown> | Set<unknow
 }
 
 class MapDraft extends CollectionDraft<Map<unknown, unknown>> {
-  protected method(key: PropertyKey): Method | undefined {
-    return MAP_METHODS.get(key);
-  }
-
   protected getStored(key: unknown): unknown {
     return this.target.get(key);
   }
@@ -338,10 +333,6 @@ class MapDraft extends CollectionDraft<Map<unknown, unknown>> {
 
 /** A set is a map from each member to itself. */
 class SetDraft extends CollectionDraft<Set<unknown>> {
-  protected method(key: PropertyKey): Method | undefined {
-    return key in this.target ? SET_METHODS.get(key) : undefined;
-  }
-
   protected getStored(key: unknown): unknown {
     return this.target.has(key) ? key : undefined;
   }
@@ -352,6 +343,52 @@ class SetDraft extends CollectionDraft<Set<unknown>> {
 }
 
 type AnyCollection = MapDraft | SetDraft;
+
+type ViewClass = new (draft: AnyCollection) => object;
+
+/** By the prototype of the map or set. */
+const VIEW_CLASSES = new WeakMap<object, ViewClass>();
+
+/**
+ * A collection is used only through its methods, so an object that overrides them can stand in for it. A proxy would take two
+ * traps for each call.
+ */
+function createCollectionView(draft: AnyCollection, methods: ReadonlyMap<PropertyKey, Method>): object {
+  const base = Object.getPrototypeOf(draft.target) as object;
+  let View = VIEW_CLASSES.get(base);
+  if (View === undefined) VIEW_CLASSES.set(base, (View = defineViewClass(base, methods)));
+  const view = new View(draft);
+  // A subclass may have fields. They can be read, but a write to them would be lost.
+  return Object.freeze(base === Map.prototype || base === Set.prototype ? view : Object.assign(view, draft.target));
+}
+
+function defineViewClass(base: object, methods: ReadonlyMap<PropertyKey, Method>): ViewClass {
+  // structuredClone() rejects a weak set, while it would silently return an empty object for an ordinary one.
+  class View extends WeakSet {
+    readonly #draft: AnyCollection;
+
+    constructor(draft: AnyCollection) {
+      super();
+      this.#draft = draft;
+    }
+
+    get [DRAFT](): AnyCollection {
+      return this.#draft;
+    }
+
+    get size(): number {
+      return this.#draft.size;
+    }
+
+    [INSPECT](): object {
+      return this.#draft.target;
+    }
+  }
+  Reflect.deleteProperty(View.prototype, "constructor");
+  for (const [name, value] of methods) if (name in base) Object.defineProperty(View.prototype, name, { value });
+  Object.setPrototypeOf(View.prototype, base);
+  return View;
+}
 
 const entries = (draft: AnyCollection): Iterable<unknown[]> => draft.iterate((key) => [draft.wrapKey(key), draft.read(key)]);
 const values = (draft: AnyCollection): Iterable<unknown> => draft.iterate((key) => draft.read(key));

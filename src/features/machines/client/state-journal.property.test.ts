@@ -1,6 +1,7 @@
 /** Runs random operations through drafts, and compares them with the same operations on a plain copy. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { inspect } from "node:util";
 import fc from "fast-check";
 import { propertyRuns } from "../../../../test/support/depth.ts";
 import { copyValue, parseValue, stringifyValue } from "./machine-values.ts";
@@ -80,11 +81,12 @@ test("a command sees the same through drafts, a commit leaves what it did, and a
   const commands = fc.array(fc.tuple(steps, fc.boolean()), { minLength: 1, maxLength: 4 });
   const property = fc.property(commands, (list) => {
     const state = createState();
+    const reloaded = parseValue(stringifyValue(state)) as State;
+    const [journal, other] = [new StateJournal(true), new StateJournal(true)];
     for (const [operations, commits] of list) {
       // The encoding shows the order of keys, and which objects are the same.
       const before = stringifyValue(state);
-      const [model, reloaded] = [parseValue(before) as State, parseValue(before) as State];
-      const [journal, other] = [new StateJournal(true), new StateJournal(true)];
+      const model = parseValue(before) as State;
       const [draft, otherDraft] = [journal.wrap(state), other.wrap(reloaded)];
       for (const [operation, a, b] of operations) {
         assert.equal(stringifyValue(copyValue(operation(draft, a, b))), stringifyValue(operation(model, a, b)));
@@ -93,8 +95,11 @@ test("a command sees the same through drafts, a commit leaves what it did, and a
       journal.prepare();
       other.prepare();
       assert.equal(journal.hash, other.hash, "a process that has loaded a snapshot must get the same hash");
-      if (commits) journal.commit();
-      else journal.rollBack();
+      for (const each of [journal, other]) {
+        if (commits) each.commit();
+        else each.rollBack();
+        each.reopen();
+      }
       assert.equal(stringifyValue(state), commits ? stringifyValue(model) : before);
       // This throws if a draft has been left in the state.
       structuredClone(state);
@@ -120,6 +125,8 @@ test("a value that a snapshot would lose is rejected, unless the machine has a c
     Symbol("a"),
     Buffer.from("a"),
     /a/,
+    /a/.exec("a"),
+    Object.freeze({ limit: 1 }),
     JSON.parse('{"__proto__":1}') as unknown,
   ];
   for (const value of values) {
@@ -154,4 +161,23 @@ test("methods, setters and frozen objects work through drafts, which end with th
   journal.rollBack();
   assert.equal(state.account.cents, 0);
   assert.throws(() => draft.account, /only until its command returns/);
+});
+
+test("a subclass of Map keeps its methods and fields, and a collection cannot be given a property or cloned", () => {
+  class Counters extends Map<string, number> {
+    readonly step = 2;
+    count(name: string): void {
+      this.set(name, (this.get(name) ?? 0) + this.step);
+    }
+  }
+  const state = { counters: new Counters(), names: new Set(["a"]) };
+  const journal = new StateJournal(false);
+  const { counters, names } = journal.wrap(state);
+  counters.count("a");
+  assert.deepEqual([counters instanceof Counters, [...counters], inspect(names)], [true, [["a", 2]], "Set(1) { 'a' }"]);
+  assert.throws(() => Object.assign(names, { extra: 1 }), TypeError);
+  assert.throws(() => structuredClone(names), { name: "DataCloneError" });
+  journal.rollBack();
+  assert.equal(state.counters.size, 0);
+  assert.throws(() => counters.get("a"), /only until its command returns/);
 });

@@ -1,6 +1,7 @@
 /**
  * Records what one command does to the state, so that it can be rolled back, at a cost that depends only on what the
- * command touches. The command reaches the state through proxies, called drafts.
+ * command touches. The command reaches the state through stand-ins, called drafts. The commands of one log entry share a
+ * journal, and with it the drafts of the state's top levels.
  *
  * - A write goes to the state at once, and leaves a function that undoes it.
  * - A deletion waits for the commit, because undoing it could not restore the order of the keys.
@@ -15,7 +16,9 @@ import { zlibCrc32 } from "../../../host/node-builtins.ts";
 import { isObjectValue, kindOfValue, type ValueKind } from "./machine-values.ts";
 import { createDraft, draftOf, type DraftHost } from "./state-drafts.ts";
 
-const LISTED_DRAFTS_MAX = 8;
+const LISTED_DRAFTS_MAX = 12;
+/** The first objects that commands reach are the containers that the next ones reach too. */
+const REUSED_DRAFTS_MAX = 6;
 const NUMBER = new Float64Array(1);
 const NUMBER_WORDS = new Int32Array(NUMBER.buffer);
 
@@ -57,6 +60,19 @@ export class StateJournal implements DraftHost {
 
   constructor(isStrict: boolean) {
     this.#isStrict = isStrict;
+  }
+
+  /** Starts the next command, after the last has been committed or rolled back. */
+  reopen(): void {
+    const [objects, drafts] = [this.#firstObjects, this.#firstDrafts];
+    let reused = 0;
+    // A date or a byte array has no draft, and each command must save it again.
+    while (reused < drafts.length && reused < REUSED_DRAFTS_MAX && drafts[reused] !== objects[reused]) reused++;
+    if (reused < drafts.length) objects.length = drafts.length = reused;
+    while (this.#undos.pop() !== undefined);
+    this.#laterDrafts = this.#beforeCommit = this.#atCommit = this.#fresh = undefined;
+    this.hash = 0;
+    this.isOpen = true;
   }
 
   wrap<T>(value: T, parentPath = 0, key?: unknown): T {
@@ -127,6 +143,8 @@ export class StateJournal implements DraftHost {
     if (this.#isStrict && !survivesSnapshots(value, kind)) throw unsupportedError(describeObject(value));
     if (this.#isStrict && Buffer.isBuffer(value))
       throw new TypeError("a state cannot keep a Buffer; store new Uint8Array(buffer)");
+    // A process that has loaded a snapshot could change it, while the others could not.
+    if (this.#isStrict && !Object.isExtensible(value)) throw new TypeError("a state cannot keep a frozen object; store a copy");
     if (kind === "date") this.admit(Number(value));
     else if (kind === "bytes") this.admit(zlibCrc32(bytesOf(value)));
     else if (kind === "map") {
@@ -146,6 +164,8 @@ export class StateJournal implements DraftHost {
     const isArray = Array.isArray(object);
     if (this.#isStrict && !isArray && (Object.hasOwn(object, "__proto__") || Object.getOwnPropertySymbols(object).length > 0))
       throw unsupportedError("a property that is named __proto__ or by a symbol");
+    const named = this.#isStrict && isArray ? Object.keys(object).at(-1) : undefined;
+    if (named !== undefined && String(Number(named) >>> 0) !== named) throw unsupportedError(`the property ${named} of an array`);
     const adopt = (key: string | number): void => {
       if (this.#isStrict && !isArray && !("value" in Object.getOwnPropertyDescriptor(object, key)!))
         throw unsupportedError(`the getter or setter ${key}`);
