@@ -19,6 +19,7 @@ export default {
     "bench/{main,page/main}.ts",
     "bench/**/{member,*-member}.ts",
     "bench/availability/redis-contender.ts",
+    "bench/machines/floor.ts",
     "bench/process/fixed-cost-process.ts",
     "bench/harness/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",

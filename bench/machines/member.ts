@@ -1,25 +1,6 @@
-/**
- * One of our members in comparison.ts: `member.ts machine|keys DIRECTORY ADDRESS ADDRESSES`. It prints a line once it is
- * ready, and then responds to each line of JSON with another. Only the leader runs the callers.
- */
-import { createInterface } from "node:readline";
+/** One of our members in comparison.ts: `member.ts machine|keys|log DIRECTORY ADDRESS ADDRESSES`. load.ts has its protocol. */
 import { defineMachine, Engine } from "d-engine";
-
-export interface MachineLoad {
-  readonly operation: "write" | "linearizable" | "eventual" | "inspect";
-  readonly callers: number;
-  readonly durationMs: number;
-  /** Ends the load early. */
-  readonly maxCalls?: number;
-}
-
-export interface MachineReport {
-  readonly perSecond: number;
-  /** The response to "inspect". */
-  readonly footprint?: Readonly<Record<"rssBytes" | "heapBytes" | "storeBytes" | "openMs", number>>;
-}
-
-const ACCOUNTS = 10_000;
+import { serveLoads, type MachineLoad, type MachineReport } from "./load.ts";
 
 const ledger = defineMachine({
   name: "ledger",
@@ -39,8 +20,52 @@ const bootstrap = Object.fromEntries(addresses.split(",").map((peer) => [nameOf(
 const engine = await Engine.open({ dataDir, name: nameOf(address), peer: { listen: address }, bootstrap });
 await engine.waitReady({ timeoutMs: 60_000 });
 const machine = side === "machine" ? await engine.machine(ledger) : undefined;
+const appendToLog = side === "log" ? openPlainLog() : undefined;
+
+/** A state machine stripped down to a key for each batch and a watch. It has no rollback, digests, snapshots or timeouts. */
+function openPlainLog(): (account: string) => Promise<number> {
+  const balances = new Map<string, number>();
+  const callersByKey = new Map<string, ((balance: number) => void)[]>();
+  let batch: { key: string; credits: { account: string; amount: number }[] } | undefined;
+  let batches = 0;
+  const follow = async (): Promise<void> => {
+    for await (const update of engine.watch({ prefix: "log/" })) {
+      for (const event of update.kind === "events" ? update.events : []) {
+        if (event.kind !== "put") continue;
+        const callers = callersByKey.get(event.kv.key);
+        callersByKey.delete(event.kv.key);
+        (JSON.parse(event.kv.text()) as NonNullable<typeof batch>["credits"]).forEach(({ account, amount }, at) => {
+          const balance = (balances.get(account) ?? 0) + amount;
+          balances.set(account, balance);
+          callers?.[at]!(balance);
+        });
+      }
+    }
+  };
+  const flush = (): void => {
+    void engine.txn({
+      success: [
+        { put: batch!.key, value: JSON.stringify(batch!.credits) },
+        { put: "head", value: "" },
+      ],
+    });
+    batch = undefined;
+  };
+  follow().catch(() => {}); // The engine has been closed.
+  return (account) =>
+    new Promise((resolve) => {
+      if (batch === undefined) {
+        batch = { key: `log/${address}/${batches++}`, credits: [] };
+        callersByKey.set(batch.key, []);
+        process.nextTick(flush);
+      }
+      batch.credits.push({ account, amount: 1 });
+      callersByKey.get(batch.key)!.push(resolve);
+    });
+}
 
 function createCall(operation: MachineLoad["operation"]): (account: string) => Promise<unknown> {
+  if (appendToLog !== undefined) return appendToLog;
   if (operation === "write")
     return machine === undefined
       ? (account) => engine.increment(account)
@@ -51,20 +76,6 @@ function createCall(operation: MachineLoad["operation"]): (account: string) => P
     : (account) => machine.query(options, ({ balances }) => balances.get(account));
 }
 
-async function measure({ operation, callers, durationMs, maxCalls = Number.POSITIVE_INFINITY }: MachineLoad): Promise<number> {
-  const call = createCall(operation);
-  const startedAt = performance.now();
-  let calls = 0;
-  const runCaller = async (): Promise<void> => {
-    while (calls < maxCalls && performance.now() - startedAt < durationMs) {
-      calls++;
-      await call(`account-${Math.floor(Math.random() * ACCOUNTS)}`);
-    }
-  };
-  await Promise.all(Array.from({ length: callers }, runCaller));
-  return (1_000 * calls) / (performance.now() - startedAt);
-}
-
 async function inspect(): Promise<NonNullable<MachineReport["footprint"]>> {
   const { rss: rssBytes, heapUsed: heapBytes } = process.memoryUsage();
   const { dataBytes: storeBytes } = await engine.maintenance.status();
@@ -73,12 +84,5 @@ async function inspect(): Promise<NonNullable<MachineReport["footprint"]>> {
   return { rssBytes, heapBytes, storeBytes, openMs: performance.now() - startedAt };
 }
 
-const respond = (report: MachineReport): boolean => process.stdout.write(`${JSON.stringify(report)}\n`);
-
-respond({ perSecond: 0 });
-for await (const line of createInterface({ input: process.stdin })) {
-  const load = JSON.parse(line) as MachineLoad;
-  if (!engine.isLeader()) respond({ perSecond: 0 });
-  else respond(load.operation === "inspect" ? { perSecond: 0, footprint: await inspect() } : { perSecond: await measure(load) });
-}
+await serveLoads({ isLeader: () => engine.isLeader(), createCall, inspect });
 await engine.close();

@@ -1,5 +1,5 @@
 // One member of the hashicorp/raft side of ../comparison.ts. It keeps balances in a map, and its log in raft-wal, which
-// syncs every append. ../member.ts is its counterpart, and describes the arguments and the requests.
+// syncs every append. ../member.ts is its counterpart, and ../load.ts describes the requests.
 package main
 
 import (
