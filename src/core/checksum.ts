@@ -27,6 +27,13 @@ export function crc32(bytes: Uint8Array, crc = 0): number {
   return crc32Between(new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.byteLength, crc);
 }
 
+/** Like crc32(), a byte at a time. For a few dozen bytes, that costs less than creating a view or calling native code. */
+export function crc32OfShort(bytes: Uint8Array, crc = 0): number {
+  let value = ~crc;
+  for (let at = 0; at < bytes.length; at++) value = (value >>> 8) ^ TABLES[(value ^ bytes[at]!) & 255]!;
+  return ~value >>> 0;
+}
+
 /** Like crc32(), for the bytes of a view from `from` up to `to`. Does not allocate. */
 export function crc32Between(view: DataView, from: number, to: number, crc = 0): number {
   const tables = TABLES;

@@ -97,10 +97,15 @@ export class CallRouter {
     if (id !== undefined) this.#postFailure(id, nodeStoppedError(failure, false));
   }
 
-  /** Calls `serve` once the state is recent enough. Reads wait for bootstrap, because the empty state is no valid result. */
-  read(read: ReadCall & { readonly kind?: string }, now: number, serve: () => void): void {
+  /** Calls `onReadable` once the state is recent enough. Reads wait for bootstrap, because the empty state is no valid result. */
+  read(read: ReadCall & { readonly kind?: string }, now: number, onReadable: () => void): void {
     const { call, consistency, minRevision, maxStalenessMs, timeoutMs } = read;
-    const { reads, readLeases } = this.#options;
+    const { reads, readLeases, housekeeping } = this.#options;
+    const serve = (): void => {
+      // Only a point read is done once it has been served.
+      if (read.kind !== "read") housekeeping.endReadOnly();
+      onReadable();
+    };
     const index = read.kind === "lookup" && consistency === "lease" ? readLeases.use(now) : undefined;
     reads.add({ call, consistency, minRevision, maxStalenessMs, timeoutMs, deadline: now + timeoutMs, serve }, index);
     this.#expireBy(now + timeoutMs);

@@ -68,8 +68,10 @@ export interface Components extends CallRouterOptions {
   readonly spaceAlarms: SpaceAlarms;
   /** Unknown frames are ignored, because a newer member may send them. */
   readonly frameHandlers: FrameHandlers;
-  /** The components that run in every iteration, in order. */
+  /** The components that an iteration runs, in order. */
   readonly polled: readonly PolledComponent[];
+  /** Those that a read-only iteration runs (housekeeping.ts). */
+  readonly polledForReads: readonly PolledComponent[];
 }
 
 export function createComponents(context: NodeContext, host: ComponentHost): Components {
@@ -208,5 +210,6 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
       else frameHandlers[payload[0]!]?.(member, payload, raft, at);
     },
   };
-  return { ...routed, calls, applier, output, snapshots, fullDisk, spaceAlarms, frameHandlers, polled: inOrder.filter(isPolled) };
+  const lists = { polled: inOrder.filter(isPolled), polledForReads: [reads, output] };
+  return { ...routed, ...lists, calls, applier, output, snapshots, fullDisk, spaceAlarms, frameHandlers };
 }

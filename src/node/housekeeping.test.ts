@@ -58,3 +58,27 @@ test("the housekeeping runs in every iteration while there is a learner", () => 
   const { iterate } = createLeader({ configuration: createConfiguration({ voters: "ab", learners: "c" }) });
   assert.deepEqual([1, 2].map(iterate), [true, true]);
 });
+
+test("an iteration is read-only while its input is only point reads and heartbeats, and nothing is due or has committed", () => {
+  const { cluster, leader, housekeeping } = createLeader();
+  const isReadOnlyAfter = (event: () => void, now = 1): boolean => {
+    housekeeping.allowReadOnly(5);
+    event();
+    return housekeeping.isReadOnly(leader.raft, now);
+  };
+  const read = (): void => {
+    housekeeping.onCall("read");
+    housekeeping.onRaftMessage("HeartbeatReply");
+  };
+  assert.deepEqual([isReadOnlyAfter(read), isReadOnlyAfter(read, 5)], [true, false]);
+  const others = [
+    () => housekeeping.onCall("range"),
+    () => housekeeping.onRaftMessage("AppendEntriesReply"),
+    () => housekeeping.onFrame(FRAME_FORWARD),
+    () => {
+      leader.propose("x");
+      cluster.settle();
+    },
+  ];
+  for (const event of others) assert.equal(isReadOnlyAfter(event), false);
+});

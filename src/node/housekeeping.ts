@@ -1,12 +1,16 @@
 /**
- * Runs the components that manage membership, but not in every iteration. A write takes about five iterations across a
- * cluster, and polling these components in each of them cost a tenth of one writer's throughput.
+ * Decides how much of the node an iteration runs. Between two wakeups, a component's code and data leave the CPU's caches, so
+ * even a check that finds nothing is slow (docs/decisions/170-skip-housekeeping-in-routine-iterations.md).
  *
- * An iteration skips them only if nothing that concerns them has changed: the cluster is steady, the
- * iteration's input is only reads, writes and replication, and none of their deadlines has passed. They notice
- * other changes, such as a peer's progress, at the next heartbeat.
+ * - The components that manage membership run behind this one. It skips them if the cluster is steady, the input is only
+ *   reads, writes and replication, and none of their deadlines has passed.
+ * - If the input is only point reads and their heartbeats, and no deadline at all has passed, the iteration is *read-only*. The
+ *   node then runs only the components that serve reads.
+ *
+ * Skipped components notice other changes, such as a peer's progress, at the next heartbeat.
  */
 import type { Configuration, MemberId } from "../core/raft/configuration.ts";
+import type { Message } from "../core/raft/message.ts";
 import type { Raft } from "../core/raft/raft.ts";
 import type { ToNode } from "../protocol/messages.ts";
 import { earliestDeadline, isPolled, type NodeComponent, type PolledComponent } from "./context/node-component.ts";
@@ -17,7 +21,6 @@ import { isConfigurationSettled } from "./membership/voters.ts";
 
 const ROUTINE_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "write",
-  "read",
   "readTxn",
   "range",
   "lookup",
@@ -25,6 +28,12 @@ const ROUTINE_CALLS: ReadonlySet<ToNode["kind"]> = new Set([
   "consumed",
   "publish",
   "receive",
+] as const);
+const READ_MESSAGES: ReadonlySet<Message["kind"]> = new Set([
+  "Heartbeat",
+  "HeartbeatReply",
+  "ReadIndex",
+  "ReadIndexReply",
 ] as const);
 
 export class Housekeeping implements PolledComponent {
@@ -36,6 +45,7 @@ export class Housekeeping implements PolledComponent {
   #dueAt = 0;
   /** The components' earliest deadline. It is cleared when they run, and computed again on demand. */
   #deadline: number | undefined;
+  #readOnlyUntil = 0;
 
   constructor(context: NodeContext, components: readonly NodeComponent[]) {
     this.#context = context;
@@ -46,15 +56,37 @@ export class Housekeeping implements PolledComponent {
   expedite(): void {
     this.#steady = undefined;
     this.#deadline = undefined;
+    this.endReadOnly();
+  }
+
+  /** Makes the current or next iteration run the components that do not serve reads too. */
+  endReadOnly(): void {
+    this.#readOnlyUntil = 0;
+  }
+
+  /** Called after an iteration that has left nothing to do before `deadline`. */
+  allowReadOnly(deadline: number): void {
+    this.#readOnlyUntil = Math.min(deadline, this.#dueAt);
+  }
+
+  isReadOnly(raft: Raft, now: number): boolean {
+    return now < this.#readOnlyUntil && raft.commitIndex === this.#context.state.appliedIndex && this.#isUnchanged(raft);
   }
 
   onCall(kind: ToNode["kind"]): void {
-    if (!ROUTINE_CALLS.has(kind)) this.expedite();
+    if (kind === "read") return;
+    if (ROUTINE_CALLS.has(kind)) this.endReadOnly();
+    else this.expedite();
+  }
+
+  onRaftMessage(kind: Message["kind"]): void {
+    if (!READ_MESSAGES.has(kind)) this.endReadOnly();
   }
 
   /** Called for each frame that is not a Raft message. */
   onFrame(type: number): void {
-    if (type !== FRAME_FORWARD && type !== FRAME_FORWARD_ACK && type !== FRAME_READ_LEASE) this.expedite();
+    if (type === FRAME_FORWARD || type === FRAME_FORWARD_ACK || type === FRAME_READ_LEASE) this.endReadOnly();
+    else this.expedite();
   }
 
   isIdle(): boolean {

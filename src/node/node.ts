@@ -50,10 +50,16 @@ import { checkForTwin } from "../discovery/index.ts";
  */
 const REPLICATION_BATCH_DELAY_MS = 8;
 /**
- * The features' services may run for this long between two iterations. Node.js delivers up to 1,000 messages from a port
- * before it reads any socket, so a busy caller could otherwise starve Raft.
+ * Input may be served at once for this long, before an iteration waits for the event loop. Node.js delivers up to 1,000
+ * messages from a port before it reads any socket, so a busy caller could otherwise starve Raft.
  */
-const BYPASS_MS_MAX = 5;
+const IMMEDIATE_MS_MAX = 5;
+/**
+ * Input that arrives this long after an iteration has woken the thread, so no more is likely to follow it. Input that was
+ * already waiting arrives sooner, and shares the next iteration.
+ */
+const WAKEUP_GAP_MS_MIN = 0.015;
+const SETTLED = Promise.resolve();
 
 /**
  * A new member applies an entry in about 0.3 ms, because none of its code is optimized yet.
@@ -80,10 +86,13 @@ export class Node {
   #isIterationScheduled = false;
   /** Set while the node runs, because an inline caller may call back. */
   #isBusy = false;
-  /** The time that the features' services have run since the last iteration. */
-  #bypassedMs = 0;
+  /** The time spent serving input at once since an iteration last waited for the event loop. */
+  #immediateMs = 0;
   /** The clock reading of the current or last iteration. */
   #iterationNow = 0;
+  #iterationEndedAt = 0;
+  /** The earliest deadline of the components, as of the last iteration that ran them all. */
+  #componentsDueAt = Number.POSITIVE_INFINITY;
   /** When the next iteration should start at the latest. */
   #dueAt = Number.POSITIVE_INFINITY;
 
@@ -282,7 +291,7 @@ export class Node {
             });
           }
           this.#inbox.addFrame({ from, bytes });
-          this.#wake();
+          this.#onInput();
         },
         onUp: reportTo(this.#inbox.connected),
         onDown: reportTo(this.#inbox.disconnected),
@@ -345,21 +354,12 @@ export class Node {
       });
     }
     this.#inbox.addCalls(messages);
-    this.#wake();
-  }
-
-  /**
-   * Accepts calls and runs an iteration immediately unless one is already scheduled, which saves a
-   * lone write one event-loop round. Must not be called from within an iteration.
-   */
-  receiveImmediately(messages: readonly ToNode[]): void {
-    this.#inbox.addCalls(messages);
-    if (!this.#isIterationScheduled) this.#runIteration();
+    this.#onInput();
   }
 
   /** An iteration costs several times as much as a message for a feature's service, which needs nothing from Raft. */
   #canBypassIteration(): boolean {
-    return !this.#isIterationScheduled && !this.#isBusy && this.#phase === "open" && this.#bypassedMs < BYPASS_MS_MAX;
+    return !this.#isIterationScheduled && !this.#isBusy && this.#phase === "open" && this.#immediateMs < IMMEDIATE_MS_MAX;
   }
 
   #bypassIteration(serve: (now: number) => void): void {
@@ -368,12 +368,13 @@ export class Node {
     try {
       serve(now);
       this.#flush();
+      this.#components.housekeeping.endReadOnly();
       if (this.#components.services.flushAt < this.#dueAt) this.#wake();
     } catch (error) {
       this.#fail(asEngineError(error));
     }
     this.#isBusy = false;
-    this.#bypassedMs += this.#environment.clock.now() - now;
+    this.#immediateMs += this.#environment.clock.now() - now;
   }
 
   #post(message: FromNode): void {
@@ -382,33 +383,58 @@ export class Node {
     (this.#components as Components | undefined)?.monitor.onMessage(message);
   }
 
-  #wake(): void {
+  #scheduleIteration(): void {
     if (this.#isIterationScheduled || this.#phase === "closed") return;
     this.#isIterationScheduled = true;
-    this.#environment.clock.defer(this.#runIteration);
+    this.#environment.clock.defer(this.#runDeferredIteration);
+  }
+
+  /** The iteration for a lone call or frame runs in a microtask, which saves a round of the event loop. */
+  #onInput(): void {
+    if (this.#isIterationScheduled) return;
+    const isLone = !this.#isBusy && this.#environment.clock.now() >= this.#iterationEndedAt + WAKEUP_GAP_MS_MIN;
+    if (!isLone || this.#immediateMs >= IMMEDIATE_MS_MAX) return this.#scheduleIteration();
+    this.#isIterationScheduled = true;
+    void SETTLED.then(this.#runImmediateIteration);
+  }
+
+  /** Schedules an iteration that is not read-only. */
+  #wake(): void {
+    (this.#components as Components | undefined)?.housekeeping.endReadOnly();
+    this.#scheduleIteration();
   }
 
   /** Schedules an iteration in which every component runs. */
   #wakeAllComponents(): void {
     (this.#components as Components | undefined)?.housekeeping.expedite();
-    this.#wake();
+    this.#scheduleIteration();
   }
 
-  readonly #runIteration = (): void => {
+  readonly #runDeferredIteration = (): void => {
+    this.#immediateMs = 0;
+    this.#runIteration();
+  };
+
+  readonly #runImmediateIteration = (): void => {
+    this.#runIteration();
+    this.#immediateMs += this.#iterationEndedAt - this.#iterationNow;
+  };
+
+  #runIteration(): void {
     this.#isIterationScheduled = false;
     this.#isBusy = true;
-    this.#bypassedMs = 0;
     try {
       this.#iterate();
     } catch (error) {
       this.#fail(asEngineError(error));
     }
     this.#isBusy = false;
-  };
+    this.#iterationEndedAt = this.#environment.clock.now();
+  }
 
   #iterate(): void {
     if (this.#phase === "closed") return;
-    const { calls, status, services } = this.#components;
+    const { calls, housekeeping, polledForReads } = this.#components;
     const inbox = this.#inbox;
     // 1. Gather the input, and only then read the clock.
     const frames = inbox.gather();
@@ -436,25 +462,44 @@ export class Node {
     for (const frame of frames) this.#onFrame(frame, now);
     for (let call = inbox.nextCall(); call !== undefined; call = inbox.nextCall()) calls.route(call, now);
 
-    // 3. Propose, write the log, replicate and apply.
-    for (const component of this.#components.polled) {
+    // 3. Propose, write the log, replicate and apply. Serving reads may leave work for the other components.
+    if (raft !== undefined && housekeeping.isReadOnly(raft, now)) this.#poll(polledForReads, now);
+    const isReadOnly = this.#raft !== undefined && housekeeping.isReadOnly(this.#raft, now);
+    if (isReadOnly) this.#publish();
+    else this.#pollAll(now);
+    calls.expire(now);
+    if (inbox.hasMore) this.#scheduleIteration();
+
+    // 4. Report to the callers, and schedule the next iteration.
+    if (!isReadOnly) this.#refreshStatus(now);
+    this.#flush();
+    if (!isReadOnly) this.#collectDeadlines(now);
+    this.#armTimer(now);
+    this.#environment.onIteration?.();
+  }
+
+  #poll(components: readonly PolledComponent[], now: number): void {
+    for (const component of components) {
       // Raft may not have started, or a component may have stopped the node.
       if (this.#raft === undefined) break;
       if (!component.isIdle(this.#raft)) component.poll(this.#raft, now);
     }
-    if (this.#raft !== undefined) this.#publish();
-    if (this.#state.pump(now) || inbox.hasMore) this.#wake();
-    if (this.#phase === "open" || this.#phase === "closing") services.flush(now);
-    calls.expire(now);
-    if (this.#phase === "closing" && this.#shutdown!.poll(this.#raft, now, services.isSending)) this.#finish();
+  }
 
-    // 4. Report to the callers, and schedule the next iteration.
+  #pollAll(now: number): void {
+    this.#poll(this.#components.polled, now);
+    if (this.#raft !== undefined) this.#publish();
+    if (this.#state.pump(now)) this.#wake();
+    if (this.#phase === "open" || this.#phase === "closing") this.#components.services.flush(now);
+  }
+
+  #refreshStatus(now: number): void {
+    const { calls, status, services } = this.#components;
+    const raft = this.#raft;
+    if (this.#phase === "closing" && this.#shutdown!.poll(raft, now, services.isSending)) this.#finish();
     status.refresh();
     calls.outage.observe(status.status, now);
     if (status.isRemoved && raft !== undefined) this.#membership.onRemoved(raft);
-    this.#flush();
-    this.#armTimer(now);
-    this.#environment.onIteration?.();
   }
 
   /** Reports to Raft what happened to peer connections and log writes since the last iteration. */
@@ -491,6 +536,7 @@ export class Node {
     }
     const message = decodeRaftMessage(bytes, { from, to: raft.id });
     if (message === undefined || this.#membership.levels.isTooNew(from, levelOfEntries(message))) return;
+    this.#components.housekeeping.onRaftMessage(message.kind);
     const accepted = this.#components.fullDisk.acceptedPart(message, raft);
     if (accepted !== undefined) raft.step(accepted);
     liveness.onRaftMessage(from, raft, now);
@@ -526,13 +572,23 @@ export class Node {
     this.#state.publish(this.#phase === "open" && this.#raft?.configuration.isSealed !== true ? this.#raft : undefined);
   }
 
+  #collectDeadlines(now: number): void {
+    const raft = this.#raft;
+    const { housekeeping, services, status } = this.#components;
+    let deadline = Math.min(this.#state.deadline(), services.flushAt);
+    if (raft !== undefined) deadline = Math.min(deadline, earliestDeadline(this.#timedComponents, raft, now));
+    if (this.#phase === "closing") deadline = Math.min(deadline, this.#shutdown!.deadline);
+    this.#componentsDueAt = deadline;
+    // In any other state, a heartbeat may change the status.
+    const isHealthy = status.status.state.kind === "ready" && status.status.isStalled !== true;
+    housekeeping.allowReadOnly(isHealthy && !this.#isIterationScheduled ? deadline : 0);
+  }
+
   #armTimer(now: number): void {
     const raft = this.#raft;
-    const { calls, services } = this.#components;
-    let deadline = Math.min(this.#state.deadline(), calls.expireAt, services.flushAt);
-    if (raft !== undefined)
-      deadline = Math.min(deadline, raft.nextDeadline(), earliestDeadline(this.#timedComponents, raft, now));
-    if (this.#phase === "closing") deadline = Math.min(deadline, this.#shutdown!.deadline);
+    const { calls, reads } = this.#components;
+    let deadline = Math.min(this.#componentsDueAt, calls.expireAt);
+    if (raft !== undefined) deadline = Math.min(deadline, raft.nextDeadline(), reads.deadline(raft));
     this.#dueAt = Math.max(deadline, now);
     this.#timer.set(this.#phase === "closed" ? Number.POSITIVE_INFINITY : deadline, now);
   }
@@ -578,8 +634,9 @@ export class Node {
     this.#publish();
     this.#components.status.refresh();
     this.#flush();
-    if (wasClosing) this.#finish();
-    else this.#armTimer(this.#iterationNow);
+    if (wasClosing) return this.#finish();
+    this.#collectDeadlines(this.#iterationNow);
+    this.#armTimer(this.#iterationNow);
   }
 
   #stopComponents(): void {

@@ -11,13 +11,15 @@ import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
 
 /** Compares a sequence of values with those of the previous pass, without allocating. */
 class ChangeDetector {
-  readonly #values: unknown[] = [];
+  readonly #values: unknown[] = Array.from({ length: 32 });
   #at = 0;
   #hasChanged = true;
 
   observe(value: unknown): void {
-    this.#hasChanged ||= this.#values[this.#at] !== value;
-    this.#values[this.#at++] = value;
+    const at = this.#at++;
+    if (this.#values[at] === value) return;
+    this.#values[at] = value;
+    this.#hasChanged = true;
   }
 
   /** Ends a pass. Returns whether it was the first, or differed from the previous one. */

@@ -15,12 +15,15 @@
 import { zlibCrc32 } from "../host/node-builtins.ts";
 import type { Lane } from "./transport.ts";
 import { wordAt } from "../core/bytes.ts";
+import { crc32OfShort } from "../core/checksum.ts";
 
 /** The lanes of a peer connection, plus one for its own control frames. */
 export type FrameLane = "control" | Lane;
 
 export const PEER_FRAME_HEADER_BYTES = 12;
 const FRAME_VERSION = 1;
+/** Up to this size, a checksum takes less time than a call of native code. */
+const SHORT_BYTES_MAX = 128;
 
 const LANES: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 
@@ -31,7 +34,7 @@ export function writeFrameHeader(target: Uint8Array, offset: number, lane: Frame
   for (const part of body) length += part.byteLength;
   const headerHash = mixHeader(length, FRAME_VERSION, laneCode);
   let crc = headerHash;
-  for (const part of body) crc = zlibCrc32(part, crc);
+  for (const part of body) crc = checksum(part, crc);
   putUint32(target, offset, length);
   putUint32(target, offset + 4, crc);
   target[offset + 8] = FRAME_VERSION;
@@ -146,7 +149,7 @@ export class PeerFrameReader {
   }
 
   #deliver(body: Uint8Array): boolean {
-    if (zlibCrc32(body, this.#headerHash) !== this.#crc) return false;
+    if (checksum(body, this.#headerHash) !== this.#crc) return false;
     this.#onFrame(this.#lane, body);
     return true;
   }
@@ -155,6 +158,10 @@ export class PeerFrameReader {
     this.stop();
     return problem;
   }
+}
+
+function checksum(bytes: Uint8Array, crc: number): number {
+  return bytes.length <= SHORT_BYTES_MAX ? crc32OfShort(bytes, crc) : zlibCrc32(bytes, crc);
 }
 
 /** Mixes the three numbers into 32 bits. Flipping any input bit changes the upper half of the result. */

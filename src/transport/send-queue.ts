@@ -214,10 +214,24 @@ export class PeerSendQueue {
       this.#currentFrame = undefined;
     }
     if (to > from) chunks.push(chunk.subarray(from, to));
+    assert(chunks.length > 0 && this.#bytesQueued >= 0, "a batch takes some of the queued bytes");
     this.#bytesInSocket += bytes;
     this.#batches.push({ bytes, frames });
-    const last = chunks.pop();
-    assert(last !== undefined && this.#bytesQueued >= 0, "a batch takes some of the queued bytes");
+    const isAwaited = this.#batches.length > 1 || this.#bytesQueued > 0 || frames.some(hasCallback);
+    if (chunks.length === 1 && !isAwaited) this.#writeSmall(chunks[0]!);
+    else this.#writeChunks(chunks);
+  }
+
+  /** The kernel usually accepts such a batch at once, and a callback would cost a tick. */
+  #writeSmall(chunk: Uint8Array): void {
+    const socket = this.#socket;
+    socket.write(chunk);
+    if (socket.writable && socket.writableLength === 0) this.#onWritten();
+    else socket.write(EMPTY_BYTES, this.#onWritten);
+  }
+
+  #writeChunks(chunks: Uint8Array[]): void {
+    const last = chunks.pop()!;
     if (chunks.length > 0) this.#socket.cork();
     for (const earlier of chunks) this.#socket.write(earlier);
     this.#socket.write(last, this.#onWritten);
@@ -248,7 +262,11 @@ export class PeerSendQueue {
       this.#pendingBytesByLane[frame.lane]! -= frame.bytes + QUEUED_FRAME_OVERHEAD_BYTES;
       assert(this.#pendingBytesByLane[frame.lane]! >= 0, "a frame leaves its lane once");
     }
-    this.#flushSoon();
+    if (this.#bytesQueued > 0) this.#flushSoon();
     for (const frame of batch.frames) frame.onWritten?.();
   };
+}
+
+function hasCallback({ onWritten }: QueuedFrame): boolean {
+  return onWritten !== undefined;
 }

@@ -7,6 +7,8 @@ import type { FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const ID = "a";
 const SHORT_TTL_MS = 10_000;
+/** Together, they take several heartbeat intervals. */
+const READS = 200;
 
 const logOut = ({ engine }: FaultyNode): Promise<boolean> => openSessions(engine!).destroy(ID);
 
@@ -68,6 +70,46 @@ export const SCENARIOS: Scenarios = {
       cluster.withholds = () => false;
       assert.deepEqual(new Set(await cluster.wait(Promise.all(reads))), new Set(["new"]));
     }
+  },
+
+  "a read asks only a quorum, and turns to the other followers if one of those is silent": async (seed) => {
+    for (const nodes of [3, 5]) {
+      const cluster = await ScriptedCluster.open({ seed, nodes });
+      const [leader, ...followers] = cluster.members;
+      const asked: FaultyNode[] = [];
+      const timeReads = async (silent: FaultyNode | undefined): Promise<number[]> => {
+        asked.length = 0;
+        cluster.withholds = ({ to, kind }) => {
+          if (kind === "Heartbeat") asked.push(to!);
+          return to === silent;
+        };
+        const latenciesMs: number[] = [];
+        while (latenciesMs.length < READS) latenciesMs.push(await cluster.time(leader.engine!.get("k")));
+        return latenciesMs;
+      };
+      await cluster.scheduler.advance(200);
+      const usualMs = Math.max(...(await timeReads(undefined)));
+      assert.ok(asked.length < 1.25 * READS * (followers.length / 2), `${asked.length} heartbeats for ${READS} reads`);
+      for (const follower of followers) assert.ok(asked.includes(follower), `${follower.name} got no heartbeat`);
+      for (let turn = 0; turn < 2; turn++) {
+        await timeReads(undefined);
+        const latenciesMs = await timeReads(asked.at(-1));
+        assert.ok(Math.max(...latenciesMs) <= 4 * usualMs + 1, `a read waited ${Math.max(...latenciesMs)} ms`);
+        assert.ok(latenciesMs.filter((ms) => ms > 1.5 * usualMs).length <= 2, "more than the first reads waited");
+      }
+    }
+  },
+
+  "a read is not confirmed by a follower that was not asked": async (seed) => {
+    const cluster = await ScriptedCluster.open({ seed, nodes: 3 });
+    const [leader, successor] = cluster.members;
+    await cluster.wait(leader.engine!.put("k", "old"));
+    await cluster.scheduler.advance(200);
+    cluster.withholds = ({ from, to, kind }) => (from === leader || to === leader) && kind !== "TimeoutNow";
+    cluster.raft(leader).transferLeadership(successor.memberId);
+    await cluster.wait(successor.engine!.put("k", "new"));
+    const results = await cluster.resultsWithin(20, [leader.engine!.get("k").then((kv) => kv?.text())]);
+    assert.ok(!results.includes("old"), "stale read");
   },
 
   "a follower waits for a new leader's disk, whatever the old leader has announced": async (seed) => {

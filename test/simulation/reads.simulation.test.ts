@@ -34,7 +34,35 @@ testMutants("test/simulation/read-scenarios.ts", [
     "a round does not cover the announced index",
     "no kind of read",
     /stale read/,
-    [READ_INDEX, "0 : state.readIndex", "0 : state.commitIndex"],
+    [READ_INDEX, "const index = state.readIndex", "const index = state.commitIndex"],
+  ],
+  [
+    "a late round waits for the next heartbeat",
+    "a read asks only a quorum",
+    /a read waited/,
+    [READ_INDEX, "if (round > coveredRound)", "if (round < 0)"],
+  ],
+  [
+    "a follower that responds late is asked too",
+    "a read asks only a quorum",
+    /heartbeats for/,
+    ["core/raft/replication.ts", "if (message.round > state.reads.confirmedRound) progress", "progress"],
+  ],
+  [
+    "a read's round postpones the heartbeat to the others",
+    "a read asks only a quorum",
+    /got no heartbeat/,
+    [READ_INDEX, "const index = state.readIndex;", "const index = state.readIndex; state.heartbeatDue = now + 50;"],
+  ],
+  [
+    "a round is confirmed by the followers that were not asked",
+    "a read is not confirmed",
+    /read index|stale read/,
+    [
+      READ_INDEX,
+      "sendHeartbeat(state, progress);\n  for (const { remote }",
+      "sendHeartbeat(state, progress);\nelse progress.roundConfirmed = round;\n  for (const { remote }",
+    ],
   ],
   [
     "a lease read on the node does not cover the announced index",

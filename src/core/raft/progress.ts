@@ -38,6 +38,8 @@ export class Progress {
    */
   heardAt: number;
   roundConfirmed = 0;
+  /** The latest round that the member has confirmed before a quorum had. */
+  promptRound = 0;
   /** The highest commit index sent to this member. */
   commitIndexSent = 0;
   /**

@@ -33,7 +33,7 @@ export function tallyVotes(configuration: Voters, getVote: (id: MemberId) => boo
 }
 
 /** Returns whether the member is a voter in either half of the configuration. */
-export function isVoter(configuration: Configuration, id: MemberId): boolean {
+export function isVoter(configuration: Voters, id: MemberId): boolean {
   return configuration.incoming.includes(id) || configuration.outgoing.includes(id);
 }
 

@@ -140,7 +140,7 @@ const MUTANTS: readonly Mutant[] = [
     bug: "a read is confirmed by a round sent before it arrived",
     file: "read-index.js",
     find: "const round = ++state.round;",
-    replacement: "const round = batches.length > 0 ? state.round : ++state.round;",
+    replacement: "const round = state.round;",
     scenario: stories.readNeedsItsOwnRound,
   },
   {
@@ -324,8 +324,8 @@ const MUTANTS: readonly Mutant[] = [
   {
     bug: "a round does not cover the announced index",
     file: "read-index.js",
-    find: "0 : state.readIndex",
-    replacement: "0 : state.commitIndex",
+    find: "const index = state.readIndex",
+    replacement: "const index = state.commitIndex",
     scenario: followerScenario("a round covers"),
   },
   {

@@ -44,7 +44,16 @@ import { TERM_MAX } from "../limits.ts";
 import type { RaftOptions } from "./options.ts";
 import type { MemberProgress } from "./progress.ts";
 import { isSoleVoter, isVoter, type Voters } from "./quorum.ts";
-import { expireReads, flushReads, onReadIndex, onReadIndexReply, readDeadline, requestRead, startRound } from "./read-index.ts";
+import {
+  broadcastHeartbeat,
+  expireReads,
+  flushReads,
+  heartbeatDeadline,
+  onReadIndex,
+  onReadIndexReply,
+  readDeadline,
+  requestRead,
+} from "./read-index.ts";
 import type { PersistedTo, Ready, Role, Vote } from "./ready.ts";
 import {
   flushReplication,
@@ -234,7 +243,7 @@ export class Raft {
       // Only a sole voter still leads after such a pause of its process.
       const wasPaused = state.now >= state.heartbeatDue + state.timing.electionTimeoutMs;
       if (wasPaused && this.proposalRejection() === undefined) appendOutageEnd(state);
-      if (state.now >= state.heartbeatDue) startRound(state);
+      if (state.now >= heartbeatDeadline(state)) broadcastHeartbeat(state);
       if (state.now >= state.retryDue) {
         state.retryDue = state.now + state.timing.heartbeatMs;
         retryReplication(state);
@@ -255,7 +264,7 @@ export class Raft {
     return Math.min(
       readsDeadline,
       transferDeadline,
-      state.heartbeatDue,
+      heartbeatDeadline(state),
       retryDeadline(state),
       sendDeadline(state),
       checkQuorumAt(state),

@@ -7,6 +7,9 @@
  * follower requests one index per iteration for all of its reads, and one for its lease reads, which
  * a leader with a valid lease returns without a round.
  *
+ * Such a round goes only to the voters that completed the last quorum. If they are late, a heartbeat to every member
+ * follows, whose confirmation also covers the earlier rounds (docs/decisions/280-ask-only-a-quorum-to-confirm-a-read.md).
+ *
  * No round is needed either if the follower and the leader are a quorum (docs/decisions/161-confirm-a-read-with-its-request.md).
  * The request shows that the follower had voted in no later term when the read began, and the leader knows the same of itself.
  *
@@ -20,7 +23,8 @@
 import { leaseUntil, onRoundConfirmed } from "./leader-lease.ts";
 import type { MemberId } from "./configuration.ts";
 import type { ReadIndex, ReadIndexReply } from "./message.ts";
-import { quorumValue, isQuorumWith } from "./quorum.ts";
+import type { Progress } from "./progress.ts";
+import { quorumValue, isQuorumWith, isVoter } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 import type { ReadIndexBatch, Round } from "./read-queue.ts";
 
@@ -29,6 +33,10 @@ import type { ReadIndexBatch, Round } from "./read-queue.ts";
  * It bounds the queue while there is no leader or quorum.
  */
 export const RAFT_PENDING_READS_MAX = 65_536;
+/** A round that has gone only to a quorum is late after this many round trips. */
+const LATE_ROUND_TRIPS = 2;
+/** The resolution of timers. */
+const LATE_ROUND_MS_MIN = 1;
 const NO_BATCHES: readonly ReadIndexBatch[] = [];
 
 /** Enqueues a local read. If too many reads are pending, it completes with undefined. */
@@ -104,37 +112,73 @@ function forwardReads(state: RaftState, to: MemberId): void {
   state.send(allowsLease ? { ...request, allowsLease } : request);
 }
 
-/** Broadcasts a heartbeat. The reads in `batches` complete once a quorum has confirmed it. */
-export function startRound(state: RaftState, batches: readonly ReadIndexBatch[] = NO_BATCHES): void {
-  const { reads, now, id: from, term } = state;
-  const round = ++state.round;
-  const clockMs = state.leaseClock.heartbeatReading(now);
-  const leaderCommitIndex = state.commitIndex;
-  for (const progress of state.progress.values()) {
-    const commitIndex = Math.min(progress.matchIndex, leaderCommitIndex);
-    state.send({ kind: "Heartbeat", from, to: progress.id, term, commitIndex, leaderCommitIndex, round, clockMs });
-  }
+/** Sends a heartbeat to every member. */
+export function broadcastHeartbeat(state: RaftState): void {
+  const { reads, now } = state;
+  reads.broadcastRound = ++state.round;
+  for (const progress of state.progress.values()) sendHeartbeat(state, progress);
   state.heartbeatDue = now + state.timing.heartbeatMs;
-  reads.rounds.push({ round, sentAt: now, index: batches.length === 0 ? 0 : state.readIndex, batches });
+  reads.rounds.push({ round: state.round, sentAt: now, index: 0, batches: NO_BATCHES });
   confirmRounds(state);
+}
+
+/** Sends a heartbeat to the fastest quorum. The reads in `batches` complete once any quorum has confirmed it. */
+function startRound(state: RaftState, batches: readonly ReadIndexBatch[]): void {
+  const { reads, now, voters } = state;
+  const index = state.readIndex;
+  const round = ++state.round;
+  const promptRound = quorumValue(voters, (id) =>
+    id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.promptRound ?? 0),
+  );
+  for (const progress of state.progress.values())
+    if (progress.promptRound >= promptRound && isVoter(voters, progress.id)) sendHeartbeat(state, progress);
+  for (const { remote } of batches) for (const { from } of remote) state.awaitCommit(from, index);
+  reads.rounds.push({ round, sentAt: now, index, batches });
+  confirmRounds(state);
+}
+
+function sendHeartbeat(state: RaftState, progress: Progress): void {
+  const { id: from, term, round, commitIndex: leaderCommitIndex } = state;
+  const clockMs = state.leaseClock.heartbeatReading(state.now);
+  const commitIndex = Math.min(progress.matchIndex, leaderCommitIndex);
+  state.send({ kind: "Heartbeat", from, to: progress.id, term, commitIndex, leaderCommitIndex, round, clockMs });
+}
+
+/** Returns when the next heartbeat must go to every member: after the usual interval, or when a read's round is late. */
+export function heartbeatDeadline({ reads, heartbeatDue }: RaftState): number {
+  const coveredRound = Math.max(reads.confirmedRound, reads.broadcastRound);
+  for (const { round, sentAt } of reads.rounds)
+    if (round > coveredRound)
+      return Math.min(heartbeatDue, sentAt + Math.max(LATE_ROUND_MS_MIN, LATE_ROUND_TRIPS * reads.roundTripMs));
+  return heartbeatDue;
 }
 
 /** Completes the reads of every round that a quorum has confirmed, and whose index is committed. */
 export function confirmRounds(state: RaftState): void {
-  const { rounds } = state.reads;
+  const { reads } = state;
+  const { rounds } = reads;
   if (rounds.length === 0) return;
   const confirmedRound = quorumValue(state.voters, (id) =>
     id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.roundConfirmed ?? 0),
   );
   let count = 0;
-  for (const [position, { round, sentAt, index, batches }] of rounds.entries()) {
+  for (let position = 0; position < rounds.length; position++) {
+    const { round, sentAt, index, batches } = rounds[position] as Round;
     if (round > confirmedRound) break;
+    if (round === confirmedRound && round > reads.confirmedRound) timeRound(state, sentAt);
     onRoundConfirmed(state, round, sentAt);
     if (count < position || index > state.commitIndex) continue;
     completeReads(state, batches, index);
     count++;
   }
-  if (count > 0) rounds.splice(0, count);
+  reads.confirmedRound = Math.min(confirmedRound, state.round);
+  if (count === rounds.length) reads.rounds = [];
+  else rounds.splice(0, count);
+}
+
+/** The estimate at most doubles, so that one pause does not make the next reads wait for a member that has failed. */
+function timeRound({ reads, now }: RaftState, sentAt: number): void {
+  reads.roundTripMs = Math.min(now - sentAt, 2 * Math.max(LATE_ROUND_MS_MIN, reads.roundTripMs));
 }
 
 /** Fails the reads that have waited for an election timeout. */

@@ -37,6 +37,11 @@ export class ReadQueue {
   readonly forwards: Map<number, ForwardedRead> = new Map();
   /** The number of reads in all stages, at most RAFT_PENDING_READS_MAX. */
   count = 0;
+  /** The latest round that a quorum has confirmed, and the latest that has gone to every member. */
+  confirmedRound = 0;
+  broadcastRound = 0;
+  /** About how long a quorum takes to confirm a round. */
+  roundTripMs = 0;
   /**
    * The ID of the next request to the leader. It starts at a random number so that a late reply to
    * a request from before a restart cannot match a new one.

@@ -71,6 +71,7 @@ export function onHeartbeatReply(state: RaftState, message: HeartbeatReply): voi
   const progress = recordContact(state, message.from);
   if (progress === undefined || !(message.round <= state.round) || message.round <= progress.roundConfirmed) return;
   progress.roundConfirmed = message.round;
+  if (message.round > state.reads.confirmedRound) progress.promptRound = message.round;
   confirmRounds(state);
 }
 

@@ -11,7 +11,7 @@ import { dropLease } from "./leader-lease.ts";
 import { termStartRecord } from "./lease-clock.ts";
 import { Inflight, Progress } from "./progress.ts";
 import { isTransferTarget } from "./quorum.ts";
-import { failInFlightReads, startRound } from "./read-index.ts";
+import { broadcastHeartbeat, failInFlightReads } from "./read-index.ts";
 import type { RaftState } from "./state.ts";
 
 /** Becomes a follower in the current term or a later one. A later term clears the vote. */
@@ -63,7 +63,7 @@ export function becomeLeader(state: RaftState): void {
   state.minReadIndex = Math.min(state.minReadIndex, entry.index);
   state.electedAt = state.now;
   state.retryDue = state.now + state.timing.heartbeatMs;
-  startRound(state);
+  broadcastHeartbeat(state);
 }
 
 /** Appends the empty entry with which a leader starts or resumes serving. No other entry may carry a reading before it. */

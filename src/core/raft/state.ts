@@ -125,7 +125,7 @@ export class RaftState {
   round = 0;
   heartbeatDue = 0;
   /**
-   * When to retransmit lost messages. Separate from `heartbeatDue` because every read round
+   * When to retransmit lost messages. Separate from `heartbeatDue` because a late read round
    * postpones the heartbeat but must not postpone this.
    */
   retryDue = 0;

@@ -31,11 +31,6 @@ export interface Clock {
 export interface Timer {
   /** Cancels the timer. No-op if it has already fired or been canceled. */
   cancel(): void;
-  /**
-   * Postpones a pending timer to no earlier than `delayMs` from now. Present only if that is
-   * cheaper than creating a new timer.
-   */
-  postpone?(delayMs: number): void;
   /** Lets the process exit while the timer is pending. Absent if timers never keep the process alive. */
   unref?(): void;
 }

@@ -96,7 +96,7 @@ class SuspendTime {
 }
 
 class NodeTimer implements Timer {
-  #dueMs: number;
+  readonly #dueMs: number;
   readonly #callback: () => void;
   #timeout: NodeJS.Timeout | undefined;
   #isUnref = false;
@@ -112,10 +112,6 @@ class NodeTimer implements Timer {
     this.#timeout = undefined;
   }
 
-  postpone(delayMs: number): void {
-    this.#dueMs = Math.max(this.#dueMs, monotonicMs() + delayMs);
-  }
-
   unref(): void {
     this.#isUnref = true;
     this.#timeout?.unref();
@@ -129,7 +125,7 @@ class NodeTimer implements Timer {
 
   readonly #onTimeout = (): void => {
     // The event loop counts whole milliseconds, so its timers can fire up to 1 ms early, which this
-    // class must not do. The timer may also have been postponed.
+    // class must not do.
     const remainingMs = this.#dueMs - monotonicMs();
     if (remainingMs > 0) {
       this.#arm(remainingMs);

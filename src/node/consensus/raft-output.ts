@@ -124,8 +124,8 @@ export class RaftOutput implements PolledComponent {
       // a local lease read must not lag behind it.
       state.onRaftAdvanced(raft);
       for (const message of ready.messages) this.#send(message);
-      // Waking the disk thread is slow, so flush the messages to peers first.
-      if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
+      // The peers work on these while this node wakes its disk thread and finishes the iteration.
+      if (ready.messages.length > 0) this.#context.transport?.flush();
       if (!this.#persistInline(ready, raft, now)) this.#persist(ready, now);
       for (const readState of ready.readStates) {
         this.#options.reads.onReadState(readState, now);

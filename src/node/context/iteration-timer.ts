@@ -2,18 +2,19 @@
 import type { Clock, Timer } from "../../host/time/clock.ts";
 
 /**
- * A postponed timer still wakes the thread at its original time, so a timer due sooner than this is
- * replaced instead.
+ * Most deadlines are postponed before they are due. A timer that is too early is left running, because firing costs less than
+ * replacing it in every iteration. Only a long one is replaced when it is this close, which saves an idle node the wakeup.
  */
-const TIMER_POSTPONE_MS_MIN = 20;
+const TIMER_REPLACE_MS = 20;
 
 export class IterationTimer {
   readonly #clock: Clock;
   readonly #wake: () => void;
   #timer: Timer | undefined;
   #deadline = Number.POSITIVE_INFINITY;
-  /** The timer's original time, before any postponement. */
-  #originalDeadline = 0;
+  /** When the timer fires, which is never after the deadline. */
+  #firesAt = Number.POSITIVE_INFINITY;
+  #isLong = false;
 
   constructor(clock: Clock, wake: () => void) {
     this.#clock = clock;
@@ -23,26 +24,28 @@ export class IterationTimer {
   /** Reschedules the next iteration for the given clock time, or for never if Infinity. */
   set(deadline: number, now: number): void {
     if (deadline === this.#deadline) return;
-    // Every message from the leader moves a follower's deadline, usually later.
-    const isLater = deadline > this.#deadline && deadline < Number.POSITIVE_INFINITY;
-    if (isLater && this.#originalDeadline > now + TIMER_POSTPONE_MS_MIN && this.#timer?.postpone !== undefined) {
-      this.#timer.postpone(deadline - now);
-      this.#deadline = deadline;
-      return;
-    }
-    this.cancel();
+    if (deadline === Number.POSITIVE_INFINITY) return this.cancel();
     this.#deadline = deadline;
-    this.#originalDeadline = deadline;
-    if (deadline === Number.POSITIVE_INFINITY) return;
-    this.#timer = this.#clock.setTimer(Math.max(0, deadline - now), () => {
-      this.#deadline = Number.POSITIVE_INFINITY;
-      this.#wake();
-    });
+    if (deadline < this.#firesAt || (this.#isLong && this.#firesAt <= now + TIMER_REPLACE_MS)) this.#arm(now);
   }
 
   cancel(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
-    this.#deadline = Number.POSITIVE_INFINITY;
+    this.#deadline = this.#firesAt = Number.POSITIVE_INFINITY;
   }
+
+  #arm(now: number): void {
+    const delayMs = Math.max(0, this.#deadline - now);
+    this.#timer?.cancel();
+    this.#timer = this.#clock.setTimer(delayMs, this.#onTimer);
+    this.#firesAt = this.#deadline;
+    this.#isLong = delayMs > TIMER_REPLACE_MS;
+  }
+
+  readonly #onTimer = (): void => {
+    if (this.#firesAt < this.#deadline) return this.#arm(this.#clock.now());
+    this.cancel();
+    this.#wake();
+  };
 }

@@ -166,10 +166,10 @@ test("installing a snapshot while the log advances never moves the state backwar
   // This iteration receives the chunk. The work that it starts runs in microtasks.
   for (const run of deferred.splice(0)) run();
   for (let iteration = 0; iteration < 50; iteration++) {
-    now++;
     // The message arrives before the microtasks run, so an iteration is pending when the snapshot
     // is in place.
     receive(encodeRaftMessage({ ...append, prevLogIndex: 10, prevLogTerm: 2, commitIndex: 10, entries: [] }));
+    now++;
     await microtasks();
     for (const run of deferred.splice(0)) {
       run();

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { MessageChannel } from "node:worker_threads";
-import { createMailboxMemory, Mailbox, MAILBOX_FILLED, createWriteReceiver, MAILBOX_BYTES_MAX } from "./mailbox.ts";
+import type { FromNode, ToNode } from "../../protocol/messages.ts";
+import { createMailboxMemory, Mailbox, MAILBOX_BYTES_MAX } from "./mailbox.ts";
 
-function createPair(): readonly [sender: Mailbox, receiver: Mailbox] {
+function createPair<Message extends ToNode | FromNode>(): readonly [sender: Mailbox<Message>, receiver: Mailbox<Message>] {
   const memory = createMailboxMemory();
   return [new Mailbox(memory), new Mailbox(memory)];
 }
@@ -16,57 +16,68 @@ const write = {
   timeoutMs: 2 ** 53 - 1,
   issuedAt: 0.5,
 } as const;
+const read = {
+  kind: "read",
+  call: 3,
+  reads: Uint8Array.of(1, 0, 0, 0, 97),
+  count: 1,
+  revision: 9,
+  consistency: "eventual",
+  minRevision: 8,
+  maxStalenessMs: 0,
+  timeoutMs: 100,
+  issuedAt: undefined,
+  modRevisions: undefined,
+} as const;
+const events = {
+  kind: "watchUpdate",
+  call: 4,
+  type: "events",
+  revision: 12,
+  bytes: Uint8Array.of(8, 9),
+  count: 2,
+  reason: undefined,
+  compactRevision: 0,
+  more: true,
+} as const;
+const WRITE_FLAGS = { inSessions: false, isUrgent: false, isAuthChange: false, isWide: false, isRelayed: false };
 
-test("a mailbox holds one write until it is taken, and a taken write does not change afterward", () => {
-  const [sender, receiver] = createPair();
-  const other = { ...write, call: 7, record: new Uint8Array(MAILBOX_BYTES_MAX).fill(9), inSessions: true, isRelayed: true };
-  assert.equal(sender.putWrite([write]), true);
-  assert.equal(sender.putWrite([other]), false);
-  const first = receiver.takeWrite();
-  assert.equal(sender.putWrite([other]), true);
-  const flags = { inSessions: false, isUrgent: false, isAuthChange: false, isWide: false, isRelayed: false };
-  assert.deepEqual(receiver.takeWrite(), [{ ...flags, ...other }]);
-  assert.deepEqual(first, [{ ...write, ...flags }]);
-  assert.ok(first[0]!.record.buffer instanceof ArrayBuffer);
+test("a mailbox holds one batch until it is taken, and a taken batch does not change afterward", () => {
+  const [sender, receiver] = createPair<ToNode>();
+  const other = { ...write, call: 7, record: new Uint8Array(MAILBOX_BYTES_MAX - 64).fill(9), inSessions: true, isRelayed: true };
+  assert.equal(sender.put([write]), true);
+  assert.equal(sender.put([other]), false);
+  const first = receiver.take();
+  assert.equal(sender.put([other]), true);
+  assert.deepEqual(receiver.take(), [{ ...WRITE_FLAGS, ...other }]);
+  assert.deepEqual(first, [{ ...write, ...WRITE_FLAGS }]);
 });
 
-test("a mailbox rejects what it could not return intact", () => {
-  const [sender] = createPair();
-  for (const flag of ["isUrgent", "isAuthChange", "isWide"]) assert.equal(sender.putWrite([{ ...write, [flag]: true }]), false);
-  assert.equal(sender.putWrite([{ ...write, record: new Uint8Array(MAILBOX_BYTES_MAX + 1) }]), false);
-  assert.equal(sender.putWrite([write, { kind: "cancel", call: 1 }]), false);
-  assert.equal(sender.putWrite([{ kind: "cancel", call: 1 }]), false);
-  assert.equal(sender.putResponse([{ kind: "closed" }]), false);
+test("a mailbox rejects what it could not return intact, and stays empty", () => {
+  const [sender] = createPair<ToNode | FromNode>();
+  const bytes = new Uint8Array(1);
+  assert.equal(sender.put([{ ...write, record: new Uint8Array(MAILBOX_BYTES_MAX) }]), false);
+  assert.equal(sender.put([write, { kind: "cancel", call: 1 }]), false);
+  assert.equal(sender.put([{ ...read, modRevisions: [1] }]), false);
+  assert.equal(sender.put([{ kind: "read", call: 1, results: bytes, omitted: bytes }]), false);
+  assert.equal(sender.put([{ ...events, type: "reset" }]), false);
+  assert.equal(sender.put([]), false);
+  assert.equal(sender.put([write]), true);
 });
 
-test("a write's response round-trips", () => {
-  const [sender, receiver] = createPair();
-  const response = { kind: "written", call: 5, results: Uint8Array.of(0, 4, 5, 6).subarray(1) } as const;
-  assert.equal(sender.putResponse([response, { kind: "closed" }]), false);
-  assert.equal(sender.putResponse([response]), true);
-  assert.deepEqual(receiver.takeResponse(), [response]);
-});
-
-test("writes that arrive during every iteration do not starve the event loop", async (context) => {
-  const [sender, receiver] = createPair();
-  const { port1, port2 } = new MessageChannel();
-  context.after(() => port1.close());
-  let iterations = 0;
-  // Another writer's call arrives while the node is syncing.
-  const iterate = (): void => {
-    iterations++;
-    if (sender.putWrite([write])) port1.postMessage(MAILBOX_FILLED, []);
-  };
-  const receiveWrite = createWriteReceiver({ receiveImmediately: iterate, receive: () => {} }, receiver);
-  await new Promise((resolve) => {
-    port2.on("message", () => {
-      receiveWrite();
-      setImmediate(resolve);
-    });
-    iterate();
-  });
-  assert.equal(iterations, 2, "only the first write triggers an immediate iteration");
-  iterate();
-  receiveWrite();
-  assert.equal(iterations, 4, "a lone write triggers an immediate iteration again");
+test("calls and responses round-trip in order, and refer to no shared memory", () => {
+  const [sender, receiver] = createPair<ToNode | FromNode>();
+  const results = new Uint8Array(MAILBOX_BYTES_MAX - 512).fill(4).subarray(1);
+  const messages = [
+    read,
+    { ...write, ...WRITE_FLAGS, isUrgent: true, isAuthChange: true, isWide: true },
+    { kind: "written", call: 5, results },
+    { kind: "read", call: 6, results: Uint8Array.of(7) },
+    events,
+  ] as const;
+  assert.equal(sender.put(messages), true);
+  const taken = receiver.take();
+  assert.deepEqual(taken, messages);
+  for (const value of taken.flatMap((message) => Object.values(message) as unknown[]))
+    if (value instanceof Uint8Array) assert.ok(value.buffer instanceof ArrayBuffer);
 });

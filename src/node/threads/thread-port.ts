@@ -43,9 +43,9 @@ export function openNodeThread(
   const { file, diskFile } = locateThreadFiles(workerUrl);
   checkThreadFile(file);
   if (options.directory !== undefined) checkThreadFile(diskFile);
-  const mailboxes = { writes: createMailboxMemory(), responses: createMailboxMemory() };
-  const writes = new Mailbox(mailboxes.writes);
-  const responses = new Mailbox(mailboxes.responses);
+  const mailboxes = { calls: createMailboxMemory(), responses: createMailboxMemory() };
+  const calls = new Mailbox<ToNode>(mailboxes.calls);
+  const responses = new Mailbox<FromNode>(mailboxes.responses);
   const hasStopped = new Int32Array(new SharedArrayBuffer(4));
   const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, listener, mailboxes, hasStopped };
   const worker = standby?.activate(start) ?? spawnNodeThread(file, start, options);
@@ -54,12 +54,12 @@ export function openNodeThread(
   worker.on("error", (error) => (reason = String(error))).on("exit", () => onExit?.(reason));
   return {
     post: (messages: readonly ToNode[]) => {
-      if (writes.putWrite(messages)) worker.postMessage(MAILBOX_FILLED, []);
+      if (calls.put(messages)) worker.postMessage(MAILBOX_FILLED, []);
       else worker.postMessage(messages, getTransferList(messages));
     },
     onMessages: (receive) => {
       worker.on("message", (message: readonly FromNode[] | typeof MAILBOX_FILLED) =>
-        receive(message === MAILBOX_FILLED ? responses.takeResponse() : message),
+        receive(message === MAILBOX_FILLED ? responses.take() : message),
       );
     },
     onExit: (callback) => {

@@ -10,7 +10,7 @@ import { preloadDiskThread } from "../../storage/thread/disk-thread.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
 import { ProcessListener, type ProcessListenerOptions } from "./process-listener.ts";
-import { Mailbox, MAILBOX_FILLED, createWriteReceiver } from "./mailbox.ts";
+import { Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { getResponseBytes } from "../../protocol/call-table.ts";
 import type { NodeOptions } from "../context/node-options.ts";
@@ -28,7 +28,7 @@ export interface WorkerStart {
   /** Set if other processes may attach. */
   readonly listener: ProcessListenerOptions | undefined;
   /** Shared memory for the mailboxes between this thread and its parent. */
-  readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly responses: SharedArrayBuffer };
+  readonly mailboxes: { readonly calls: SharedArrayBuffer; readonly responses: SharedArrayBuffer };
   /** A shared word, for NodePort.hasStopped(). */
   readonly hasStopped: Int32Array;
 }
@@ -68,10 +68,10 @@ if (parentPort !== null) {
 function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThread): void {
   const { version, options, diskWorkerUrl, listener, mailboxes, hasStopped } = start;
   // The mailboxes are used only after the version check, because another version may not have them.
-  let responses: Mailbox | undefined;
+  let responses: Mailbox<FromNode> | undefined;
   let node: Node | undefined;
   const attachments = new Attachments({
-    hostPort: createAttachmentPort(port, (messages) => responses?.putResponse(messages) === true),
+    hostPort: createAttachmentPort(port, (messages) => responses?.put(messages) === true),
     receive: (messages) => node?.receive(messages),
   });
   /** "opened" waits for the listener, so that other processes can attach as soon as Engine.open has resolved. */
@@ -94,12 +94,12 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
     (opened) => {
       node = opened;
       responses = new Mailbox(mailboxes.responses);
-      const receiveWrite = createWriteReceiver(opened, new Mailbox(mailboxes.writes));
+      const calls = new Mailbox<ToNode>(mailboxes.calls);
       const notifyHost = (message: FromNode): void => port.postMessage([message], []);
       const processes = listener && new ProcessListener(listener, { attachments, revision: () => opened.revision, notifyHost });
       deliver(opening);
       port.on("message", (message: readonly ToNode[] | AttachRequest | ListenerRequest | typeof MAILBOX_FILLED) => {
-        if (message === MAILBOX_FILLED) receiveWrite();
+        if (message === MAILBOX_FILLED) opened.receive(calls.take());
         else if ("attach" in message) attach(attachments, message.attach);
         else if ("processes" in message) {
           if (message.processes === "accept") processes?.accept();

@@ -9,7 +9,7 @@
  * packed message.
  */
 import type { FromNode, ToNode } from "../messages.ts";
-import { packMessage, unpackMessage } from "./packed-messages.ts";
+import { packMessage, unpackMessage } from "../packed-messages.ts";
 
 /** Up to this size, joining frames costs less than a vectored write. */
 const JOINED_BYTES_MAX = 64 << 10;
@@ -21,8 +21,12 @@ export interface ProcessFrame {
 }
 
 export function encodeProcessFrame(message: { readonly kind: string }, revision = 0): Uint8Array {
-  const packed = packMessage(message as ToNode | FromNode, HEADER_BYTES);
-  if (packed !== undefined) return withHeader(packed, 0, revision);
+  const packed = packMessage(message as ToNode | FromNode);
+  if (packed !== undefined) {
+    const frame = Buffer.allocUnsafe(HEADER_BYTES + packed.bytes);
+    packed.writeTo(frame, HEADER_BYTES);
+    return withHeader(frame, 0, revision);
+  }
   const payload: Uint8Array[] = [];
   let payloadBytes = 0;
   const toJson = (value: unknown): unknown => {

@@ -555,14 +555,14 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     edits: [
       {
         file: "node/node.ts",
-        find: "    this.#environment.clock.defer(this.#runIteration);\n",
+        find: "    this.#environment.clock.defer(this.#runDeferredIteration);\n",
         replace: `const { clock } = this.#environment;
           clock.defer(this.#runIteration.bind(this, clock.now(), clock.wallNow()));`,
       },
       {
         file: "node/node.ts",
-        find: "#runIteration = (): void => {",
-        replace: "#runIteration = (early: number, earlyWall: number): void => {",
+        find: "  #runIteration(): void {",
+        replace: "  #runIteration(early = this.#environment.clock.now(), earlyWall = this.#environment.clock.wallNow()): void {",
       },
       { file: "node/node.ts", find: "      this.#iterate();\n", replace: "      this.#iterate(early, earlyWall);\n" },
       { file: "node/node.ts", find: "  #iterate(): void {", replace: "  #iterate(now: number, wallNow: number): void {" },
