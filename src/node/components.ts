@@ -108,7 +108,11 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     isCheckpointLagging: () => snapshots.lag.blocksProposals,
     hasLeader: () => context.raft?.leader !== undefined,
     isCallerBehind: (call) => state.unread.isFarBehind(call),
-    session: new NodeSession({ now, write }),
+    session: new NodeSession({
+      now,
+      write,
+      exists: ({ high, low }) => state.kv.data.sessions.principalOf(high, low) !== undefined,
+    }),
     onSubmitted: (call, index) => monitor.onSubmitted(call, index),
     send,
     fail,

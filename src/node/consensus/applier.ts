@@ -244,7 +244,9 @@ export class Applier implements PolledComponent {
     if (proposals.hasHeldBack) this.#options.wake();
     const write = proposals.findCall(header);
     const isRetried = proposals.onApplied(header, results);
-    if (!isRetried && write !== undefined) this.#options.onWritten(write, results);
+    // The proposals have already been polled in this iteration.
+    if (isRetried) this.#options.wake();
+    else if (write !== undefined) this.#options.onWritten(write, results);
   }
 
   /**

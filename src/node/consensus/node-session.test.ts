@@ -58,6 +58,7 @@ class Member {
     const session = new NodeSession({
       now: () => this.now,
       write: (write) => this.proposals.add({ ...write, call: -this.#internalWrites.push(write) }, this.now),
+      exists: ({ high, low }) => this.kv.data.sessions.principalOf(high, low) !== undefined,
     });
     this.proposals = new Proposals({
       memberId: () => MEMBER,
@@ -245,4 +246,19 @@ test("a batch has no session if the session was idle for half its lifetime or th
   assert.equal(third?.sequence, 1);
   assert.equal(fourth, undefined);
   assert.equal(member.revisionsOf(4).length, 1);
+});
+
+test("a batch that starts by closing an unknown session is applied once, and the node keeps its own session", () => {
+  const member = new Member();
+  member.put(1);
+  member.proposeAndApply();
+  const batch = new CommandBatch();
+  batch.closeSession({ high: 0, low: 1 });
+  batch.put(Buffer.from("k"), Buffer.from("1"));
+  member.proposals.add({ call: 2, record: batch.finish(), commands: 2, timeoutMs: 1_000 }, member.now);
+  member.proposeAndApply();
+  assert.deepEqual(member.revisionsOf(2), [-1, member.kv.revision]);
+  member.put(3);
+  member.proposeAndApply();
+  assert.equal(member.sessions.at(-1)?.sequence, 3);
 });

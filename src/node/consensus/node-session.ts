@@ -38,6 +38,8 @@ export interface SequenceRange {
 export interface NodeSessionOptions {
   now(): number;
   write(write: InternalWrite): void;
+  /** Returns whether the applied state has the session. */
+  exists(session: SequenceRange["session"]): boolean;
 }
 
 export class NodeSession {
@@ -116,7 +118,8 @@ export class NodeSession {
    * which case a batch that was proposed just once was not applied.
    */
   isExpired(range: SequenceRange, results: Uint8Array): boolean {
-    if (results.length > 4 && results[4] === SESSION_EXPIRED_CODE) {
+    // A command that closes another session can be rejected with the same code.
+    if (results.length > 4 && results[4] === SESSION_EXPIRED_CODE && !this.#options.exists(range.session)) {
       if (this.isCurrent(range)) this.#reset();
       return true;
     }
