@@ -41,12 +41,14 @@ async function assertBlames(
 
 test("any member, and a remote client, reports on all members", async (context) => {
   const { cluster, leader, follower } = await start(context);
+  // A client opens its session through the log, which would show as lag.
+  const remote = await cluster.connect();
   await cluster.clock.advance(10_000);
   const startAt = new Date(cluster.clock.now().getTime() + 1);
   await Promise.all(Array.from({ length: 30 }, (_, i) => follower.put(`k${i}`, "v")));
   await follower.getMany(["k1", "k2"]);
   await cluster.clock.advance(10_000);
-  for (const client of [leader, follower, await cluster.connect()]) {
+  for (const client of [leader, follower, remote]) {
     const { members, leader: leaderId } = await client.maintenance.getDiagnostics({ startAt });
     assert.equal(leaderId, leader.memberId);
     assert.deepEqual(
