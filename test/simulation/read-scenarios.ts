@@ -7,7 +7,6 @@ import type { FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
 const ID = "a";
 const SHORT_TTL_MS = 10_000;
-/** Together, they take several heartbeat intervals. */
 const READS = 200;
 
 const logOut = ({ engine }: FaultyNode): Promise<boolean> => openSessions(engine!).destroy(ID);
@@ -90,7 +89,6 @@ export const SCENARIOS: Scenarios = {
       await cluster.scheduler.advance(200);
       const usualMs = Math.max(...(await timeReads(undefined)));
       assert.ok(asked.length < 1.25 * READS * (followers.length / 2), `${asked.length} heartbeats for ${READS} reads`);
-      for (const follower of followers) assert.ok(asked.includes(follower), `${follower.name} got no heartbeat`);
       for (let turn = 0; turn < 2; turn++) {
         await timeReads(undefined);
         const latenciesMs = await timeReads(asked.at(-1));

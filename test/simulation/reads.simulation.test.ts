@@ -43,16 +43,10 @@ testMutants("test/simulation/read-scenarios.ts", [
     [READ_INDEX, "if (round > coveredRound)", "if (round < 0)"],
   ],
   [
-    "a follower that responds late is asked too",
+    "a read asks every voter",
     "a read asks only a quorum",
     /heartbeats for/,
-    ["core/raft/replication.ts", "if (message.round > state.reads.confirmedRound) progress", "progress"],
-  ],
-  [
-    "a read's round postpones the heartbeat to the others",
-    "a read asks only a quorum",
-    /got no heartbeat/,
-    [READ_INDEX, "const index = state.readIndex;", "const index = state.readIndex; state.heartbeatDue = now + 50;"],
+    [READ_INDEX, "progress.promptRound >= promptRound && ", ""],
   ],
   [
     "a round is confirmed by the followers that were not asked",

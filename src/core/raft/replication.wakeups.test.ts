@@ -70,3 +70,25 @@ for (const entries of [5, 20]) {
     assert.equal(newcomer.disk.base.lastIncludedIndex > 1, isLong);
   });
 }
+
+test("a follower that no read asks still gets the periodic heartbeat", () => {
+  const cluster = new TestCluster({ letters: "ABC" });
+  const leader = cluster.elect("A");
+  const unasked = cluster.member("C");
+  const read = (requestId: number): void => {
+    leader.beginIteration();
+    leader.raft.requestRead(requestId);
+    leader.endIteration();
+    cluster.settle();
+  };
+  cluster.advance(TIMING.heartbeatMs);
+  cluster.settle();
+  const { round } = leader.raft;
+  for (let tenth = 1; tenth <= 10; tenth++) {
+    read(tenth);
+    assert.equal(leader.raft.hasRespondedAfter(unasked.id, round), false);
+    cluster.advance(TIMING.heartbeatMs / 10);
+    cluster.settle();
+  }
+  assert.equal(leader.raft.hasRespondedAfter(unasked.id, round), true);
+});
