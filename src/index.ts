@@ -42,7 +42,7 @@ export const Engine: {
   restore(options: RestoreOptions): Promise<RestoreResult>;
   /**
    * Creates a single-member cluster from a surviving data directory after quorum loss (docs/operations/recovery.md).
-   * It deletes nothing, and supports only key-value data in a built-in store. Open the member with its previous
+   * It deletes nothing, and the member keeps the directory's storage backend. Open the member with its previous
    * options, of which `bootstrap` is ignored, and have the others join it. After a crash during recovery, the
    * directory is CORRUPT until this is called again.
    *

@@ -353,24 +353,8 @@ export class Calls extends CallSender {
   /** Called once per flush. The message it returns is sent last. */
   onFlush: (() => ToNode | undefined) | undefined;
 
-  /** Called at the start of each flush to send batches collected elsewhere during this tick (sendBatch). */
+  /** Called at the start of each flush to add the calls that were collected elsewhere during this tick. */
   collectBatches: (() => void) | undefined;
-
-  /** Admits a caller whose batch is collected elsewhere. Throws if the call must be rejected. */
-  admit(): void {
-    this.#admit();
-    this.#pendingCount++;
-    this.flushSoon();
-  }
-
-  /**
-   * Sends a batch from within collectBatches(). `count` admitted callers await its single response, and each needs its own error.
-   */
-  sendBatch(batch: CallHandlers & { timeoutMs: Timeout; count: number; message(call: CallId): Unsent }): void {
-    const call = this.#nextCallId++;
-    this.#addBatch(call, batch.timeoutMs, batch.count, batch);
-    this.#outbox.push(batch.message(call));
-  }
 
   flush(): void {
     this.collectBatches?.();

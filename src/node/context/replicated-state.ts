@@ -44,7 +44,7 @@ export type NodeCall =
   | "cancel"
   | "close";
 
-/** Handlers for the calls that a state serves. Calls without a handler are rejected. */
+/** Handlers for the calls that the state serves. The features' services serve the rest. */
 export type StateHandlers = Partial<CallHandlers<Exclude<CallKind, NodeCall>>>;
 
 /** The interface through which a state calls its node. */

@@ -11,7 +11,7 @@ import type { Call } from "../../protocol/call-table.ts";
 import type { StateHost } from "../context/replicated-state.ts";
 import type { NodeMachine } from "../persistence/node-machine.ts";
 
-/** One per key-value node. */
+/** One per node. */
 export class AuthSubscribers {
   readonly #host: StateHost;
   /** At most one call per thread. */
