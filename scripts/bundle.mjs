@@ -5,6 +5,7 @@ import path from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "rolldown";
 import createConfigs, { DASHBOARD_BUNDLE, ENTRY_POINTS, WORKER_LOCATOR, compiled } from "../rolldown.config.mjs";
+import { reachDeclarations, withoutUnused } from "./declarations.mjs";
 import { root } from "./prepare.mjs";
 
 const dist = path.join(root, "dist");
@@ -15,7 +16,7 @@ function write(file, text) {
 }
 
 /**
- * Copies the declarations that the entry points reach. They are marked as CommonJS, which both module
+ * Copies the declarations that the entry points' exports reach. They are marked as CommonJS, which both module
  * formats can import, so one copy suffices.
  */
 function copyTypes() {
@@ -25,13 +26,9 @@ function copyTypes() {
     for (const extension of ["d.ts", "d.mts"])
       write(path.join(directory, `${name}.${extension}`), `export * from "./${source.replace(/ts$/, "js")}";\n`);
   }
-  const sources = new Set(Object.values(ENTRY_POINTS.library));
-  for (const source of sources) {
-    const text = readFileSync(compiled(source, ".d.ts"), "utf8");
-    for (const [, imported] of text.matchAll(/(?:from |import\()"(\.[^"]+\.ts)"/g))
-      sources.add(path.posix.join(path.posix.dirname(source), imported));
-    write(path.join(directory, source.replace(/ts$/, "d.ts")), text);
-  }
+  const { modules } = reachDeclarations(Object.values(ENTRY_POINTS.library).map((source) => compiled(source, ".d.ts")));
+  for (const [file, module] of modules)
+    write(path.join(directory, path.relative(path.join(root, "build"), file)), withoutUnused(module));
 }
 
 /** Writes the dashboard's static files next to the worker bundles, in dist/ and for the unbundled modules. */

@@ -10,7 +10,7 @@ export type SourceTree = ReadonlyMap<string, string>;
 
 /** They decide how all code is compiled, and which dependencies it has. */
 const BUILD_FILES = ["package.json", "package-lock.json", "tsconfig.base.json"];
-const PACKAGE_FILES = ["src/", "rolldown.config.mjs", "scripts/bundle.mjs"];
+const PACKAGE_FILES = ["src/", "rolldown.config.mjs", "scripts/bundle.mjs", "scripts/declarations.mjs"];
 /** The start of a string, up to its end or its first placeholder, if it looks like a path. */
 const PATH_LITERAL = /(?<=["`])[\w.-]*[./][\w./-]*(?=["`]|\$\{)/g;
 const TYPE_IMPORT = /^(?:import|export) type [^;]*;/gm;
