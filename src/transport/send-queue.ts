@@ -218,7 +218,8 @@ export class PeerSendQueue {
     this.#bytesInSocket += bytes;
     this.#batches.push({ bytes, frames });
     const isAwaited = this.#batches.length > 1 || this.#bytesQueued > 0 || frames.some(hasCallback);
-    if (chunks.length === 1 && !isAwaited) this.#writeSmall(chunks[0]!);
+    // A TLS socket never completes a write at once.
+    if (chunks.length === 1 && !isAwaited && !("encrypted" in this.#socket)) this.#writeSmall(chunks[0]!);
     else this.#writeChunks(chunks);
   }
 

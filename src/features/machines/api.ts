@@ -25,17 +25,6 @@ export type MachineCommands<State, Schemas> = { readonly [name: string]: Machine
   readonly [Name in keyof Schemas]: MachineCommand<State, Schemas[Name] extends DocumentSchema<unknown, infer Out> ? Out : never>;
 };
 
-/** Makes a command that returns a promise a compile error. */
-export type SynchronousCommands<Commands> = {
-  readonly [Name in keyof Commands]: ResultOf<Commands[Name]> extends infer Result
-    ? [Result] extends [never]
-      ? unknown
-      : Result extends PromiseLike<unknown>
-        ? "a command must be synchronous"
-        : unknown
-    : never;
-};
-
 /** Encodes snapshots. Equal states must have equal bytes, because processes compare hashes of them. */
 export interface MachineCodec<State> {
   /** The bytes are copied at once, so they may be part of the state. */

@@ -53,7 +53,6 @@ test("a wrong call does not compile, and is rejected", async (t) => {
   // @ts-expect-error -- a query may not change the state
   const mutate = (): unknown => machine.query((state) => state.stock.delete("tea"));
   assert.equal(typeof mutate, "function");
-  // @ts-expect-error -- a command may not return a promise
   const slow = defineMachine({ name: "slow", initial: {}, commands: { load: async () => 1 } });
   await assert.rejects(engine.machine(slow), /commands\.load: must be synchronous/);
   await assert.rejects(machine.execute("order", { item: "tea", tags: [() => {}] as never }), /input: .*function at \.tags\[0\]/);

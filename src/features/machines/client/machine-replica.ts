@@ -119,6 +119,7 @@ export class MachineReplica {
   ): MachineOutcome {
     try {
       const result = command(journal?.wrap(this.#state) ?? this.#state, input, context);
+      journal?.onCommandEnd();
       if (isObjectValue(result) && types.isPromise(result)) {
         result.catch(() => {}); // The error below is the one that matters.
         throw new TypeError("the command returned a promise, but it must be synchronous");
@@ -131,6 +132,7 @@ export class MachineReplica {
       }
       return outcome;
     } catch (error) {
+      journal?.onCommandEnd();
       const detached = wantsResult ? detachError(error) : error;
       journal?.rollBack();
       throw detached;

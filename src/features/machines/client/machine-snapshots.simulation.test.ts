@@ -131,6 +131,20 @@ test("a process that compaction has overtaken reloads, and a call with an idempo
   assert.equal(await behind.query(({ balance }) => balance), 970);
 });
 
+test("the hash of a large machine's writes does not depend on which process copies a result", async (t) => {
+  const tasks = defineMachine({
+    name: "tasks",
+    initial: { padding: "x".repeat(2 << 20), todo: [{ id: 1 }], done: [] as { id: number }[] },
+    commands: { list: (state) => state.todo, finish: (state) => state.done.push(state.todo.shift()!) },
+  });
+  const cluster = await openLedgerCluster(t);
+  const errors: unknown[] = [];
+  const [machine] = await Promise.all(cluster.engines.map((engine) => engine.machine(tasks, { onError: (e) => errors.push(e) })));
+  await Promise.all([machine!.execute("list"), machine!.execute("finish")]);
+  await cluster.clock.advance(5_000);
+  assert.deepEqual(errors, []);
+});
+
 test("a consumer that does not read gets a reset, and holds nothing up", async (t) => {
   const machine = await (await openLedgerCluster(t, { nodes: 1 })).engine("n1").machine(ledgerWithFee(0));
   const events = machine.watchCommands()[Symbol.asyncIterator]();

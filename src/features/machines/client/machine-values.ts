@@ -26,6 +26,11 @@ export function kindOfValue(value: object): ValueKind {
   return tag === "[object Map]" ? "map" : tag === "[object Set]" ? "set" : tag === "[object Date]" ? "date" : "other";
 }
 
+/** For an array, a map, a set or a date. It counts prototypes, so it also works across realms. */
+export function isOfSubclass(value: object): boolean {
+  return Object.getPrototypeOf(Object.getPrototypeOf(Object.getPrototypeOf(value))) !== null;
+}
+
 export function isObjectValue(value: unknown): value is object {
   return typeof value === "object" && value !== null;
 }

@@ -1,7 +1,9 @@
 /** The drafts through which a command reaches objects, arrays, maps and sets. See state-journal.ts. */
-import { isObjectValue, type ValueKind } from "./machine-values.ts";
+import { describeObject } from "../../../client/validation.ts";
+import { isObjectValue, isOfSubclass, type ValueKind } from "./machine-values.ts";
 
 const DRAFT = Symbol("draft");
+const ITERATOR_PROTOTYPE = Object.getPrototypeOf(Object.getPrototypeOf([].values())) as object;
 const INSPECT = Symbol.for("nodejs.util.inspect.custom");
 
 /** A path is a hash of the keys that lead to a value. */
@@ -312,8 +314,15 @@ abstract class CollectionDraft<Target extends Map<unknown, unknown> | Set<unknow
     return this.target.size + (this.pending?.appended.size ?? 0) - (this.pending?.removed.size ?? 0);
   }
 
-  *iterate<T>(select: (key: unknown) => T): Generator<T, void> {
-    for (const key of this.keys()) yield select(key);
+  /** Unlike a generator, and like a collection's iterator, the result goes on after a loop has left it early. */
+  iterate<T>(select: (key: unknown) => T): Iterable<T> {
+    const keys = this.keys();
+    const next = (): IteratorResult<T> => {
+      const step = keys.next();
+      return step.done === true ? step : { done: false, value: select(step.value) };
+    };
+    const iterator = Object.create(ITERATOR_PROTOTYPE, { [Symbol.toStringTag]: { value: "Iterator" } }) as Iterable<T>;
+    return Object.assign(iterator, { next });
   }
 
   wrapKey(key: unknown): unknown {
@@ -346,7 +355,7 @@ type AnyCollection = MapDraft | SetDraft;
 
 type ViewClass = new (draft: AnyCollection) => object;
 
-/** By the prototype of the map or set. */
+/** By the prototype of the map or set, which differs between realms. */
 const VIEW_CLASSES = new WeakMap<object, ViewClass>();
 
 /**
@@ -356,10 +365,13 @@ const VIEW_CLASSES = new WeakMap<object, ViewClass>();
 function createCollectionView(draft: AnyCollection, methods: ReadonlyMap<PropertyKey, Method>): object {
   const base = Object.getPrototypeOf(draft.target) as object;
   let View = VIEW_CLASSES.get(base);
-  if (View === undefined) VIEW_CLASSES.set(base, (View = defineViewClass(base, methods)));
-  const view = new View(draft);
-  // A subclass may have fields. They can be read, but a write to them would be lost.
-  return Object.freeze(base === Map.prototype || base === Set.prototype ? view : Object.assign(view, draft.target));
+  if (View === undefined) {
+    if (isOfSubclass(draft.target))
+      throw new TypeError(`the changes to ${describeObject(draft.target)} cannot be rolled back; set rollback: false`);
+    VIEW_CLASSES.set(base, (View = defineViewClass(base, methods)));
+  }
+  // A property that was set on it would be lost.
+  return Object.freeze(new View(draft));
 }
 
 function defineViewClass(base: object, methods: ReadonlyMap<PropertyKey, Method>): ViewClass {

@@ -92,6 +92,10 @@ test("a command sees the same through drafts, a commit leaves what it did, and a
         assert.equal(stringifyValue(copyValue(operation(draft, a, b))), stringifyValue(operation(model, a, b)));
         copyValue(operation(otherDraft, a, b));
       }
+      journal.onCommandEnd();
+      other.onCommandEnd();
+      // Only the caller's process copies a result.
+      copyValue(otherDraft.record);
       journal.prepare();
       other.prepare();
       assert.equal(journal.hash, other.hash, "a process that has loaded a snapshot must get the same hash");
@@ -127,6 +131,8 @@ test("a value that a snapshot would lose is rejected, unless the machine has a c
     /a/,
     /a/.exec("a"),
     Object.freeze({ limit: 1 }),
+    Object.defineProperty({}, "hidden", { value: 1, writable: true, configurable: true }),
+    Object.assign(new Map(), { name: "a" }),
     JSON.parse('{"__proto__":1}') as unknown,
   ];
   for (const value of values) {
@@ -163,21 +169,16 @@ test("methods, setters and frozen objects work through drafts, which end with th
   assert.throws(() => draft.account, /only until its command returns/);
 });
 
-test("a subclass of Map keeps its methods and fields, and a collection cannot be given a property or cloned", () => {
-  class Counters extends Map<string, number> {
-    readonly step = 2;
-    count(name: string): void {
-      this.set(name, (this.get(name) ?? 0) + this.step);
-    }
-  }
-  const state = { counters: new Counters(), names: new Set(["a"]) };
+test("the view of a collection iterates like the collection, and rejects what it would lose", () => {
   const journal = new StateJournal(false);
-  const { counters, names } = journal.wrap(state);
-  counters.count("a");
-  assert.deepEqual([counters instanceof Counters, [...counters], inspect(names)], [true, [["a", 2]], "Set(1) { 'a' }"]);
+  const state = journal.wrap({ counters: new (class Counters extends Map {})(), names: new Set(["a", "b", "c"]) });
+  const { names } = state;
+  const iterator = names.values();
+  const [[first], [second]] = [iterator, iterator];
+  assert.deepEqual([first, second, names instanceof Set, inspect(names)], ["a", "b", true, "Set(3) { 'a', 'b', 'c' }"]);
   assert.throws(() => Object.assign(names, { extra: 1 }), TypeError);
   assert.throws(() => structuredClone(names), { name: "DataCloneError" });
+  assert.throws(() => state.counters, /set rollback: false/);
   journal.rollBack();
-  assert.equal(state.counters.size, 0);
-  assert.throws(() => counters.get("a"), /only until its command returns/);
+  assert.throws(() => names.has("a"), /only until its command returns/);
 });

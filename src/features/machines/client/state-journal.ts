@@ -13,7 +13,7 @@
 import { describeObject } from "../../../client/validation.ts";
 import { equalBytes } from "../../../core/bytes.ts";
 import { zlibCrc32 } from "../../../host/node-builtins.ts";
-import { isObjectValue, kindOfValue, type ValueKind } from "./machine-values.ts";
+import { isObjectValue, isOfSubclass, kindOfValue, type ValueKind } from "./machine-values.ts";
 import { createDraft, draftOf, type DraftHost } from "./state-drafts.ts";
 
 const LISTED_DRAFTS_MAX = 12;
@@ -52,6 +52,7 @@ export class StateJournal implements DraftHost {
   /** What the command has been given for each object of the state. Most commands reach too few to pay for a map. */
   readonly #firstObjects: object[] = [];
   readonly #firstDrafts: object[] = [];
+  #reusableDrafts: number | undefined;
   #laterDrafts: Map<object, object> | undefined;
   readonly #undos: (() => void)[] = [];
   #beforeCommit: (() => void)[] | undefined;
@@ -62,15 +63,20 @@ export class StateJournal implements DraftHost {
     this.#isStrict = isStrict;
   }
 
+  /** Call it as the command ends. Only some processes copy its result, so the drafts of that must not reach the next command. */
+  onCommandEnd(): void {
+    this.#reusableDrafts ??= Math.min(this.#firstDrafts.length, REUSED_DRAFTS_MAX);
+  }
+
   /** Starts the next command, after the last has been committed or rolled back. */
   reopen(): void {
     const [objects, drafts] = [this.#firstObjects, this.#firstDrafts];
     let reused = 0;
     // A date or a byte array has no draft, and each command must save it again.
-    while (reused < drafts.length && reused < REUSED_DRAFTS_MAX && drafts[reused] !== objects[reused]) reused++;
+    while (reused < (this.#reusableDrafts ?? 0) && drafts[reused] !== objects[reused]) reused++;
     if (reused < drafts.length) objects.length = drafts.length = reused;
     while (this.#undos.pop() !== undefined);
-    this.#laterDrafts = this.#beforeCommit = this.#atCommit = this.#fresh = undefined;
+    this.#reusableDrafts = this.#laterDrafts = this.#beforeCommit = this.#atCommit = this.#fresh = undefined;
     this.hash = 0;
     this.isOpen = true;
   }
@@ -140,11 +146,7 @@ export class StateJournal implements DraftHost {
 
   #adopt(value: object): void {
     const kind = kindOfValue(value);
-    if (this.#isStrict && !survivesSnapshots(value, kind)) throw unsupportedError(describeObject(value));
-    if (this.#isStrict && Buffer.isBuffer(value))
-      throw new TypeError("a state cannot keep a Buffer; store new Uint8Array(buffer)");
-    // A process that has loaded a snapshot could change it, while the others could not.
-    if (this.#isStrict && !Object.isExtensible(value)) throw new TypeError("a state cannot keep a frozen object; store a copy");
+    if (this.#isStrict) checkSurvivesSnapshots(value, kind);
     if (kind === "date") this.admit(Number(value));
     else if (kind === "bytes") this.admit(zlibCrc32(bytesOf(value)));
     else if (kind === "map") {
@@ -161,19 +163,12 @@ export class StateJournal implements DraftHost {
   }
 
   #adoptProperties(object: Record<string | number, unknown>): void {
-    const isArray = Array.isArray(object);
-    if (this.#isStrict && !isArray && (Object.hasOwn(object, "__proto__") || Object.getOwnPropertySymbols(object).length > 0))
-      throw unsupportedError("a property that is named __proto__ or by a symbol");
-    const named = this.#isStrict && isArray ? Object.keys(object).at(-1) : undefined;
-    if (named !== undefined && String(Number(named) >>> 0) !== named) throw unsupportedError(`the property ${named} of an array`);
     const adopt = (key: string | number): void => {
-      if (this.#isStrict && !isArray && !("value" in Object.getOwnPropertyDescriptor(object, key)!))
-        throw unsupportedError(`the getter or setter ${key}`);
       const child = object[key];
       const stored = this.admit(child, hashPrimitive(0, key));
       if (!Object.is(stored, child)) object[key] = stored;
     };
-    if (isArray) object.forEach((_, at) => adopt(at));
+    if (Array.isArray(object)) object.forEach((_, at) => adopt(at));
     else for (const key of Object.keys(object)) adopt(key);
   }
 
@@ -192,11 +187,24 @@ export class StateJournal implements DraftHost {
   }
 }
 
-/** A subclass of a built-in class would come back as that class. The test counts prototypes, so it also works across realms. */
-function survivesSnapshots(value: object, kind: ValueKind): boolean {
-  if (kind === "object" || kind === "bytes") return true;
-  if (kind === "instance" || kind === "other") return false;
-  return Object.getPrototypeOf(Object.getPrototypeOf(Object.getPrototypeOf(value))) === null;
+/** Otherwise a process that has loaded a snapshot would differ from one that has not. */
+function checkSurvivesSnapshots(value: object, kind: ValueKind): void {
+  if (Buffer.isBuffer(value)) throw new TypeError("a state cannot keep a Buffer; store new Uint8Array(buffer)");
+  if (!Object.isExtensible(value)) throw new TypeError("a state cannot keep a frozen object; store a copy");
+  if (kind === "bytes") return;
+  if (kind === "instance" || kind === "other" || (kind !== "object" && isOfSubclass(value)))
+    throw unsupportedError(describeObject(value));
+  const keys = Reflect.ownKeys(value);
+  // An array lists its elements, then its length, and then any other property.
+  if (kind !== "object" && keys.at(-1) !== (kind === "array" ? "length" : undefined))
+    throw unsupportedError(`the property ${String(keys.at(-1))} of ${describeObject(value)}`);
+  if (kind !== "object") return;
+  for (const key of keys) {
+    if (typeof key === "symbol" || key === "__proto__")
+      throw unsupportedError("a property that is named __proto__ or by a symbol");
+    const { writable, enumerable, configurable } = Object.getOwnPropertyDescriptor(value, key)!;
+    if (!(writable && enumerable && configurable)) throw unsupportedError(`the getter, or the hidden or fixed property ${key}`);
+  }
 }
 
 function unsupportedError(what: string): TypeError {
