@@ -23,7 +23,8 @@ const HIDDEN = /^<!-- (?:setup|check|commands|guarantees)\s[^]*?-->\n/gm;
 const CITATIONS = /^Tests:\n\n((?:\* `.*\n)+)/gm;
 
 /** These pages mention nearly every term, and would displace the answers from the search results. */
-const UNSEARCHED = /^(?:decisions\/|bench\/|(?:changelog|contributing|architecture|dependencies|guarantee-tests|ports)$)/;
+const UNSEARCHED =
+  /^(?:(?:bench|decisions|findings)\/|(?:changelog|contributing|architecture|dependencies|guarantee-tests|ports)$)/;
 
 /** These pages rank below the guides that cover the same subject. */
 const SECONDARY = /^(?:reference\/(?!client$)|evidence$|formats$|guarantees$)/;
