@@ -12,8 +12,11 @@ import { checkFilled } from "../grpc/kv-responses.ts";
 const JSON_LARGE_FIELD_BYTES_MIN = 1_024;
 /** A multiple of three, so that only the last slice is padded. V8 keeps strings of this size among its cheapest garbage. */
 const BASE64_SLICE_BYTES = 48 << 10;
-/** Stands for a large field in the text. No client ever sees it, so no data can contain it. */
-const PLACEHOLDER = randomUUID();
+/**
+ * Stands for a large field in the text. No client ever sees it, so no data can contain it. It is created at the first use,
+ * because the site's playground loads this module without node:crypto.
+ */
+let secretPlaceholder: string | undefined;
 
 /** What JSON.stringify() writes for each byte of UTF-8 that it escapes. */
 const ESCAPES = Array.from({ length: 256 }, (_, byte) => {
@@ -29,17 +32,18 @@ export type EmbedBytes = (bytes: Uint8Array, encoding?: "base64" | "utf8") => st
 
 /** Returns the bytes of the text that `stringify` builds. It must contain each result of `embed` once, in order. */
 export function toJsonBytes(stringify: (embed: EmbedBytes) => string): Uint8Array {
+  const placeholder = (secretPlaceholder ??= randomUUID());
   const fields: { readonly bytes: Buffer; readonly isText: boolean }[] = [];
   const text = stringify(({ buffer, byteOffset, length }, encoding = "base64") => {
     const bytes = Buffer.from(buffer, byteOffset, length);
     if (length < JSON_LARGE_FIELD_BYTES_MIN) return bytes.toString(encoding);
     fields.push({ bytes, isText: encoding === "utf8" });
-    return PLACEHOLDER;
+    return placeholder;
   });
   if (fields.length === 0) return Buffer.from(text);
-  const parts = text.split(PLACEHOLDER);
+  const parts = text.split(placeholder);
   assert(parts.length === fields.length + 1, "each large field appears once in its JSON");
-  let length = Buffer.byteLength(text) - fields.length * PLACEHOLDER.length;
+  let length = Buffer.byteLength(text) - fields.length * placeholder.length;
   for (const { bytes, isText } of fields) length += isText ? escapedLength(bytes) : 4 * Math.ceil(bytes.length / 3);
   const output = Buffer.allocUnsafe(length);
   let offset = output.write(parts[0]!);
