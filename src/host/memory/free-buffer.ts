@@ -2,8 +2,9 @@
  * Frees large intermediate buffers without a garbage collection. V8 lets about 64 MB of dead buffers accumulate, and we may not
  * prompt it on a thread of the application (decision 273).
  */
+import { bestEffort } from "../best-effort.ts";
 
-/** Smaller buffers are not worth the call, and may be slices of Node.js's shared pool. */
+/** Smaller buffers are not worth the call. */
 const FREED_BUFFER_BYTES_MIN = 32 << 10;
 
 /**
@@ -12,5 +13,7 @@ const FREED_BUFFER_BYTES_MIN = 32 << 10;
  */
 export function freeBuffer({ buffer, byteOffset, length }: Uint8Array): void {
   if (length < FREED_BUFFER_BYTES_MIN || byteOffset > 0) return;
-  (buffer as { transfer?(length: number): ArrayBuffer }).transfer?.(0);
+  // It may be the first slice of the runtime's shared pool, whose size the application can set.
+  if (length < Buffer.poolSize / 2) return;
+  bestEffort(() => (buffer as { transfer?(length: number): ArrayBuffer }).transfer?.(0));
 }
