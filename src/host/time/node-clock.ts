@@ -29,7 +29,7 @@ export function createNodeClock(): Clock {
   const suspended = new SuspendTime();
   return {
     now: monotonicMs,
-    wallNow: () => Date.now(),
+    wallNow: realTime.wallNow,
     // Only Linux reports uptime with subsecond precision and including time spent suspended.
     ...(process.platform === "linux" ? { elapsedNow: () => suspended.elapsedMs() } : {}),
     // A runtime without this measure counts as idle.
@@ -50,7 +50,7 @@ export function createNodeClock(): Clock {
  */
 export function monotonicOrigin(): string {
   const bootId = kernelBootId();
-  if (bootId === "") return `${hostname().replace(/[^ -~]/g, "?")} ${Math.round((Date.now() - monotonicMs()) / 1_000)}`;
+  if (bootId === "") return `${hostname().replace(/[^ -~]/g, "?")} ${Math.round((realTime.wallNow() - monotonicMs()) / 1_000)}`;
   // In a container, the monotonic clock may have a fixed offset from the host's.
   const offset = /monotonic\s+(-?\d+)\s+(\d+)/.exec(readSystemFile("/proc/self/timens_offsets"));
   return `${bootId} ${offset?.[1] ?? 0} ${offset?.[2] ?? 0}`;
@@ -58,7 +58,7 @@ export function monotonicOrigin(): string {
 
 /** Identifies this machine's wall clock until it is stepped by a second or more, or the machine restarts. */
 export function wallClockId(): string {
-  return `${monotonicOrigin()} ${Math.round((Date.now() - monotonicMs()) / 1_000)}`;
+  return `${monotonicOrigin()} ${Math.round((realTime.wallNow() - monotonicMs()) / 1_000)}`;
 }
 
 /** Returns an ID that all processes on this kernel share, even across containers, or "" if the OS has none. */
@@ -83,7 +83,7 @@ class SuspendTime {
   /** Returns the monotonic time plus the time spent suspended. */
   elapsedMs(): number {
     const now = monotonicMs();
-    const wallOffset = Date.now() - now;
+    const wallOffset = realTime.wallNow() - now;
     if (now < this.#refreshAt && Math.abs(wallOffset - this.#wallOffset) < WALL_CLOCK_SHIFT_MS) return now + this.#suspendedMs;
     this.#refreshAt = now + UPTIME_REFRESH_MS;
     this.#wallOffset = wallOffset;

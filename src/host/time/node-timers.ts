@@ -1,6 +1,6 @@
 /**
- * The runtime's own timers. An application's tests may replace the globals with fakes, but the node's thread and the peers go on
- * in real time, so a client must too.
+ * The runtime's own timers and clocks. An application's tests may replace the globals with fakes, but the node's thread and the
+ * peers go on in real time, so a client must too.
  */
 import { setImmediate } from "node:timers";
 import { runInThisContext } from "node:vm";
@@ -14,12 +14,15 @@ function unfaked<Target extends object, Name extends keyof Target & string>(targ
   return clock?.[`_${name}`] ?? target[name];
 }
 
+const RealDate = unfaked(root, "Date");
+
 export const realTime: {
   readonly setTimeout: (callback: () => void, delayMs: number) => NodeJS.Timeout;
   readonly clearTimeout: (timeout: NodeJS.Timeout | undefined) => void;
   readonly setImmediate: (callback: () => void) => unknown;
   readonly queueMicrotask: (callback: () => void) => void;
   readonly hrtime: () => [number, number];
+  readonly wallNow: () => number;
 } = {
   setTimeout: unfaked(root, "setTimeout").bind(root),
   clearTimeout: unfaked(root, "clearTimeout").bind(root),
@@ -27,6 +30,7 @@ export const realTime: {
   setImmediate: unfaked(root, "setImmediate") ?? setImmediate,
   queueMicrotask: unfaked(root, "queueMicrotask").bind(root),
   hrtime: unfaked(root.process ?? process, "hrtime"),
+  wallNow: () => RealDate.now(),
 };
 
 /** Resolves after `ms` of real time. */

@@ -148,6 +148,15 @@ test("a value that a snapshot would lose is rejected, unless the machine has a c
   assert.throws(() => (record["__proto__"] = {}), /cannot set the property __proto__/);
 });
 
+test("a date can be stored while fake timers have replaced Date with a subclass", (context) => {
+  const original = Date;
+  context.after(() => (globalThis.Date = original));
+  globalThis.Date = class FakeDate extends original {} as DateConstructor;
+  const journal = new StateJournal(true);
+  journal.wrap({ list: [] as Date[] }).list.push(new Date(5));
+  journal.prepare();
+});
+
 test("methods, setters and frozen objects work through drafts, which end with their command", () => {
   class Account {
     cents = 0;

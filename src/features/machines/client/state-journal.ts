@@ -13,6 +13,7 @@
 import { describeObject } from "../../../client/validation.ts";
 import { equalBytes } from "../../../core/bytes.ts";
 import { zlibCrc32 } from "../../../host/node-builtins.ts";
+import { dateOf } from "../../../host/time/clock.ts";
 import { isObjectValue, isOfSubclass, kindOfValue, type ValueKind } from "./machine-values.ts";
 import { createDraft, draftOf, type DraftHost } from "./state-drafts.ts";
 
@@ -191,7 +192,9 @@ export class StateJournal implements DraftHost {
 function checkSurvivesSnapshots(value: object, kind: ValueKind): void {
   if (Buffer.isBuffer(value)) throw new TypeError("a state cannot keep a Buffer; store new Uint8Array(buffer)");
   if (!Object.isExtensible(value)) throw new TypeError("a state cannot keep a frozen object; store a copy");
-  if (kind === "bytes") return;
+  // Fake timers replace Date with a subclass, which a snapshot restores like the original.
+  const isFakeDate = kind === "date" && isOfSubclass(value) && Object.getPrototypeOf(value) === Object.getPrototypeOf(dateOf(0));
+  if (kind === "bytes" || isFakeDate) return;
   if (kind === "instance" || kind === "other" || (kind !== "object" && isOfSubclass(value)))
     throw unsupportedError(describeObject(value));
   const keys = Reflect.ownKeys(value);
