@@ -83,7 +83,7 @@ export class ClientCore {
     switch (message.kind) {
       case "status": {
         calls.featureLevel = message.status.members.featureLevel;
-        calls.isNodeHung = false;
+        calls.onNodeHeard();
         const failure = this.status.onStatus(message.status, this.lifecycle.isClosing);
         // A failed node sends nothing more to watches.
         if (failure !== undefined)

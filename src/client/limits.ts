@@ -14,6 +14,8 @@ export const SCAN_PAGE_BYTES: number = 256 << 10;
  * lease then expires by itself.
  */
 export const LEASE_CLOSE_TIMEOUT_MS = 1_000;
+/** How often it is retried while the member is reopening. */
+export const LEASE_CLOSE_RETRY_MS = 250;
 /** Default deadline of a call, long enough for a leader election and a retry. */
 export const CALL_TIMEOUT_MS_DEFAULT = 5_000;
 /**

@@ -12,7 +12,7 @@ import type { LocalReads } from "../client/data/reads.ts";
 import { ReconnectingPort, type EnginePort, type StopRequest } from "../member/engine-port.ts";
 import type { LocalMember } from "../member/member.ts";
 import { isTransientFailure } from "../member/member-state.ts";
-import { asEngineError, EngineError, fromWire, messageOf } from "../errors.ts";
+import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/time/clock.ts";
 import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { NODE_SOCKET, SHARED_CALLS } from "../protocol/processes/process-messages.ts";
@@ -315,7 +315,9 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
     for (const call of this.replayed.calls) this.#sendReplayed(call);
     if (this.#isStopping) connection.announceStop();
     void connection.ended.then(() => {
-      this.#warnIfTakeoverIsSlow();
+      // A member that reopens is an outage like any other, so it suspends no timeout.
+      if (this.reopenReason === undefined) this.#warnIfTakeoverIsSlow();
+      else this.#clock.defer(() => this.#router.resumeTimeouts());
       this.#onStatus(leaderlessStatus(connection.status, { kind: "starting", phase: "locking", progress: 0 }));
     });
   }
@@ -390,7 +392,9 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
   }
 
   #onResponse(response: FromNode): void {
-    if (response.kind !== "status") this.respond(response);
+    if (response.kind === "failed" && response.error.code === "TIMEOUT" && this.reopenReason !== undefined)
+      this.deliver([{ ...response, error: toWire(this.outageError(response.error.mayHaveApplied)) }]);
+    else if (response.kind !== "status") this.respond(response);
     if (!this.#router.isAwaited) this.#onIdle?.();
   }
 

@@ -49,7 +49,7 @@ for (const isTakenOver of [false, true]) {
     await machines[0]!.execute("add", 1);
     writeFileSync(`${dataDir}.fault`, "failing 0");
     // If background work hits the fault first, this write waits for the next node.
-    await assert.rejects(engines[1]!.put("lost", "", { timeoutMs: 3_000 }), { message: /is reopening|timed out/ });
+    await assert.rejects(engines[1]!.put("lost", "", { timeoutMs: 3_000 }), { message: /is reopening/ });
     await until(() => engines.every(isReopening));
     assert.ok(engines.every((engine) => engine.health().live && !engine.health().ready));
     rmSync(`${dataDir}.fault`);
@@ -64,6 +64,41 @@ for (const isTakenOver of [false, true]) {
     await until(async () => (await engines[0]!.count({ prefix: "services/" })) === 2);
   });
 }
+
+test("while a member reopens, an attached engine's default timeout applies, and a lost lease is revoked", TIMEOUT, async (t) => {
+  const dataDir = path.join(temporaryDirectory(), "data");
+  const owner = await open(t, dataDir);
+  await using attached = await Engine.open({ dataDir, workerUrl, log: () => {} });
+  const lease = await owner.lease({ ttlMs: 600_000 });
+  await owner.put("held", "", { lease });
+  writeFileSync(`${dataDir}.fault`, "failing 0");
+  await assert.rejects(owner.put("lost", ""));
+  await until(() => lease.signal.aborted && isReopening(attached));
+  await lease.close();
+  await assert.rejects(attached.put("k", ""), { code: "UNAVAILABLE", message: /is reopening, because of DISK_FAILED/ });
+  rmSync(`${dataDir}.fault`);
+  await owner.waitReady();
+  await until(async () => (await owner.get("held")) === undefined);
+});
+
+test("a timeout that the caller has set is kept while the node waits for a stalled disk", TIMEOUT, async (context) => {
+  const dataDir = path.join(temporaryDirectory(), "data");
+  const engine = await open(context, dataDir);
+  await engine.put("k", "");
+  writeFileSync(`${dataDir}.fault`, "stall 2000");
+  // Without a deadline of its own, the call would get its result.
+  await assert.rejects(engine.put("k", "", { timeoutMs: 500 }), { code: "TIMEOUT", mayHaveApplied: true });
+});
+
+test("an attached process sends commands with and without a timeout in the same batches", TIMEOUT, async (context) => {
+  const dataDir = path.join(temporaryDirectory(), "data");
+  await open(context, dataDir);
+  await using attached = await Engine.open({ dataDir, workerUrl });
+  const machine = await attached.machine(counter);
+  const { revision } = machine;
+  await Promise.all(Array.from({ length: 200 }, (_, at) => machine.execute("add", 1, at % 2 === 0 ? {} : { timeoutMs: 60_000 })));
+  assert.ok(machine.revision - revision < 50, `${machine.revision - revision} writes`);
+});
 
 const ENDINGS = {
   "fails its process": ["", "() => {}", 1, /can never run again, because d-engine has failed: .* was deleted/],
@@ -146,6 +181,11 @@ test("calls, workers and a takeover work under fake timers, and afterward", TIME
     await run("taken over");
     mock.timers.reset();
     await run("real");
+    mock.timers.enable();
+    const inline = await Engine.open({ dataDir: "memory:", thread: "inline" });
+    inline.queue("q").work(() => {});
+    await inline.queue("q").waitForResult((await inline.queue("q").add(1, { delayMs: 50 })).id);
+    await inline.close();
     await engine.close();`);
   const program = startApplication(context, cwd);
   assert.deepEqual([await program.exited, program.stdout], [0, "fake\ntaken over\nreal\nstarted\n"], program.stderr);

@@ -43,6 +43,10 @@ const BATCHED_COMMAND_BYTES_MAX = 48 << 10;
  * deadline, so silence for this long means that its thread is hung.
  */
 const CALL_TIMEOUT_GRACE_MS = 2_000;
+/** A timeout that the caller has set is a deadline, so such a call waits only this long for the node's more precise error. */
+const DEADLINE_GRACE_MS = 250;
+/** A sweep that is this late shows that this thread was blocked, so responses may be waiting to be read. */
+const SWEEP_LATE_MS = 100;
 /**
  * Consumed response bytes are acknowledged to the node in units of this size. The node's
  * backpressure limit is several times larger.
@@ -61,6 +65,8 @@ interface PendingCall extends Required<CallHandlers> {
   readonly timeoutMs: number;
   /** When to abandon the call, on the #responsiveMs clock. The node should have responded well before. */
   deadline: number;
+  /** When a call with its own timeout is abandoned, on the clock, unless this thread has been blocked. */
+  failAt: number;
 }
 
 export interface CallsOptions {
@@ -94,8 +100,6 @@ interface OpenReadBatch extends Freshness {
 }
 
 export class Calls extends CallSender {
-  /** Whether the node has responded to nothing since a call timed out here, as when its thread waits for a hung disk. */
-  isNodeHung = false;
   readonly maxResultBytes: number = RESULT_BYTES_MAX;
   readonly #options: CallsOptions;
   readonly #valueFetcher: ValueFetcher;
@@ -125,6 +129,9 @@ export class Calls extends CallSender {
   #sweepTimer: Timer | undefined;
   #isSweepUnref = false;
   #sweptAt = 0;
+  #sweepAt = 0;
+  /** When the node counts as hung, unless it has responded to anything by then. */
+  #hungAt = Number.POSITIVE_INFINITY;
   /**
    * Time for which this thread has been responsive. A blocked period counts as at most two sweeps;
    * otherwise the timer, which fires before queued responses are read, would abandon their calls.
@@ -298,10 +305,19 @@ export class Calls extends CallSender {
     return this.#nextCallId++;
   }
 
+  /** Whether the node has long responded to nothing since a call timed out here, as when its thread waits for a hung disk. */
+  get isNodeHung(): boolean {
+    return this.#hungAt < Number.POSITIVE_INFINITY && this.#options.clock.now() >= this.#hungAt;
+  }
+
+  onNodeHeard(): void {
+    this.#hungAt = Number.POSITIVE_INFINITY;
+  }
+
   /** Handles a response to a call. Returns false for any other message. */
   receive(message: FromNode): boolean {
     if (!("call" in message)) return false;
-    this.isNodeHung = false;
+    this.onNodeHeard();
     const call = this.#calls.get(message.call);
     this.#calls.delete(message.call);
     if (message.kind === "failed") {
@@ -519,12 +535,16 @@ export class Calls extends CallSender {
   #addBatch(call: CallId, timeout: Timeout, count: number, handlers: CallHandlers): void {
     const timeoutMs = timeout ?? this.#options.timeoutMs!;
     const { isWrite, isWaiting = false, fail, succeed } = handlers;
-    if (this.#sweepTimer === undefined || (this.#isSweepUnref && !isWaiting)) this.#armSweep(isWaiting);
+    const hasDeadline = timeout !== undefined && !isWaiting;
+    const failAt = hasDeadline ? this.#options.clock.now() + timeoutMs + DEADLINE_GRACE_MS : Number.POSITIVE_INFINITY;
+    if (this.#sweepTimer === undefined || (this.#isSweepUnref && !isWaiting) || failAt < this.#sweepAt)
+      this.#armSweep(isWaiting, failAt);
     this.#calls.set(call, {
       isWrite,
       isWaiting,
       timeoutMs,
       deadline: this.#responsiveMs + timeoutMs + CALL_TIMEOUT_GRACE_MS,
+      failAt,
       fail: (error) => {
         this.#pendingCount -= count;
         fail(error);
@@ -541,31 +561,40 @@ export class Calls extends CallSender {
     });
   }
 
-  #armSweep(isUnref: boolean): void {
+  #armSweep(isUnref: boolean, dueAt: number): void {
     this.#sweepTimer?.cancel();
     this.#isSweepUnref = isUnref;
     this.#sweptAt = this.#options.clock.now();
-    this.#sweepTimer = this.#options.clock.setTimer(CALL_SWEEP_INTERVAL_MS, () => this.#failOverdueCalls());
+    const delayMs = Math.max(0, Math.min(CALL_SWEEP_INTERVAL_MS, dueAt - this.#sweptAt));
+    this.#sweepAt = this.#sweptAt + delayMs;
+    this.#sweepTimer = this.#options.clock.setTimer(delayMs, () => this.#failOverdueCalls());
     if (isUnref) this.#sweepTimer.unref?.();
   }
 
   /** Fails overdue calls, so that callers do not wait on a hung node thread. */
   #failOverdueCalls(): void {
     this.#sweepTimer = undefined;
-    this.#responsiveMs += Math.min(this.#options.clock.now() - this.#sweptAt, 2 * CALL_SWEEP_INTERVAL_MS);
+    const now = this.#options.clock.now();
+    const wasBlocked = now > this.#sweepAt + SWEEP_LATE_MS;
+    this.#responsiveMs += Math.min(now - this.#sweptAt, 2 * CALL_SWEEP_INTERVAL_MS);
     const isAwaitingNode = this.#options.isAwaitingNode?.() === true;
     let areAllWaiting = true;
+    let dueAt = Number.POSITIVE_INFINITY;
     for (const [id, call] of this.#calls) {
       areAllWaiting &&= call.isWaiting;
       if (isAwaitingNode) call.deadline = this.#responsiveMs + call.timeoutMs + CALL_TIMEOUT_GRACE_MS;
-      if (call.deadline > this.#responsiveMs) continue;
+      if (wasBlocked) call.failAt = Math.max(call.failAt, now + CALL_SWEEP_INTERVAL_MS);
+      if (call.deadline > this.#responsiveMs && call.failAt > now) {
+        dueAt = Math.min(dueAt, call.failAt);
+        continue;
+      }
       this.#calls.delete(id);
-      this.isNodeHung = true;
+      this.#hungAt = Math.min(this.#hungAt, now + Math.max(0, call.deadline - this.#responsiveMs));
       const { timeoutMs, isWrite } = call;
       const message = `node did not respond within ${timeoutMs} ms`;
       call.fail(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "queue" }, { mayHaveApplied: isWrite }));
     }
-    if (this.#calls.size > 0) this.#armSweep(areAllWaiting);
+    if (this.#calls.size > 0) this.#armSweep(areAllWaiting, dueAt);
   }
 }
 

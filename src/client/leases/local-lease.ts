@@ -3,7 +3,7 @@ import { EngineError } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/time/clock.ts";
 import { type LeaseDeadline, readClocks } from "../../protocol/leases/lease-deadline.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
-import { LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";
+import { LEASE_CLOSE_RETRY_MS, LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";
 import type { Lease, Leases } from "../lease.ts";
 
 const REVOKED_REASON = "revoked by its holder";
@@ -112,7 +112,18 @@ export class LocalLease implements Lease {
 
   close(): Promise<void> {
     // With no more keep-alives, a lease that cannot be revoked will expire.
-    return (this.#closing ??= this.revoke({ timeoutMs: LEASE_CLOSE_TIMEOUT_MS }).catch(() => {}));
+    return (this.#closing ??= this.#revokeBy(this.#deps.clock.now() + this.ttlMs));
+  }
+
+  /** A member that is reopening rejects calls at once. What the lease holds would then be stuck until it expires. */
+  async #revokeBy(expiresAt: number): Promise<void> {
+    const { clock } = this.#deps;
+    try {
+      await this.revoke({ timeoutMs: LEASE_CLOSE_TIMEOUT_MS });
+    } catch (error) {
+      if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "starting" && clock.now() < expiresAt)
+        clock.setTimer(LEASE_CLOSE_RETRY_MS, () => void this.#revokeBy(expiresAt)).unref?.();
+    }
   }
 
   [Symbol.asyncDispose](): Promise<void> {

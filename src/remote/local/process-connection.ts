@@ -165,7 +165,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
       if (this.isEnded) return;
       if (this.#silentIntervals === 0) this.#write({ kind: "ping" });
       if (this.#silentIntervals++ === LOCAL_SILENT_INTERVALS_MAX) {
-        const problem = `process ${this.host.pid}, which runs the node, does not respond; resume or kill it`;
+        const problem = `process ${this.host.pid}, which runs the node, does not respond; is it paused, or its disk stalled?`;
         const status = this.status;
         this.#statusBeforeSilence = status;
         onSilent(problem);

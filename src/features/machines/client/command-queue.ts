@@ -37,7 +37,7 @@ const BATCH_CHARACTERS_MAX = 128 << 10;
 const CHARACTER_BYTES_MAX = 6;
 const QUEUED_CHARACTERS_MAX = 64 << 20;
 /** A batch's transaction reports its own timeout, and knows better whether it may have been applied. */
-const TXN_TIMEOUT_GRACE_MS = 1_000;
+const TXN_TIMEOUT_GRACE_MS = 400;
 
 export interface QueueHost {
   /** Returns the replica, if commands may be sent now. */
@@ -233,9 +233,11 @@ export class CommandQueue {
     if (calls.length === 0) return;
     let deadline = 0;
     for (const call of calls) deadline = Math.max(deadline, call.deadline);
+    // The transaction has the timeout of the call that waits longest, and the sweep enforces the others.
+    const isSuspendable = calls.some((call) => call.isSuspendable && call.deadline === deadline);
     for (const call of calls) {
       call.isSent = true;
-      if (call.deadline === deadline) call.deadline += TXN_TIMEOUT_GRACE_MS;
+      if (call.deadline === deadline && call.isSuspendable === isSuspendable) call.deadline += TXN_TIMEOUT_GRACE_MS;
     }
     const { version, revision } = replica.position;
     const entry = { kind: "commands", version, atMs: log.clusterNow(), commands: calls.map(({ command }) => command!) } as const;
@@ -243,7 +245,7 @@ export class CommandQueue {
     const batch: Batch = { key: log.nextKey(revision), calls, decoded: { entry, bytes: bytes.length } };
     this.#batch = batch;
     const sent = (this.lastSent = { revision: Number.POSITIVE_INFINITY });
-    const timeoutMs = calls[0]!.isSuspendable ? undefined : Math.max(1, Math.round(deadline - waits.now));
+    const timeoutMs = isSuspendable ? undefined : Math.max(1, Math.round(deadline - waits.now));
     log.append(batch.key, bytes, { timeoutMs }).then(
       (committedAt) => {
         sent.revision = committedAt ?? 0;
@@ -268,8 +270,6 @@ export class CommandQueue {
       if (call.command !== undefined && call.version !== rules.version) this.#prepareAgain(call, rules);
       if (call.isSettled) continue;
       if (call.command === undefined || (calls.length > 0 && call.characters > remaining)) break;
-      // A batch has one timeout.
-      if (calls.length > 0 && call.isSuspendable !== calls[0]!.isSuspendable) break;
       remaining -= call.characters;
       calls.push(call);
     }
