@@ -401,7 +401,7 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
       concatenate(moveLeaderResponseFrame.encode({ term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" })),
     ],
     ["store segment", storeSegment()],
-    ["snapshot begin", concatenate(encodeSnapshotBegin({ term: 3, transfer: 1, meta }))],
+    ["snapshot begin", concatenate(encodeSnapshotBegin({ term: 3, transfer: 1, storedBytes: 64, meta }))],
     ["snapshot chunk", concatenate(encodeSnapshotChunk({ transfer: 1, offset: 4, bytes: bytes("am") }))],
     ["snapshot ack", concatenate(encodeSnapshotAck({ transfer: 1, received: 6, outcome: "installed" }))],
   ]);

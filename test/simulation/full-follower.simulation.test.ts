@@ -85,7 +85,8 @@ for (const [lag, { writes, valueBytes, minSnapshotLogBytes }] of Object.entries(
       const write = async ({ engine }: FaultyNode): Promise<void> => {
         for (let i = 0; i < writes; i++)
           await (valueBytes === 0 ? engine!.delete("k".repeat(1_000)) : engine!.put(`k${i}`, "x".repeat(valueBytes)));
-        await engine!.put("last", "1");
+        // With a smaller state, the follower could recover by itself from a snapshot.
+        await engine!.put("last", "x".repeat(8_000));
         isWritten = true;
       };
       leader()!.process!.deliver(() => void write(leader()!));

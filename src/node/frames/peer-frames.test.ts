@@ -59,14 +59,14 @@ test("every frame round-trips", () => {
           received: b,
           outcome,
         });
-        const begin = { term: a, transfer: b, meta };
+        const begin = { term: a, transfer: b, storedBytes: 9, meta };
         assert.deepEqual(decodeSnapshotBegin(join(encodeSnapshotBegin(begin))), begin);
       },
     ),
   );
   // Snapshot metadata as stored on the leader's own disk.
   const marked = { ...meta, clockMark: { term: 1, clockMs: 5, now: 7, wallNow: 9, origin: "one start" } };
-  const begin = { term: 1, transfer: 2 };
+  const begin = { term: 1, transfer: 2, storedBytes: 9 };
   assert.deepEqual(join(encodeSnapshotBegin({ ...begin, meta: marked })), join(encodeSnapshotBegin({ ...begin, meta })));
 });
 
@@ -77,7 +77,7 @@ test("hostile bytes decode to undefined without throwing", () => {
       for (const decode of decoders) decode(bytes);
     }),
   );
-  const whole = join(encodeSnapshotBegin({ term: 1, transfer: 2, meta }));
+  const whole = join(encodeSnapshotBegin({ term: 1, transfer: 2, storedBytes: 9, meta }));
   for (let length = 0; length < whole.byteLength; length++)
     assert.equal(decodeSnapshotBegin(whole.subarray(0, length)), undefined);
   fc.assert(
@@ -116,6 +116,11 @@ test("malformed snapshot metadata is rejected", () => {
 });
 
 test("a snapshot of a sealed cluster arrives sealed", () => {
-  const begin = { term: 1, transfer: 2, meta: { ...meta, configuration: { ...meta.configuration, isSealed: true as const } } };
+  const begin = {
+    term: 1,
+    transfer: 2,
+    storedBytes: 9,
+    meta: { ...meta, configuration: { ...meta.configuration, isSealed: true as const } },
+  };
   assert.deepEqual(decodeSnapshotBegin(join(encodeSnapshotBegin(begin))), begin);
 });

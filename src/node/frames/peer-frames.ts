@@ -54,6 +54,8 @@ export interface SnapshotBeginFrame {
   readonly term: number;
   /** The sender's ID for this transfer. */
   readonly transfer: number;
+  /** Size of the state in a store. The frame caps it at 2^32 - 1. */
+  readonly storedBytes: number;
   readonly meta: SnapshotMeta;
 }
 
@@ -121,7 +123,8 @@ export function decodeForwardAck(frame: Uint8Array): ForwardAckFrame | undefined
 }
 
 export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Array[] {
-  const { frame } = createHeader(FRAME_SNAPSHOT_BEGIN, begin.term, begin.transfer);
+  const { frame, view } = createHeader(FRAME_SNAPSHOT_BEGIN, begin.term, begin.transfer);
+  view.setUint32(4, Math.min(begin.storedBytes, 2 ** 32 - 1), true);
   // A clock mark is meaningful only on the machine that made it.
   const { clockMark: _, ...meta } = begin.meta;
   return [frame, encodeJson(meta)];
@@ -130,7 +133,7 @@ export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Ar
 export function decodeSnapshotBegin(frame: Uint8Array): SnapshotBeginFrame | undefined {
   const view = checkHeader(frame);
   const meta = frame.byteLength > PEER_JSON_BYTES_MAX ? undefined : parseSnapshotMeta(decodeJson(frame.subarray(24)));
-  return view && meta && { term: firstOf(view), transfer: secondOf(view), meta };
+  return view && meta && { term: firstOf(view), transfer: secondOf(view), storedBytes: view.getUint32(4, true), meta };
 }
 
 export function encodeSnapshotChunk(chunk: SnapshotChunkFrame): readonly Uint8Array[] {

@@ -40,6 +40,11 @@ const FULL_DISK_HISTORY_FRACTION = 1 / 64;
 const FULL_DISK_COMPACTION_TIMEOUT_MS = 10_000;
 /** How long the leader's commit index stands still before a follower spends its last reserve. A snapshot may arrive first. */
 const FULL_DISK_STALL_MS = 2 * FULL_DISK_PROBE_INTERVAL_MS;
+/**
+ * Fraction of the initial reserve below which none is released for a snapshot. The rest is for votes and configurations. It is
+ * less than the quarter at which a follower stops accepting deletions.
+ */
+const FULL_DISK_SNAPSHOT_RESERVE_FRACTION_MIN = 1 / 5;
 
 export interface FullDiskOptions {
   readonly snapshots: Pick<RaftSnapshots, "isReclaiming" | "reclaimDisk" | "requestSmallSnapshot">;
@@ -98,7 +103,7 @@ export class FullDisk implements PolledComponent {
           const finishedAt = environment.clock.now();
           this.#retryAt = finishedAt + (hasMore ? 0 : FULL_DISK_PROBE_INTERVAL_MS);
           if (hasMore) return;
-          this.#options.snapshots.requestSmallSnapshot();
+          this.#options.snapshots.requestSmallSnapshot(this.#initialReserveBytes * FULL_DISK_SNAPSHOT_RESERVE_FRACTION_MIN);
           this.#reclaim(finishedAt);
         }),
       () => {}, // Storage reports its own failures.

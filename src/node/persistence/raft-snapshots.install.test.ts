@@ -156,6 +156,7 @@ test("installing a snapshot while the log advances never moves the state backwar
     encodeSnapshotBegin({
       term: 2,
       transfer: 1,
+      storedBytes: 0,
       meta: { ...initialMeta, lastIncludedIndex: 5, lastIncludedTerm: 2, clockMs: 5 },
     }),
   );

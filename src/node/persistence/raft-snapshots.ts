@@ -81,8 +81,8 @@ export class RaftSnapshots implements PolledComponent {
   #receiver: SnapshotReceiver | undefined;
   /** The commit index when a snapshot last did not fit on the disk. */
   #lackedSpaceAt: number | undefined;
-  /** The commit index when this node last requested a snapshot for its full disk. */
-  #requestedAt: number | undefined;
+  /** The unanswered request for a snapshot that fits this node's full disk. */
+  #request: { readonly maxBytes: number; readonly minReserveBytes: number } | undefined;
   readonly #retention: LogRetention;
   readonly #logLimiter = new LogRateLimiter();
   #nextTransferId = 1;
@@ -275,13 +275,15 @@ export class RaftSnapshots implements PolledComponent {
 
   /**
    * Asks the leader for its state, in case that is ahead and small. A follower whose disk has filled up before the others accepts
-   * no more entries, so it never reaches the deletions that would let it reclaim its own files.
+   * no more entries, so it never reaches the deletions that would let it reclaim its own files. Another program may take the
+   * space that is released for a snapshot, so none is requested or accepted unless the reserve exceeds `minReserveBytes`.
    */
-  requestSmallSnapshot(): void {
+  requestSmallSnapshot(minReserveBytes: number): void {
     const { raft, storage, send } = this.#context;
     if (raft?.leader === undefined || raft.role === "leader" || this.#writer === undefined || this.isReclaiming) return;
-    this.#requestedAt = raft.commitIndex;
+    if (storage.reserveBytes <= minReserveBytes) return;
     const maxBytes = Math.floor(storage.reserveBytes * FULL_DISK_SNAPSHOT_FRACTION);
+    this.#request = { maxBytes, minReserveBytes };
     send(raft.leader, "urgent", snapshotRequestFrame.encode({ index: raft.commitIndex + 1, maxBytes }));
   }
 
@@ -333,6 +335,7 @@ export class RaftSnapshots implements PolledComponent {
         term: raft.term,
         transfer: this.#nextTransferId++,
         stream: new StateStream({ meta, source: this.#context.state.snapshot(), pause: this.#pause }),
+        storedBytes: this.#context.state.kv.storedBytes,
         stallMs: electionTimeoutMs,
         abortAfterMs: electionTimeoutMs * 10,
         send: (lane, frame) => send(to, lane, frame),
@@ -392,9 +395,12 @@ export class RaftSnapshots implements PolledComponent {
     // Ignore the offer for now. The leader resends it, for example once this node's disk has space again.
     if (current?.installing === true || !isExpected) return;
     if (storage.full) {
-      if (this.#requestedAt !== raft.commitIndex) return;
+      const request = this.#request;
+      if (request === undefined || begin.storedBytes > request.maxBytes || storage.reserveBytes <= request.minReserveBytes)
+        return;
       storage.releaseHalfOfReserve().catch(() => {}); // Storage reports its own failures.
     }
+    this.#request = undefined;
     current?.abort("superseded by another transfer");
     const fields = { from, index: begin.meta.lastIncludedIndex };
     const log = (message: string): void => this.#context.log("info", message, fields);

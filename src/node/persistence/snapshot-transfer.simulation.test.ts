@@ -29,7 +29,7 @@ test("a receiver builds a state from chunks and installs it once the sink refere
   const outcomes: string[] = [];
   const receiver = new SnapshotReceiver({
     from: "00000000000000aa",
-    begin: { term: 1, transfer: 3, meta },
+    begin: { term: 1, transfer: 3, storedBytes: 0, meta },
     sink: new SnapshotStreamWriter(storage, meta),
     restorer: {
       write: (bytes) => void chunks.push(bytes),
@@ -69,6 +69,7 @@ test("a sender rewinds to the last acknowledged byte, and aborts if the receiver
     {
       term: 1,
       transfer: 3,
+      storedBytes: 0,
       stream: new StateStream({ meta, source, pause: nextIteration }),
       stallMs: 1_000,
       abortAfterMs: 10_000,
@@ -141,6 +142,7 @@ async function measureWindows(link: { readonly roundTripMs: number; readonly max
     {
       term: 1,
       transfer: 3,
+      storedBytes: 0,
       stream: new StateStream({ meta, source, pause: () => Promise.resolve() }),
       stallMs: 1_000,
       abortAfterMs: 10_000,

@@ -36,6 +36,7 @@ export interface SnapshotSenderOptions {
   readonly term: number;
   readonly transfer: number;
   readonly stream: StateStream;
+  readonly storedBytes: number;
   readonly stallMs: number;
   /** The sender aborts after this long without progress. */
   readonly abortAfterMs: number;
@@ -87,8 +88,8 @@ export class SnapshotSender {
       this.#retryAt = now + stallMs;
       this.#sentBytes = this.#ackedBytes;
       this.#endSent = false;
-      const { term, transfer } = this.#options;
-      this.#started = this.#options.send("snapshot", encodeSnapshotBegin({ term, transfer, meta: stream.meta }));
+      const { term, transfer, storedBytes } = this.#options;
+      this.#started = this.#options.send("snapshot", encodeSnapshotBegin({ term, transfer, storedBytes, meta: stream.meta }));
     }
     const throttledUntil = this.#throttle.advance(now, lastIndex, this.#sentBytes);
     assert(this.#sentBytes >= this.#ackedBytes, "acknowledged bytes are never sent again");

@@ -235,9 +235,26 @@ export class DiskServer {
     const log = this.#log;
     const base = { meta: request.meta, store: request.kind === "bootstrap" ? null : request.store };
     if (log === undefined) return this.#createLog(base);
-    if (request.kind === "bootstrap" ? log.state.isFresh : request.resetLog) return log.reset(base);
+    if (request.kind === "bootstrap" ? log.state.isFresh : request.resetLog) return this.#resetLog(log, base);
     if (request.kind === "activateStore") return log.setBase(base);
     throw invalidArgument("bootstrap", "log already contains a vote, entries or a snapshot");
+  }
+
+  /**
+   * On a full disk, the new log takes its space from the reserve of the old one, which could not be used while this write waits.
+   * What the old log frees is reserved again at once, before another program can take it.
+   */
+  #resetLog(log: DiskLog, base: LogBase): Eventually<void> {
+    const onReset = (): void => {
+      while (log.restoreReserve());
+    };
+    return orElse(
+      () => andThen(log.reset(base), onReset),
+      (error) => {
+        if (!isNoSpace(error) || !ALLOCATING_OPERATIONS.has(error.operation) || !log.releaseReserve()) throw error;
+        return this.#resetLog(log, base);
+      },
+    );
   }
 
   #createLog(base: LogBase): Eventually<void> {

@@ -14,6 +14,8 @@ export interface FaultyDiskSpeed extends DiskSpeed {
 }
 
 export class FaultyDisk extends SimDisk {
+  /** The server of the process that last opened the disk. */
+  server: DiskServer | undefined;
   declare readonly fileSystem: FaultyFileSystem;
   declare speed: FaultyDiskSpeed;
   /** Whether requests hang. They continue when the disk is released. */
@@ -83,6 +85,7 @@ export class FaultyDisk extends SimDisk {
   }
 
   protected override createPort(process: SimProcess, server: DiskServer): SimDiskPort {
+    this.server = server;
     return new FaultyDiskPort(this, process, server, this.random);
   }
 }

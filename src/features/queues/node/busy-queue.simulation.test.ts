@@ -136,3 +136,53 @@ for (const seed of seeds(1)) {
     }
   });
 }
+
+/** Three members. Another program takes all free space on one follower's disk, again and again. */
+async function startWithFillingDisk(seed: number): Promise<{
+  cluster: FaultyCluster;
+  follower: FaultyNode;
+  advance(ms: number, work?: (leader: Engine) => unknown): Promise<void>;
+  reserveBytes(): number;
+}> {
+  const cluster = new FaultyCluster({ seed, nodes: 3, node: { minSnapshotLogBytes: LIMIT_BYTES } });
+  for (const node of cluster.nodes) cluster.start(node);
+  await cluster.scheduler.advance(5_000);
+  const leader = cluster.nodes.find(({ engine }) => engine?.isLeader())!;
+  const follower = cluster.nodes.find((node) => node !== leader)!;
+  const advance = async (ms: number, work?: (leader: Engine) => unknown): Promise<void> => {
+    leader.process!.deliver(() => void work?.(leader.engine!));
+    for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 20) {
+      follower.disk.fileSystem.limit(0);
+      await cluster.scheduler.advance(20);
+    }
+  };
+  return { cluster, follower, advance, reserveBytes: () => follower.disk.server!.gauges.reserveBytes };
+}
+
+for (const seed of seeds(1)) {
+  test(`small snapshots leave a follower some reserve on a disk that keeps filling up, seed ${seed}`, async () => {
+    const { advance, reserveBytes } = await startWithFillingDisk(seed);
+    await advance(20, (leader) => leader.queue("q", { keepCompleted: { maxCount: 0 } }).work({ concurrency: 10 }, () => {}));
+    for (let i = 0; i < 150; i++)
+      await advance(100, (leader) => leader.queue("q", { keepCompleted: { maxCount: 0 } }).add(PAYLOAD));
+    await advance(15_000);
+    assert.ok(reserveBytes() >= 4_096, `${reserveBytes()} bytes are left`);
+  });
+}
+
+test("a follower with a full disk releases none of its reserve for a large snapshot", async () => {
+  const { cluster, follower, advance, reserveBytes } = await startWithFillingDisk(1);
+  for (let i = 0; i < 40; i++) await advance(100, (leader) => leader.put(`a${i}`, PAYLOAD));
+  assert.equal(follower.engine!.state.kind, "full");
+  const bytes = reserveBytes();
+  const others = cluster.nodes.filter((node) => node !== follower).map(({ name }) => name);
+  // In a partition, the follower's report of its full disk expires, so the leader may make an ordinary offer afterward.
+  for (let round = 0; round < 5; round++) {
+    cluster.network.partition([...others, follower.name], [others, [follower.name]]);
+    if (round === 0) for (let i = 0; i < 40; i++) await advance(300, (leader) => leader.put(`b${i}`, LARGE_PAYLOAD));
+    await advance(2_500 + 740 * round);
+    cluster.network.heal();
+    await advance(5_000);
+  }
+  assert.ok(reserveBytes() > bytes / 2, `${reserveBytes()} of ${bytes} bytes are left`);
+});

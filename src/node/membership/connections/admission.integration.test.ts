@@ -66,7 +66,7 @@ test(
     const append = { from: peer.id, to: n1!.id, term: 1, prevLogIndex: 1, prevLogTerm: 1, commitIndex: 1, entries };
     peer.transport.send(n1!.id, "bulk", encodeRaftMessage({ kind: "AppendEntries", ...append }));
     const meta = { lastIncludedIndex: 99, lastIncludedTerm: 1, clockMs: 0, configuration: { ...configuration, featureLevel } };
-    peer.transport.send(n2!.id, "bulk", encodeSnapshotBegin({ term: 1, transfer: 1, meta }));
+    peer.transport.send(n2!.id, "bulk", encodeSnapshotBegin({ term: 1, transfer: 1, storedBytes: 0, meta }));
     await sleep(200);
     for (const engine of cluster.engines.values()) await engine.put("k", "v");
     await eventually(() => logged.filter((message) => message.includes("unsupported feature level")).length === 2);
