@@ -2,8 +2,8 @@
 import type { Clock, Timer } from "../../host/time/clock.ts";
 
 /**
- * Most deadlines are postponed before they are due. A timer that is too early is left running, because firing costs less than
- * replacing it in every iteration. Only a long one is replaced when it is this close, which saves an idle node the wakeup.
+ * Most deadlines are postponed before they are due, so a timer that is too early is left running. It is replaced only when it
+ * is this close, which saves the thread a wakeup.
  */
 const TIMER_REPLACE_MS = 20;
 
@@ -14,7 +14,6 @@ export class IterationTimer {
   #deadline = Number.POSITIVE_INFINITY;
   /** When the timer fires, which is never after the deadline. */
   #firesAt = Number.POSITIVE_INFINITY;
-  #isLong = false;
 
   constructor(clock: Clock, wake: () => void) {
     this.#clock = clock;
@@ -26,7 +25,7 @@ export class IterationTimer {
     if (deadline === this.#deadline) return;
     if (deadline === Number.POSITIVE_INFINITY) return this.cancel();
     this.#deadline = deadline;
-    if (deadline < this.#firesAt || (this.#isLong && this.#firesAt <= now + TIMER_REPLACE_MS)) this.#arm(now);
+    if (deadline < this.#firesAt || this.#firesAt <= now + TIMER_REPLACE_MS) this.#arm(now);
   }
 
   cancel(): void {
@@ -40,7 +39,6 @@ export class IterationTimer {
     this.#timer?.cancel();
     this.#timer = this.#clock.setTimer(delayMs, this.#onTimer);
     this.#firesAt = this.#deadline;
-    this.#isLong = delayMs > TIMER_REPLACE_MS;
   }
 
   readonly #onTimer = (): void => {
