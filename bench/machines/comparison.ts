@@ -109,16 +109,18 @@ export async function measureMachines(context: BenchContext, side: "machine" | "
   await using ours = await startOurs(context, side);
   const floorFile = fileURLToPath(compiledUrl("bench/machines/floor.ts"));
   await using stripped = await (side === "machine" ? startOurs(context, "log") : startTrio(context, process.execPath, floorFile));
-  const [turns, durationMs] = quick ? [5, 300] : [11, 500];
+  const [turns, durationMs] = quick ? [6, 300] : [20, 400];
   const rows: string[][] = [];
   for (const [operation, callers, required] of WORKLOADS[side]) {
     const trios = (side === "machine" ? operation === "write" : callers === 1) ? [theirs, ours, stripped] : [theirs, ours];
     const rates = trios.map((): number[] => []);
     const warmUpMs = operation === "write" && callers === 1 && !quick ? WARM_UP_MS.loneWrites : WARM_UP_MS.others;
     for (const trio of trios) await trio.request({ operation, callers, durationMs: trio === theirs ? durationMs : warmUpMs });
-    for (let turn = 0; turn < turns; turn++)
-      for (const [at, trio] of trios.entries())
-        rates[at]!.push((await trio.request({ operation, callers, durationMs })).perSecond);
+    // A side leaves the next one its dirty pages and its lagging followers, so the order alternates.
+    for (let turn = 0; turn < turns; turn++) {
+      for (const trio of turn % 2 === 0 ? trios : [theirs, ...trios.slice(1).toReversed()])
+        rates[trios.indexOf(trio)]!.push((await trio.request({ operation, callers, durationMs })).perSecond);
+    }
     const calls = operation === "write" ? "writes" : `${operation} reads`;
     const name = `${calls}, ${round(callers)} ${callers === 1 ? "caller" : "callers"}`;
     const [hashicorp, own] = rates as [number[], number[]];
