@@ -26,7 +26,11 @@ import { TEST_CLUSTER_POLL_MS } from "../limits.ts";
 export const BULK_COMMANDS_MAX = 1_000;
 
 /** The process's own clock, by which BullMQ measures delays even beside a test cluster. */
-export const processClock: Clock = createNodeClock();
+export const processClock: Clock = {
+  ...createNodeClock(),
+  // oxlint-disable-next-line no-restricted-globals -- BullMQ's own timestamps follow a Date that a test has faked
+  wallNow: () => Date.now(),
+};
 const warnings = new LogRateLimiter();
 
 /** Calls `change` for a page at a time, and returns the items for which it resolves with true. */
