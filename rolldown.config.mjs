@@ -104,6 +104,7 @@ const CHUNKS = {
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them. It is small enough for import().
   "engine-limits": [
+    "discovery/lazy-parts",
     "engine/lazy-imports",
     "engine/limits",
     ...["backup", "discovery", "node", "sharing", "storage"].map((name) => `${name}/limits`),
