@@ -10,7 +10,7 @@ import type { MemberId } from "./configuration.ts";
 import type { RaftState } from "./state.ts";
 
 /** The part of the interval between staggered campaigns that covers scheduling delays, in heartbeat intervals. */
-const CAMPAIGN_STAGGER_HEARTBEATS = 0.25;
+export const CAMPAIGN_STAGGER_HEARTBEATS = 0.25;
 /**
  * The part of the interval between staggered campaigns that covers network delay, in round trips. A vote
  * request arrives 1.5 round trips after a campaign starts, and members may detect a failure up to half a

@@ -22,6 +22,7 @@
  */
 import { leaseUntil, onRoundConfirmed } from "./leader-lease.ts";
 import type { MemberId } from "./configuration.ts";
+import { CAMPAIGN_STAGGER_HEARTBEATS } from "./election-timer.ts";
 import type { ReadIndex, ReadIndexReply } from "./message.ts";
 import type { Progress } from "./progress.ts";
 import { quorumValue, isQuorumWith, isVoter } from "./quorum.ts";
@@ -114,27 +115,39 @@ function forwardReads(state: RaftState, to: MemberId): void {
 
 /** Sends a heartbeat to every member. */
 export function broadcastHeartbeat(state: RaftState): void {
-  const { reads, now } = state;
-  reads.broadcastRound = ++state.round;
-  for (const progress of state.progress.values()) sendHeartbeat(state, progress);
-  state.heartbeatDue = now + state.timing.heartbeatMs;
-  reads.rounds.push({ round: state.round, sentAt: now, index: 0, batches: NO_BATCHES });
+  state.round++;
+  sendToAll(state);
+  state.reads.rounds.push({ round: state.round, sentAt: state.now, index: 0, batches: NO_BATCHES });
   confirmRounds(state);
 }
 
-/** Sends a heartbeat to the fastest quorum. The reads in `batches` complete once any quorum has confirmed it. */
+/** The reads in `batches` complete once any quorum has confirmed the round. */
 function startRound(state: RaftState, batches: readonly ReadIndexBatch[]): void {
-  const { reads, now, voters } = state;
+  const { reads, now, timing } = state;
   const index = state.readIndex;
   const round = ++state.round;
+  // Staggered campaigns rely on all members having last heard from the leader at about the same time (election-timer.ts).
+  const broadcastAt = state.heartbeatDue - timing.heartbeatMs;
+  if (now >= broadcastAt + CAMPAIGN_STAGGER_HEARTBEATS * timing.heartbeatMs) sendToAll(state);
+  else sendToFastestQuorum(state);
+  for (const { remote } of batches) for (const { from } of remote) state.awaitCommit(from, index);
+  reads.rounds.push({ round, sentAt: now, index, batches });
+  confirmRounds(state);
+}
+
+function sendToAll(state: RaftState): void {
+  state.reads.broadcastRound = state.round;
+  state.heartbeatDue = state.now + state.timing.heartbeatMs;
+  for (const progress of state.progress.values()) sendHeartbeat(state, progress);
+}
+
+function sendToFastestQuorum(state: RaftState): void {
+  const { voters } = state;
   const promptRound = quorumValue(voters, (id) =>
     id === state.id ? Number.POSITIVE_INFINITY : (state.progress.get(id)?.promptRound ?? 0),
   );
   for (const progress of state.progress.values())
     if (progress.promptRound >= promptRound && isVoter(voters, progress.id)) sendHeartbeat(state, progress);
-  for (const { remote } of batches) for (const { from } of remote) state.awaitCommit(from, index);
-  reads.rounds.push({ round, sentAt: now, index, batches });
-  confirmRounds(state);
 }
 
 function sendHeartbeat(state: RaftState, progress: Progress): void {

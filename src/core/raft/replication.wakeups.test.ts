@@ -71,7 +71,7 @@ for (const entries of [5, 20]) {
   });
 }
 
-test("a follower that no read asks still gets the periodic heartbeat", () => {
+test("under a stream of reads, no follower is left out for longer than staggered campaigns allow", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const leader = cluster.elect("A");
   const unasked = cluster.member("C");
@@ -83,12 +83,13 @@ test("a follower that no read asks still gets the periodic heartbeat", () => {
   };
   cluster.advance(TIMING.heartbeatMs);
   cluster.settle();
-  const { round } = leader.raft;
+  let asked = "";
   for (let tenth = 1; tenth <= 10; tenth++) {
+    const { round } = leader.raft;
     read(tenth);
-    assert.equal(leader.raft.hasRespondedAfter(unasked.id, round), false);
+    asked += leader.raft.hasRespondedAfter(unasked.id, round) ? "x" : "-";
     cluster.advance(TIMING.heartbeatMs / 10);
     cluster.settle();
   }
-  assert.equal(leader.raft.hasRespondedAfter(unasked.id, round), true);
+  assert.equal(asked, "---x--x--x");
 });
