@@ -47,7 +47,7 @@ const HOST_WAIT_MS = 120_000;
 /** How long a process that cannot hold the data waits for a larger one to start, unless `waitForDirMs` is longer. */
 const LARGER_HOST_WAIT_MS = 10_000;
 /** When Engine.open says that it is waiting for such a process. */
-const HOST_WAIT_WARNING_MS = 20_000;
+const HOST_WAIT_WARNING_MS = 10_000;
 /** Consecutive denials after which the host counts as another user's. A race to create the user's secret can cause a few. */
 const HOST_DENIALS_MAX = 20;
 /**
@@ -222,39 +222,43 @@ async function openOrAttach(
     },
   };
   const largerHostDeadline = clock.now() + Math.max(LARGER_HOST_WAIT_MS, options.waitForDirMs ?? 0);
-  let denials = 0;
-  let warnAt = clock.now() + HOST_WAIT_WARNING_MS;
-  while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
-    let isDenied = false;
-    throwIfCallAborted(signal);
-    // Root can reach anybody's socket, but trusts only the owner of the data.
-    if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
-      const { attachToHost } = await import("./attach.ts");
-      const timeoutMs = deadline - clock.now();
-      const onDenied = (): boolean => (isDenied = true);
-      const engine = await attachToHost({ directory, settings: resolved.settings, timeoutMs, signal, onDenied, successor });
-      if (engine !== undefined) return engine;
-    }
-    if (clock.now() >= warnAt) {
-      warnAt = Number.POSITIVE_INFINITY;
-      const cause = "its log says why, unless its event loop is blocked";
-      const message = `waiting for another process to finish opening ${String(options.dataDir)}; ${cause}`;
-      logOrWarn(options.log, { level: "warn", message, fields: {} }, message);
-    }
-    denials = isDenied ? denials + 1 : 0;
-    let election: DataDirectoryLock | undefined;
-    try {
-      if (clock.now() >= largerHostDeadline || findShortage() === undefined) election = await tryBecomeHost(directory);
-    } catch (error) {
-      return await openUnshared(resolved, error);
-    }
-    if (election !== undefined) {
-      const member = await openHost(directory, election, resolved, described, { closeClaim: successor.closeAtExit });
-      return await connectEngine(member, resolved);
-    }
-    await new Promise<void>((resolve) => clock.setTimer(HOST_POLL_MS, resolve));
-  }
   const at = String(options.dataDir);
+  // A paused host still accepts the connection, so one attempt to attach can take the whole wait.
+  const warning = clock.setTimer(HOST_WAIT_WARNING_MS, () => {
+    const message = `waiting for another process that has opened ${at}; either its log says why, or it is paused or blocked`;
+    logOrWarn(options.log, { level: "warn", message, fields: {} }, message);
+  });
+  let denials = 0;
+  try {
+    while (clock.now() < deadline && denials < HOST_DENIALS_MAX) {
+      let isDenied = false;
+      throwIfCallAborted(signal);
+      // Root can reach anybody's socket, but trusts only the owner of the data.
+      if (existsSync(join(directory, NODE_SOCKET)) && isOwnDirectory(directory)) {
+        const { attachToHost } = await import("./attach.ts");
+        const timeoutMs = deadline - clock.now();
+        const onDenied = (): boolean => (isDenied = true);
+        const engine = await attachToHost({ directory, settings: resolved.settings, timeoutMs, signal, onDenied, successor });
+        if (engine !== undefined) return engine;
+      }
+      denials = isDenied ? denials + 1 : 0;
+      let election: DataDirectoryLock | undefined;
+      try {
+        if (clock.now() >= largerHostDeadline || findShortage() === undefined) election = await tryBecomeHost(directory);
+      } catch (error) {
+        warning.cancel();
+        return await openUnshared(resolved, error);
+      }
+      if (election !== undefined) {
+        warning.cancel();
+        const member = await openHost(directory, election, resolved, described, { closeClaim: successor.closeAtExit });
+        return await connectEngine(member, resolved);
+      }
+      await new Promise<void>((resolve) => clock.setTimer(HOST_POLL_MS, resolve));
+    }
+  } finally {
+    warning.cancel();
+  }
   const holder = denials > 0 ? "of another user, or with other privileges" : `that has not responded for ${waitMs} ms`;
   throw new EngineError("IN_USE", `${at} is in use by a process ${holder}`, { resource: "dataDir", location: at });
 }

@@ -140,6 +140,17 @@ test("an attached engine is not ready while its host is paused, and its calls fa
   await until(() => engine.health().ready);
 });
 
+test("Engine.open says that it waits for a paused host", PAUSES, async (t) => {
+  const dataDir = newDirectory();
+  const host = await startSharing(t, { dataDir });
+  host.signal("SIGSTOP");
+  const messages: string[] = [];
+  const opening = open(t, dataDir, { log: ({ message }) => messages.push(message) });
+  await until(() => /waiting for another process that has opened .* paused/.test(messages.join()));
+  host.signal("SIGCONT");
+  assert.equal(await (await opening).increment("count"), 1);
+});
+
 const IN_PID_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
 test(
