@@ -85,9 +85,9 @@ export function toExitError(error: unknown, isWrite: boolean): ExitError {
       code === GrpcStatus.UNAVAILABLE || code === GrpcStatus.DEADLINE_EXCEEDED || code === GrpcStatus.CANCELLED;
     // An error inside the server or on the return path leaves the outcome unknown.
     const isIndeterminate = code === GrpcStatus.INTERNAL || code === GrpcStatus.UNKNOWN || code === GrpcStatus.DATA_LOSS;
-    if (isWrite && mayHaveRun && (isUnavailable || isIndeterminate)) return mayHaveApplied(withTlsHint(message));
+    if (isWrite && mayHaveRun && (isUnavailable || isIndeterminate)) return mayHaveApplied(withConnectionHint(message));
     if (!isUnavailable) return exit(EXIT.rejected, withAuthHint(message));
-    return exit(EXIT.unavailable, code === GrpcStatus.CANCELLED ? "interrupted" : withTlsHint(message));
+    return exit(EXIT.unavailable, code === GrpcStatus.CANCELLED ? "interrupted" : withConnectionHint(message));
   }
   if (!EngineError.is(error)) return exit(EXIT.rejected, messageOf(error));
   if (error.mayHaveApplied) return mayHaveApplied(error.message);
@@ -112,11 +112,12 @@ const FLAG_NAMES: ReadonlyMap<string, string> = new Map([
   ["lines", "input"],
 ]);
 
-/** Condenses a TLS certificate error to one line and names the option that can fix it. */
-function withTlsHint(message: string): string {
+/** Condenses a connection error to one line and names the option that can fix it. */
+function withConnectionHint(message: string): string {
   if (/alert certificate required/.test(message))
     return "no endpoint is reachable: the server requires a client certificate (--cert, --key)";
   const line = message.trim().replaceAll(/\s*\n\s*/g, " ");
+  if (line.includes("ECONNREFUSED 127.0.0.1:2379")) return `${line} (use --endpoints, or --data-dir for an embedded member)`;
   return /self-signed certificate|unable to (get|verify)/.test(line)
     ? `${line} (use --cacert to specify the CA of the server's certificate)`
     : line;
