@@ -42,6 +42,8 @@ export class Progress {
   promptRound = 0;
   /** The highest commit index sent to this member. */
   commitIndexSent = 0;
+  /** When an append last carried the leader's commit index. */
+  commitAppendedAt: number = Number.NEGATIVE_INFINITY;
   /**
    * When to send the member a newer commit index, unless an append carries it first. Infinity if
    * there is nothing to send.

@@ -135,3 +135,16 @@ test("held-back entries never exceed their byte limit", () => {
   leader.raft.limitBatchBytes(2 * bytes);
   assert.deepEqual([write(), write(), write()], ["B", "B", "BC"]);
 });
+
+test("under a stream of writes, the fast follower learns of commits in batches, unless it has callers", () => {
+  const { cluster, leader, write } = startWriting("ABC");
+  const lagAfterWrite = (): number => {
+    cluster.advance(1);
+    cluster.settle();
+    write();
+    return leader.raft.commitIndex - cluster.member("B").raft.commitIndex;
+  };
+  assert.deepEqual(Array.from({ length: 2 * BATCH_DELAY_MS }, lagAfterWrite), [2, 3, 4, 1, 2, 3, 4, 1]);
+  leader.raft.awaitCommit(memberIdOf("B"), leader.raft.lastIndex);
+  assert.deepEqual(Array.from({ length: BATCH_DELAY_MS }, lagAfterWrite), [1, 1, 1, 1]);
+});

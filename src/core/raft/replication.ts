@@ -308,10 +308,24 @@ function sendAppend(state: RaftState, progress: Progress, entries: readonly Entr
   // The log has been discarded past this follower's position. The next flush or heartbeat handles
   // that.
   if (prevLogTerm === undefined) return;
-  const { id: from, term, commitIndex } = state;
-  progress.commitIndexSent = commitIndex;
+  const { id: from, term } = state;
+  if (entries.length === 0 || !canDelayCommit(state, progress)) {
+    progress.commitIndexSent = state.commitIndex;
+    progress.commitAppendedAt = state.now;
+  }
   progress.commitDue = Number.POSITIVE_INFINITY;
+  const commitIndex = progress.commitIndexSent;
   state.send({ kind: "AppendEntries", from, to: progress.id, term, prevLogIndex, prevLogTerm, commitIndex, entries });
+}
+
+/**
+ * Returns whether an append may leave out the latest commits. Under a stream of writes, a member without callers then applies
+ * entries in batches, like one whose appends are delayed, instead of waking its watchers while the next write waits for it.
+ */
+function canDelayCommit({ now, timing }: RaftState, progress: Progress): boolean {
+  return (
+    progress.state === "replicate" && now < progress.commitAppendedAt + timing.batchDelayMs && now >= progress.expeditedUntil
+  );
 }
 
 /**
