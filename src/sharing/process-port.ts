@@ -6,7 +6,7 @@
 import { existsSync } from "node:fs";
 import { dirname } from "node:path";
 import { assert, InvariantError } from "../core/assert.ts";
-import { TAKEOVER_WARNING_MS } from "../client/limits.ts";
+import { TAKEOVER_WAIT_MS_MAX, TAKEOVER_WARNING_MS } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import { ReconnectingPort, type EnginePort, type StopRequest } from "../member/engine-port.ts";
@@ -40,8 +40,6 @@ import { TAKEOVER_RETRY_MS } from "./limits.ts";
 const STANDBY_HEAD_START_MS = 50;
 /** The same for a process that has been told to stop, whose takeover would soon be followed by another. */
 const STOPPING_HEAD_START_MS = 1_000;
-/** How long calls wait for a takeover, on top of the default timeout (docs/decisions/200-wait-out-a-takeover.md). */
-const TAKEOVER_WAIT_MS_MAX = 120_000;
 /** How long a process with less memory than the last host leaves the takeover to others, because it may lower the quota. */
 const LARGER_HEAD_START_MS = 500;
 /** An attached engine stops its lease renewal thread after this long without leases. */

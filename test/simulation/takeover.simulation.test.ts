@@ -29,7 +29,7 @@ testMutants("test/simulation/takeover-scenarios.ts", [
     "a takeover suspends no timeout",
     SLOW,
     /failed by default/,
-    [PORT, "TAKEOVER_WAIT_MS_MAX = 120_000", "TAKEOVER_WAIT_MS_MAX = 0"],
+    ["client/limits.ts", "TAKEOVER_WAIT_MS_MAX = 120_000", "TAKEOVER_WAIT_MS_MAX = 0"],
   ],
   [
     "a takeover suspends every timeout",

@@ -5,6 +5,7 @@
  * The engine applies the batch's transaction at most once, also across a failover, so nothing here retries a write.
  */
 import type { Revision } from "../../../client/kv.ts";
+import { TAKEOVER_WAIT_MS_MAX } from "../../../client/limits.ts";
 import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
 import { CALL_OPTIONS, checkName, checkOptions, checkSignal, checkTimeout, describeValue } from "../../../client/validation.ts";
 import {
@@ -231,21 +232,14 @@ export class CommandQueue {
     const { log, waits } = this.#runtime;
     const calls = this.#takeBatch(replica.rules!);
     if (calls.length === 0) return;
-    let deadline = 0;
-    for (const call of calls) deadline = Math.max(deadline, call.deadline);
-    // The transaction has the timeout of the call that waits longest, and the sweep enforces the others.
-    const isSuspendable = calls.some((call) => call.isSuspendable && call.deadline === deadline);
-    for (const call of calls) {
-      call.isSent = true;
-      if (call.deadline === deadline && call.isSuspendable === isSuspendable) call.deadline += TXN_TIMEOUT_GRACE_MS;
-    }
+    for (const call of calls) call.isSent = true;
+    const timeoutMs = shareTimeout(calls, waits.now);
     const { version, revision } = replica.position;
     const entry = { kind: "commands", version, atMs: log.clusterNow(), commands: calls.map(({ command }) => command!) } as const;
     const bytes = encodeLogEntry(entry);
     const batch: Batch = { key: log.nextKey(revision), calls, decoded: { entry, bytes: bytes.length } };
     this.#batch = batch;
     const sent = (this.lastSent = { revision: Number.POSITIVE_INFINITY });
-    const timeoutMs = isSuspendable ? undefined : Math.max(1, Math.round(deadline - waits.now));
     log.append(batch.key, bytes, { timeoutMs }).then(
       (committedAt) => {
         sent.revision = committedAt ?? 0;
@@ -343,6 +337,22 @@ export class CommandQueue {
     this.#queued = [];
     for (const call of calls) call.fail(recreateError(error));
   }
+}
+
+/**
+ * Returns the timeout of a batch's transaction, or undefined for the default. It is that of the call that waits longest, and the
+ * sweep enforces the others.
+ */
+function shareTimeout(calls: readonly Call[], now: number): number | undefined {
+  let deadline = 0;
+  for (const call of calls) deadline = Math.max(deadline, call.deadline);
+  const isDefault = calls.some((call) => call.isSuspendable && call.deadline === deadline);
+  const timeoutMs = Math.max(1, Math.round(deadline - now));
+  // A takeover can make a call with the default timeout the longest.
+  if (!isDefault && calls.some((call) => call.isSuspendable)) return timeoutMs + TAKEOVER_WAIT_MS_MAX;
+  for (const call of calls)
+    if (call.deadline === deadline && call.isSuspendable === isDefault) call.deadline += TXN_TIMEOUT_GRACE_MS;
+  return isDefault ? undefined : timeoutMs;
 }
 
 function invalidInputError(command: string, issues: Parameters<typeof invalidValue>[1]): EngineError {
