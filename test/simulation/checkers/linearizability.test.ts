@@ -338,7 +338,13 @@ test("an eventual read must respect its staleness limit and minimum revision, an
 
 test("the per-key check aborts and returns false if the search is too long", () => {
   const data = model([["a", "1"]]);
+  const many = Array.from({ length: 30 }, (_, i) => put(0, 1, "a", `u${i}`, {}));
+  assert.equal(checkKeys([...many, get(2, 3, [data.at("a", 2)])], { skip: () => false, maxSteps: 10_000 }), false);
+});
+
+test("writes whose outcome is unknown do not keep the per-key check from a verdict", () => {
+  const data = model([["a", "1"]]);
   const many = Array.from({ length: 30 }, (_, i) => put(0, 1, "a", `u${i}`, { outcome: "unknown" }));
   const history = [...many, get(2, 3, [data.at("a", 1)]), swap(4, 5, "a", undefined, "x", true), get(6, 7, [data.at("a", 2)])];
-  assert.equal(checkKeys(history, { skip: () => false, maxSteps: 50 }), false);
+  assertKeyCheckFails(history);
 });
