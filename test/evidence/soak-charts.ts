@@ -18,6 +18,7 @@ const CALL_LABELS: Readonly<Record<CallKind, string>> = {
   "BullMQ job": "adding a job with BullMQ",
   "cache write": "a write through Keyv",
   "cache read": "a read through Keyv",
+  command: "a command of a state machine",
 };
 
 interface Point {

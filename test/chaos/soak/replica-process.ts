@@ -1,6 +1,6 @@
 /**
  * A replica of the soak: an application with default settings, which adds and runs jobs, takes locks, limits
- * requests and broadcasts. It also uses BullMQ, and Keyv from the directory in KEYV_LIBRARIES.
+ * requests, broadcasts and runs a state machine. It also uses BullMQ, and Keyv from the directory in KEYV_LIBRARIES.
  *
  *   node replica-process.js ENGINE-OPTIONS
  */
@@ -26,6 +26,7 @@ import {
 } from "./replica-load.ts";
 import { STALL_MS_MIN, STALLED_JOB, type Disturbance } from "./soak-incidents.ts";
 import { probeEventLoop } from "./stall-probes.ts";
+import { TALLY_MACHINE } from "./tally-machine.ts";
 
 interface CachedValue {
   readonly writeId: string;
@@ -114,6 +115,8 @@ const engine = await serveCommands(
         return Number(/^d_engine_cache_evictions_total (\d+)/m.exec(await engine.metrics())?.[1]);
       case "readCompletions":
         return Number((await engine.get(COMPLETIONS_KEY))?.text());
+      case "readTally":
+        return (await tally).query(({ total }) => total);
       case "close":
         return engine.close();
     }
@@ -127,6 +130,7 @@ const queue = engine.queue<string>("soak");
 const visitors = engine.rateLimiter("visitors", { max: 100, windowMs: 60_000 });
 const contended = engine.rateLimiter("contended", CONTENDED_LIMIT);
 const channel = engine.channel<{ publisher: string; serial: number; sentAtMs: number; text: string }>("soak");
+const tally = engine.machine(TALLY_MACHINE, { onError: (error) => reportError("the machine", error) });
 
 queue.work({ concurrency: 10, onError: (error) => reportError("the worker", error) }, async ({ id, attempt }, { stage }) => {
   if (id.endsWith("99") && attempt === 1) throw PLANNED_FAILURE;
@@ -204,6 +208,9 @@ const calls: Readonly<Record<CallKind, (serial: number) => Promise<void>>> = {
     const { writeId, text, digest } = value;
     if (digest === digestOf(key, writeId, text)) report({ kind: "cacheHit", key, writeId, fromMs, toMs: now() });
     else report({ kind: "violation", text: `the cache returned a value that nobody wrote to ${key}` });
+  },
+  async command(serial) {
+    report({ kind: "tallied", sender: self, serial, ...(await (await tally).execute("add", self)) });
   },
 };
 

@@ -16,6 +16,7 @@ import { CALL_KINDS, COMPLETIONS_KEY, now, type CallKind, type SoakCommand, type
 import { quantile, SoakHistory, type Sample } from "./soak-checks.ts";
 import { checkIncidents, countErrors, IncidentLog, type Disturbance, type Incident } from "./soak-incidents.ts";
 import { probeCpus, probeEventLoop, probeMachine } from "./stall-probes.ts";
+import { TALLY_MACHINE } from "./tally-machine.ts";
 
 const CONTAINER_MIB = 512;
 /** About what an orchestrator takes to start a replacement. */
@@ -181,6 +182,8 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
     const elapsedMs = performance.now() - loadStartedAt;
     await until(() => survivor.request<boolean>({ kind: "isDrained" }), WAIT_MS_MAX);
     const completions = { "the cluster": await survivor.request<number>({ kind: "readCompletions" }), "the backup": 0 };
+    const totals: Record<string, number> = {};
+    for (const process of processes) totals[process.name] = await process.request<number>({ kind: "readTally" });
     const evictions = await survivor.request<number>({ kind: "readEvictions" });
     const failedJobs = await survivor.request<number>({ kind: "countFailedBullmqJobs" });
     // The backup promises to be at most five seconds behind, without the help of close().
@@ -196,6 +199,7 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
     await Engine.restore({ from: { ...backup, credentials: () => credentials }, dataDir });
     await using restored = await Engine.open({ dataDir });
     completions["the backup"] = Number((await restored.get(COMPLETIONS_KEY))?.text());
+    totals["the backup"] = await (await restored.machine(TALLY_MACHINE)).query(({ total }) => total);
     const counts: Record<string, number> = { ...history.counts, "cache evictions": evictions };
     for (const incident of incidents) {
       const name = `errors (${incident.cause})`;
@@ -203,7 +207,7 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
     }
     const isCacheExercised = counts["cache hits"]! > 0 && (evictions > 0 || elapsedMs < EVICTION_MS_MIN);
     const failures = [
-      ...history.check(elapsedMs, completions),
+      ...history.check(elapsedMs, completions, totals),
       ...(failedJobs === 0 ? [] : [`${failedJobs} BullMQ jobs have failed for good`]),
       ...(isCacheExercised ? [] : ["the cache had no hits or no evictions"]),
       ...checkIncidents(incidents),

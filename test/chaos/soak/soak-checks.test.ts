@@ -18,11 +18,11 @@ const CORRECT: readonly SoakEvent[] = [
   message(3),
 ];
 
-function check(events: readonly SoakEvent[], completions = 1): string {
+function check(events: readonly SoakEvent[], completions = 1, totals: Record<string, number> = {}): string {
   const history = new SoakHistory();
   history.onStart("r");
   for (const event of events) history.record("r", event);
-  return history.check(10_000, { backup: completions }).join();
+  return history.check(10_000, { backup: completions }, totals).join();
 }
 
 test("the soak accepts a correct history, and rejects each doctored one", () => {
@@ -35,6 +35,23 @@ test("the soak accepts a correct history, and rejects each doctored one", () => 
   assert.match(check(CORRECT.filter(({ kind }) => kind !== "allowed")), /allowed 0 hits/);
   assert.match(check([...CORRECT, message(5)]), /message 5 of p after 3/);
   assert.match(check([...CORRECT, { kind: "gap" }, message(3)]), /message 3 of p after 3/);
+});
+
+test("the soak rejects a command that is lost or applied twice, and copies of the machine that differ", () => {
+  const tallied = (serial: number, count: number, total: number): SoakEvent => ({
+    kind: "tallied",
+    sender: "s",
+    serial,
+    count,
+    total,
+  });
+  const first = [...CORRECT, tallied(1, 1, 4)];
+  assert.equal(check([...first, tallied(3, 2, 6)], 1, { replica: 7, backup: 7 }), "");
+  assert.match(check([...first, tallied(2, 3, 6)]), /applied 3 of the first 2/);
+  assert.match(check([...first, tallied(2, 1, 6)]), /lost a command of s/);
+  assert.match(check([...first, tallied(2, 2, 4)]), /two commands were applied at position 4/);
+  assert.match(check(first, 1, { replica: 5, backup: 4 }), /copies of the machine differ/);
+  assert.match(check(first, 1, { backup: 3 }), /backup has 3 commands, but 4/);
 });
 
 test("the soak rejects a BullMQ job that is lost, is completed twice, or runs after its completion", () => {

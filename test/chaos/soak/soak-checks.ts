@@ -9,6 +9,7 @@ import {
   type Hold,
   type SoakEvent,
 } from "./replica-load.ts";
+import { checkTallies, type Tally } from "./tally-machine.ts";
 
 /** One interval of the soak. The figures of replicas are their peaks, in MiB. */
 export interface Sample {
@@ -61,6 +62,8 @@ export const checkLevels = (samples: readonly Sample[]): readonly string[] =>
     ratio <= max ? [] : [`the ${name} did not level off: it grew ${ratio.toFixed(2)} times in the last quarter`],
   );
 
+type ValuesByCopy = Readonly<Record<string, number>>;
+
 /** Accumulates what the replicas report. */
 export class SoakHistory {
   readonly counts: Record<string, number> = {};
@@ -72,6 +75,7 @@ export class SoakHistory {
   readonly #bullmq = new BullmqHistory();
   readonly #cacheWrites: CacheAccess[] = [];
   readonly #cacheHits: CacheAccess[] = [];
+  readonly #tallies: Tally[] = [];
   readonly #violations: string[] = [];
 
   count(name: string): void {
@@ -126,6 +130,9 @@ export class SoakHistory {
         return this.count("cache hits");
       case "cacheMiss":
         return this.count("cache misses");
+      case "tallied":
+        this.#tallies.push(event);
+        return this.count("commands of the state machine");
       case "violation":
         return void this.#violations.push(`${replica}: ${event.text}`);
       case "error":
@@ -134,8 +141,8 @@ export class SoakHistory {
     }
   }
 
-  /** Call once the queue has drained. `completions` has the value of the jobs' counter in each copy of the data. */
-  check(elapsedMs: number, completions: Readonly<Record<string, number>>): readonly string[] {
+  /** Call once the queue has drained. For each copy of the data, `completions` has the jobs' counter, and `totals` the machine's. */
+  check(elapsedMs: number, completions: ValuesByCopy, totals: ValuesByCopy): readonly string[] {
     const counted = [...this.#ran].filter(isCounted).length;
     const allowed = this.counts["hits allowed on the contended key"] ?? 0;
     const windows = elapsedMs / CONTENDED_LIMIT.windowMs;
@@ -149,6 +156,7 @@ export class SoakHistory {
       ...(isLimited ? [] : [`the limiter allowed ${allowed} hits in ${windows.toFixed(1)} windows`]),
       ...this.#bullmq.check(),
       ...checkCacheReads(this.#cacheWrites, this.#cacheHits),
+      ...checkTallies(this.#tallies, totals),
       ...this.#violations,
     ];
   }
