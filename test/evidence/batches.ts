@@ -139,12 +139,11 @@ export async function runTestCommand(
   if (failed !== "0") process.stderr.write(stdout);
   const failures = Array.from(stdout.matchAll(/^(?:\[\w+\] )?Failed: (.*)/gm), ([, what]) => summarize(what!));
   if (failed !== "0" && failures.length === 0) failures.push(`${label}: the tests did not finish`);
-  const skipped = Array.from(stdout.matchAll(/^(?:\[\w+\] )?Skipped (\d+) in /gm)).reduce(
-    (sum, [, count]) => sum + Number(count),
-    0,
-  );
   // Each of these tests needs something that its platform lacks, so the run is still complete.
-  return { counts: { [`${label}, passed`]: Number(passed), [`${label}, skipped`]: skipped }, faults: {}, failures, skipped: [] };
+  const skipped = Array.from(stdout.matchAll(/^(?:\[\w+\] )?Skipped (\d+) in .*?: (.*)/gm), ([, count, reasons]) => ({
+    [`${label}, skipped (${summarize(reasons!)})`]: Number(count),
+  }));
+  return { counts: sumCounts([{ [`${label}, passed`]: Number(passed) }, ...skipped]), faults: {}, failures, skipped: [] };
 }
 
 export async function runSoak(minutes: number, options: BatchOptions): Promise<Outcome | undefined> {

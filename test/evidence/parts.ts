@@ -70,6 +70,8 @@ const PLATFORM_RUNS = [
   ["Node.js 24: quick tier", "--nodes", "24"],
 ] as const;
 
+const TIERS = ["quick", "property", "integration", "simulation", "interop", "chaos"] as const;
+
 const seedRange = (seed: number, count: number): string => `${seed}-${seed + count - 1}`;
 const describeSeeds = (count: number): string => `${count} fresh ${count === 1 ? "seed" : "seeds"}`;
 /** Returns the test files whose path contains one of the words. */
@@ -131,13 +133,14 @@ const createParts = (profile: SizeProfile): readonly Part[] => [
     title: "Soak",
     description: `Three replicas of an application run, each in a cgroup of 512 MiB, with default settings. They find each other through an S3 server in
 memory that takes 30 ms per request, and keep an encrypted backup there. Together they start about 100 jobs, locks, rate-limit hits, broadcasts
-and Keyv reads of each kind per second, and 33 BullMQ jobs and Keyv writes, which overfill the cache.
+and Keyv reads of each kind per second, and 33 commands of a state machine, BullMQ jobs and Keyv writes. Those overfill the cache.
 Every three minutes, replica 2 or 3 is killed and replaced after five seconds: as leader or follower, with or without its disk.
 Replica 1 is spared, because a restart would hide a leak.
 
 Every acknowledged job must run, and a kill can make it run again. Every tenth job increments a counter as it completes, and the total must be exact, also in
 the restored backup. Holds of a lock must not overlap, and a contended key must stay within ${CONTENDED_LIMIT.max} hits per ${CONTENDED_LIMIT.windowMs / 1_000} s. A subscriber may miss messages only if it is
-notified of a gap. BullMQ must complete each acknowledged job once, and the cache must never return a replaced value. Only a soak of two hours checks
+notified of a gap. BullMQ must complete each acknowledged job once, and the cache must never return a replaced value.
+The machine must apply each acknowledged command once, and have the same state on every replica and in the backup. Only a soak of two hours checks
 that memory, disk use and latency level off.
 
 After a kill, workers report the jobs that they take over. Any other error fails the soak, unless a probe outside the replicas shows that the machine, its
@@ -481,6 +484,19 @@ need an operator, or lose a write, a session or a job. No real platform takes pa
     command: () => `npm test -- --tier chaos hosting/deployments --depth ${HOSTING_DEPTH[profile]}`,
     run: (_, options) =>
       runTests({ file: "hosting/deployments", depth: HOSTING_DEPTH[profile], passed: "platforms passed" }, options),
+  },
+  {
+    name: "tiers",
+    title: "Every test file",
+    description: `Each tier runs all of its files at the default depth, including those that the merge check leaves out. The other parts repeat some of
+them with fresh seeds.`,
+    units: "tiers",
+    size: { short: 0, full: TIERS.length }[profile],
+    shortSeconds: 0,
+    roots: TEST_FILES.map(({ source }) => source),
+    runsAlone: true,
+    command: ({ from, count }) => `npm test -- --tier ${TIERS.slice(from, from + count).join()}`,
+    run: ({ from }, options) => runTestCommand(["test", "--tier", TIERS[from]!], TIERS[from]!, options),
   },
   {
     name: "platforms",
