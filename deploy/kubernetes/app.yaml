@@ -58,7 +58,7 @@ spec:
               app: app
       containers:
         - name: app
-          image: registry.example.com/d-engine-app:1.0.0-rc.4
+          image: registry.example.com/d-engine-app:1.0.0-rc.5
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
