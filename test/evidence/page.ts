@@ -105,7 +105,8 @@ export function renderPage({ version, commit, parts: results }: Results): string
   });
   const sections = PARTS.full.map((part, at) => {
     const runs = results[part.name] ?? [];
-    const hint = `**Not run on this code.** Use ${code(`npm run evidence -- --only ${part.name}`)}.`;
+    const profile = PARTS.short[at]!.size === 0 ? " --profile full" : "";
+    const hint = `**Not run on this code.** Use ${code(`npm run evidence --${profile} --only ${part.name}`)}.`;
     return [
       `## ${part.title}`,
       part.description,
