@@ -8,7 +8,7 @@ import { once } from "node:events";
 import { chmodSync, copyFileSync, readFileSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { after, before, test, type TestContext } from "node:test";
-import { connect } from "d-engine";
+import { connect, defineMachine } from "d-engine";
 import { WebSocket } from "ws";
 import { EXIT } from "../../src/cli/exit.ts";
 import { program } from "../../src/cli/program.ts";
@@ -170,6 +170,7 @@ test("the commands for keys, leases and features work", OPTIONS, async (t) => {
   client.schedule("nightly", "0 3 * * *", () => {});
   await client.rateLimiter("api", { max: 5, windowMs: 600_000 }).consume("ann");
   await client.cache("pages").set("home", "hello");
+  await (await client.machine(defineMachine({ name: "counter", initial: {}, commands: {} }))).close();
   const exported = await cli("put a 1").then(() => cli("export --prefix a"));
   await cli("import --overwrite", { stdin: exported });
   await cli("txn", { stdin: "\nput a 2\n" });
@@ -191,6 +192,7 @@ test("the commands for keys, leases and features work", OPTIONS, async (t) => {
     ...["distribution add shards s1", "distribution list", "distribution get shards", "distribution remove shards s1"],
     ...["rate-limit list", "rate-limit top api", "rate-limit get api ann", "rate-limit reset api ann"],
     ...["cache list", "cache list-keys pages", "cache get pages home", "cache delete pages home", "cache clear pages"],
+    ...["machine list", "machine delete counter"],
     ...["session-store list", "session-store clear web", "compact 2"],
     ...[
       "queue add mail {} --id one --delay 1h --group g",
