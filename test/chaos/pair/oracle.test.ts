@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { LOCK_STATE_SEGMENT } from "../../../src/core/feature-keys.ts";
 import type { DataChange, Operation, OperationBody } from "../../simulation/checkers/history.ts";
 import { SAMPLE_GAP_MS_MAX, STAND_DOWN_MS_MAX } from "./limits.ts";
 import { checkData, checkLock, checkReadiness, createFacts, findException, LOCK_NAME, type Facts } from "./oracle.ts";
@@ -52,7 +53,7 @@ test("two holders, a token that does not increase, and a token that the history 
   checkLock(withSecond(hold("b#1", 3, 20)));
   assert.throws(() => checkLock(withSecond(hold("b#1", 3, 5))), /two holders/);
   assert.throws(() => checkLock(withSecond(hold("b#1", 2, 20))), /token 2 after 2/);
-  const changes = history([`${LOCK_NAME}/1`, ""], [`${LOCK_NAME}/2`, ""]);
+  const changes = history([`${LOCK_NAME}/1`, ""], [`${LOCK_NAME}/2`, ""], [`${LOCK_NAME}${LOCK_STATE_SEGMENT}held-2`, ""]);
   checkData(withSecond(hold("b#1", 3, 20)), changes);
   assert.throws(() => checkData(withSecond(hold("b#1", 4, 20)), changes), /token 4 was issued/);
 });

@@ -1,4 +1,5 @@
 /** What a round records, and the pure functions that check it. All times are the test process's performance.now(). */
+import { LOCK_STATE_SEGMENT } from "../../../src/core/feature-keys.ts";
 import { CheckFailure, DataModel, isWrite, type DataChange, type Operation } from "../../simulation/checkers/history.ts";
 import { checkLinearizability } from "../../simulation/checkers/linearizability.ts";
 import type { Hold } from "../soak/replica-load.ts";
@@ -120,7 +121,9 @@ export function checkLock(facts: Facts): void {
 
 /** Checks every response, and every fencing token, against the history that the cluster has in the end. */
 export function checkData(facts: Facts, changes: readonly DataChange[]): void {
-  const isLockKey = ({ key }: { readonly key: string }): boolean => key.startsWith(`${LOCK_NAME}/`);
+  const isCandidate = ({ key }: { readonly key: string }): boolean => key.startsWith(`${LOCK_NAME}/`);
+  const isLockKey = (event: { readonly key: string }): boolean =>
+    isCandidate(event) || event.key.startsWith(LOCK_NAME + LOCK_STATE_SEGMENT);
   const model = new DataModel((changes[0]?.revision ?? 2) - 1);
   for (const { revision, events } of changes) model.apply({ revision, events: events.filter((event) => !isLockKey(event)) });
   const operations = facts.operations.flatMap((operation): Operation[] => {
@@ -132,7 +135,7 @@ export function checkData(facts: Facts, changes: readonly DataChange[]): void {
       : [];
   });
   checkLinearizability(operations, model);
-  const requests = changes.filter(({ events }) => events.some((event) => isLockKey(event) && event.kind === "put"));
+  const requests = changes.filter(({ events }) => events.some((event) => isCandidate(event) && event.kind === "put"));
   const tokens = new Set(requests.map(({ revision }) => revision));
   const lost = bindingHolds(facts).find(({ token }) => !tokens.has(token));
   if (lost !== undefined) throw new CheckFailure("locks", `token ${lost.token} was issued, but is not in the history`);
