@@ -56,4 +56,5 @@ export const REGRESSIONS: readonly Regression[] = [
     profile: QUEUES,
     bug: "the simulator expected a member to stay up while its workers were draining before a shutdown",
   },
+  { seed: 1_528_743_642, bug: "the simulator expected a member to stay up that found a corrupt file only after it had started" },
 ];

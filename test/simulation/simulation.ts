@@ -298,7 +298,10 @@ class Simulation {
   #healthy(): readonly FaultyNode[] {
     return this.#cluster.nodes.filter((node) => {
       const staysDown = this.#nemesis.corrupted.has(node.name) && !this.#plan.replacesLostDisks;
-      if (staysDown && node.openError !== undefined) return false;
+      // Damage to superseded records is found only when their segment is rewritten.
+      const state = node.engine?.state;
+      const hasFoundDamage = node.openError !== undefined || (state?.kind === "failed" && state.error.code === "CORRUPT");
+      if (staysDown && hasFoundDamage) return false;
       return !(this.#nemesis.wiped.has(node.name) && node.engine?.state.kind !== "ready");
     });
   }

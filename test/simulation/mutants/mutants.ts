@@ -780,7 +780,16 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
         replace: "localTime.now - mark.now",
       },
     ],
-    profile: { ...LEASE_HOLDERS, faults: { crashAll: 3, kill: 1 } },
+    // The jump looks like an outage, which costs a lease at most a tenth of its TTL. That must exceed the real outage.
+    profile: {
+      ...LEASE_HOLDERS,
+      faultsMs: 50_000,
+      faultEveryMs: 15_000,
+      maxFaultMs: 300,
+      faults: { crashAll: 1 },
+      workload: { ...LEASE_HOLDERS.workload!, thinkMs: 1_000 },
+      leases: { holdersPerNode: 4, minTtlMs: 30_000, maxTtlMs: 40_000, keepAliveShare: 0, renewedShare: 0, revokedShare: 0 },
+    },
     maxSeeds: 20,
   },
   {
