@@ -16,8 +16,8 @@ const { dependencies } = JSON.parse(readFileSync(path.join(root, "package.json")
 const PACKAGES = [...Object.keys(dependencies), ...BUNDLED_PACKAGES, "pg", "@aws-sdk/credential-provider-node"];
 /** The loader fails to find these, which their callers expect. */
 const OMITTED_PACKAGES = ["postgres", "pg-native", "@opentelemetry/api", "bufferutil", "utf-8-validate"];
-/** For those packages. Our own code keeps its lines, for stack traces. */
-const WITHOUT_WHITESPACE = { compress: false, mangle: false, codegen: { removeWhitespace: true } };
+/** For those packages. Our own code keeps its names and lines, for stack traces. */
+const MINIFY = { compress: false, mangle: { toplevel: true, keepNames: true }, codegen: { removeWhitespace: true } };
 const FUSE = "NODE_SEA_FUSE_fce680ab2cc467b6e072b8b5df1996b2";
 
 const here = (name) => path.join(root, "scripts/executable", name);
@@ -110,7 +110,7 @@ const file = path.join(directory, process.platform === "win32" ? "d-engine.exe" 
 const bundles = await Promise.all([
   bundleCli(),
   ...Object.entries(ENTRY_POINTS.workers).map(([name, source]) => bundle({ [name]: compiled(source) }, { external: [] })),
-  ...PACKAGES.map((name) => bundle({ [name]: name }, { output: { minify: WITHOUT_WHITESPACE } })),
+  ...PACKAGES.map((name) => bundle({ [name]: name }, { output: { minify: MINIFY } })),
 ]);
 const scratch = mkdtempSync(path.join(os.tmpdir(), "d-engine-executable-"));
 try {
