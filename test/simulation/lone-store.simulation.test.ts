@@ -26,6 +26,8 @@ testMutants("test/simulation/lone-store-scenarios.ts", [
     "a promotion loses an increment",
     LOSES,
     ["backup/upload/upload-term.ts", "failovers !== this.#failovers", "false"],
+    // Merging keeps this chain so short that the check after each increment would reach the lost one at once.
+    ["backup/upload/upload-term.ts", "this.#checksDue = BACKUP_CHECKS_PER_INCREMENT;", ""],
   ],
   [
     "any cluster without a base is unused",

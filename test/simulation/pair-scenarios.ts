@@ -130,6 +130,7 @@ export const SCENARIOS: Scenarios = {
       await deployment.until("it has stopped", () => !leaving.process.alive);
       deployment.bucket.cutOff.clear();
       await expectWrite(deployment, survivor, 5_000);
+      assert.equal(survivor.engine!.clusterId, deployment.clusters[0], "its cluster was sealed under it");
     }),
 
   "a closing replica seals the cluster if its peer has exited": (seed) =>

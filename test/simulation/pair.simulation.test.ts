@@ -47,7 +47,7 @@ testMutants("test/simulation/pair-scenarios.ts", [
   [
     "a closing replica claims against a silent peer",
     "a replica that loses its network",
-    STOPS,
+    /sealed under it/,
     [DETECTOR, "!this.#liveness.hasExited(loser)", "false"],
   ],
   ["a closing replica never claims", "a closing replica seals", STOPS, [DETECTOR, "!this.#liveness.hasExited(loser)", "true"]],

@@ -54,8 +54,8 @@ testMutants("test/simulation/read-scenarios.ts", [
     /read index|stale read/,
     [
       READ_INDEX,
-      "sendHeartbeat(state, progress);\n  for (const { remote }",
-      "sendHeartbeat(state, progress);\nelse progress.roundConfirmed = round;\n  for (const { remote }",
+      "isVoter(voters, progress.id)) sendHeartbeat(state, progress);",
+      "isVoter(voters, progress.id)) sendHeartbeat(state, progress);\nelse progress.roundConfirmed = state.round;",
     ],
   ],
   [

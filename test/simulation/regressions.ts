@@ -57,4 +57,5 @@ export const REGRESSIONS: readonly Regression[] = [
     bug: "the simulator expected a member to stay up while its workers were draining before a shutdown",
   },
   { seed: 1_528_743_642, bug: "the simulator expected a member to stay up that found a corrupt file only after it had started" },
+  { seed: 1_559_159_264, bug: "the lease check blamed a leader for a candidate that won an earlier term after a suspension" },
 ];

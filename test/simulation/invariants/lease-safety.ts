@@ -18,6 +18,8 @@ export class LeaseSafety implements Invariant {
       const { raft: otherRaft } = other;
       // A machine that was suspended notices at its next clock read, before it serves anything.
       if (other === member || otherRaft === undefined || otherRaft.role !== "leader" || other.hasSlept) continue;
+      // A candidate that was paused may count old votes. It cannot commit, because a quorum has moved on to a later term.
+      if (raft.term < otherRaft.term) continue;
       const remainingMs = otherRaft.leaseUntil() - other.now();
       if (remainingMs > 0) {
         throw new CheckFailure(
