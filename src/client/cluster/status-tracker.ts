@@ -19,6 +19,8 @@ import { LatestValue } from "./latest-value.ts";
  * it takes this long.
  */
 const TRANSFER_ELECTION_WARNING_MS = 1_000;
+/** A node counts as ready for this long into such an election. A pair needs several syncs of the slow disk that has caused it. */
+const LEADER_CHANGE_READY_MS = 2_000;
 
 /** One per client. A remote client tracks the member that it is connected to. */
 export class StatusTracker {
@@ -66,7 +68,7 @@ export class StatusTracker {
   /** Whether a ready node has just entered a leadership transfer, or is taking over its pair. Either only delays its calls. */
   get isChangingLeader(): boolean {
     const isBrief = this.#wasTransfer || this.#status.isTakingOver === true;
-    return this.#wasReady && isBrief && this.state.value.kind === "noQuorum" && this.leaderlessMs < TRANSFER_ELECTION_WARNING_MS;
+    return this.#wasReady && isBrief && this.state.value.kind === "noQuorum" && this.leaderlessMs < LEADER_CHANGE_READY_MS;
   }
 
   /** Whether the node has just begun to move to another process of its directory, which only delays its calls too. */
