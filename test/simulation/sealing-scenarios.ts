@@ -480,6 +480,8 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     deployment.isIdle = true;
     const first = await wake(deployment);
     const lease = await call(deployment, first, (engine) => engine.lease({ ttlMs: 30_000, keepAlive: false }));
+    // An outage extends a lease, so only a key's own TTL shows a small error in its length.
+    await call(deployment, first, (engine) => engine.put("ttl/50000", "", { ttlMs: 50_000 }));
     await scheduler.advance(20_000);
     // A renewal has no revision, so only the seal uploads it.
     const deadline = scheduler.now + 30_000;
@@ -489,6 +491,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     bucket.clockOffsetMs = 3_000;
     const next = await wake(deployment);
     await scheduler.advance(deadline - scheduler.now - 100);
+    assert.ok(await hasKey(deployment, next, 50_000), "wrong expiry");
     await assert.doesNotReject(
       call(deployment, next, (engine) => engine.put("held", "", { lease: lease.id })),
       "wrong expiry",

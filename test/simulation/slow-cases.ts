@@ -1,11 +1,13 @@
 /** The cases and the verdict of the sweep over slow parts, which runs in the simulator and with real processes. */
 import assert from "node:assert/strict";
+import { READ_LEASE_MS } from "../../src/node/consensus/read-leases.ts";
 
 export const SLOW_PARTS = ["disk", "network", "event loop", "store"] as const;
 /** No call may fail after this long. */
 export const GRACE_MS = 10_000;
 /** An intermittent fault is on for this long, and then off for as long. */
 export const INTERMITTENT_MS = 4_000;
+const ELECTION_TIMEOUT_MS = 1_000;
 const FAILOVER_MS_MAX = 3_000;
 /** How much longer than a put a write to a cache may take, in the median. With a dead follower, it takes about as long. */
 const CACHE_SET_EXCESS_MS_MAX = 100;
@@ -56,7 +58,10 @@ export function assertServed({ failures, unreadyMs, successes, latenciesMs }: Sl
   assert.ok(successes > 0, "no call succeeded");
   if (slowCase?.role !== "follower") return;
   const [putMs, setMs] = [median(latenciesMs.put), median(latenciesMs.cacheSet)];
-  assert.ok(setMs <= putMs + CACHE_SET_EXCESS_MS_MAX, `a write to a cache takes ${setMs} ms, and a put ${putMs} ms`);
+  // Each such pause deposes a pair's leader, and after any election, writes to a cache wait out the earlier leases.
+  const reelects = slowCase.replicas === 2 && slowCase.part === "event loop" && slowCase.delayMs === ELECTION_TIMEOUT_MS;
+  const excessMs = CACHE_SET_EXCESS_MS_MAX + (reelects ? READ_LEASE_MS : 0);
+  assert.ok(setMs <= putMs + excessMs, `a write to a cache takes ${setMs} ms, and a put ${putMs} ms`);
 }
 
 function median(values: readonly number[]): number {

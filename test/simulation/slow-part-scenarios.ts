@@ -9,7 +9,8 @@ import { withBucket } from "./discovery-scenarios.ts";
 import type { Scenarios } from "./scenario-tests.ts";
 
 const TICK_MS = 250;
-const PROBES = ["put", "get", "cacheSet", "get"] as const;
+/** The calls of each tick. The two writes start together, or they would meet different phases of a periodic delay. */
+const PROBES = [["put", "cacheSet"], ["get"]] as const;
 
 async function deployIdle(replicas: number, seed: number): Promise<SimDeployment> {
   const options = { ...withBucket(seed), synchronousForMs: 1, maxRequestGapMs: 2_000, release: "only" };
@@ -42,10 +43,9 @@ export async function runSlowCase({ replicas, part, role, delayMs, pattern }: Sl
   const slow = role === "leader" ? deployment.leader : followerOf(deployment);
   const outcome = createOutcome();
   const isReady = ({ engine, process }: SimReplica): boolean => !process.isPaused && engine!.health().ready;
-  const probe = async (replica: SimReplica, atMs: number): Promise<void> => {
+  const probe = async (replica: SimReplica, kind: (typeof PROBES)[number][number], atMs: number): Promise<void> => {
     const [startedAt, engine, counts] = [scheduler.now, replica.engine!, atMs >= GRACE_MS && isReady(replica)];
     try {
-      const kind = PROBES[(atMs / TICK_MS) % PROBES.length]!;
       if (kind === "get") await Promise.all([engine.get("probe"), engine.cache("probe").get("read")]);
       else await (kind === "put" ? engine.put("probe", "") : engine.cache("probe").set("written", 1));
       if (counts) outcome.successes++;
@@ -61,8 +61,9 @@ export async function runSlowCase({ replicas, part, role, delayMs, pattern }: Sl
     }
   };
   for (let atMs = 0, unreadyMs = 0; atMs < 3 * GRACE_MS + 2 * delayMs; atMs += TICK_MS) {
-    for (const replica of deployment.running)
-      if (!replica.process.isPaused) replica.process.deliver(() => void probe(replica, atMs));
+    for (const replica of deployment.running.filter(({ process }) => !process.isPaused))
+      for (const kind of PROBES[(atMs / TICK_MS) % PROBES.length]!)
+        replica.process.deliver(() => void probe(replica, kind, atMs));
     const isAnyReady = deployment.running.some(({ engine }) => engine!.health().ready);
     unreadyMs = atMs < GRACE_MS || isAnyReady ? 0 : unreadyMs + TICK_MS;
     outcome.unreadyMs = Math.max(outcome.unreadyMs, unreadyMs);

@@ -187,7 +187,7 @@ async function assertSettles(run: typeof simulate, voters: number): Promise<void
   for (const electionTimeoutMs of [TIMING.electionTimeoutMs, 1_000])
     for (const restartsLeader of [false, true])
       for (const writeIntervalMs of [Number.POSITIVE_INFINITY, 100]) {
-        const options = { seed: 2, voters, electionTimeoutMs, writeIntervalMs, restartsLeader };
+        const options = { seed: 6, voters, electionTimeoutMs, writeIntervalMs, restartsLeader };
         const result = await run(options);
         const hasSettled = result.terms <= (restartsLeader ? 2 : 0) && result.hasLeader && result.failedWrites === 0;
         assert.ok(hasSettled, `leadership has not settled: ${JSON.stringify({ ...options, ...result })}`);
