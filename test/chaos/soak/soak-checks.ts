@@ -141,7 +141,7 @@ export class SoakHistory {
     }
   }
 
-  /** Call once the queue has drained. For each copy of the data, `completions` has the jobs' counter, and `totals` the machine's. */
+  /** Call after the drain. `completions` has the jobs' counter in each copy of the data, and `totals` the machine's. */
   check(elapsedMs: number, completions: ValuesByCopy, totals: ValuesByCopy): readonly string[] {
     const counted = [...this.#ran].filter(isCounted).length;
     const allowed = this.counts["hits allowed on the contended key"] ?? 0;
