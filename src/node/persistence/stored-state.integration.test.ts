@@ -154,8 +154,12 @@ test("a user module's store runs in the disk thread, and if it throws, the proce
     for (let round = 0; round < 10; round++)
       await Promise.all(Array.from({ length: 1_000 }, (_, i) => engine.put(`k${i}`, `${round}${value}`)));
     await engine.close();
-    const [name] = readdirSync(dataDir).filter((entry) => entry.startsWith("module-"));
-    assert.ok(statSync(join(dataDir, name!, "mine.json")).size > 1_000_000, "the file has the written records");
+    // The log and each state have a store, and close() may interrupt the first batch of a state.
+    const files = readdirSync(dataDir, { recursive: true, encoding: "utf8" }).filter((name) => name.endsWith("mine.json"));
+    assert.ok(
+      files.some((name) => statSync(join(dataDir, name)).size > 1_000_000),
+      "a file has the written records",
+    );
     const reopened = await Engine.open({ dataDir, recordStore: store });
     assert.equal((await reopened.get("k999"))?.text(), `9${value}`);
     await reopened.close();
