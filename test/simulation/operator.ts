@@ -104,9 +104,9 @@ export class Operator {
     this.counts.moved++;
     const after = knownLeader(engine);
     // A caller that was suspended may learn of the transfer and of later elections at the same time.
-    const wasSucceeded = [...this.#leaders]
-      .slice(electionsBefore)
-      .some(([term, leader]) => leader.startsWith(`${target?.name}#`) && term < (after?.term ?? 0));
+    const elected = [...this.#leaders].slice(electionsBefore).filter(([, leader]) => leader.startsWith(`${target?.name}#`));
+    const targetTerms = [...elected.map(([term]) => term), ...(before !== undefined && before.id === to ? [before.term] : [])];
+    const wasSucceeded = targetTerms.some((term) => term < (after?.term ?? Number.POSITIVE_INFINITY));
     const hasMoved = to === undefined ? after?.term !== before?.term : after?.id === to || wasSucceeded;
     if (!hasMoved)
       throw new CheckFailure(

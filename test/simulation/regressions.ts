@@ -58,4 +58,8 @@ export const REGRESSIONS: readonly Regression[] = [
   },
   { seed: 1_528_743_642, bug: "the simulator expected a member to stay up that found a corrupt file only after it had started" },
   { seed: 1_559_159_264, bug: "the lease check blamed a leader for a candidate that won an earlier term after a suspension" },
+  {
+    seed: 1_408_988_317,
+    bug: "the simulated operator blamed a transfer to a leader that was deposed while its caller was paused",
+  },
 ];
