@@ -37,12 +37,12 @@ export function warnWhileWaitingForPeers({
 }): void {
   let warnAt = 0;
   const check = (): void => {
-    const { hasCaughtUp, leader, peerProblems, term } = status.node;
+    const { hasCaughtUp, leader, peerProblems } = status.node;
     if (hasCaughtUp === true || context.isClosed) return;
     if (leader === undefined && peerProblems.length > 0 && context.clock.now() >= warnAt) {
       warnAt = context.clock.now() + CLUSTER_WAIT_WARNING_INTERVAL_MS;
-      const reason = term === 0 ? "it forms once all initial members are running" : "too few members are running";
-      status.log("warn", withPeerProblems(`waiting for the cluster: ${reason}`, peerProblems), {}, true);
+      const message = "waiting for the cluster: too few members are running (a new cluster needs all of its initial members)";
+      status.log("warn", withPeerProblems(message, peerProblems), {}, true);
     }
     context.clock.setTimer(CLUSTER_WAIT_WARNING_DELAY_MS, check).unref?.();
   };

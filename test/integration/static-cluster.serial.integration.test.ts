@@ -33,7 +33,7 @@ test(
     );
     const members = [start("n1"), start("n2")];
     await until(() => /waiting for the cluster: register\("services\/n1"\)/.test(members[0]!.stderr));
-    await until(() => /it forms once all initial members are running\. Cannot connect to n3 at/.test(members[1]!.stderr));
+    await until(() => /needs all of its initial members\)\. Cannot connect to n3 at/.test(members[1]!.stderr));
     members.push(start("n3"));
     await members[0]!.waitForOutput(/registered 1\nstarted/);
     assert.deepEqual(

@@ -320,7 +320,7 @@ function sendAppend(state: RaftState, progress: Progress, entries: readonly Entr
 
 /**
  * Returns whether an append may leave out the latest commits. Under a stream of writes, a member without callers then applies
- * entries in batches, like one whose appends are delayed, instead of waking its watchers while the next write waits for it.
+ * entries in batches, like one whose appends are delayed, so that notifying its watchers does not add to each write's latency.
  */
 function canDelayCommit({ now, timing }: RaftState, progress: Progress): boolean {
   return (
