@@ -33,6 +33,7 @@ function startRecording(): Recording {
       `Node.js ${process.versions.node} and ${availableParallelism()} cores (${cpus()[0]!.model.trim()}), ` +
       `with a disk that syncs in ${syncMs} ms`,
     peers: {
+      "hashicorp/raft": /hashicorp\/raft v(\S+)/.exec(readText("bench/machines/hashicorp/go.mod"))![1]!,
       Redis: redisVersion()!,
       etcd: getSideVersion({ name: "etcd", program: process.env["NEWEST_ETCD"]! }),
       BullMQ: (JSON.parse(readText("node_modules/bullmq/package.json")) as { readonly version: string }).version,

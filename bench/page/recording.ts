@@ -9,7 +9,7 @@ export interface Recording {
   readonly date: string;
   readonly machine: string;
   /** The versions of the software that d-engine is compared with. */
-  readonly peers: Readonly<Record<"Redis" | "etcd" | "BullMQ", string>>;
+  readonly peers: Readonly<Record<"hashicorp/raft" | "etcd" | "Redis" | "BullMQ", string>>;
   /** Keyed by the arguments in PARTS. */
   readonly parts: Readonly<Record<string, Series>>;
 }
@@ -17,6 +17,8 @@ export interface Recording {
 /** Each is a script of package.json, and its arguments. */
 export const PARTS: readonly string[] = [
   ...[
+    "machines",
+    "hashicorp",
     "application,follower",
     "bullmq",
     "cache",
