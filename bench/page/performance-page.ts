@@ -74,6 +74,42 @@ export class Figures {
 const EMBEDDED_AND_REMOTE = { embedded: "embedded", "connect()": "connect()" };
 const OURS_AND_ETCD = [{ "d-engine": "this" }, { etcd: "etcd" }] as const;
 
+function renderRaftLibrary(figures: Figures): string {
+  const sides = [{ "d-engine": "ours" }, { "hashicorp/raft": "hashicorp" }] as const;
+  const machine: readonly Workload[] = [
+    ["commands, 1,000 callers", "machine: writes, 1,000 callers", "/s"],
+    ["commands, 100 callers", "machine: writes, 100 callers", "/s"],
+    ["commands, one caller", "machine: writes, 1 caller", "/s"],
+    ["linearizable queries, 100 callers", "machine: linearizable reads, 100 callers", "/s"],
+    ["linearizable queries, one caller", "machine: linearizable reads, 1 caller", "/s"],
+    ["eventual queries, one caller", "machine: eventual reads, 1 caller", "/s"],
+  ];
+  const keys: readonly Workload[] = [
+    ["increments, 1,000 callers", "keys: writes, 1,000 callers", "/s"],
+    ["increments, 100 callers", "keys: writes, 100 callers", "/s"],
+    ["increments, one caller", "keys: writes, 1 caller", "/s"],
+    ["linearizable gets, 1,000 callers", "keys: linearizable reads, 1,000 callers", "/s"],
+    ["linearizable gets, 100 callers", "keys: linearizable reads, 100 callers", "/s"],
+    ["linearizable gets, one caller", "keys: linearizable reads, 1 caller", "/s"],
+  ];
+  return `## Compared with hashicorp/raft
+
+hashicorp/raft is the Go library that Consul, Nomad and Vault embed. On both sides, three processes keep the balances of 10,000 accounts, and the callers run in the
+leader's process. A write is synced on a majority before it is acknowledged. hashicorp/raft keeps its log in raft-wal, and is tuned to batch up to 1,024 entries.
+Its linearizable reads call \`VerifyLeader\`, and its eventual reads take a read lock on a map. d-engine has its default settings.
+
+First, the balances are [a state machine](guides/state-machines.md):
+
+${figures.compare("machines", "Throughput of a state machine relative to hashicorp/raft", machine, ...sides)}
+
+Then each balance is a [key](guides/keys.md), which also has a revision and a history:
+
+${figures.compare("keys", "Throughput of keys relative to hashicorp/raft", keys, ...sides)}
+
+A single caller's writes and linearizable reads are slower here, because each crosses to the node's thread and back. That thread keeps the cluster running
+while your event loop is blocked.`;
+}
+
 function renderReplicas(figures: Figures): string {
   const application: readonly Workload[] = [
     ["median latency", "application, median latency", "ms"],
@@ -82,6 +118,10 @@ function renderReplicas(figures: Figures): string {
   const calls = (["session", "get", "put", "lock"] as const).map((kind): Workload => [kind, `follower's ${kind}, cloud`, "/s"]);
   const idle = (side: string): string => figure(figures.median("application, idle CPU time", side));
   return `## Replicas
+
+**A web application on two replicas responds about as fast as on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU
+time either way.** A \`tolerance\` lets the limit admit a few extra requests, so that most need no write. d-engine reads sessions from memory in your own process,
+which saves a trip to Redis, but its writes wait for a sync.
 
 Two Express replicas serve 100 requests per second. Each request has a session and a rate limit, and every tenth adds a job.
 Redis has its default settings, and CPU time
@@ -307,25 +347,25 @@ export function renderPage(recording: Recording): Page {
   const { version, commit, date, machine, peers } = recording;
   const figures = new Figures(recording);
   const renderers = [
-    renderReplicas,
-    renderLibraries,
-    renderLocks,
-    renderQueues,
-    renderWebWorkloads,
+    renderRaftLibrary,
     renderKeys,
     renderFailover,
+    renderLocks,
     renderTakeover,
     renderEtcd,
+    renderReplicas,
+    renderLibraries,
+    renderQueues,
+    renderWebWorkloads,
   ];
   const sections = renderers.map((render) => render(figures));
   const markdown = `# Performance
 
-**A web application on two replicas responds about as fast as on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU
-time either way.** A \`tolerance\` lets the limit admit a few extra requests, so that most need no write.
+**With many concurrent callers, three embedded members commit more writes than hashicorp/raft, and a server commits more than etcd. For a single caller,
+hashicorp/raft has the lower latency, and etcd about the same.** A write waits until a majority of the *nodes*, the processes that hold a copy of the data, has *synced* it, or
+flushed it to disk. Concurrent writes share one log entry and one sync, so d-engine does better with many callers than with one.
 
-One difference explains most of these results. d-engine reads sessions from memory in your own process, which saves a trip to Redis. But a write waits until
-a majority of the *nodes*, the processes that hold a copy of the data, has *synced* it, or flushed it to disk. Concurrent writes share one sync, so d-engine does
-better with many callers than with one.
+If you are replacing Redis, start at [Replicas](#replicas).
 
 ## How to read the results
 
@@ -340,7 +380,8 @@ In the charts, a bar to the right means that d-engine is that many times as fast
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.
 
 \`npm run bench -- page\` measured everything here on ${date}, with version ${version} as of commit \`${commit}\`. It ran on ${machine},
-beside Redis ${peers.Redis}, BullMQ ${peers.BullMQ} and etcd ${peers.etcd}. \`d-engine check perf\` measures your own cluster.
+beside hashicorp/raft ${peers["hashicorp/raft"]}, etcd ${peers.etcd}, Redis ${peers.Redis} and BullMQ ${peers.BullMQ}.
+\`d-engine check perf\` measures your own cluster.
 
 ${sections.join("\n\n")}
 `;
