@@ -127,6 +127,8 @@ function buildStamp() {
   const files = [...SOURCE_DIRECTORIES, "scripts", "build", "dist"].flatMap((name) => [...filesUnder(path.join(root, name))]);
   const settings = ["package.json", "package-lock.json", "rolldown.config.mjs", "tsconfig.base.json"];
   for (const file of [...files, ...settings.map((name) => path.join(root, name))]) {
+    // The campaign rewrites its record between batches, and a rebuild would delete dist/ under the running tests.
+    if (path.basename(file) === "evidence.json") continue;
     const { size, mtimeMs } = statSync(file, { throwIfNoEntry: false }) ?? {};
     hash.update(`${file} ${size} ${mtimeMs}\n`);
   }

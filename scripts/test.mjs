@@ -225,6 +225,7 @@ async function drain(queue, inFlight, options) {
       const environment = file.tier === "quick" ? {} : peerEnvironment(options.isMergeCheck ? mergeCheckPeers() : undefined);
       const result = await runFile(file, { ...options, environment, slot });
       results.push(result);
+      options.onResult?.(result);
       print(`${result.seconds.toFixed(1).padStart(7)} s  ${file.source} (${countsOf([result])})`);
       if (!result.hasCrashed || file.members === undefined) continue;
       // The group has failed in any case. Its files run again alone, to show which one is at fault.
@@ -240,7 +241,7 @@ async function drain(queue, inFlight, options) {
  * Runs the tiers that use real time one after another, and then their serial files. The chaos tier and the serial files
  * mostly wait, so the tiers that only compute run beside them, at the lowest priority. Those use no ports.
  */
-async function runFiles(files, options) {
+export async function runFiles(files, options) {
   const startedMs = performance.now();
   const describe = (count) => `${count} test ${count === 1 ? "file" : "files"}`;
   const inFlightOf = (filesPerCore) =>

@@ -22,21 +22,25 @@ export interface BatchOptions {
 
 type Environment = Readonly<Record<string, string | number>>;
 /** See scripts/tiers.mjs. */
-type TestFile = Readonly<Record<"source" | "tier", string>>;
+export type TestFile = Readonly<Record<"source" | "tier", string>>;
 /** See scripts/test-reporter.mjs. */
 type TestEvent = Readonly<Record<"kind" | "name" | "text" | "reason", string>>;
 
-const importScript = (name: string): Promise<unknown> => import(pathToFileURL(repoPath(`scripts/${name}.mjs`)).href);
+/** See runFile() in scripts/test.mjs. `skipped` has the reason for each skipped test. */
+export interface FileResult {
+  readonly file: TestFile;
+  readonly passed: number;
+  readonly skipped: readonly string[];
+  readonly failures: readonly { readonly what: string; readonly error: string }[];
+  readonly isOutOfTime: boolean;
+}
+
+export const importScript = (name: string): Promise<unknown> => import(pathToFileURL(repoPath(`scripts/${name}.mjs`)).href);
 const { testFiles, peerEnvironment } = (await importScript("tiers")) as {
   testFiles: (words: readonly string[]) => readonly TestFile[];
   peerEnvironment: () => Environment;
 };
-const { runFile } = (await importScript("test")) as {
-  runFile: (
-    file: object,
-    options: object,
-  ) => Promise<{ isOutOfTime: boolean; failures: readonly { what: string; error: string }[] }>;
-};
+const { runFile } = (await importScript("test")) as { runFile: (file: TestFile, options: object) => Promise<FileResult> };
 
 /** Listed once, because many parts look their files up. */
 export const TEST_FILES: readonly TestFile[] = testFiles([]);
@@ -49,7 +53,7 @@ export const PLATFORM_TESTS: readonly string[] = TEST_FILES.filter(
 ).map(({ source }) => source);
 
 /** Returns the first line, without this machine's paths. */
-const summarize = (text: string): string =>
+export const summarize = (text: string): string =>
   text.split("\n", 1)[0]!.replaceAll(ROOT, "").replaceAll(tmpdir(), "$TMPDIR").slice(0, FAILURE_CHARACTERS_MAX);
 
 export interface TestBatch {

@@ -2,12 +2,13 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { test } from "node:test";
 import { readText, repoPath } from "../support/paths.ts";
-import { TEST_FILES } from "./batches.ts";
+import { TEST_FILES, type FileResult } from "./batches.ts";
 import { describeStatus, renderPage } from "./page.ts";
 import { findSources, identifyCode } from "./part-sources.ts";
 import { PARTS } from "./parts.ts";
 import { addRow, addRun, compareRuns, pendingSpans, type Results, type Row, type Run } from "./results.ts";
 import { renderSoakCharts } from "./soak-charts.ts";
+import { isReusable, summarizeTier } from "./tier-batch.ts";
 import { TRACK_RECORD } from "./track-record.ts";
 
 const PART = { size: 10, units: "seeds", batchSize: 4, retries: false };
@@ -113,6 +114,22 @@ test("a failure is retried only on request, and stays on the page afterwards", (
   assert.deepEqual(pendingSpans(rows, { ...PART, retries: true }), []);
   const page = pageOf({ simulator: [run(rows)] });
   assert.match(page, /failures before a retry: 1\*\* \| passed: 10 \|[^]*a write was lost.*\n.*--from 106 --seeds 4/);
+});
+
+test("a tier counts each skipped test by its reason, and reuses only a file whose tests all ran and passed", () => {
+  const clean: FileResult = { file: TEST_FILES[0]!, passed: 2, skipped: [], failures: [], isOutOfTime: false };
+  const skipping = { ...clean, skipped: ["no IPv6", "no IPv6"] };
+  const failing = { ...clean, failures: [{ what: "a.test.ts: a put", error: "lost\n  at put" }] };
+  const interrupted = { ...clean, isOutOfTime: true };
+  assert.deepEqual([clean, skipping, failing, interrupted].filter(isReusable), [clean]);
+  assert.deepEqual(summarizeTier("chaos", [clean, skipping, failing]), {
+    counts: { "chaos, passed": 6, "chaos, skipped (no IPv6)": 2 },
+    faults: {},
+    failures: ["a.test.ts: a put: lost"],
+    skipped: [],
+  });
+  assert.equal(summarizeTier("chaos", [clean, interrupted]), undefined);
+  assert.deepEqual(summarizeTier("chaos", [failing, interrupted])?.skipped, ["the rest of the batch"]);
 });
 
 test("a part depends on what its tests import, start and read, and on all shipped code if they use the package", () => {

@@ -13,6 +13,7 @@ import { readSourceTree, type SourceTree } from "./part-sources.ts";
 import { identifyPart, PARTS, type Part } from "./parts.ts";
 import { addRow, addRun, compareRuns, isClean, pendingSpans, SIZE_PROFILES, type Results, type Run } from "./results.ts";
 import { renderSoakCharts } from "./soak-charts.ts";
+import { forgetPassedFiles } from "./tier-batch.ts";
 
 /** The test runner has this many port ranges. */
 const JOBS_MAX = 8;
@@ -110,6 +111,7 @@ async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
   const isCommitted = git("status", "--porcelain", "--", ".", ...ownFiles) === "";
   const commit = isCommitted ? head : `${head} with uncommitted changes`;
   const tree = readSourceTree();
+  if (options.reset && [...sizes.keys()].some(({ name }) => name === "tiers")) forgetPassedFiles();
   const parts = load(output.record, tree);
   const runs = new Map<Part, Run>();
   const queue = [...sizes].flatMap(([part, limit]) => {

@@ -17,6 +17,7 @@ import {
 import { identifyCode, type SourceTree } from "./part-sources.ts";
 import type { Outcome, SizeProfile, Span } from "./results.ts";
 import { SIMULATOR_FAULTS } from "./simulator-faults.ts";
+import { runTier } from "./tier-batch.ts";
 
 /** `seed` is that of the first unit. */
 type SeededSpan = Span & { readonly seed: number };
@@ -70,7 +71,8 @@ const PLATFORM_RUNS = [
   ["Node.js 24: quick tier", "--nodes", "24"],
 ] as const;
 
-const TIERS = ["quick", "property", "integration", "simulation", "interop", "chaos"] as const;
+/** Those that use real time come first, because they are the likeliest to fail. */
+const TIERS = ["integration", "interop", "chaos", "quick", "simulation", "property"] as const;
 
 const seedRange = (seed: number, count: number): string => `${seed}-${seed + count - 1}`;
 const describeSeeds = (count: number): string => `${count} fresh ${count === 1 ? "seed" : "seeds"}`;
@@ -489,14 +491,14 @@ need an operator, or lose a write, a session or a job. No real platform takes pa
     name: "tiers",
     title: "Every test file",
     description: `Each tier runs all of its files at the default depth, including those that the merge check leaves out. The other parts repeat some of
-them with fresh seeds.`,
+them with fresh seeds. When a tier runs again, it reuses the result of each file that has passed on the same machine, unless any code that the file runs has changed.`,
     units: "tiers",
     size: { short: 0, full: TIERS.length }[profile],
     shortSeconds: 0,
     roots: TEST_FILES.map(({ source }) => source),
     runsAlone: true,
     command: ({ from, count }) => `npm test -- --tier ${TIERS.slice(from, from + count).join()}`,
-    run: ({ from }, options) => runTestCommand(["test", "--tier", TIERS[from]!], TIERS[from]!, options),
+    run: ({ from }, options) => runTier(TIERS[from]!, options),
   },
   {
     name: "platforms",
