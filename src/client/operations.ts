@@ -59,8 +59,7 @@ export function createOperations(parts: OperationParts): Operations {
     cluster: new ClusterCalls(context, () => status.members.value, random),
     // Every user may list the members.
     listMembers: (options) => status.readMembers(options),
-    // A cluster always has a member, so an empty list only means that this one is still starting.
-    watchMembers: (options = {}) => status.members.watch(options, context.processRef, ({ members }) => members.length > 0),
+    watchMembers: (options = {}) => status.members.watch(options, context.processRef, () => status.knowsMembers),
   };
   return operations;
 }

@@ -143,7 +143,8 @@ export interface Primitives extends AsyncDisposable {
   listMembers(options?: CallOptions): Promise<Members>;
   /**
    * Yields the current membership, then each change of it, of a member's liveness or of the leader. It needs no quorum. A slow
-   * consumer sees only the latest. See docs/guides/membership.md.
+   * consumer sees only the latest. A member that is starting first waits up to an election timeout for its peers.
+   * See docs/guides/membership.md.
    */
   watchMembers(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Members>;
 

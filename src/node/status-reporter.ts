@@ -57,6 +57,7 @@ export class StatusReporter {
   #reportedConfigurationIndex = -1;
   #removed = false;
   #isReplacing = false;
+  #isViewCurrent = false;
   #lastLeader: MemberId | undefined;
 
   constructor(context: NodeContext, sources: StatusSources) {
@@ -104,7 +105,7 @@ export class StatusReporter {
     const spaceAlarms = this.#sources.spaceAlarms.fullPeers;
     const corruptMembers = membership.divergedMembers;
     const peerProblems = membership.peerProblems.messages;
-    const { alivePeers, downPeers } = membership.reportedLiveness;
+    const { alivePeers, downPeers, hasTriedPeers } = membership.reportedLiveness;
     const { kv } = this.#context.state;
     const isAuthEnabled = kv.authStore.isEnabled;
     const { requests: ledgerRequests, problem: ledgerProblem } = membership.ledger;
@@ -132,6 +133,7 @@ export class StatusReporter {
     inputs.observe(peerProblems);
     inputs.observe(alivePeers);
     inputs.observe(downPeers);
+    inputs.observe(hasTriedPeers);
     inputs.observe(isAuthEnabled);
     inputs.observe(ledgerRequests);
     inputs.observe(ledgerProblem);
@@ -155,7 +157,10 @@ export class StatusReporter {
     }
     // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
     if (raft !== undefined && this.#reportedConfigurationIndex < 0) this.members = toMembersState(raft);
-    this.members = { ...this.members, leader, alive: [identity.memberId, ...alivePeers] };
+    // A starting member has yet to hear from its peers.
+    const knowsRoles = (isCurrent && isCommitted) || hasReplayedJoin(this.members, identity.joinedIndex);
+    this.#isViewCurrent ||= knowsRoles && (hasTriedPeers || this.members.members.length === 1);
+    this.members = { ...this.members, leader, alive: [identity.memberId, ...alivePeers], isProvisional: !this.#isViewCurrent };
     assert(raft === undefined || raft.term >= (this.#status?.term ?? 0), "the reported term never decreases");
     assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
     const ancestorId = options.discovered?.ancestorId;
@@ -217,6 +222,11 @@ export class StatusReporter {
       return { kind: "full", error: toWire(quota.error()) };
     return hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
   }
+}
+
+/** A new member lists only learners at first, and then replays past memberships. */
+function hasReplayedJoin({ members, index }: MembersState, joinedIndex = 0): boolean {
+  return index >= joinedIndex && members.some(({ role }) => role === "voter");
 }
 
 function toMembersState({ configuration, configurationIndex: index, leader }: Raft): MembersState {

@@ -281,6 +281,8 @@ export interface MembersState {
   readonly leader: string | undefined;
   /** The members that are reported as alive. etcd does not say. */
   readonly alive?: readonly string[];
+  /** Whether a node that has just started may still be wrong about the members' roles or liveness. */
+  readonly isProvisional?: boolean;
   readonly index: number;
   /** The cluster's feature level (core/feature-levels.ts). */
   readonly featureLevel: number;

@@ -473,6 +473,13 @@ export const TRACK_RECORD: readonly Bug[] = [
   },
   {
     area: "Locks and tasks",
+    bug: "A member that had just started reported its running peers as dead.",
+    foundBy: BLACK_BOX,
+    file: "src/client/cluster/status-tracker.simulation.test.ts",
+    test: "a member that restarts, joins or replaces a lost disk reports no running peer as dead",
+  },
+  {
+    area: "Locks and tasks",
     bug: "A restore repeated a scheduled run.",
     foundBy: BLACK_BOX,
     file: "src/features/tasks/client/schedule.restore.integration.test.ts",

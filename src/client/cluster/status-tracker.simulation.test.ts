@@ -149,3 +149,38 @@ test("no event has an empty list, or reports a joining member as dead to the oth
     [],
   );
 });
+
+test("a member that restarts, joins or replaces a lost disk reports no running peer as dead, and no voter as a learner", async (context) => {
+  for (let seed = 1; seed <= 5; seed++) {
+    const sim = new FaultyCluster({ seed, nodes: 4, joiners: 1, engine: { ifWiped: "replace" } });
+    context.after(() => sim.nodes.forEach((node) => sim.kill(node)));
+    for (const name of ["n1", "n2", "n3"]) sim.start(sim.node(name));
+    await sim.scheduler.advance(5_000);
+    const views = new Set<string>();
+    sim.onOpened = ({ name }, engine) =>
+      follow(engine.watchMembers(), ({ members }) => {
+        const peers = members.filter((member) => member.name === "n1" || member.name === "n2");
+        views.add(`${name} sees ${peers.filter(({ role, isAlive }) => role === "voter" && isAlive === true).length}`);
+      });
+    for (const isWiped of [false, true]) {
+      sim.kill(sim.node("n3"));
+      if (isWiped) sim.wipe(sim.node("n3"));
+      sim.start(sim.node("n3"));
+      await sim.scheduler.advance(10_000);
+    }
+    sim.start(sim.node("n4"));
+    await sim.scheduler.advance(5_000);
+    assert.deepEqual([...views], ["n3 sees 2", "n4 sees 2"], `seed ${seed}`);
+  }
+});
+
+test("a member that starts alone reports the others as dead after an election timeout", async () => {
+  await using cluster = await createTestCluster({ seed: 3 });
+  await cluster.settle();
+  for (const name of ["n1", "n2", "n3"]) await cluster.crash(name);
+  await cluster.restart("n1");
+  const events: string[] = [];
+  follow(cluster.engine("n1").watchMembers(), (members) => events.push(summarize(members)));
+  await cluster.clock.advance(1_050);
+  assert.deepEqual(events, ["n1 alive, n2 dead, n3 dead"]);
+});

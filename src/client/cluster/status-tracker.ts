@@ -60,6 +60,12 @@ export class StatusTracker {
     return this.#status;
   }
 
+  /** False while the node is starting. A cluster always has a member, so an empty list means that too. */
+  get knowsMembers(): boolean {
+    const { members, isProvisional } = this.#status.members;
+    return members.length > 0 && isProvisional !== true;
+  }
+
   /** Time since the node lost its leader; 0 if it has one or never had one. */
   get leaderlessMs(): number {
     return this.#leaderLostAt === undefined ? 0 : this.#context.clock.now() - this.#leaderLostAt;
@@ -119,6 +125,8 @@ export class StatusTracker {
     if (previous.members.index > 0 && previous.members.featureLevel < status.members.featureLevel)
       this.logStatus("info", "raised cluster feature level", { featureLevel: status.members.featureLevel });
     this.#publishCluster(toLeaderInfo(status));
+    // watchMembers() has skipped this value so far.
+    if (previous.members.isProvisional === true && this.knowsMembers) this.members.set(this.members.value);
     if (previous.members.index !== status.members.index || previous.clusterId !== status.clusterId)
       this.#isMembershipLogDue ||= previous.members.index > 0 && formatRoles(status.members) !== formatRoles(previous.members);
     // A member that catches up replays past memberships, which would read as current events.

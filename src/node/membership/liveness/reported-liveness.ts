@@ -41,6 +41,8 @@ export class ReportedLiveness implements PolledComponent {
   alivePeers: readonly MemberId[] = [];
   /** Likewise the peers that have stopped accepting connections, without hysteresis. */
   downPeers: readonly MemberId[] = [];
+  /** Whether all peers have responded since this node started, or have had an election timeout to do so. */
+  hasTriedPeers = false;
   readonly #context: NodeContext;
   readonly #liveness: PeerLiveness;
   readonly #reports = new Map<MemberId, PeerReport>();
@@ -48,6 +50,8 @@ export class ReportedLiveness implements PolledComponent {
   #silent = { peers: [] as readonly MemberId[], term: 0, at: 0 };
   /** Infinity until this member has had a leader. Its connections are new until then, so they need no test. */
   #probeAt = Number.POSITIVE_INFINITY;
+  /** When `hasTriedPeers` becomes true at the latest. Infinity before the first poll, and once it is true. */
+  #firstContactDeadline = Number.POSITIVE_INFINITY;
 
   constructor(context: NodeContext, liveness: PeerLiveness) {
     this.#context = context;
@@ -68,10 +72,11 @@ export class ReportedLiveness implements PolledComponent {
     if (!areEqual(alivePeers, this.alivePeers)) this.alivePeers = alivePeers;
     const downPeers = peers.filter((peer) => this.#liveness.isDown(peer));
     if (!areEqual(downPeers, this.downPeers)) this.downPeers = downPeers;
+    if (!this.hasTriedPeers) this.#checkFirstContact(peers, now);
   }
 
   deadline({ leader }: Raft): number {
-    let deadline = leader === undefined ? this.#probeAt : Number.POSITIVE_INFINITY;
+    let deadline = Math.min(this.#firstContactDeadline, leader === undefined ? this.#probeAt : Number.POSITIVE_INFINITY);
     for (const { changesAt } of this.#reports.values()) deadline = Math.min(deadline, changesAt);
     return deadline;
   }
@@ -79,6 +84,12 @@ export class ReportedLiveness implements PolledComponent {
   onSilentPeers(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
     const peers = silentPeersFrame.decode(frame)?.peers;
     if (from === raft.leader && peers !== undefined) this.#silent = { peers, term: raft.term, at: now };
+  }
+
+  #checkFirstContact(peers: readonly MemberId[], now: number): void {
+    const deadline = Math.min(this.#firstContactDeadline, now + this.#context.options.electionTimeoutMs);
+    this.hasTriedPeers = now >= deadline || this.alivePeers.length === peers.length;
+    this.#firstContactDeadline = this.hasTriedPeers ? Number.POSITIVE_INFINITY : deadline;
   }
 
   /** Frames can be lost, so a list that is not empty is repeated once per election timeout. A healthy cluster sends nothing. */
