@@ -108,19 +108,24 @@ export class Checkpointer {
     return this.#registry.others.every((other) => other.version > version);
   }
 
-  /** Resolves once a snapshot has all commands, or it has turned out that none can be stored. Never rejects. */
+  /** Resolves once a snapshot has all commands, or warns if it turns out that none can be stored. Never rejects. */
   async flush(): Promise<void> {
     this.#isClosing = true;
     this.notify();
     const revision = Math.max(this.#follower.last.commands, this.#follower.last.milestone);
-    const { manifest } = this.#registry;
+    const { manifest, isRegistered } = this.#registry;
+    const { serving } = this.#follower;
+    if (serving === undefined || !isRegistered) return;
+    const isStored = (): boolean => (this.#registry.manifest?.revision ?? 0) >= revision;
     const isOver = (): boolean =>
-      this.#hasFailedToClose ||
-      this.#follower.serving === undefined ||
-      !this.#registry.isRegistered ||
-      (this.#registry.manifest?.revision ?? 0) >= revision;
+      isStored() || this.#hasFailedToClose || this.#follower.serving === undefined || !this.#registry.isRegistered;
     const timeoutMs = FINAL_LOCK_TIMEOUT_MS + VOTE_TIMEOUT_MS + this.#expectedSnapshotMs(manifest) * 2 + this.#tailWriteMs;
     await this.#runtime.waits.until(isOver, timeoutMs).catch(() => {});
+    if (isStored()) return;
+    this.#runtime.warn(
+      "closed without a snapshot of its last commands, which needs a quorum and free space. " +
+        `Unless another process stores one, the next version needs version ${serving.position.version} as previous`,
+    );
   }
 
   /** The state may have grown by the whole tail. */

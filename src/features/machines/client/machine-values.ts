@@ -122,16 +122,21 @@ export class JsonCopier {
 }
 
 /** Throws TypeError, which names the part that cannot be encoded. */
-export function stringifyValue(value: unknown): string {
+export function stringifyValue(value: unknown, reducers?: Parameters<typeof stringify>[1]): string {
   try {
-    return stringify(value);
+    return stringify(value, reducers);
   } catch (error) {
     throw error instanceof DevalueError ? new TypeError(`${error.message}${error.path && ` at ${error.path}`}`) : error;
   }
 }
 
 export function encodeInput(input: unknown): string {
-  return stringifyValue(copyValue(input, INPUT_DEPTH_MAX));
+  return stringifyValue(copyValue(input, INPUT_DEPTH_MAX), { rejectBuffer });
+}
+
+/** The encoder calls this for every value. A Buffer would arrive as a Uint8Array, whose toString() and slice() differ. */
+function rejectBuffer(value: unknown): undefined {
+  if (Buffer.isBuffer(value)) throw new TypeError("a command cannot receive a Buffer; pass new Uint8Array(buffer)");
 }
 
 export function parseValue(text: string): unknown {

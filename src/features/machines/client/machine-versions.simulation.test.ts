@@ -183,3 +183,22 @@ test("close() with a command in flight leaves nothing that needs the old rules",
   const next = await cluster.engine("n2").machine(ledgerWithFee(2, 2), quiet);
   assert.equal(await next.execute("pay", 8), 980);
 });
+
+test("the last of three busy members to close has no quorum for a snapshot, and warns that its rules are still needed", async (t) => {
+  const warnings: string[] = [];
+  const cluster = await openLedgerCluster(t, { engine: { log: ({ message }) => void warnings.push(message) } });
+  const [first, second, third] = cluster.engines;
+  const machines = await Promise.all(cluster.engines.map((engine) => engine.machine(V1)));
+  const countWarnings = (): number =>
+    warnings.filter((message) => /without a snapshot.*version 1 as previous/.test(message)).length;
+  await payTenTimes(machines[2]!);
+  await first!.close();
+  await machines[1]!.close();
+  await payTenTimes(machines[2]!);
+  await second!.close();
+  assert.equal(countWarnings(), 0);
+  await third!.close();
+  assert.equal(countWarnings(), 1);
+  await crashAll(cluster);
+  await assert.rejects(cluster.engine("n1").machine(ledgerWithFee(2, 2), quiet), { code: "INCOMPATIBLE" });
+});
