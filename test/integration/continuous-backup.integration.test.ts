@@ -158,6 +158,8 @@ test("the CLI lists and verifies a backup, and restores it to a time", async (co
   assert.match((await run([...preview, "--bootstrap", "other=a:1"])).stderr, /does not include this member/);
   const restore = ["snapshot", "restore", from.url, "--data-dir", at("new"), "--to-time", time!.toISOString(), ...key];
   assert.match((await run([...restore, "--dry-run"])).stdout, /would restore 1 keys at revision \d{16} /);
+  const forMembers = await run([...restore, "--dry-run", "--bootstrap", "default=a:1"]);
+  assert.match(forMembers.stdout, /would restore 1 keys at revision \d{16} to .*\n$/);
   assert.equal(existsSync(at("new")), false);
   assert.match(
     (await run(restore)).stdout,

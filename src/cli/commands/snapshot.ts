@@ -170,7 +170,8 @@ async function restoreUrl(
   const outcome = `${dryRun ? "would restore" : "restored"} ${keys} keys at revision ${revision} to ${target.dataDir}\n`;
   const restoreTo = toTime?.toISOString() ?? "TIME";
   const deploy = `deploy with D_ENGINE_RESTORE_TO=${restoreTo}, and stop the old replicas\n`;
-  const next = dryRun || toTime !== undefined ? `replicas with discovery need no directory; for those, ${deploy}` : "";
+  const mayUseDiscovery = target.bootstrap === undefined && (dryRun || toTime !== undefined);
+  const next = mayUseDiscovery ? `replicas with discovery need no directory; for those, ${deploy}` : "";
   return { json: { dataDir: target.dataDir, dryRun, ...restored }, text: plan + outcome + next };
 }
 
