@@ -24,7 +24,7 @@ test("with a leader lost every second for ten minutes, kept-alive leases survive
 });
 
 test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {
-  assert.deepEqual(RESTARTS.leaseGuarantees, { maxLateMs: 3_000, keepAliveHolds: false });
+  assert.deepEqual(RESTARTS.leaseGuarantees, { maxLateMs: 1_000, keepAliveHolds: false });
   for (const seed of seeds(5)) {
     const { faults } = await simulate({ seed, profile: RESTARTS });
     // Faults come at random intervals, about 20 per run.

@@ -191,7 +191,7 @@ export const RESTARTS: SwarmProfile = {
   nodes: 1,
   faults: { kill: 2, close: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 2_000, timeoutMs: 5_000 },
-  leaseGuarantees: { maxLateMs: 3_000, keepAliveHolds: false },
+  leaseGuarantees: { maxLateMs: 1_000, keepAliveHolds: false },
 };
 
 /** The wall clock of a single member keeps stepping, and there is no majority to outvote it. */

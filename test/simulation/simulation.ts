@@ -187,6 +187,7 @@ class Simulation {
       this.#throwUnexpected();
     };
     this.#cluster.onOpened = (node, engine) => {
+      if (plan.nodes === 1) this.#leaseHistory.onStart(scheduler.now);
       if (node.process === undefined) return;
       const workloadNode = { name: node.name, boot: node.boot, process: node.process, client: engine };
       if (this.#queues !== undefined) this.#queues.attach(node.process, engine);

@@ -7,7 +7,8 @@
  *   - All keys of a lease are deleted at one revision. A lease is revoked only on request.
  *
  * Some plans have only faults with a bounded delay. Then an unrenewed lease must also expire on
- * time, and a kept-alive lease must not expire. Each key starts with its lease's unique label.
+ * time, and a kept-alive lease must not expire. A restart extends a lease as docs/concepts/leases.md
+ * describes. Each key starts with its lease's unique label.
  */
 import type { Lease } from "../../../src/client/lease.ts";
 import { CheckFailure, type DataChange, type DataModel } from "./history.ts";
@@ -37,7 +38,7 @@ export interface LeaseRecord {
 
 /** The lease guarantees, beyond safety, that a fault plan leaves intact. */
 export interface LeaseGuarantees {
-  /** How long an unrenewed lease may outlive its TTL. */
+  /** How long an unrenewed lease may outlive its TTL and the extensions for restarts. */
   readonly maxLateMs: number | undefined;
   /** Whether a kept-alive lease must never expire. */
   readonly keepAliveHolds: boolean;
@@ -45,6 +46,8 @@ export interface LeaseGuarantees {
 
 /** Clocks are rounded to whole milliseconds in two places. */
 const ROUNDING_MS = 3;
+/** An outage counts against a lease for up to this share of its TTL. */
+const OUTAGE_TTL_SHARE = 0.1;
 
 export class LeaseHistory {
   readonly records: LeaseRecord[] = [];
@@ -53,6 +56,9 @@ export class LeaseHistory {
   /** The maximum relative difference between the rates of any two clocks. */
   readonly #drift: number;
   readonly #guarantees: LeaseGuarantees;
+  /** Each lasts from the last change or start to the next start. */
+  readonly #outages: { readonly startedAt: number; readonly endedAt: number }[] = [];
+  #lastActiveAt = 0;
 
   constructor(options: { readonly model: DataModel; readonly clockDrift: number; readonly guarantees: LeaseGuarantees }) {
     this.#model = options.model;
@@ -66,8 +72,15 @@ export class LeaseHistory {
     this.#byLabel.set(record.label, record);
   }
 
+  /** Runs when the only member has started. */
+  onStart(now: number): void {
+    this.#outages.push({ startedAt: this.#lastActiveAt, endedAt: now });
+    this.#lastActiveAt = now;
+  }
+
   /** Runs when the first member has applied a change. `now` is the virtual time. */
   onChange(change: DataChange, now: number): void {
+    this.#lastActiveAt = now;
     for (const event of change.events) {
       if (event.kind !== "delete" || event.cause === "request" || !event.key.startsWith(LEASE_PREFIX)) continue;
       const record = this.#byLabel.get(parseLabel(event.key));
@@ -125,7 +138,11 @@ export class LeaseHistory {
     if (maxLateMs === undefined || isKeptAlive || hasIndeterminateRenewal) return;
     if (respondedAt === undefined || attachedAt === undefined || revokeCalledAt !== undefined) return;
     const last = Math.max(respondedAt, ...renewals.map((call) => call + maxLateMs));
-    const latest = last + ttlMs * (1 + this.#drift) + maxLateMs;
+    const renewedAt = Math.max(record.calledAt, ...renewals);
+    let latest = last + ttlMs * (1 + this.#drift) + maxLateMs;
+    for (const outage of this.#outages)
+      if (outage.endedAt > renewedAt && outage.startedAt < latest)
+        latest += Math.max(0, outage.endedAt - outage.startedAt - ttlMs * OUTAGE_TTL_SHARE);
     const endedAt = record.endedAt ?? now;
     if (endedAt > latest)
       this.#fail(record, `lived until ${endedAt}, ${endedAt - latest} ms longer than its TTL and tolerance allow`);
