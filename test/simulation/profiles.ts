@@ -328,7 +328,9 @@ export const THIN_LINKS: SwarmProfile = {
   ...DEFAULT_TIMING,
   faultsMs: 12_000,
   network: { ...CALM, bytesPerMs: 500, distancesMs: [0, 5, 20] },
-  workload: { ...CROWDED, clientsPerNode: 16, thinkMs: 300, writeShare: 1, bigShare: 1, bigBytes: 48_000, timeoutMs: 8_000 },
+  // A compare-and-swap has two values, and takes 192 ms on a link. A follower's write may queue behind 16 of those on its way
+  // to the leader, and behind 48 on its way back, which takes 12.3 s.
+  workload: { ...CROWDED, clientsPerNode: 16, thinkMs: 300, writeShare: 1, bigShare: 1, bigBytes: 48_000, timeoutMs: 12_500 },
   requiresResponses: true,
   progress: {},
 };

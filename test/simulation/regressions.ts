@@ -3,7 +3,7 @@
  * seed may no longer reach its original bug, but it is still run. Each bug also has its own test
  * next to the code.
  */
-import { FULL_MAJORITIES, MEMBERSHIP, IMPOSTORS, QUEUES, RESTARTS } from "./profiles.ts";
+import { FULL_MAJORITIES, MEMBERSHIP, IMPOSTORS, QUEUES, RESTARTS, THIN_LINKS } from "./profiles.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
 
 export interface Regression {
@@ -63,4 +63,5 @@ export const REGRESSIONS: readonly Regression[] = [
     bug: "the simulated operator blamed a transfer to a leader that was deposed while its caller was paused",
   },
   { seed: 1_551_671_490, profile: RESTARTS, bug: "the lease check did not know that a restart extends a lease" },
+  { seed: 1_551_671_496, profile: THIN_LINKS, bug: "the deadline of a write was shorter than the queue that its links allow" },
 ];
