@@ -48,7 +48,7 @@ test(
       PATH: [path.join(home, "global/bin"), PATH].join(path.delimiter),
     };
     const startShell = (command: string): CliProcess =>
-      new CliProcess(context, ["-c", command], { command: ["bash"], cwd, environment, isGroupLeader: true });
+      new CliProcess(context, ["--norc", "-c", command], { command: ["bash"], cwd, environment, isGroupLeader: true });
     /** Runs the command on a pseudo-terminal, where the server prints text instead of JSON. */
     const startInTerminal = (command: string): CliProcess =>
       new CliProcess(context, [command], {

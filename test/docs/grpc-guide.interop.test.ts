@@ -33,8 +33,9 @@ async function follow(context: TestContext, language: string, cwd: string): Prom
     GOFLAGS: GO_RECIPES_GOFLAGS,
     GOPROXY: "off",
   };
+  // If its standard input is a socket, as it is here, a top-level bash reads ~/.bashrc, which may reset the PATH.
   const run = async (script: string): Promise<string> =>
-    (await promisify(execFile)("bash", ["-ec", script], { cwd, env, signal: context.signal })).stdout;
+    (await promisify(execFile)("bash", ["--norc", "-ec", script], { cwd, env, signal: context.signal })).stdout;
   let outputs = 0;
   for (const [, file, kind, code = ""] of text.matchAll(/(?:Save this as `(.+)`:\n\n)?^```(\w+)\n([^]*?)^```$/gm)) {
     if (file !== undefined) writeFileSync(path.join(cwd, file), code.replace("127.0.0.1:2379", address));

@@ -41,7 +41,7 @@ for (const { name, etcd, ctl, utl } of CASES) {
       `set -e; etcdctl() { command ${ctl} "$@"; }; etcdutl() { command ${utl} "$@"; ` +
       `}; d-engine() { "${process.execPath}" "${CLI}" "$@"; }`;
     const sh = async (script: string): Promise<string> =>
-      (await promisify(execFile)("bash", ["-c", `${aliases}\n${script}`], { cwd, env })).stdout;
+      (await promisify(execFile)("bash", ["--norc", "-c", `${aliases}\n${script}`], { cwd, env })).stdout;
     const waitFor = async (script: string): Promise<void> => {
       for (let attempt = 0; (await sh(script).catch(() => undefined)) === undefined; await sleep(200))
         assert.ok(attempt++ < 600, script);
