@@ -86,8 +86,11 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     // The long form covers the replacement of the connections.
     for (const end = performance.now() + (IS_SHORT ? 3_000 : 70_000); performance.now() < end; await sleep(100))
       await pair[0].put("k", "0");
-    // An outbox that has a pool to itself opens its next connection before it closes the last.
-    assert.deepEqual([routes[0]!.peakConnections, routes[1]!.peakConnections], [IS_SHORT ? 3 : 4, 2]);
+    // An outbox that has a pool to itself opens its next connection before it closes the last. That makes four, unless
+    // the bucket is replacing one of its own at that moment.
+    const [withUrl, withPool] = [routes[0]!.peakConnections, routes[1]!.peakConnections];
+    assert.ok(withUrl === 3 || (withUrl === 4 && !IS_SHORT), `${withUrl} connections`);
+    assert.equal(withPool, 2);
 
     const migration = new pg.Client(server.url);
     await migration.connect();
