@@ -90,6 +90,13 @@ const MUTANTS: readonly Mutant[] = [
     scenario: stories.restartKeepsPromise,
   },
   {
+    bug: "the reply to a heartbeat of an earlier term confirms its round",
+    file: "raft.js",
+    find: "from, to, term, round: 0",
+    replacement: "from, to, term, round: message.round ?? 0",
+    scenario: stories.staleRoundConfirmsNothing,
+  },
+  {
     bug: "a follower breaks its promise when the leader appears to be down",
     file: "election-timer.js",
     find: "election.stickyUntil = election.promisedUntil;",

@@ -789,6 +789,7 @@ test("thesis 4.2.2: a member excluded from C_new campaigns while C_new may be un
 test("thesis 6.4.1: the leader lease counts from when the confirmed round was sent", () => stories.leaseFromSendTime());
 test("thesis 6.4.1: a suspend ends the leader lease", () => stories.suspensionEndsLease());
 test("thesis 6.4.1: a restarted follower keeps the promise that a leader lease relies on", () => stories.restartKeepsPromise());
+test("thesis 6.4.1: a heartbeat from before the leader's restart confirms no round", () => stories.staleRoundConfirmsNothing());
 
 test("thesis 6.4.1: an acknowledged leader holds a lease, shortened by the drift allowance", () => {
   const cluster = threeVoters();

@@ -335,7 +335,8 @@ export class Raft {
         return false;
       case "Heartbeat":
       case "InstallSnapshot":
-        this.#state.send({ kind: "HeartbeatReply", from, to, term, round: message.kind === "Heartbeat" ? message.round : 0 });
+        // The sender may have restarted since, and lead the current term with the same round numbers.
+        this.#state.send({ kind: "HeartbeatReply", from, to, term, round: 0 });
         return false;
       default:
         return false;

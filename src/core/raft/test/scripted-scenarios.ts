@@ -284,6 +284,32 @@ export const leaseFromSendTime: ScriptedScenario = (raft) => {
   assert.ok(a.raft.leaseUntil() <= sentAt + 900, `the lease lasts until ${a.raft.leaseUntil()} for a round sent at ${sentAt}`);
 };
 
+/** A leader that has restarted numbers its rounds from the start, so a heartbeat of its earlier term must confirm none. */
+export const staleRoundConfirmsNothing: ScriptedScenario = (raft) => {
+  const cluster = leasedCluster(raft);
+  for (let rounds = 0; rounds < 3; rounds++) {
+    cluster.settle();
+    cluster.advance(100);
+  }
+  const delayed = cluster.messages.find(between("A", "B"));
+  assert.ok(delayed?.kind === "Heartbeat");
+  cluster.drop();
+  cluster.member("A").crash();
+  cluster.member("A").restart();
+  const a = cluster.elect("A");
+  cluster.deliver(delayed);
+  cluster.member("B").persist();
+  const reply = cluster.messages.find(between("B", "A"));
+  assert.ok(reply?.kind === "HeartbeatReply" && a.raft.round < delayed.round);
+  // From now on, nobody hears from A.
+  while (a.raft.round < delayed.round) cluster.advance(100);
+  cluster.drop();
+  const leaseUntil = a.raft.leaseUntil();
+  cluster.deliver(reply);
+  assert.equal(a.raft.role, "leader");
+  assert.equal(a.raft.leaseUntil(), leaseUntil, "a round that nobody has received extends no lease");
+};
+
 /** Raft 6: a configuration whose entry was truncated is no longer in effect. */
 export const configurationRollsBack: ScriptedScenario = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
