@@ -27,6 +27,20 @@ const SECURITY_REVIEW = "A security review";
 export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Storage and replication",
+    bug: "A follower could install a restarted leader's snapshot under the index of an unfinished earlier one, and diverge.",
+    foundBy: "Simulator seed 1925712804",
+    file: "test/simulation/restarted-leader.simulation.test.ts",
+    test: "a follower does not take the chunks of a restarted leader's snapshot for those of its previous one",
+  },
+  {
+    area: "Storage and replication",
+    bug: "A heartbeat that was delayed past its leader's restart could extend that leader's next lease, and so allow a stale read.",
+    foundBy: "A code review",
+    file: "src/core/raft/raft.paper.test.ts",
+    test: "a heartbeat from before the leader's restart confirms no round",
+  },
+  {
+    area: "Storage and replication",
     bug: "A flipped bit in the last log write could lose an acknowledged write.",
     foundBy: BLACK_BOX,
     file: "src/storage/log/wal-recovery.property.test.ts",

@@ -64,4 +64,5 @@ export const REGRESSIONS: readonly Regression[] = [
   },
   { seed: 1_551_671_490, profile: RESTARTS, bug: "the lease check did not know that a restart extends a lease" },
   { seed: 1_551_671_496, profile: THIN_LINKS, bug: "the deadline of a write was shorter than the queue that its links allow" },
+  { seed: 1_925_712_804, bug: "a follower installed a restarted leader's snapshot under the index of its previous one" },
 ];

@@ -52,7 +52,7 @@ export interface ForwardAckFrame {
 
 export interface SnapshotBeginFrame {
   readonly term: number;
-  /** The sender's ID for this transfer. */
+  /** The sender's ID for this transfer, which it does not reuse after a restart. */
   readonly transfer: number;
   /** Size of the state in a store. The frame caps it at 2^32 - 1. */
   readonly storedBytes: number;

@@ -44,6 +44,8 @@ const MAINTENANCE_SLICE_RECORDS = 1_000;
 const LOG_IDLE_MS = 1_000;
 /** On a full disk, a snapshot may take this fraction of the log's reserve, well within the half that is released for it. */
 const FULL_DISK_SNAPSHOT_FRACTION = 1 / 8;
+/** With a boot ID of 32 bits, a transfer's ID remains a safe integer. */
+const TRANSFER_IDS_PER_BOOT = 2 ** 20;
 /** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => undefined, cancel: () => {} };
 
@@ -85,7 +87,8 @@ export class RaftSnapshots implements PolledComponent {
   #request: { readonly maxBytes: number; readonly minReserveBytes: number } | undefined;
   readonly #retention: LogRetention;
   readonly #logLimiter = new LogRateLimiter();
-  #nextTransferId = 1;
+  /** Chunks and acknowledgments name only their transfer, and a follower may still hold one from before this node restarted. */
+  #nextTransferId: number;
   #trimAt = 0;
   /** The log's last index, and since when it has been that. */
   #lastIndex = 0;
@@ -96,7 +99,8 @@ export class RaftSnapshots implements PolledComponent {
   constructor(context: NodeContext, snapshotOptions: RaftSnapshotsOptions) {
     this.#options = snapshotOptions;
     this.#context = context;
-    const { storage, options } = context;
+    const { storage, options, bootId } = context;
+    this.#nextTransferId = bootId * TRANSFER_IDS_PER_BOOT;
     this.lag = new CheckpointLag({
       storage,
       maxProposedBytes: options.maxStoreLagBytes,
