@@ -124,7 +124,9 @@ export class Nemesis<E extends SimNodeClient = Engine> {
     for (const node of this.#cluster.nodes) {
       const state = node.engine?.state;
       if (node.process === undefined) continue;
-      const mayRecover = state?.kind === "failed" && (state.error.code === "DISK_FAILED" || state.error.code === "NO_SPACE");
+      const code = state?.kind === "failed" ? state.error.code : undefined;
+      // A member that finds a corrupt file while it runs replaces itself at its next start.
+      const mayRecover = code === "DISK_FAILED" || code === "NO_SPACE" || (code === "CORRUPT" && this.#plan.replacesLostDisks);
       if (!mayRecover && node.openError === undefined) continue;
       this.#failuresSeenAt.push(this.#cluster.scheduler.now);
       if (EngineError.is(node.openError, "CORRUPT")) continue;
