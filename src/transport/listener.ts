@@ -156,8 +156,9 @@ export class Listener {
     this.#tls = tls;
   }
 
-  closeMember(member: MemberId, reason: string): void {
-    for (const accepted of this.#accepted) if (accepted.member === member) accepted.connection.close(reason);
+  /** Closes the connections of all other members, including those that were admitted and never became peers. */
+  retainMembers(members: ReadonlyMap<MemberId, unknown>): void {
+    for (const { member, connection } of this.#accepted) if (!members.has(member)) connection.close("no longer a peer");
   }
 
   /** Hands the member's connection to its return path, if it has both. Either may come first. */

@@ -542,6 +542,17 @@ test("removing a peer closes both directions, and changing its address redials",
   assert.ok(a.transport.traffic?.().every(({ member }) => member !== b.id));
 });
 
+test("setPeers() disconnects a member that was admitted, but never became a peer", TEST_TIMEOUT, async (t) => {
+  const a = await open(t, 1);
+  const b = await open(t, 2);
+  b.transport.setPeers([a.address]);
+  await b.waitForReport(`up ${a.id}`);
+  a.admit = () => "you are no peer";
+  a.transport.setPeers([]);
+  assert.equal(a.transport.connections.accepted, 0);
+  await b.waitForReport(`down ${a.id}`);
+});
+
 test("a snapshot connection is dialed on demand and closed when idle, without onUp or onDown", TEST_TIMEOUT, async (t) => {
   const clock = new ManualClock();
   const a = await open(t, 1, { clock, limits: { maxIdleIntervals: 3 } });

@@ -185,8 +185,6 @@ export class TcpTransport implements Transport {
       if (addresses.get(id) === peer.address) continue;
       this.#peers.delete(id);
       const reason = addresses.has(id) ? "the peer's address changed" : "no longer a peer";
-      // If only the address has changed, the peer's inbound connections stay open.
-      if (!addresses.has(id)) this.#listener?.closeMember(id, reason);
       const wasUp = pathOf(peer)!.isUp;
       pathOf(peer)!.close(reason);
       if (wasUp && !this.#closed) this.#context.events.onDown(id, reason);
@@ -195,6 +193,8 @@ export class TcpTransport implements Transport {
       // onDown may have reentered setPeers() with a newer list.
       if (this.#generation !== generation) return;
     }
+    // If only its address has changed, a peer's inbound connections stay open.
+    this.#listener?.retainMembers(addresses);
     for (const [id, address] of addresses) {
       if (!this.#peers.has(id)) this.#addPeer(id, address);
     }

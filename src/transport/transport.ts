@@ -102,7 +102,7 @@ export interface TransportEvents {
 
 /** One member's peer connections. The simulator has its own implementation. */
 export interface Transport {
-  /** Sets the members to stay connected to. Connections to removed peers are closed. */
+  /** Sets the members to stay connected to. Connections to and from any other member are closed. */
   setPeers(peers: readonly PeerAddress[]): void;
   /**
    * Sends a frame. Returns false if it was dropped because the connection is down or a limit was

@@ -27,6 +27,13 @@ const SECURITY_REVIEW = "A security review";
 export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Storage and replication",
+    bug: "A removed member that connected just as an election ended stayed connected, and so never learned of its removal.",
+    foundBy: "Simulator seed 1224824707",
+    file: "src/transport/tcp-transport.integration.test.ts",
+    test: "disconnects a member that was admitted, but never became a peer",
+  },
+  {
+    area: "Storage and replication",
     bug: "A follower could install a restarted leader's snapshot under the index of an unfinished earlier one, and diverge.",
     foundBy: "Simulator seed 1925712804",
     file: "test/simulation/restarted-leader.simulation.test.ts",

@@ -3,7 +3,7 @@
  * seed may no longer reach its original bug, but it is still run. Each bug also has its own test
  * next to the code.
  */
-import { FULL_MAJORITIES, MEMBERSHIP, IMPOSTORS, QUEUES, RESTARTS, THIN_LINKS } from "./profiles.ts";
+import { CORRUPTIONS, FULL_MAJORITIES, MEMBERSHIP, IMPOSTORS, QUEUES, REMOVALS, RESTARTS, THIN_LINKS } from "./profiles.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
 
 export interface Regression {
@@ -65,4 +65,14 @@ export const REGRESSIONS: readonly Regression[] = [
   { seed: 1_551_671_490, profile: RESTARTS, bug: "the lease check did not know that a restart extends a lease" },
   { seed: 1_551_671_496, profile: THIN_LINKS, bug: "the deadline of a write was shorter than the queue that its links allow" },
   { seed: 1_925_712_804, bug: "a follower installed a restarted leader's snapshot under the index of its previous one" },
+  {
+    seed: 1_224_824_663,
+    profile: CORRUPTIONS,
+    bug: "the simulated operator did not restart a member that found a corrupt file after it had started",
+  },
+  {
+    seed: 1_224_824_707,
+    profile: REMOVALS,
+    bug: "a removed member never learned of its removal, because it had connected just before an election",
+  },
 ];

@@ -187,3 +187,18 @@ test("frames wait for a stopped receiver, and a reset loses in-flight frames", a
   await scheduler.advance(200);
   assert.deepEqual(a.events, ["up b", "down b", "up b"]);
 });
+
+test("setPeers() disconnects an admitted member that is no peer, even during its handshake", async () => {
+  for (const isEstablished of [false, true]) {
+    const { scheduler, open } = createNetwork();
+    const a = open("a");
+    const b = open("b");
+    let isAdmitted = false;
+    Object.defineProperty(b, "rejection", { get: () => (isAdmitted ? "no peer" : void (isAdmitted = true)) });
+    a.transport.setPeers([{ id: "b", address: "b:1" }]);
+    for (let step = 0; step < 1_000; step++) if (!isAdmitted || isEstablished) await scheduler.advance(0.01);
+    b.transport.setPeers([]);
+    await scheduler.advance(1_000);
+    assert.deepEqual(a.events, [...(isEstablished ? ["up b", "down b"] : []), "refused b: no peer"]);
+  }
+});

@@ -158,6 +158,12 @@ export interface SimPeerConnection {
   busyUntil: number;
 }
 
+interface AcceptedConnection {
+  readonly dialer: SimEndpoint;
+  readonly memberId: string;
+  readonly generation: number;
+}
+
 /** One process's transport. */
 export class SimEndpoint implements Transport {
   readonly listening: string;
@@ -170,6 +176,8 @@ export class SimEndpoint implements Transport {
   protected readonly events: TransportEvents;
   readonly #hints: SimEndpointOptions["hints"];
   #connections = new Map<string, SimPeerConnection>();
+  /** Other members' connections to this one, from the moment of their admission. */
+  readonly #accepted = new Map<SimPeerConnection, AcceptedConnection>();
   /** Callbacks of the members that are connected to this endpoint. */
   readonly #exitListeners: (() => void)[] = [];
   #closed = false;
@@ -218,10 +226,14 @@ export class SimEndpoint implements Transport {
     }
     const dropped = [...this.#connections.values()].filter((connection) => connections.get(connection.peer.id) !== connection);
     this.#connections = connections;
-    for (const connection of dropped) {
-      this.#disconnect(connection, "no longer a peer");
-      const remote = connection.peer.address === "" ? connection.remote : this.#network.endpointAt(connection.peer.address);
-      remote?.resetTo(this.machineName);
+    for (const connection of dropped) this.#disconnect(connection, "no longer a peer");
+    for (const [connection, { dialer, memberId, generation }] of this.#accepted) {
+      const isOpen = connection.generation === generation && dialer.isOpen;
+      if (isOpen && connections.has(memberId)) continue;
+      this.#accepted.delete(connection);
+      if (!isOpen) continue;
+      if (connection.state === "dialing") dialer.#redial(connection);
+      else dialer.#reset(connection);
     }
   }
 
@@ -310,10 +322,13 @@ export class SimEndpoint implements Transport {
   /** @internal */
   resetTo(machineName: string): void {
     for (const connection of this.#connections.values()) {
-      if (connection.state !== "up" || connection.remote?.machineName !== machineName) continue;
-      this.#network.counts.resets++;
-      this.#dropAfter(connection, SIM_RESET_DELAY_MS * this.#random.fraction(), "connection reset");
+      if (connection.state === "up" && connection.remote?.machineName === machineName) this.#reset(connection);
     }
+  }
+
+  #reset(connection: SimPeerConnection): void {
+    this.#network.counts.resets++;
+    this.#dropAfter(connection, SIM_RESET_DELAY_MS * this.#random.fraction(), "connection reset");
   }
 
   #transmit(connection: SimPeerConnection, lane: Lane, bytes: Uint8Array, faults: LinkFaults, isCounted: boolean): void {
@@ -413,7 +428,12 @@ export class SimEndpoint implements Transport {
       if (!remote.isOpen) return;
       const rejection = remote.events.admit(hello);
       const remoteHello = remote.#hello();
-      if (rejection === undefined) remote.#onAccepted(hello);
+      if (rejection === undefined) {
+        // A dial that has timed out must not replace the record of a later one.
+        if (connection.generation === generation)
+          remote.#accepted.set(connection, { dialer: this, memberId: hello.memberId, generation });
+        remote.#onAccepted(hello);
+      }
       // One round trip for TCP's handshake, and one for ours.
       this.process.deliverAfter(this.delay() + 2 * this.#minRoundTripMs(remote), () => {
         if (connection.generation !== generation || !this.isOpen) return;
