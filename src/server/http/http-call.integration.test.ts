@@ -1,7 +1,14 @@
 import assert from "node:assert/strict";
-import { connect } from "node:net";
-import { test } from "node:test";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { connect, type AddressInfo } from "node:net";
+import { test, type TestContext } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { startServed } from "../test/wire.ts";
+import { BodyBudget } from "./body-budget.ts";
+import { JSON_TYPE, readHttp1Request } from "./http-call.ts";
+import { toJsonBytes } from "./json-bytes.ts";
+import { ResponseBacklogBudget } from "./response-backlog.ts";
 
 test("each message of a gateway's stream is one HTTP chunk, even if several are written at once", async (context) => {
   const { engine, address } = await startServed(context);
@@ -16,4 +23,38 @@ test("each message of a gateway's stream is one HTTP chunk, even if several are 
     chunks.map((chunk) => chunk.trimEnd().split("\n").length),
     [1, 1],
   );
+});
+
+/** Requests a response that exceeds the buffers of its sockets, and resolves once its headers have arrived. */
+async function requestLargeJson(context: TestContext) {
+  const text = "x".repeat(20 << 20);
+  const json = toJsonBytes((embed) => JSON.stringify(embed(Buffer.from(text), "utf8")));
+  const memory = { bodies: new BodyBudget(1_024, 1_024), responses: new ResponseBacklogBudget(2 * json.length) };
+  let closed: Promise<unknown> | undefined;
+  const server = createServer((request, response) => {
+    closed = once(response, "close");
+    readHttp1Request(request, response, memory, (call) => call.respond(200, JSON_TYPE, json));
+  });
+  context.after(() => server.close().closeAllConnections());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const response = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  await setImmediate();
+  assert.notEqual(json.length, 0, "the socket still reads it");
+  return { text, json, response, closed };
+}
+
+const CAN_FREE_BUFFERS = "transfer" in ArrayBuffer.prototype;
+
+test("a large JSON response is freed once its client has read it", async (context) => {
+  const { text, json, response, closed } = await requestLargeJson(context);
+  assert.ok((await response.json()) === text);
+  await closed;
+  assert.equal(json.length === 0, CAN_FREE_BUFFERS);
+});
+
+test("a large JSON response is freed once its client has disconnected", async (context) => {
+  const { json, response, closed } = await requestLargeJson(context);
+  await response.body!.cancel();
+  await closed;
+  assert.equal(json.length === 0, CAN_FREE_BUFFERS);
 });

@@ -210,6 +210,8 @@ class Http1Call extends Http1Head implements HttpCall {
     this.#backlog.add(bytes.length);
     this.#response.writeHead(status, { ...headers, "content-length": String(bytes.length) });
     this.#response.end(this.method === "HEAD" ? undefined : bytes);
+    // A response closes once it has been sent, or after its socket has closed.
+    this.#response.once("close", () => freeSentJson(bytes));
   }
 
   writeHead(status: number, headers: Readonly<Record<string, string>>): void {

@@ -56,8 +56,8 @@ export function toJsonBytes(stringify: (embed: EmbedBytes) => string): Uint8Arra
 }
 
 /**
- * Frees `bytes` if they came from toJsonBytes(). Call it from the callback of their write, which tells us that Node.js no longer
- * reads them. That is not certain after an error, or in another runtime.
+ * Frees `bytes` if they came from toJsonBytes(). Call it from the callback of their write, or once their response has closed.
+ * Both tell us that Node.js no longer reads them. That is not certain after a failed write, or in another runtime.
  */
 export function freeSentJson(bytes: Uint8Array, error?: Error | null): void {
   if (!error && RUNTIME === "Node.js" && outputs.has(bytes.buffer)) freeBuffer(bytes);
