@@ -27,6 +27,13 @@ const SECURITY_REVIEW = "A security review";
 export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Storage and replication",
+    bug: "A member that waited for its cluster could add up the rejections of two unrelated processes at different times, and fail.",
+    foundBy: "Simulator seed 1852740051",
+    file: "test/simulation/bootstrap.simulation.test.ts",
+    test: "a member waiting for its cluster does not add an impostor's rejection to that of one that has just left",
+  },
+  {
+    area: "Storage and replication",
     bug: "A removed member that connected just as an election ended stayed connected, and so never learned of its removal.",
     foundBy: "Simulator seed 1224824707",
     file: "src/transport/tcp-transport.integration.test.ts",

@@ -158,6 +158,18 @@ test("a member waiting for its cluster does not fail if impostors respond for on
   for (const { engine } of cluster.nodes) assert.equal(engine?.state.kind, "ready");
 });
 
+test("a member waiting for its cluster does not add an impostor's rejection to that of one that has just left", async () => {
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+  const [first, second, waiting] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
+  cluster.start(waiting);
+  for (const absent of [first, second, first]) {
+    cluster.setImpostor(absent, REJECTION);
+    await cluster.scheduler.advance(6_000);
+    cluster.setImpostor(absent, undefined);
+    assert.equal(waiting.engine?.state.kind, "starting");
+  }
+});
+
 test("a member with a log does not fail even if impostors respond for all other members", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, survivor] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];

@@ -109,6 +109,8 @@ interface BootstrapPeer {
   lastRequest: BootstrapRequest | undefined;
   /** The kind of the member's last response. Undefined if there was none, and `problem` says why. */
   lastResponse: BootstrapResponse["kind"] | undefined;
+  /** If the last response was a rejection: when the first in a row arrived, and when the last one was requested. */
+  rejected: { readonly since: number; readonly until: number } | undefined;
   /** Since when the member has continuously reported a cluster with a leader. */
   hasLeaderSince: number | undefined;
   problem: string;
@@ -140,6 +142,7 @@ export class ClusterBootstrap {
         ...member,
         lastRequest: undefined,
         lastResponse: undefined,
+        rejected: undefined,
         hasLeaderSince: undefined,
         problem: "",
         isPolling: false,
@@ -239,14 +242,16 @@ export class ClusterBootstrap {
     if (this.isSaving) return this.#schedulePoll(peer);
     peer.isPolling = true;
     peer.needsRepoll = false;
+    const { clock } = this.#options;
+    const sentAt = clock.now();
     this.#options.sendRequest(peer, encodeBootstrapRequest(this.#createRequest()), (bytes, problem) => {
       peer.isPolling = false;
       peer.problem = problem;
       if (this.#isClosed) return;
       const response = bytes === undefined ? undefined : decodeBootstrapResponse(bytes);
       peer.lastResponse = response?.kind;
-      peer.hasLeaderSince =
-        response?.kind === "lost" && response.hasLeader ? (peer.hasLeaderSince ?? this.#options.clock.now()) : undefined;
+      peer.rejected = response?.kind === "lost" ? { since: peer.rejected?.since ?? clock.now(), until: sentAt } : undefined;
+      peer.hasLeaderSince = response?.kind === "lost" && response.hasLeader ? (peer.hasLeaderSince ?? clock.now()) : undefined;
       if (response !== undefined && !this.isSaving) this.#onResponse(peer, response);
       if (peer.needsRepoll) this.#poll(peer);
       else if (!this.#isClosed) this.#schedulePoll(peer);
@@ -276,12 +281,19 @@ export class ClusterBootstrap {
         // Any process may be listening at the address of a member that is down, so one rejection
         // proves little, and only concurrent rejections count. One suffices, however, if a quorum
         // of the current members backs it, since many members of the list may have left.
-        const rejections = this.#peers.filter(({ lastResponse }) => lastResponse === "lost").length;
+        const rejections = this.#countConcurrentRejections();
         const hasLeaderMs = this.#options.clock.now() - (peer.hasLeaderSince ?? Number.POSITIVE_INFINITY);
         const hasLeader = hasLeaderMs >= BOOTSTRAP_LEADER_PROOF_TIMEOUTS * this.#options.electionTimeoutMs;
         if (hasLeader || 2 * rejections > this.#peers.length + 1) this.#options.onLost(response.reason);
       }
     }
+  }
+
+  /** A member's last response may be old, so it counts only if it was requested after all of them had begun to reject. */
+  #countConcurrentRejections(): number {
+    const periods = this.#peers.flatMap(({ rejected }) => rejected ?? []);
+    const latestStart = Math.max(...periods.map(({ since }) => since));
+    return periods.filter(({ until }) => until >= latestStart).length;
   }
 
   /** Coordinator only. Proposes or activates the cluster as soon as all others are ready. */
