@@ -23,4 +23,6 @@ export interface Method<Request, Response, Kind extends MethodKind = MethodKind>
   readonly decodeResponse: (bytes: Uint8Array) => Response;
   /** Called with the length of each message that the handler encoded itself (`sendParts`). */
   readonly onEncoded?: (bytes: number) => void;
+  /** Called with a unary response that was dropped before any socket saw it, for example because the send queue was full. */
+  onDropped?(response: Response): void;
 }

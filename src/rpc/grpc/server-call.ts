@@ -338,6 +338,7 @@ export class ServerCall
       if (value instanceof LongMessage) return this.#respondLong(value);
       this.#onHandlerEnd();
       this.send(value);
+      if (this.#stream.isClosed) this.#registration.method.onDropped?.(value);
       this.end();
     } else if (this.#returnedPromise) {
       this.#onHandlerEnd();

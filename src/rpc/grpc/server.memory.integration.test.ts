@@ -38,6 +38,20 @@ test("a handler that ignores backpressure has its call fail at maxSendQueueBytes
   peer.destroy();
 });
 
+test("a method is told of each unary response that exceeds the send queue, and of no other", async (context) => {
+  const { port, server } = await startServer(context, { limits: { maxSendQueueBytes: 1_000_000 } });
+  const [queued, rejected] = [new Uint8Array(2_000_000), new Uint8Array(100_000)];
+  const responses = [queued, rejected];
+  const dropped: Uint8Array[] = [];
+  server.add({ ...Echo, path: "/test.Raw/Large", onDropped: (response) => dropped.push(response) }, () => responses.shift()!);
+  const peer = await RawPeer.connect(port);
+  peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)));
+  for (const id of [1, 3]) peer.send(openStream(peer, "Large", id), frame(data, END_STREAM, id, grpcMessage(EMPTY)));
+  assert.equal(await peer.resetCode(3), Http2ErrorCode.ENHANCE_YOUR_CALM);
+  assert.ok(dropped.length === 1 && dropped[0] === rejected);
+  peer.destroy();
+});
+
 test("a message above maxMessageBytes fails its call as soon as its length is read", async (context) => {
   const { port } = await startServer(context, { maxMessageBytes: 1000 });
   const peer = await RawPeer.connect(port);

@@ -11,6 +11,7 @@ import type {
   MethodKind,
   ResponseStream,
 } from "../../rpc/index.ts";
+import { freeBuffer } from "../../host/memory/free-buffer.ts";
 import { etcdError } from "./etcd-errors.ts";
 import { decodePutRequest, decodeRangeRequest } from "../../wire/codec/fast-decoders.ts";
 import { decodeProto, encodeProto, maxRequestFields } from "../../wire/codec/message-codec.ts";
@@ -75,6 +76,9 @@ export function serverMethod(path: string, [kind, request, response]: MethodRow)
     },
     encodeResponse: (message) => (message instanceof Uint8Array ? message : encodeProto(response, message)),
     decodeResponse: (bytes) => decodeProto(response, bytes) as MessageInit<MessageName>,
+    onDropped: (message) => {
+      if (message instanceof Uint8Array) freeBuffer(message);
+    },
   };
 }
 
