@@ -162,9 +162,11 @@ test("a member waiting for its cluster does not add an impostor's rejection to t
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, waiting] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
   cluster.start(waiting);
-  for (const absent of [first, second, first]) {
+  for (let turn = 0; turn < 20; turn++) {
+    const absent = turn % 2 === 0 ? first : second;
     cluster.setImpostor(absent, REJECTION);
-    await cluster.scheduler.advance(6_000);
+    // The switch falls at varying points between two polls.
+    await cluster.scheduler.advance(6_130);
     cluster.setImpostor(absent, undefined);
     assert.equal(waiting.engine?.state.kind, "starting");
   }
