@@ -107,7 +107,9 @@ export class Operator {
     const elected = [...this.#leaders].slice(electionsBefore).filter(([, leader]) => leader.startsWith(`${target?.name}#`));
     const targetTerms = [...elected.map(([term]) => term), ...(before !== undefined && before.id === to ? [before.term] : [])];
     const wasSucceeded = targetTerms.some((term) => term < (after?.term ?? Number.POSITIVE_INFINITY));
-    const hasMoved = to === undefined ? after?.term !== before?.term : after?.id === to || wasSucceeded;
+    // The caller may know no leader at either time, if the next transfer has begun by the time that it learns of its own.
+    const hasChanged = (before ?? after) === undefined ? this.#leaders.size > electionsBefore : after?.term !== before?.term;
+    const hasMoved = to === undefined ? hasChanged : after?.id === to || wasSucceeded;
     if (!hasMoved)
       throw new CheckFailure(
         "leadership transfer",

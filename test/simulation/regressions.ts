@@ -75,4 +75,6 @@ export const REGRESSIONS: readonly Regression[] = [
     profile: REMOVALS,
     bug: "a removed member never learned of its removal, because it had connected just before an election",
   },
+  { seed: 1_852_740_051, bug: "a member took itself for wiped after two impostors had rejected it, seconds apart" },
+  { seed: 1_929_815_128, bug: "the simulated operator blamed a transfer that succeeded just before the next one began" },
 ];
