@@ -66,6 +66,8 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
         rmSync(file(name), { recursive: true, force: true });
       const addresses = Object.values(await freeAddresses(["a", "b", "c"]));
       const application = start(context, command, "application.mjs", scenario, ...addresses);
+      // Unlike the test's timeout, this one reports the output, and tells a stalled scenario from a process that does not exit.
+      await application.waitForOutput(/^passed$/m, options.timeout - 30_000);
       assert.equal(await application.exited, 0, application.stderr);
       assert.deepEqual([application.stdout, application.stderr.replace(/^d-engine: created a store.*\n/, "")], ["passed\n", ""]);
     });

@@ -182,10 +182,12 @@ test("the commands for keys, leases and features work", OPTIONS, async (t) => {
   const candidate = start(t, "elect leader me", variables);
   await candidate.waitForOutput(/me/);
   await stop(candidate);
+  // Its exit status says whether the cluster is fast enough, which depends on the machine's load.
+  await start(t, "check perf --seconds 1 --clients 1", variables).waitForOutput(/writes per second.*; 0 failed\n/);
   for (const line of [
     ...["watch a --rev 1 --count 1", "history a", "revert --prefix a --to 1 --yes", "put b 1", "tree", "search b", "delete b"],
     ...["lease grant 600 --id 7", "lease get 7", "lease list", "lease keep-alive 7 --once", "lease revoke 7"],
-    ...["status", "doctor", "event list", "completion bash", "check perf --seconds 1 --clients 1"],
+    ...["status", "doctor", "event list", "completion bash"],
     ...["lock-holder list", `lock-holder release held --fencing-token ${lock.token}`],
     ...["semaphore list", `semaphore release slots --fencing-token ${permit.token}`],
     ...["schedule list", ...["run", "list-runs", "pause", "resume"].map((verb) => `schedule ${verb} nightly`)],
