@@ -3,6 +3,7 @@
 import { hostname } from "node:os";
 import { createBufferCollector } from "../host/memory/buffer-collector.ts";
 import { createNodeClock, kernelBootId, monotonicOrigin } from "../host/time/node-clock.ts";
+import { RUNTIME } from "../host/node-runtime.ts";
 import { readHostsFile } from "../host/network/node-hosts-file.ts";
 import { machineAddresses } from "../host/network/node-listener.ts";
 import { countOpenFiles, maxOpenFiles } from "../host/files/node-open-files.ts";
@@ -54,7 +55,8 @@ function createEnvironment(options: NodeOptions, openDisk: (options: DiskOptions
   const random = createNodeRandom();
   return {
     clock,
-    clockOrigin: monotonicOrigin(),
+    // On other runtimes, the clock's origin follows the wall clock, which may have been set since the last process.
+    ...(RUNTIME === "Node.js" ? { clockOrigin: monotonicOrigin() } : {}),
     random,
     machineAddresses,
     onQuotaNeeded: createNeededQuotaWriter(options),

@@ -27,6 +27,13 @@ const SECURITY_REVIEW = "A security review";
 export const TRACK_RECORD: readonly Bug[] = [
   {
     area: "Storage and replication",
+    bug: "On Bun and Deno, each thread had its own clock, so a leader whose backup thread started late never got its cluster lease.",
+    foundBy: "The interop tier on a busy machine",
+    file: "test/interop/runtimes.interop.test.ts",
+    test: "all threads share the origin of the monotonic clock",
+  },
+  {
+    area: "Storage and replication",
     bug: "A member that waited for its cluster could add up the rejections of two unrelated processes at different times, and fail.",
     foundBy: "Simulator seed 1852740051",
     file: "test/simulation/bootstrap.simulation.test.ts",

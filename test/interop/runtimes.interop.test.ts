@@ -5,6 +5,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { revocationList } from "../../src/cli/test/revocation-list.ts";
+import { compiledPath } from "../support/paths.ts";
 import { install, runNode } from "../support/toolchain.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
@@ -72,6 +73,11 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
       assert.deepEqual([application.stdout, application.stderr.replace(/^d-engine: created a store.*\n/, "")], ["passed\n", ""]);
     });
   }
+
+  test(`on ${runtime}, all threads share the origin of the monotonic clock`, options, async (context) => {
+    const program = start(context, command, compiledPath("test/interop/thread-clocks-process.ts"));
+    assert.equal(await program.exited, 0, program.stderr);
+  });
 
   test(
     `on ${runtime}, a second process shares the directory, and takes over when the first is killed`,

@@ -1,7 +1,6 @@
 /**
- * The real clock, built on `process.hrtime`, `Date.now` and event-loop timers. `process.hrtime` has
- * the same origin in all threads and takes about 50 ns. `performance.now` is unsuitable because its
- * origin is per thread.
+ * The real clock, built on `process.hrtime`, `Date.now` and event-loop timers. `process.hrtime` takes
+ * about 50 ns. `performance.now` is unsuitable because other processes do not share its origin.
  */
 import { readFileSync } from "node:fs";
 import { hostname, uptime } from "node:os";
@@ -9,7 +8,7 @@ import { performance } from "node:perf_hooks";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 import { bestEffort } from "../best-effort.ts";
 import { UPTIME_REFRESH_MS } from "../limits.ts";
-import { monotonicMs, realTime } from "./node-timers.ts";
+import { hrtimeMs, monotonicMs, realTime } from "./node-timers.ts";
 
 /**
  * Uptime is also reread when the wall clock shifts this much relative to the monotonic clock, which
@@ -50,7 +49,7 @@ export function createNodeClock(): Clock {
  */
 export function monotonicOrigin(): string {
   const bootId = kernelBootId();
-  if (bootId === "") return `${hostname().replace(/[^ -~]/g, "?")} ${Math.round((realTime.wallNow() - monotonicMs()) / 1_000)}`;
+  if (bootId === "") return `${hostname().replace(/[^ -~]/g, "?")} ${Math.round((realTime.wallNow() - hrtimeMs()) / 1_000)}`;
   // In a container, the monotonic clock may have a fixed offset from the host's.
   const offset = /monotonic\s+(-?\d+)\s+(\d+)/.exec(readSystemFile("/proc/self/timens_offsets"));
   return `${bootId} ${offset?.[1] ?? 0} ${offset?.[2] ?? 0}`;
@@ -58,7 +57,7 @@ export function monotonicOrigin(): string {
 
 /** Identifies this machine's wall clock until it is stepped by a second or more, or the machine restarts. */
 export function wallClockId(): string {
-  return `${monotonicOrigin()} ${Math.round((realTime.wallNow() - monotonicMs()) / 1_000)}`;
+  return `${monotonicOrigin()} ${Math.round((realTime.wallNow() - hrtimeMs()) / 1_000)}`;
 }
 
 /** Returns an ID that all processes on this kernel share, even across containers, or "" if the OS has none. */

@@ -4,6 +4,7 @@
  */
 import { setImmediate } from "node:timers";
 import { runInThisContext } from "node:vm";
+import { RUNTIME } from "../node-runtime.ts";
 
 /** Jest runs modules in a context of their own, whose timers may already be fake when this one loads. */
 const root = runInThisContext("globalThis") as typeof globalThis;
@@ -38,8 +39,16 @@ export function sleepInRealTime(ms: number): Promise<void> {
   return new Promise((resolve) => realTime.setTimeout(resolve, ms));
 }
 
-/** Returns milliseconds on the monotonic clock, whose origin is the same in all threads. */
-export function monotonicMs(): number {
+/** Returns `process.hrtime` in milliseconds. Node.js counts it from the last boot, but Bun and Deno from the thread's start. */
+export function hrtimeMs(): number {
   const time = realTime.hrtime();
   return time[0] * 1000 + time[1] / 1e6;
+}
+
+/** On Bun and Deno, the wall clock is all that threads share, so each aligns its monotonic clock with it once. */
+const THREAD_OFFSET_MS = RUNTIME === "Node.js" ? 0 : realTime.wallNow() - hrtimeMs();
+
+/** Returns milliseconds on the monotonic clock, whose origin is the same in all threads. */
+export function monotonicMs(): number {
+  return THREAD_OFFSET_MS + hrtimeMs();
 }
