@@ -85,7 +85,7 @@ const CHUNKS = {
     "host/node-random",
     "host/node-runtime",
     "host/telemetry/log-rate-limiter",
-    "host/threads/node-compile-cache",
+    "host/threads/node-thread-environment",
     "protocol/call-table",
     "protocol/limits",
     "thread-files",

@@ -1,7 +1,7 @@
 /** Starts the lease renewal thread of a remote client or an attached engine (lease-worker.ts). */
 // oxlint-disable-next-line no-restricted-imports -- this file starts the thread
 import { Worker } from "node:worker_threads";
-import { threadEnvironment } from "../host/threads/node-compile-cache.ts";
+import { threadEnvironment } from "../host/threads/node-thread-environment.ts";
 import { checkThreadFile, leaseThreadFile } from "../thread-files.ts";
 import { VERSION } from "../version.ts";
 import type { LeaseWorkerEvent, LeaseWorkerMessage, LeaseWorkerData } from "./lease-worker.ts";

@@ -30,7 +30,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     bug: "On Bun and Deno, each thread had its own clock, so a leader whose backup thread started late never got its cluster lease.",
     foundBy: "The interop tier on a busy machine",
     file: "test/interop/runtimes.interop.test.ts",
-    test: "all threads share the origin of the monotonic clock",
+    test: "threads share one monotonic clock, even after a step of the wall clock",
   },
   {
     area: "Storage and replication",

@@ -74,7 +74,7 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
     });
   }
 
-  test(`on ${runtime}, all threads share the origin of the monotonic clock`, options, async (context) => {
+  test(`on ${runtime}, threads share one monotonic clock, even after a step of the wall clock`, options, async (context) => {
     const program = start(context, command, compiledPath("test/interop/thread-clocks-process.ts"));
     assert.equal(await program.exited, 0, program.stderr);
   });

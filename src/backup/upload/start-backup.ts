@@ -4,7 +4,7 @@ import type { CallSender } from "../../client/calls/call-sender.ts";
 import type { LogRecord } from "../../client/settings.ts";
 import { asEngineError, messageOf, toWire } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/time/clock.ts";
-import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
+import { threadEnvironment } from "../../host/threads/node-thread-environment.ts";
 import { unencryptedBackupWarning } from "../../protocol/backup-messages.ts";
 import type { NodePort } from "../../protocol/messages.ts";
 import { backupThreadFile, checkThreadFile, hasThreadFile } from "../../thread-files.ts";

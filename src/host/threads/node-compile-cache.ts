@@ -11,8 +11,8 @@ interface CompileCache {
 
 const compileCache = (): CompileCache => process.getBuiltinModule("node:module") as CompileCache;
 
-/** Returns the environment for a new thread. It has none of the application's variables, which could load instrumentation. */
-export function threadEnvironment(): Record<string, string> {
+/** Returns the variables that make a new thread use this thread's cache. */
+export function compileCacheEnvironment(): Record<string, string> {
   const directory = compileCache().getCompileCacheDir?.();
   // oxlint-disable-next-line node/no-process-env -- Node appends its version to the directory that it reports
   return directory === undefined ? {} : { NODE_COMPILE_CACHE: process.env["NODE_COMPILE_CACHE"] ?? directory };

@@ -4,6 +4,7 @@
  */
 import { setImmediate } from "node:timers";
 import { runInThisContext } from "node:vm";
+import { bestEffort } from "../best-effort.ts";
 import { RUNTIME } from "../node-runtime.ts";
 
 /** Jest runs modules in a context of their own, whose timers may already be fake when this one loads. */
@@ -45,8 +46,23 @@ export function hrtimeMs(): number {
   return time[0] * 1000 + time[1] / 1e6;
 }
 
-/** On Bun and Deno, the wall clock is all that threads share, so each aligns its monotonic clock with it once. */
-const THREAD_OFFSET_MS = RUNTIME === "Node.js" ? 0 : realTime.wallNow() - hrtimeMs();
+/** Tells a new thread how far the wall clock is ahead of its parent's monotonic clock, in milliseconds. */
+const WALL_CLOCK_OFFSET_VARIABLE = "DENGINE_WALL_CLOCK_OFFSET_MS";
+
+/** On Bun and Deno, the wall clock is all that threads share, so each uses it once to align with its parent's clock. */
+function alignWithParent(): number {
+  const { isMainThread } = process.getBuiltinModule("node:worker_threads");
+  // oxlint-disable-next-line node/no-process-env -- see clockEnvironment(); Deno may deny access
+  const parentOffsetMs = isMainThread ? 0 : Number(bestEffort(() => process.env[WALL_CLOCK_OFFSET_VARIABLE]) ?? 0);
+  return realTime.wallNow() - parentOffsetMs - hrtimeMs();
+}
+
+const THREAD_OFFSET_MS = RUNTIME === "Node.js" ? 0 : alignWithParent();
+
+/** Returns the variables that give a new thread this thread's monotonic time, even if the wall clock has been stepped. */
+export function clockEnvironment(): Record<string, string> {
+  return RUNTIME === "Node.js" ? {} : { [WALL_CLOCK_OFFSET_VARIABLE]: String(realTime.wallNow() - monotonicMs()) };
+}
 
 /** Returns milliseconds on the monotonic clock, whose origin is the same in all threads. */
 export function monotonicMs(): number {

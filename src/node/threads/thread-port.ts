@@ -6,7 +6,7 @@
 import { extname } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
 import { EXIT_WAIT_MS_MAX, type Exit, type ExitSteps } from "../../host/process/node-exit.ts";
-import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
+import { threadEnvironment } from "../../host/threads/node-thread-environment.ts";
 import { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import { getTransferList } from "./attached-port.ts";
 import type { FromNode, NodePort, ToNode } from "../../protocol/messages.ts";

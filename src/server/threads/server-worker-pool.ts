@@ -3,7 +3,7 @@
  * certificates, restarts any that exit unexpectedly, and closes them. All listen on the same ports,
  * and the kernel distributes the connections.
  */
-import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
+import { threadEnvironment } from "../../host/threads/node-thread-environment.ts";
 import { TIMER_MS_MAX, raceTimer } from "../../host/time/clock.ts";
 import { Worker } from "node:worker_threads";
 import { createEngineHandle, getHandleTransferList, type EngineHandle } from "../../engine/attached-engine.ts";

@@ -3,7 +3,7 @@
  * thread. The directory is locked first and unlocked last.
  */
 import { MessageChannel, Worker } from "node:worker_threads";
-import { threadEnvironment } from "../../host/threads/node-compile-cache.ts";
+import { threadEnvironment } from "../../host/threads/node-thread-environment.ts";
 import { StandbyThread } from "../../host/threads/node-standby-thread.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { FileSystem } from "../../host/files/file-system.ts";
