@@ -328,6 +328,8 @@ test("an added member is claimed by the first node to join from its address, and
   const second = twins.filter(({ memberId }) => memberId === added.id);
   assert.equal(second.length, 1);
   assert.equal(members.find(({ id }) => id === added.id)?.name, second[0]!.name);
+  // The leader can report the promotion before the member has caught up with its commit.
+  await second[0]!.waitReady();
   assert.equal(twins.filter(({ state }) => state.kind === "starting").length, 1);
   assert.equal((await second[0]!.get("k"))?.text(), "v");
 
