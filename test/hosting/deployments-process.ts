@@ -36,7 +36,9 @@ export interface Outcome {
 const OVERLAP_MS_MAX = 2_000;
 const READY_MS_MAX = 120_000;
 const RESUME_MS_MAX = 45_000;
-const AFTER_CRASH = /earlier migrations|not joined its cluster yet|waiting for a cluster|"warn".*fenced a cluster|will rejoin/;
+/** A worker that joins a bad release before it crashes must then leave that cluster, and keeps its files. */
+const AFTER_CRASH =
+  /earlier migrations|not joined its cluster yet|waiting for a cluster|"warn".*(?:fenced a|of an abandoned) cluster|will rejoin/;
 /** It opens the engine, records a migration, and dies without any cleanup. */
 const BAD_RELEASE = `import { writeSync } from "node:fs";
 import { engine } from "./engine.js";
