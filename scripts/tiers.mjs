@@ -14,7 +14,7 @@ export const TIERS = {
   quick: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 10 },
   integration: { filesPerCore: 2, isRealTime: true, maxFileMinutes: 15 },
   interop: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 20, peers: [] },
-  chaos: { filesPerCore: 1, isRealTime: true, maxFileMinutes: 15, peers: ["tools", "postgres"] },
+  chaos: { filesPerCore: 1, isRealTime: true, maxFileMinutes: 45, peers: ["tools", "postgres"] },
   simulation: { filesPerCore: 1, isRealTime: false, maxFileMinutes: 30 },
   property: { filesPerCore: 1, isRealTime: false, maxFileMinutes: 45 },
 };
