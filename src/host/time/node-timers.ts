@@ -46,22 +46,50 @@ export function hrtimeMs(): number {
   return time[0] * 1000 + time[1] / 1e6;
 }
 
-/** Tells a new thread how far the wall clock is ahead of its parent's monotonic clock, in milliseconds. */
-const WALL_CLOCK_OFFSET_VARIABLE = "DENGINE_WALL_CLOCK_OFFSET_MS";
+/** Tells a new thread its parent's `ClockReadings`, as JSON. */
+const PARENT_CLOCKS_VARIABLE = "DENGINE_PARENT_CLOCKS";
+/** Bun and Deno report the machine's uptime in whole seconds. */
+const UPTIME_RESOLUTION_MS = 1_000;
 
-/** On Bun and Deno, the wall clock is all that threads share, so each uses it once to align with its parent's clock. */
+interface ClockReadings {
+  readonly monotonicMs: number;
+  readonly wallMs: number;
+  /** Missing if Deno denies access. */
+  readonly uptimeMs?: number | undefined;
+}
+
+function uptimeMs(): number | undefined {
+  return bestEffort(() => process.getBuiltinModule("node:os").uptime() * 1000);
+}
+
+/**
+ * Returns the time from the parent's readings to this thread's start, usually a few milliseconds. Only the wall clock can
+ * measure it, and may have been stepped meanwhile. An impossible result counts as 0, so this thread then lags slightly.
+ */
+function startDelayMs(parent: ClockReadings): number {
+  const delayMs = performance.timeOrigin - parent.wallMs;
+  const ageMs = hrtimeMs();
+  const maxElapsedMs = (uptimeMs() ?? Infinity) - (parent.uptimeMs ?? 0) + UPTIME_RESOLUTION_MS;
+  return delayMs >= 0 && delayMs + ageMs <= maxElapsedMs ? delayMs : 0;
+}
+
+/** Returns the monotonic time at which this thread started. On Bun and Deno, threads share no precise monotonic clock. */
 function alignWithParent(): number {
   const { isMainThread } = process.getBuiltinModule("node:worker_threads");
   // oxlint-disable-next-line node/no-process-env -- see clockEnvironment(); Deno may deny access
-  const parentOffsetMs = isMainThread ? 0 : Number(bestEffort(() => process.env[WALL_CLOCK_OFFSET_VARIABLE]) ?? 0);
-  return realTime.wallNow() - parentOffsetMs - hrtimeMs();
+  const readings = isMainThread ? undefined : bestEffort(() => process.env[PARENT_CLOCKS_VARIABLE]);
+  if (readings === undefined) return realTime.wallNow() - hrtimeMs();
+  const parent = JSON.parse(readings) as ClockReadings;
+  return parent.monotonicMs + startDelayMs(parent);
 }
 
 const THREAD_OFFSET_MS = RUNTIME === "Node.js" ? 0 : alignWithParent();
 
-/** Returns the variables that give a new thread this thread's monotonic time, even if the wall clock has been stepped. */
+/** Returns the variables that give a new thread this thread's monotonic time, even if the wall clock is stepped. */
 export function clockEnvironment(): Record<string, string> {
-  return RUNTIME === "Node.js" ? {} : { [WALL_CLOCK_OFFSET_VARIABLE]: String(realTime.wallNow() - monotonicMs()) };
+  if (RUNTIME === "Node.js") return {};
+  const readings: ClockReadings = { uptimeMs: uptimeMs(), monotonicMs: monotonicMs(), wallMs: realTime.wallNow() };
+  return { [PARENT_CLOCKS_VARIABLE]: JSON.stringify(readings) };
 }
 
 /** Returns milliseconds on the monotonic clock, whose origin is the same in all threads. */
