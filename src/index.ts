@@ -19,7 +19,7 @@ export const Engine: {
   /**
    * Starts a node in this process, or attaches to the process on this host that already runs the directory's node
    * (docs/guides/processes.md). Resolves once the data directory is locked and recovered. It does not wait for a
-   * quorum, so three nodes can be opened one after another.
+   * quorum, so three nodes can be opened one after another. With `discovery`, it resolves only once the replica can serve.
    *
    * Rejects with INVALID_ARGUMENT, also for options that conflict with the running process's; IN_USE, for the port
    * or a directory that cannot be shared; OVERLOADED, if too many processes are attached; INCOMPATIBLE, if the

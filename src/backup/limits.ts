@@ -2,6 +2,8 @@
 import { DAY_MS } from "../host/time/time-units.ts";
 /** A part is closed at this size, before compression. It needs no multipart upload, and is cheap to retry. */
 export const BACKUP_PART_BYTES: number = 8 << 20;
+/** Size of the chunks in which an increment that lags reads the log. It exceeds what a busy node commits in one iteration. */
+export const BACKUP_CATCH_UP_READ_BYTES: number = 4 << 20;
 /** Maximum size of an object, compressed or not: a full part plus the largest log entry, with a wide margin. */
 export const BACKUP_OBJECT_BYTES_MAX: number = 128 << 20;
 /** Timeout of a call to the local node. */

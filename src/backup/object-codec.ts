@@ -13,6 +13,7 @@ import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes } f
 import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
 import { isFeatureLevel } from "../core/raft/configuration-codec.ts";
 import { EngineError } from "../errors.ts";
+import { freeBuffer } from "../host/memory/free-buffer.ts";
 import { decodeJson, encodeJson } from "../host/text.ts";
 import { checkFeatureLevel, formatVersionError, corruptDataError } from "../storage/storage-errors.ts";
 import { BACKUP_OBJECT_BYTES_MAX } from "./limits.ts";
@@ -68,11 +69,20 @@ export class ObjectCodec {
     const json = encodeJson(metadata);
     const length = Buffer.alloc(4);
     length.writeUInt32LE(json.byteLength);
-    const body = brotliCompressSync(Buffer.concat([length, json, ...payload]), BROTLI_OPTIONS);
-    if (this.#secret === undefined) return Buffer.concat([this.#header, body, this.#digest(name, body)]);
+    // Each step copies a whole part. Left to V8, those copies can exhaust a small container.
+    const uncompressed = Buffer.concat([length, json, ...payload]);
+    const body = brotliCompressSync(uncompressed, BROTLI_OPTIONS);
+    freeBuffer(uncompressed);
+    const pieces = this.#secret === undefined ? [body, this.#digest(name, body)] : this.#encrypt(name, body);
+    const object = Buffer.concat([this.#header, ...pieces]);
+    for (const piece of [body, ...pieces]) freeBuffer(piece);
+    return object;
+  }
+
+  #encrypt(name: string, body: Uint8Array): readonly Uint8Array[] {
     const salt = randomBytes(SALT_BYTES);
     const cipher = createCipheriv(CIPHER, this.#derive(salt, "object key"), NONCE).setAAD(this.#context(name));
-    return Buffer.concat([this.#header, salt, cipher.update(body), cipher.final(), cipher.getAuthTag()]);
+    return [salt, cipher.update(body), cipher.final(), cipher.getAuthTag()];
   }
 
   /** Throws CORRUPT, or INCOMPATIBLE if another version wrote the object. */

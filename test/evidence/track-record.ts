@@ -766,6 +766,12 @@ export const TRACK_RECORD: readonly Bug[] = [
   },
   {
     area: "Security and resources",
+    bug: "Under heavy writes to a full store, the buffers of a continuous backup could exhaust a container of 512 MiB.",
+    file: "test/integration/container-memory.serial.integration.test.ts",
+    test: "a busy application survives snapshots of a store full of",
+  },
+  {
+    area: "Security and resources",
     bug: "A permission on a single key allowed a queue there, whose jobs escaped the user's limits.",
     file: "src/features/queues/client/job-queue.simulation.test.ts",
     test: "a permission on a single key does not allow a queue there",

@@ -103,8 +103,8 @@ for (const mib of SIZES_MIB) {
       const join = [addresses["leader"]!];
       const leader = await start("leader", {
         bootstrap: { leader: join[0]! },
-        // In 256 MiB, a continuous backup would need the application's share.
-        backup: mib > 256 ? { url: pathToFileURL(`${root}/bucket`).href } : undefined,
+        // In 256 MiB, a continuous backup would need the application's share. Encryption adds a copy of each part.
+        backup: mib > 256 ? { url: pathToFileURL(`${root}/bucket`).href, encryptionKey: "0f".repeat(32) } : undefined,
       });
       let follower = await start("follower", { join });
       assert.equal(await leader.run("fill"), (mib < 320 ? mib / 8 : (mib - 96) / 4) * 2 ** 20);

@@ -1,4 +1,5 @@
 /** A busy application with an embedded member, which container-memory.serial.integration.test.ts drives over IPC. */
+import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import type { SessionData } from "express-session";
@@ -13,7 +14,8 @@ export type Step = keyof typeof steps;
 
 const { options, shape } = JSON.parse(process.argv[2]!) as { options: EngineOptions; shape: Shape };
 const DAY_MS = 86_400_000;
-const FILLER = new Uint8Array(256 << 10).fill(1);
+/** A backup needs the most memory for data that it cannot compress. */
+const FILLER = randomBytes(256 << 10);
 
 // The application keeps an eighth of the container live on its heap, and replaces 8 MB of that per second.
 const createObject = (): number[] => Array<number>(1_024).fill(0.5);
@@ -31,7 +33,7 @@ const steps = {
   /** Fills the store, except for the space that `overwrite` needs. Resolves with the quota. */
   async fill(): Promise<number> {
     for (let i = 0; i < 12; i++) await engine.put(`filler/${i}`, FILLER);
-    const value = new Uint8Array(shape.valueBytes).fill(7);
+    const value = randomBytes(shape.valueBytes);
     const length = shape.valueBytes < 1_000 ? 100 : 1;
     const put = () => ({ put: `key/${(Math.imul(keys++, 0x9e3779b1) >>> 0).toString(16)}`, value, ttlMs: shape.ttlMs });
     const write = async (): Promise<void> => {

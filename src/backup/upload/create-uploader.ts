@@ -4,11 +4,13 @@ import { ObjectCodec } from "../object-codec.ts";
 import type { BackupPolicy } from "../options.ts";
 import { Uploader, type UploaderOptions } from "./uploader.ts";
 import { usableMemory } from "../../host/memory/node-memory.ts";
-import { BACKUP_PART_BYTES } from "../limits.ts";
+import { BACKUP_CATCH_UP_READ_BYTES, BACKUP_PART_BYTES } from "../limits.ts";
 import type { Bucket } from "../buckets/bucket.ts";
 
 /** Parts are smaller in a small container, because a base and an increment each hold up to four copies of one. */
 const BACKUP_PART_MEMORY_DIVISOR = 128;
+/** So are reads of the log. Each is copied on several threads, and `malloc` keeps many times its size for each of them. */
+const BACKUP_READ_MEMORY_DIVISOR = 512;
 const UNCONDITIONAL_WARNING =
   "the backup's server does not implement conditional writes, so a repeated upload may overwrite its object. " +
   "Restores do not depend on them, but discovery cannot use this server";
@@ -26,6 +28,7 @@ export function createUploader(
   // Only this level becomes a process warning in an application without a logger.
   bucket.onUnconditionalWrite?.(() => log({ level: "error", message: UNCONDITIONAL_WARNING, fields: { url: bucket.url } }));
   const partBytes = Math.min(BACKUP_PART_BYTES, usableMemory() / BACKUP_PART_MEMORY_DIVISOR);
+  const catchUpReadBytes = Math.min(BACKUP_CATCH_UP_READ_BYTES, Math.floor(usableMemory() / BACKUP_READ_MEMORY_DIVISOR));
   const codec = new ObjectCodec(encryptionKey);
-  return new Uploader({ calls, partBytes, bucket, codec, policy, clock, random: createNodeRandom(), log });
+  return new Uploader({ calls, partBytes, catchUpReadBytes, bucket, codec, policy, clock, random: createNodeRandom(), log });
 }

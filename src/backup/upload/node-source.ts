@@ -7,7 +7,7 @@ import type { Clock } from "../../host/time/clock.ts";
 import { readCommands } from "../../node/consensus/applier.ts";
 import type { BackupReport, BackupTail, StoredTail } from "../../protocol/backup-messages.ts";
 import type { FromNode } from "../../protocol/messages.ts";
-import { BACKUP_CALL_TIMEOUT_MS as timeoutMs } from "../limits.ts";
+import { BACKUP_CALL_TIMEOUT_MS as timeoutMs, BACKUP_CATCH_UP_READ_BYTES } from "../limits.ts";
 import { OP_AUTH, OP_LEASE_GRANT, OP_LEASE_REVOKE } from "../../core/kv/commands/command-header.ts";
 import { toBackupEntries } from "./backup-entries.ts";
 
@@ -15,10 +15,9 @@ import { toBackupEntries } from "./backup-entries.ts";
 const BACKUP_READ_BYTES = 128 << 10;
 /**
  * A busy node serves one chunk per iteration, and may commit more than that in each. An increment that is still
- * being read after this long therefore switches to chunks that are larger than any iteration's writes.
+ * being read after this long therefore switches to larger chunks.
  */
 const BACKUP_CATCH_UP_AFTER_MS = 250;
-const BACKUP_CATCH_UP_READ_BYTES = 4 << 20;
 
 /** The log no longer has an entry that the backup lacks. */
 export class LogGap extends Error {}
@@ -35,8 +34,10 @@ export interface SnapshotReader {
 export class NodeSource {
   readonly #calls: CallSender;
   readonly #clock: Clock;
+  readonly #catchUpReadBytes: number;
 
-  constructor(calls: CallSender, clock: Clock) {
+  constructor(calls: CallSender, clock: Clock, catchUpReadBytes: number = BACKUP_CATCH_UP_READ_BYTES) {
+    this.#catchUpReadBytes = catchUpReadBytes;
     this.#clock = clock;
     this.#calls = calls;
   }
@@ -70,7 +71,7 @@ export class NodeSource {
   async *entries(first: number, through: number): AsyncGenerator<Uint8Array, void> {
     const catchUpAt = this.#clock.now() + BACKUP_CATCH_UP_AFTER_MS;
     for (let next = first; next <= through;) {
-      const maxBytes = this.#clock.now() < catchUpAt ? BACKUP_READ_BYTES : BACKUP_CATCH_UP_READ_BYTES;
+      const maxBytes = this.#clock.now() < catchUpAt ? BACKUP_READ_BYTES : this.#catchUpReadBytes;
       const request = { kind: "backupEntries", from: next, through, maxBytes, timeoutMs } as const;
       const { bytes, count } = await this.#calls.request<"backupEntries">(timeoutMs, (call) => ({ ...request, call })).reply;
       if (count === 0) throw new LogGap(`the log no longer has entry ${next}`);

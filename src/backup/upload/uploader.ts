@@ -13,6 +13,8 @@ import { BACKUP_POLL_MS } from "../limits.ts";
 
 export interface UploaderOptions extends Omit<UploadContext, "source"> {
   readonly calls: CallSender;
+  /** Default: BACKUP_CATCH_UP_READ_BYTES. */
+  readonly catchUpReadBytes?: number | undefined;
 }
 
 export class Uploader {
@@ -24,8 +26,8 @@ export class Uploader {
   #isStopped = false;
 
   /** Starts immediately, and runs until it is stopped or the node closes. */
-  constructor({ calls, ...context }: UploaderOptions) {
-    this.#context = { ...context, source: new NodeSource(calls, context.clock) };
+  constructor({ calls, catchUpReadBytes, ...context }: UploaderOptions) {
+    this.#context = { ...context, source: new NodeSource(calls, context.clock, catchUpReadBytes) };
     this.#wakeup = new Wakeup(context.clock);
     this.#standby = new Standby(this.#context);
     this.#tail = new TailUploader(this.#context);
