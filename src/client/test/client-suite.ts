@@ -533,6 +533,8 @@ export const clientSuite: readonly ClientCase[] = [
   {
     name: "a call that gets no response in time rejects with TIMEOUT",
     run: async (client) => {
+      // Until the first election has ended, such a short call may be UNAVAILABLE instead.
+      await client.get("a");
       await assert.rejects(client.get("a", { consistency: "eventual", minRevision: 1e12, timeoutMs: 30 }), {
         name: "TimeoutError",
         code: "TIMEOUT",
