@@ -3,14 +3,14 @@
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
-import spawn from "cross-spawn";
+import { spawnSync } from "cross-spawn";
 import { build, root } from "./prepare.mjs";
 
 /** Returns the command line for a dev dependency's executable. */
 const tool = (packagePath) => [process.execPath, path.join(root, "node_modules", packagePath)];
 
 function run([command, ...args], options = {}) {
-  const { status, stdout, stderr, error } = spawn.sync(command, args, {
+  const { status, stdout, stderr, error } = spawnSync(command, args, {
     cwd: root,
     encoding: "utf8",
     maxBuffer: 64 << 20,

@@ -93,4 +93,4 @@ await stopped;
 server.close().closeAllConnections();
 await Promise.all(NAMES.map(kill));
 rmSync(directory, { recursive: true, maxRetries: 5 });
-if (process.connected) process.disconnect();
+if (process.connected) process.disconnect?.();

@@ -1,7 +1,7 @@
 /** Starts and stops the commands that `lock`, `watch` and `queue work` run. */
 import { spawnSync, type ChildProcess, type SpawnOptions } from "node:child_process";
 import path from "node:path";
-import type crossSpawn from "cross-spawn";
+import type * as crossSpawn from "cross-spawn";
 import { messageOf } from "../errors.ts";
 import { usageError } from "./exit.ts";
 import loadPackage from "./load-package.cts";
@@ -11,7 +11,7 @@ const TASKKILL_TIMEOUT_MS = 10_000;
 
 /** Like Node.js's spawn(), but on Windows also runs batch files, such as npm. */
 export function spawnCommand(file: string, args: readonly string[], options: SpawnOptions): ChildProcess {
-  const spawn = (loadPackage as (name: string) => unknown)("cross-spawn") as typeof crossSpawn;
+  const { spawn } = (loadPackage as (name: string) => unknown)("cross-spawn") as typeof crossSpawn;
   try {
     return spawn(file, args, options);
   } catch (error) {

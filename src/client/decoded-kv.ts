@@ -3,7 +3,7 @@
  * is decoded lazily.
  */
 import { decodeText, encodeText } from "../host/text.ts";
-import { inspect, type InspectOptionsStylized } from "node:util";
+import { inspect, type InspectContext } from "node:util";
 import { invalidArgument } from "../errors.ts";
 import type { Bytes, KeyMeta, KeyValue } from "./kv.ts";
 import type { WatchEvent } from "./watch.ts";
@@ -110,7 +110,7 @@ class StoredKeyValue implements KeyValue {
     return formatKeyValueFields({ ...this, key: this.#storedKey, value: this.#storedValue });
   }
 
-  [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
+  [inspect.custom](_depth: number, options: InspectContext): string {
     return `KeyValue ${inspect(this.toJSON(), options)}`;
   }
 }
@@ -156,7 +156,7 @@ class StoredKeyMeta implements KeyMeta {
     return formatWithMeta(this, formatBytesField("key", this.#storedKey));
   }
 
-  [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
+  [inspect.custom](_depth: number, options: InspectContext): string {
     return `KeyMeta ${inspect(this.toJSON(), options)}`;
   }
 }
@@ -210,7 +210,7 @@ class StoredDeleteEvent {
     return { kind, ...formatBytesField("key", this.#key), cause, ...(prevKv === undefined ? {} : { prevKv }) };
   }
 
-  [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
+  [inspect.custom](_depth: number, options: InspectContext): string {
     return inspect(this.toJSON(), options);
   }
 }

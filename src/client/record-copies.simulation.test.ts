@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { EngineError } from "../errors.ts";
 import { readCaches } from "../features/cache/client/named-cache.ts";
 import { openCluster } from "../features/queues/test/queue-fixture.ts";
@@ -129,9 +129,9 @@ test("damaged lookups and results are rejected or harmless", async (context) => 
   const engine = (await openCluster(context)).engine("n1");
   const names = fc.array(fc.string({ unit: "binary" }));
   const field = fc.constantFrom("id", "epoch", "version", "wantsLease", "released");
-  const property = fc.asyncProperty(field, fc.oneof(fc.jsonValue(), names, fc.nat()), names, async (name, value, read) => {
+  const property = fc.property(field, fc.oneof(fc.jsonValue(), names, fc.nat()), names, async (name, value, read) => {
     await lookUp(engine, { [name]: value }, read).catch((error: unknown) => assert.ok(EngineError.is(error, "INVALID_ARGUMENT")));
   });
   await fc.assert(property);
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 200, size: "max" }), (bytes) => void decodeLeasedResult(bytes)));
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 200, size: "max" }), (bytes) => void decodeLeasedResult(bytes)));
 });

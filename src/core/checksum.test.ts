@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import zlib from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { crc32, crc32Between } from "./checksum.ts";
 
 function bitwise(bytes: Uint8Array): number {
@@ -17,8 +17,8 @@ test("crc32 produces the standard check value", () => {
   assert.equal(crc32(new TextEncoder().encode("123456789")), 0xcbf43926);
 });
 
-test("crc32 matches the bitwise definition, in one chunk or two", () => {
-  fc.assert(
+test("crc32 matches the bitwise definition, in one chunk or two", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(100), (bytes, split) => {
       assert.equal(crc32(bytes), bitwise(bytes));
       assert.equal(crc32(bytes.subarray(split), crc32(bytes.subarray(0, split))), bitwise(bytes));
@@ -26,8 +26,8 @@ test("crc32 matches the bitwise definition, in one chunk or two", () => {
   );
 });
 
-test("the checksum of a slice of a view matches zlib's", () => {
-  fc.assert(
+test("the checksum of a slice of a view matches zlib's", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 3, maxLength: 600, size: "max" }), fc.nat(), fc.nat(), (buffer, first, second) => {
       const bytes = buffer.subarray(3);
       const [from, to] = [first % (bytes.length + 1), second % (bytes.length + 1)].sort((a, b) => a - b) as [number, number];

@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { DeadlineHeap, type DeadlineItem } from "./deadline-heap.ts";
 
-test("the earliest deadline comes first after any additions and removals", () => {
+test("the earliest deadline comes first after any additions and removals", async () => {
   const step = fc.record({ deadline: fc.nat(50), remove: fc.option(fc.nat(20), { nil: undefined }) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
       const heap = new DeadlineHeap<DeadlineItem>();
       const model: DeadlineItem[] = [];

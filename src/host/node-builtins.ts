@@ -33,7 +33,7 @@ export const createPrivateKey: typeof crypto.createPrivateKey = lazy(() => loadC
 export const randomFillSync: typeof crypto.randomFillSync = lazy(() => loadCrypto().randomFillSync);
 /** For an ID in a real database, which the seeded Random of a test cluster would repeat in every test. */
 export const randomUuid = (): string => loadCrypto().randomUUID();
-export const parseX509 = (certificate: crypto.BinaryLike): crypto.X509Certificate =>
+export const parseX509 = (certificate: string | Uint8Array): crypto.X509Certificate =>
   new (loadCrypto().X509Certificate)(certificate);
 
 export const lookup: typeof dns.promises.lookup = lazy(() => loadDns().promises.lookup);

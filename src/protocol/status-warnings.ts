@@ -50,7 +50,7 @@ function* describeRedundancy(redundancy: Redundancy, members: MembersState["memb
   for (const { name, remainingMs } of probation)
     yield (
       `learner ${name} ${WARNING_PHRASES.probation}, ` +
-        `and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`
+      `and must stay up for another ${Math.ceil(remainingMs / 1_000)} s before it enlarges the quorum`
     );
   if (ledgerProblem !== undefined)
     yield `${WARNING_PHRASES.bucketFailing}${needsClusterLease ? ", and the cluster stops without it" : ""}: ${ledgerProblem}`;

@@ -1,7 +1,7 @@
 /** Tests calls between our client and server: what each side observes, and when. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { connect as connectHttp2, constants, createServer } from "node:http2";
+import { connect as connectHttp2, constants, createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import type { CallContext, DuplexStream } from "./grpc/handler.ts";
@@ -51,7 +51,7 @@ test("a reset that arrives after the deadline, but before its timer, is DEADLINE
   const timeoutMs = 300;
   const server = createServer().listen(0, "127.0.0.1");
   context.after(() => server.close());
-  server.on("stream", (stream) => {
+  server.on("stream", (stream: ServerHttp2Stream) => {
     stream.on("error", () => {});
     stream.respond({ "content-type": "application/grpc" }, { waitForTrailers: true });
     stream.on("wantTrailers", () => stream.close(constants.NGHTTP2_CANCEL));
@@ -336,7 +336,7 @@ test("closing a client fails its calls", async (context) => {
 test("request headers that exceed one frame reach node:http2 intact", async (context) => {
   const token = "~".repeat(20_000);
   let received: unknown;
-  const server = createServer().on("stream", (stream, headers) => {
+  const server = createServer().on("stream", (stream: ServerHttp2Stream, headers) => {
     received = headers["token"];
     stream.on("error", () => {});
     stream.respond({ "content-type": "application/grpc", "grpc-status": GrpcStatus.NOT_FOUND }, { endStream: true });

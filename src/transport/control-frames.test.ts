@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   commonProtocol,
   decodeControl,
@@ -59,12 +59,12 @@ test("a rejection's reason is one line of bounded length", () => {
   assert.equal(decodeControl(Uint8Array.of(2, 0xff)), undefined);
 });
 
-test("arbitrary bytes decode without throwing, and unknown frames are reported as unknown", () => {
+test("arbitrary bytes decode without throwing, and unknown frames are reported as unknown", async () => {
   assert.deepEqual(decodeControl(PING_BODY), { kind: "ping" });
   assert.deepEqual(decodeControl(PONG_BODY), { kind: "pong" });
   assert.deepEqual(decodeControl(Uint8Array.of(77)), { kind: "unknown" });
   assert.equal(decodeControl(new Uint8Array(0)), undefined);
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => void decodeControl(bytes)));
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => void decodeControl(bytes)));
 });
 
 test("the negotiated version is the highest that both sides support", () => {

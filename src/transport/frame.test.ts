@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeFrame, PEER_FRAME_HEADER_BYTES, PeerFrameReader, writeFrameHeader, type FrameLane } from "./frame.ts";
 
 interface Frame {
@@ -39,8 +39,8 @@ test("an empty part does not change a frame's checksum", () => {
   assert.deepEqual(readAll([frame]), { frames: [{ lane: "urgent", body }], problem: undefined });
 });
 
-test("the same frames are read however the stream is split", () => {
-  fc.assert(
+test("the same frames are read however the stream is split", async () => {
+  await fc.assert(
     fc.property(frames, fc.array(fc.nat(60), { minLength: 1, maxLength: 200 }), (sent, cuts) => {
       const stream = join(sent.map(({ lane, body }) => encodeFrame(lane, [body])));
       const chunks: Uint8Array[] = [];
@@ -96,11 +96,11 @@ test("a body with another lane's header is rejected", () => {
   assert.match(readAll([bulk]).problem ?? "", /checksum/);
 });
 
-test("other protocols are rejected immediately", () => {
+test("other protocols are rejected immediately", async () => {
   const http = new TextEncoder().encode("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
   assert.match(readAll([http]).problem ?? "", /not the d-engine peer protocol/);
   assert.match(readAll([new Uint8Array(64)]).problem ?? "", /invalid frame header|empty/);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ minLength: 12, maxLength: 400 }), (bytes) => {
       assert.equal(readAll([bytes]).frames.length, 0);
     }),

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeFrame, PEER_FRAME_HEADER_BYTES, writeFrameHeader } from "./frame.ts";
 import { encodeHello, PING_BODY } from "./control-frames.ts";
 import { ManualClock } from "./test/manual-clock.ts";
@@ -38,7 +38,7 @@ test("garbage from an unauthenticated client closes only that connection", TEST_
     encodeFrame("control", [PING_BODY]),
     encodeFrame("control", [encodeHello(createTestHello(3), "consensus").subarray(0, 20)]),
     encodeFrame("control", [Uint8Array.of(99)]),
-    ...fc.sample(fc.uint8Array({ minLength: 12, maxLength: 300 }), 30),
+    ...(await fc.sample(fc.uint8Array({ minLength: 12, maxLength: 300 }), { numRuns: 30 })),
   ];
   for (const bytes of garbage) {
     const client = await dial(t, a);

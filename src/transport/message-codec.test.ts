@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry, type EntryKind } from "../core/raft/entry.ts";
 import type { AppendEntries, Message } from "../core/raft/message.ts";
 import { decodeRaftMessage, encodeRaftMessage } from "./message-codec.ts";
@@ -87,8 +87,8 @@ function plain(message: unknown): unknown {
   return structuredClone(message);
 }
 
-test("every message round-trips", () => {
-  fc.assert(
+test("every message round-trips", async () => {
+  await fc.assert(
     fc.property(messages, (message) => {
       const bytes = body(message);
       assert.ok((bytes[0] as number) >= 1 && (bytes[0] as number) < FRAME_FORWARD);
@@ -103,8 +103,8 @@ test("the sender is the member that the connection identifies", () => {
   assert.deepEqual(decodeRaftMessage(bytes, endpoints), { kind: "TimeoutNow", ...endpoints, term: 3 });
 });
 
-test("records are sent without a copy and received as views", () => {
-  fc.assert(
+test("records are sent without a copy and received as views", async () => {
+  await fc.assert(
     fc.property(appends, (message) => {
       const parts = encodeRaftMessage(message);
       message.entries.forEach(({ record }, i) => assert.equal(parts[i + 1], record));
@@ -117,8 +117,8 @@ test("records are sent without a copy and received as views", () => {
   );
 });
 
-test("a body that is too short or too long is rejected", () => {
-  fc.assert(
+test("a body that is too short or too long is rejected", async () => {
+  await fc.assert(
     fc.property(messages, fc.nat(), (message, seed) => {
       const bytes = body(message);
       const short = bytes.subarray(0, seed % bytes.byteLength);
@@ -129,7 +129,7 @@ test("a body that is too short or too long is rejected", () => {
   );
 });
 
-test("arbitrary bytes yield a well-formed message or undefined, and never throw", () => {
+test("arbitrary bytes yield a well-formed message or undefined, and never throw", async () => {
   const hostile = fc.oneof(
     fc.uint8Array({ maxLength: 200 }),
     fc
@@ -141,7 +141,7 @@ test("arbitrary bytes yield a well-formed message or undefined, and never throw"
       return bytes;
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(hostile, (bytes) => {
       const message = decodeRaftMessage(bytes, endpoints);
       if (message === undefined) return;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { test, type TestContext } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { PeerFrameReader, type FrameLane } from "./frame.ts";
 import { PeerSendQueue, type LaneLimits } from "./send-queue.ts";
 import { eventually } from "./test/test-member.ts";
@@ -30,7 +30,7 @@ async function pair(t: TestContext): Promise<Pair> {
   const remote = await accepted;
   const read: Pair["read"] = [];
   const reader = new PeerFrameReader(64 << 20, (lane, body) => read.push({ lane, body: body.slice() }));
-  remote.on("data", (chunk) => assert.equal(reader.read(chunk), undefined));
+  remote.on("data", (chunk: Buffer) => assert.equal(reader.read(chunk), undefined));
   for (const socket of [local, remote]) socket.on("error", () => {});
   t.after(() => {
     local.destroy();
@@ -48,9 +48,9 @@ test("frames with any number of parts arrive intact and in order per lane", TEST
     fc.uint8Array({ maxLength: 40 }),
     fc.integer({ min: 2000, max: 200_000 }).map((length) => new Uint8Array(length).fill(length)),
   );
-  const samples = fc.sample(
+  const samples = await fc.sample(
     fc.tuple(fc.constantFrom<FrameLane>("urgent", "bulk"), fc.array(part, { minLength: 1, maxLength: 5 })),
-    100,
+    { numRuns: 100 },
   );
   const expected: Record<string, Buffer[]> = { urgent: [], bulk: [] };
   const written: number[] = [];

@@ -10,7 +10,7 @@ import fastifyRateLimit from "@fastify/rate-limit";
 import { ThrottlerStorageService, type ThrottlerStorage } from "@nestjs/throttler";
 import express from "express";
 import { MemoryStore, rateLimit, type AugmentedRequest, type Options, type Store } from "express-rate-limit";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fastify, type FastifyRequest } from "fastify";
 import { RateLimiterMemory, RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import { createExpressRateLimitStore } from "../../src/features/rate-limits/adapters/express-rate-limit.ts";

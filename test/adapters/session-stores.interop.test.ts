@@ -7,8 +7,9 @@ import { promisify } from "node:util";
 import fastifySession from "@fastify/session";
 import { RedisStore } from "connect-redis";
 import expressSession, { type SessionData } from "express-session";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { createClient } from "redis";
+import { failureOf } from "../support/property-failure.ts";
 import { redisVersion, startRedis } from "../../bench/harness/redis.ts";
 import { createExpressSessionStore } from "../../src/features/web-sessions/adapters/express-session.ts";
 import { createFastifySessionStore } from "../../src/features/web-sessions/adapters/fastify-session.ts";
@@ -48,7 +49,7 @@ async function compare(
   for (const application of applications) context.after(() => application.close());
   const request = fc.record({ browser: fc.nat(1), action: fc.constantFrom(...actions, "steal" as const) });
   const steps = fc.array<Step>(fc.oneof(request, request, fc.constantFrom(...PAUSES_MS)), { maxLength: 30, size: "max" });
-  const property = fc.asyncProperty(steps, async (sequence) => {
+  const property = fc.property(steps, async (sequence) => {
     const browsers = applications.map(() => [new Browser(), new Browser()]);
     for (const step of sequence) {
       if (typeof step === "number") {
@@ -65,12 +66,12 @@ async function compare(
       }
     }
   });
-  const { failed, counterexample, errorInstance } = await fc.check(property, {
+  const failure = await failureOf(property, {
     seed: firstSeed(),
     numRuns: RUNS,
     endOnFailure: true,
   });
-  return failed ? `${JSON.stringify(counterexample)}\n${String(errorInstance)}` : undefined;
+  return failure && `${failure.message}\n${String(failure.cause)}`;
 }
 
 test("our store agrees with the memory store of express-session", async (context) => {

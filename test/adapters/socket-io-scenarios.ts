@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Server, type ServerOptions, type Socket } from "socket.io";
 import { io, type Socket as ClientSocket } from "socket.io-client";
 import { waitUntil } from "./replicas.ts";
@@ -45,8 +45,8 @@ const operation: fc.Arbitrary<Operation> = fc.record({
   payload: fc.nat(PAYLOADS.length - 1),
 });
 
-export function generateScenarios(seed: number, count: number): readonly Scenario[] {
-  return fc.sample(fc.array(operation, { minLength: 40, maxLength: 40 }), { seed, numRuns: count });
+export async function generateScenarios(seed: number, count: number): Promise<readonly Scenario[]> {
+  return await fc.sample(fc.array(operation, { minLength: 40, maxLength: 40 }), { seed, numRuns: count });
 }
 
 export async function listen(

@@ -22,7 +22,7 @@ test("clients observe the same as with the built-in adapter and with Redis'", { 
     await Promise.all(connections.map((connection) => connection.quit()));
     await server.close();
   });
-  for (const [run, scenario] of generateScenarios(firstSeed(), RUNS).entries()) {
+  for (const [run, scenario] of (await generateScenarios(firstSeed(), RUNS)).entries()) {
     const ours = await observe(
       scenario,
       [...clients, clients[0]].map((client) => createAdapter(client)),

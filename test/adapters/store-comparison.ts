@@ -7,8 +7,9 @@
  */
 import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Redis } from "ioredis";
+import { failureOf } from "../support/property-failure.ts";
 import type { Client } from "../../src/client/client.ts";
 import type { TestCluster } from "../../src/testing/test-cluster.ts";
 
@@ -61,7 +62,7 @@ export async function compareStores<Options, Request>(
 ): Promise<{ readonly failure: string | undefined; readonly compared: number; readonly skipped: number }> {
   let [compared, skipped] = [0, 0];
   const step = fc.tuple(fc.oneof({ weight: 6, arbitrary: fc.constant(0) }, fc.constantFrom(1, 1, 2, 4)), library.request);
-  const property = fc.asyncProperty(library.options, fc.array(step, { maxLength: 60, size: "max" }), async (options, steps) => {
+  const property = fc.property(library.options, fc.array(step, { maxLength: 60, size: "max" }), async (options, steps) => {
     await redis.flushall();
     const client = cluster.engine("n1").namespace(`${scenarios++}/`);
     const backends: readonly Backend[] = [{ kind: "memory" }, { kind: "redis", redis }, { kind: "ours", client }];
@@ -87,7 +88,7 @@ export async function compareStores<Options, Request>(
       for (const application of applications) await application.close?.();
     }
   });
-  const details = await fc.check(property, parameters);
-  const failure = details.failed ? `${String(details.errorInstance)}\n${fc.defaultReportMessage(details)}` : undefined;
+  const report = await failureOf(property, parameters);
+  const failure = report && `${String(report.cause)}\n${report.message}`;
   return { failure, compared, skipped };
 }

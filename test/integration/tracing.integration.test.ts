@@ -8,9 +8,11 @@ import path from "node:path";
 import { json } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { InterceptingCall, type Interceptor } from "@grpc/grpc-js";
-import { trace } from "@opentelemetry/api";
+import { context as contexts, propagation, trace } from "@opentelemetry/api";
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
+import { W3CTraceContextPropagator } from "@opentelemetry/core";
 import { OTLPTraceExporter } from "@opentelemetry/exporter-trace-otlp-http";
-import { BatchSpanProcessor, NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { BatchSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 import { connect, Engine } from "d-engine";
 import { Etcd3 } from "etcd3";
 import { CliProcess } from "../../src/cli/test/processes.ts";
@@ -32,9 +34,13 @@ interface ExportRequest {
 
 const SERVER_SETUP = `
 const require_ = require("node:module").createRequire(${JSON.stringify(repoPath("package.json"))});
-const { NodeTracerProvider, BatchSpanProcessor } = require_("@opentelemetry/sdk-trace-node");
-const { OTLPTraceExporter } = require_("@opentelemetry/exporter-trace-otlp-http");
-new NodeTracerProvider({ spanProcessors: [new BatchSpanProcessor(new OTLPTraceExporter(), { scheduledDelayMillis: 20 })] }).register();`;
+const { context, propagation, trace } = require_("@opentelemetry/api");
+const { TracerProvider, BatchSpanProcessor } = require_("@opentelemetry/sdk-trace");
+const exporter = new (require_("@opentelemetry/exporter-trace-otlp-http").OTLPTraceExporter)();
+context.setGlobalContextManager(new (require_("@opentelemetry/context-async-hooks").AsyncLocalStorageContextManager)());
+propagation.setGlobalPropagator(new (require_("@opentelemetry/core").W3CTraceContextPropagator)());
+const spanProcessors = [new BatchSpanProcessor({ exporter, scheduledDelayMillis: 20 })];
+trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors }));`;
 
 async function startReceiver(context: TestContext): Promise<{ readonly url: string; readonly spans: readonly ReceivedSpan[] }> {
   const spans: ReceivedSpan[] = [];
@@ -65,8 +71,10 @@ test(
     await server.waitForOutput(/ready to serve client requests/);
 
     const exporter = new OTLPTraceExporter({ url });
-    const provider = new NodeTracerProvider({ spanProcessors: [new BatchSpanProcessor(exporter, { scheduledDelayMillis: 20 })] });
-    provider.register();
+    const provider = new TracerProvider({ spanProcessors: [new BatchSpanProcessor({ exporter, scheduledDelayMillis: 20 })] });
+    contexts.setGlobalContextManager(new AsyncLocalStorageContextManager());
+    propagation.setGlobalPropagator(new W3CTraceContextPropagator());
+    trace.setGlobalTracerProvider(provider);
     const client = await connect({ endpoints: [address], timeoutMs: 30_000 });
     const engine = await Engine.open({ dataDir: "memory:" });
     const etcd = new Etcd3({ hosts: address });

@@ -213,7 +213,7 @@ test("the installed CLI has the packages that are bundled into it", () => {
   writeFileSync(
     path.join(directory, "lazy.cjs"),
     `const load = require("./node_modules/d-engine/dist/load-package.cjs");
-    const { stdout } = load("cross-spawn").sync(process.execPath, ["--print", "6 * 7"]);
+    const { stdout } = load("cross-spawn").spawnSync(process.execPath, ["--print", "6 * 7"]);
     new (load("sonic-boom"))({ fd: 1, sync: true }).write(String(stdout));`,
   );
   assert.equal(runNode("lazy.cjs"), "42\n");

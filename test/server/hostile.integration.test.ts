@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeProto } from "../../src/wire/codec/message-codec.ts";
 import { messageArbitrary } from "../../src/wire/test/message-arbitraries.ts";
 import type { MessageName } from "../../src/wire/schema/messages.ts";
@@ -39,9 +39,9 @@ void test("no random request to any method crashes a handler or the server", { t
   };
   for (const [service, name, [kind, request]] of methodRows()) {
     const path = `/${service}/${name}`;
-    const samples = fc.sample(messageArbitrary(request), { numRuns: RUNS, seed: 7 });
+    const samples = await fc.sample(messageArbitrary(request), { numRuns: RUNS, seed: 7 });
     const messages = samples.map((message) => encodeProto(request as MessageName, message as never));
-    const garbage = fc.sample(fc.uint8Array({ maxLength: 50 }), { numRuns: RUNS, seed: 8 });
+    const garbage = await fc.sample(fc.uint8Array({ maxLength: 50 }), { numRuns: RUNS, seed: 8 });
     const calls = [...messages, ...garbage].map(async (message) => {
       try {
         if (kind === "unary") {

@@ -214,11 +214,9 @@ export class SignalHandler implements Stoppable, SignalHandling {
   async #cancelOpening(): Promise<void> {
     const timeoutMs = this.openingTimeoutMs;
     this.#abortOpening.abort();
-    const closed = this.#opening!
-      .then((client) => client.close())
-      .catch((error: unknown) => {
-        if (!EngineError.is(error, "ABORTED")) throw error;
-      });
+    const closed = this.#opening!.then((client) => client.close()).catch((error: unknown) => {
+      if (!EngineError.is(error, "ABORTED")) throw error;
+    });
     const hasClosed = closed.then(() => true);
     if ((await raceTimer(this.#clock, timeoutMs, hasClosed)) === undefined)
       throw new Error(`still opening after closeTimeoutMs (${timeoutMs} ms); exiting without closing`);

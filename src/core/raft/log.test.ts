@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Entry } from "./entry.ts";
 import { RaftLog } from "./log.ts";
 import { commandEntry, createConfiguration } from "./test/cluster.ts";
@@ -53,7 +53,7 @@ const operations = fc.array(
   { minLength: 1, maxLength: 80 },
 );
 
-test("the log matches an array, and reports as persisted only what is on disk", () => {
+test("the log matches an array, and reports as persisted only what is on disk", async () => {
   const property = fc.property(operations, (list) => {
     const log = emptyLog();
     const model = new ArrayLog();
@@ -138,7 +138,7 @@ test("the log matches an array, and reports as persisted only what is on disk", 
     }
     assert.equal(log.memoryBytes >= 0, true);
   });
-  fc.assert(property, { numRuns: 500 });
+  await fc.assert(property, { numRuns: 500 });
 });
 
 test("entries are evicted from memory only above the limit, oldest first, and only once settled", () => {

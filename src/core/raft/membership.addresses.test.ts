@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { changeAddresses, isJoint } from "./membership.ts";
 import { createConfiguration, memberIdOf, letterOf, memberRecord, TestCluster } from "./test/cluster.ts";
 import { Invariants } from "./test/invariants.ts";
@@ -18,7 +18,7 @@ function clientUrls(cluster: TestCluster, observer: string, subject: string): re
   return cluster.member(observer).raft.configuration.members.find(({ id }) => id === memberIdOf(subject))?.clientAddresses;
 }
 
-test("changing a member's addresses changes nothing else", () => {
+test("changing a member's addresses changes nothing else", async () => {
   const letters = fc.subarray([..."ABCDEF"], { minLength: 1 });
   const property = fc.property(letters, fc.nat(5), fc.array(fc.webUrl(), { maxLength: 16 }), (voters, at, clientAddresses) => {
     const learners = [..."ABCDEF"].filter((letter) => !voters.includes(letter)).join("");
@@ -29,7 +29,7 @@ test("changing a member's addresses changes nothing else", () => {
     const expected = before.members.map((record) => (record.id === memberIdOf(letter) ? { ...record, clientAddresses } : record));
     assert.deepEqual(next, { ...before, members: expected });
   });
-  fc.assert(property, { numRuns: 100 });
+  await fc.assert(property, { numRuns: 100 });
 });
 
 test("invalid addresses are rejected with a reason", () => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Configuration } from "./configuration.ts";
 import { isWellFormed, decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";
 import { MEMBERS_MAX } from "../limits.ts";
@@ -17,7 +17,7 @@ const changes = fc
   })
   .filter(({ voters }) => voters !== "");
 
-test("a configuration with arbitrary strings round-trips through encoding", () => {
+test("a configuration with arbitrary strings round-trips through encoding", async () => {
   const text = fc.string({ unit: "binary", maxLength: 40 });
   const property = fc.property(
     letters,
@@ -31,10 +31,10 @@ test("a configuration with arbitrary strings round-trips through encoding", () =
       assert.deepEqual(decodeConfiguration(encodeConfiguration(configuration)), configuration);
     },
   );
-  fc.assert(property, { numRuns: 200 });
+  await fc.assert(property, { numRuns: 200 });
 });
 
-test("decoding returns undefined for truncated, extended or corrupted bytes, and never throws", () => {
+test("decoding returns undefined for truncated, extended or corrupted bytes, and never throws", async () => {
   const bytes = encodeConfiguration(createConfiguration({ voters: "ABC", outgoing: "BCD", learners: "E", learnersNext: "D" }));
   for (let length = 0; length < bytes.byteLength; length++)
     assert.equal(decodeConfiguration(bytes.subarray(0, length)), undefined);
@@ -47,7 +47,7 @@ test("decoding returns undefined for truncated, extended or corrupted bytes, and
       if (decoded !== undefined) assert.ok(isWellFormed(decoded));
     }
   }
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), (garbage) => void decodeConfiguration(garbage)));
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), (garbage) => void decodeConfiguration(garbage)));
 });
 
 test("lists that overlap, repeat, are out of order or lack a record are not well-formed", () => {
@@ -60,7 +60,7 @@ test("lists that overlap, repeat, are out of order or lack a record are not well
   assert.ok(!isWellFormed({ ...valid, incoming: ["A"] }));
 });
 
-test("a voter change goes through a joint configuration, and any other change takes one step", () => {
+test("a voter change goes through a joint configuration, and any other change takes one step", async () => {
   const property = fc.property(changes, changes, (before, after) => {
     const current = createConfiguration(before);
     const next = changeConfiguration(current, changeTo(after.voters, after.learners));
@@ -71,7 +71,7 @@ test("a voter change goes through a joint configuration, and any other change ta
     const last = isJoint(next) ? leaveJoint(next) : next;
     assert.deepEqual(last, createConfiguration(after));
   });
-  fc.assert(property, { numRuns: 300 });
+  await fc.assert(property, { numRuns: 300 });
 });
 
 test("invalid changes are rejected with a reason", () => {

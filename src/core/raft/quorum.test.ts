@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Configuration, MemberId } from "./configuration.ts";
 import { quorumValue, isSoleVoter, isTransferTarget, isVoter, tallyVotes, voters } from "./quorum.ts";
 import { createConfiguration, memberIdOf } from "./test/cluster.ts";
@@ -25,7 +25,7 @@ function valueOf(values: readonly number[]): (id: MemberId) => number {
   return (id) => values[Number.parseInt(id, 16) - 10] ?? 0;
 }
 
-test("the agreed value is the largest that any quorum has reached, by exhaustive search", () => {
+test("the agreed value is the largest that any quorum has reached, by exhaustive search", async () => {
   const property = fc.property(configurations, numbers, (configuration, values) => {
     let best = Number.NEGATIVE_INFINITY;
     for (const members of subsets(voters(configuration))) {
@@ -33,10 +33,10 @@ test("the agreed value is the largest that any quorum has reached, by exhaustive
     }
     assert.equal(quorumValue(configuration, valueOf(values)), best);
   });
-  fc.assert(property, { numRuns: 300 });
+  await fc.assert(property, { numRuns: 300 });
 });
 
-test("an election is won once a quorum grants its votes, and lost once no quorum can", () => {
+test("an election is won once a quorum grants its votes, and lost once no quorum can", async () => {
   const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 7, maxLength: 7 });
   const property = fc.property(configurations, votes, (configuration, ballots) => {
     const voteOf = (id: MemberId): boolean | undefined => ballots[Number.parseInt(id, 16) - 10];
@@ -51,15 +51,15 @@ test("an election is won once a quorum grants its votes, and lost once no quorum
     );
     assert.equal(tallyVotes(configuration, voteOf), granted ? "won" : possible ? "open" : "lost");
   });
-  fc.assert(property, { numRuns: 500 });
+  await fc.assert(property, { numRuns: 500 });
 });
 
-test("any two quorums of a configuration intersect", () => {
+test("any two quorums of a configuration intersect", async () => {
   const property = fc.property(configurations, (configuration) => {
     const quorums = subsets(voters(configuration)).filter((members) => isQuorum(configuration, members));
     for (const first of quorums) for (const second of quorums) assert.ok(first.some((id) => second.includes(id)));
   });
-  fc.assert(property, { numRuns: 20 });
+  await fc.assert(property, { numRuns: 20 });
 });
 
 test("without voters, no value is agreed and no election is won", () => {

@@ -5,13 +5,13 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { runSchedule } from "./test/schedule.ts";
 import { firstSeed, scaled } from "../../../test/support/depth.ts";
 
 const RUNS = scaled(75);
 
-test("the properties of figure 3 hold under random faults, and the healed cluster makes progress", () => {
+test("the properties of figure 3 hold under random faults, and the healed cluster makes progress", async () => {
   const total = { committed: 0, changes: 0, reads: 0, leases: 0 };
   const schedules = fc.record({
     voters: fc.constantFrom("ABC", "AB", "A", "ABCDE", "ABCD"),
@@ -27,7 +27,7 @@ test("the properties of figure 3 hold under random faults, and the healed cluste
     total.leases += leases;
   });
   const seed = firstSeed();
-  fc.assert(property, { numRuns: RUNS, seed, includeErrorInReport: true });
+  await fc.assert(property, { numRuns: RUNS, seed });
   // Guard against vacuous schedules in which nothing happens.
   assert.ok(total.committed > RUNS * 5, `entries committed: ${total.committed}`);
   assert.ok(total.changes > RUNS / 10, `membership changes: ${total.changes}`);

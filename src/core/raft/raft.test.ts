@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ENTRY_HEADER_BYTES, sealEntry } from "./entry.ts";
 import { LeaseClock, decodeClockMark, readingSince, termStartRecord } from "./lease-clock.ts";
 import type { AppendEntries, Message } from "./message.ts";
@@ -62,7 +62,7 @@ const garbage = fc.record({
   }),
 });
 
-test("no message makes a member throw or corrupts its log", () => {
+test("no message makes a member throw or corrupts its log", async () => {
   const property = fc.property(fc.array(garbage, { maxLength: 30 }), fc.boolean(), (messages, isLeader) => {
     const cluster = new TestCluster({ letters: "ABC" });
     const a = isLeader ? cluster.elect("A") : cluster.member("A");
@@ -78,7 +78,7 @@ test("no message makes a member throw or corrupts its log", () => {
       assert.ok(Number.isFinite(a.raft.nextDeadline()));
     }
   });
-  fc.assert(property, { numRuns: 1_000 });
+  await fc.assert(property, { numRuns: 1_000 });
 });
 
 test("a message addressed to another member, or sent by this one, is ignored", () => {

@@ -11,7 +11,7 @@ export const renameSync: typeof fs.renameSync = (from, to) => retryWhileBusy(() 
 export const unlinkSync: typeof fs.unlinkSync = (path) => retryWhileBusy(() => fs.unlinkSync(path));
 export const rmSync: typeof fs.rmSync = (path, options) => retryWhileBusy(() => fs.rmSync(path, options));
 export const writeFileSync: typeof fs.writeFileSync = (...args) => retryWhileBusy(() => fs.writeFileSync(...args));
-export const readFileSync = ((path, options) =>
+export const readFileSync = ((path: fs.PathOrFileDescriptor, options: unknown) =>
   retryWhileBusy(() => fs.readFileSync(path, options as null), true)) as typeof fs.readFileSync;
 
 export const open: typeof fs.promises.open = (...args) => retry(() => fs.promises.open(...args));

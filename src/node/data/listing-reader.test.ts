@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { mapKeyToBytes as bytes } from "../../core/bytes.ts";
 import { createCaller, type Caller } from "../../core/kv/auth/caller.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
@@ -40,7 +40,7 @@ function listing(
   return { ...(decodeJson(reader.result() as Uint8Array) as ListingResult<unknown>), slices };
 }
 
-test("listings match a model of the readable keys at their revision, while keys are written and compacted", () => {
+test("listings match a model of the readable keys at their revision, while keys are written and compacted", async () => {
   const key = fc.string({ unit: fc.constantFrom("a", "b", "/", "\0", "\u00FF"), minLength: 1, maxLength: 4 });
   const range = fc.tuple(key, key).filter(([start, end]) => start < end);
   const property = fc.property(
@@ -73,7 +73,7 @@ test("listings match a model of the readable keys at their revision, while keys 
       }
     },
   );
-  fc.assert(property, { numRuns: 60 });
+  await fc.assert(property, { numRuns: 60 });
 });
 
 test("a listing that is overtaken by a revocation returns nothing that its caller may no longer read", () => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { createInitialBase } from "../membership/identity/initial-base.ts";
 import {
   decodeBootstrapResponse,
@@ -42,7 +42,7 @@ test("a bootstrap request is never mistaken for a join request", () => {
   assert.equal(decodeJoinRequest(encodeBootstrapRequest(request)), undefined);
 });
 
-test("malformed messages decode to undefined without throwing", () => {
+test("malformed messages decode to undefined without throwing", async () => {
   const encode = (value: object): Uint8Array => Buffer.from(JSON.stringify(value));
   for (const invalid of [
     { member: null },
@@ -62,7 +62,7 @@ test("malformed messages decode to undefined without throwing", () => {
     { kind: "new", clusterId: ID },
   ])
     assert.equal(decodeBootstrapResponse(encode(invalid)), undefined, JSON.stringify(invalid));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
       decodeBootstrapRequest(bytes);
       decodeBootstrapResponse(bytes);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeJsonFrame } from "./json-frame.ts";
 import {
   isClientAddress,
@@ -15,9 +15,9 @@ const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer
 const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 const memberId = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }).map((id) => id.toString(16).padStart(16, "0"));
 
-test("every frame round-trips", () => {
+test("every frame round-trips", async () => {
   const addresses = fc.array(fc.webUrl().filter(isClientAddress), { maxLength: 16 });
-  fc.assert(
+  await fc.assert(
     fc.property(addresses, (list) =>
       assert.deepEqual(announceFrame.decode(join(announceFrame.encode({ addresses: list })))?.addresses, list),
     ),
@@ -27,18 +27,20 @@ test("every frame round-trips", () => {
     { bootId: fc.nat(2 ** 31), term: number, request: number, to: fc.option(memberId, { nil: undefined }) },
     plain,
   );
-  fc.assert(fc.property(moves, (move) => assert.deepEqual(moveLeaderFrame.decode(join(moveLeaderFrame.encode(move))), move)));
+  await fc.assert(
+    fc.property(moves, (move) => assert.deepEqual(moveLeaderFrame.decode(join(moveLeaderFrame.encode(move))), move)),
+  );
   const responses = fc.record(
     { bootId: fc.nat(2 ** 31), term: number, request: number, outcome: fc.constantFrom(...MOVE_OUTCOMES) },
     plain,
   );
-  fc.assert(
+  await fc.assert(
     fc.property(responses, (response) =>
       assert.deepEqual(moveLeaderResponseFrame.decode(join(moveLeaderResponseFrame.encode(response))), response),
     ),
   );
   const disks = fc.record({ shortage: fc.constantFrom("nothing", "disk", "quota"), usedBytes: number }, plain);
-  fc.assert(fc.property(disks, (disk) => assert.deepEqual(fullDiskFrame.decode(join(fullDiskFrame.encode(disk))), disk)));
+  await fc.assert(fc.property(disks, (disk) => assert.deepEqual(fullDiskFrame.decode(join(fullDiskFrame.encode(disk))), disk)));
 });
 
 test("an address is 1 to 256 bytes without whitespace or control characters", () => {
@@ -59,12 +61,12 @@ test("an address is 1 to 256 bytes without whitespace or control characters", ()
     assert.ok(!isClientAddress(invalid), String(invalid));
 });
 
-test("hostile bytes decode to undefined without throwing", () => {
+test("hostile bytes decode to undefined without throwing", async () => {
   const frames = [announceFrame, fullDiskFrame, moveLeaderFrame, moveLeaderResponseFrame];
   const property = fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
     for (const each of frames) each.decode(bytes);
   });
-  fc.assert(property);
+  await fc.assert(property);
   const whole = join(announceFrame.encode({ addresses: ["http://a:1", "http://b:2"] }));
   for (let length = 0; length < whole.byteLength; length++)
     assert.equal(announceFrame.decode(whole.subarray(0, length))?.addresses, undefined);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   decodeChangeMember,
   decodeDataHash,
@@ -13,10 +13,10 @@ import {
 const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
 const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 
-test("data check and repair frames round-trip", () => {
+test("data check and repair frames round-trip", async () => {
   const hashes = fc.record({ term: number, round: number, index: number, hash: fc.option(number, { nil: undefined }) });
-  fc.assert(fc.property(hashes, (hash) => assert.deepEqual(decodeDataHash(join(encodeDataHash(hash))), { ...hash })));
-  fc.assert(
+  await fc.assert(fc.property(hashes, (hash) => assert.deepEqual(decodeDataHash(join(encodeDataHash(hash))), { ...hash })));
+  await fc.assert(
     fc.property(number, (index) =>
       assert.equal(snapshotRequestFrame.decode(join(snapshotRequestFrame.encode({ index })))?.index, index),
     ),
@@ -27,9 +27,9 @@ test("data check and repair frames round-trip", () => {
   assert.deepEqual(decodeChangeMember(join(encodeChangeMember(change))), change);
 });
 
-test("malformed frames are ignored", () => {
+test("malformed frames are ignored", async () => {
   const garbage = fc.uint8Array({ maxLength: 100 });
-  fc.assert(
+  await fc.assert(
     fc.property(garbage, (bytes) => {
       assert.deepEqual(
         [decodeDataHash(bytes), repairedFrame.decode(bytes), snapshotRequestFrame.decode(bytes)?.index],

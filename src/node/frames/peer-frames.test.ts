@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   parseSnapshotMeta,
   decodeForward,
@@ -37,8 +37,8 @@ const meta = createInitialBase([
   },
 ]);
 
-test("every frame round-trips", () => {
-  fc.assert(
+test("every frame round-trips", async () => {
+  await fc.assert(
     fc.property(
       number,
       number,
@@ -70,9 +70,9 @@ test("every frame round-trips", () => {
   assert.deepEqual(join(encodeSnapshotBegin({ ...begin, meta: marked })), join(encodeSnapshotBegin({ ...begin, meta })));
 });
 
-test("hostile bytes decode to undefined without throwing", () => {
+test("hostile bytes decode to undefined without throwing", async () => {
   const decoders = [decodeForward, decodeForwardAck, decodeSnapshotBegin, decodeSnapshotChunk, decodeSnapshotAck];
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
       for (const decode of decoders) decode(bytes);
     }),
@@ -80,7 +80,7 @@ test("hostile bytes decode to undefined without throwing", () => {
   const whole = join(encodeSnapshotBegin({ term: 1, transfer: 2, storedBytes: 9, meta }));
   for (let length = 0; length < whole.byteLength; length++)
     assert.equal(decodeSnapshotBegin(whole.subarray(0, length)), undefined);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat({ max: whole.byteLength - 1 }), fc.nat({ max: 255 }), (at, byte) => {
       const mutated = whole.slice();
       mutated[at] = byte;

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { gzipSync } from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { grpcMessage } from "../test/raw-peer.ts";
 import { Deadlines, type Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./message-queue.ts";
@@ -32,8 +32,8 @@ test("deadlines expire in order, and removed ones never do", async () => {
   assert.equal(deadlines.size, 0);
 });
 
-test("the deadline heap keeps its invariant under any additions and removals", () => {
-  fc.assert(
+test("the deadline heap keeps its invariant under any additions and removals", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.record({ at: fc.nat(50), remove: fc.nat() }), { maxLength: 60 }), (steps) => {
       const deadlines = new Deadlines({ keepsAlive: false });
       const entries: Expiring[] = [];
@@ -88,8 +88,8 @@ function read(
   return { messages, problem, frameBytes, reader };
 }
 
-test("messages are reassembled however they are split into frames, and the reassembly memory is released", () => {
-  fc.assert(
+test("messages are reassembled however they are split into frames, and the reassembly memory is released", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.uint8Array({ maxLength: 50 }), fc.boolean()), { maxLength: 8 }),
       fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1 }),

@@ -1,7 +1,7 @@
 /** Tests gRPC's small encodings: timeouts, status messages, headers, and the statuses for resets. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { HeaderBlock, classifyHeaderName } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { decodeStatusMessage, encodeStatusMessage, errorFromReset, RpcError, GrpcStatus, errorFromHttpStatus } from "./status.ts";
@@ -32,8 +32,8 @@ test("timeouts are parsed in every unit, and invalid ones are rejected", () => {
     assert.equal(parseTimeout(text), undefined, text);
 });
 
-test("an encoded timeout is never shorter than the original, and at most slightly longer", () => {
-  fc.assert(
+test("an encoded timeout is never shorter than the original, and at most slightly longer", async () => {
+  await fc.assert(
     fc.property(fc.double({ min: 0.001, max: 1e13, noNaN: true }), (ms) => {
       const parsed = parseTimeout(formatTimeout(ms));
       assert.ok(
@@ -46,8 +46,8 @@ test("an encoded timeout is never shorter than the original, and at most slightl
   assert.equal(formatTimeout(-5), "1n");
 });
 
-test("every status message round-trips and encodes to a valid header value", () => {
-  fc.assert(
+test("every status message round-trips and encodes to a valid header value", async () => {
+  await fc.assert(
     fc.property(fc.string({ unit: "grapheme", maxLength: 100 }), (message) => {
       const text = encodeStatusMessage(message);
       assert.match(text, /^(?:[\x21-\x7e](?:[\x20-\x7e]*[\x21-\x7e])?)?$/);

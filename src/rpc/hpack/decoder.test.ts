@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { HpackDecoder } from "./decoder.ts";
 import { createHeaderTemplate, maxEncodedBytes, HpackEncoder, writeInteger } from "./encoder.ts";
 import { isHeaderNameValid, isHeaderValueValid, type HeaderBlock } from "./header-field.ts";
@@ -187,8 +187,8 @@ test("an entry larger than the table empties it", () => {
   assert.equal(decoder.tableBytes, 0);
 });
 
-test("Huffman strings round-trip and have the predicted length", () => {
-  fc.assert(
+test("Huffman strings round-trip and have the predicted length", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       const text = Buffer.from(bytes).toString("latin1");
       const target = Buffer.alloc(bytes.length * 4 + 4);
@@ -222,8 +222,8 @@ const value = fc.oneof(
   fc.string({ unit: fc.constantFrom(...Array.from({ length: 95 }, (_, i) => String.fromCharCode(32 + i))), maxLength: 60 }),
 );
 
-test("the decoder reads everything that the encoder writes, across many blocks and table sizes", () => {
-  fc.assert(
+test("the decoder reads everything that the encoder writes, across many blocks and table sizes", async () => {
+  await fc.assert(
     fc.property(
       fc.array(
         fc.record({
@@ -293,8 +293,8 @@ test("credentials and per-call fields never enter the table", () => {
   assert.equal(encode(encoder, [["authorization", "secret"]])[0]! & 0xf0, 0x10);
 });
 
-test("arbitrary bytes yield a block or an error, and the table never exceeds its size", () => {
-  fc.assert(
+test("arbitrary bytes yield a block or an error, and the table never exceeds its size", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 100 }), { maxLength: 20 }), (blocks) => {
       const decoder = createDecoder(256);
       for (const bytes of blocks) {

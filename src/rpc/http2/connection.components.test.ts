@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
 import { HTTP2_LIMITS } from "../limits.ts";
@@ -53,8 +53,8 @@ test("recently closed streams are remembered", () => {
   assert.equal(closed.lookUp(2_147_483_647), "reset");
 });
 
-test("a send queue returns bytes in order, however they are enqueued and dequeued", () => {
-  fc.assert(
+test("a send queue returns bytes in order, however they are enqueued and dequeued", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.oneof(fc.nat(6000), fc.constantFrom(0, 4096, 4097, 20_000)), { maxLength: 20 }),
       fc.array(fc.tuple(fc.boolean(), fc.integer({ min: 1, max: 9000 })), { minLength: 1, maxLength: 20 }),

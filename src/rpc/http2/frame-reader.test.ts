@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { frame } from "../test/raw-peer.ts";
 import { Http2FrameReader, type FrameSink } from "./frame-reader.ts";
 
@@ -33,8 +33,8 @@ const anyFrame = fc.record({
   payload: fc.uint8Array({ maxLength: 60 }),
 });
 
-test("the same frames are read however their bytes are split", () => {
-  fc.assert(
+test("the same frames are read however their bytes are split", async () => {
+  await fc.assert(
     fc.property(fc.array(anyFrame, { maxLength: 12 }), fc.array(fc.nat(80), { minLength: 1, maxLength: 60 }), (frames, cuts) => {
       const bytes = Buffer.concat(frames.map((input) => frame(input.type, input.flags, input.streamId, input.payload)));
       const collector = new Collector();

@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Stream } from "./stream.ts";
 import { StreamTable } from "./stream-table.ts";
 
-test("the table matches a Map, whichever IDs the peer skips", () => {
+test("the table matches a Map, whichever IDs the peer skips", async () => {
   const step = fc.record({ skipped: fc.constantFrom(0, 0, 3, 63, 1_023), closes: fc.option(fc.nat()) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 300, size: "max" }), (steps) => {
       const table = new StreamTable();
       const map = new Map<number, Stream>();

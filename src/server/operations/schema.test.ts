@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fieldsOf, fieldTypeOf, toJsonName } from "../../wire/schema/messages.ts";
 import { methodRows } from "../../wire/schema/services.ts";
 import { readJsonRequest, readRequest, type Schema } from "./schema.ts";
@@ -36,9 +36,9 @@ void test("the table of operations has the fields of the .proto file", () => {
   }
 });
 
-void test("a payload keeps its source text, whatever surrounds it", () => {
+void test("a payload keeps its source text, whatever surrounds it", async () => {
   const tricky = fc.string({ unit: fc.constantFrom(...'"\\{}[],: data'), minLength: 1 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(fc.jsonValue(), fc.dictionary(tricky, tricky)), tricky, fc.nat(2), (data, key, indent) => {
       const source = JSON.stringify(data, undefined, indent);
       const body = ` {"data":0,"id":${JSON.stringify(key)},"d\\u0061ta" : ${source} ,"unique":{"key":"data"},"group":"data"}`;

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { setImmediate as turn } from "node:timers/promises";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Engine, type EngineOptions } from "../../index.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import type { LocalWatches } from "../../client/watches/watches.ts";
@@ -218,7 +218,7 @@ const steps: fc.Arbitrary<Step> = fc.oneof(
 
 void test("each watch receives every event after its start revision once and in order, however slow its client is", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(steps, { maxLength: 60 }), fc.constantFrom(1, 20_000, 200_000), async (plan, maxBytes) => {
+    fc.property(fc.array(steps, { maxLength: 60 }), fc.constantFrom(1, 20_000, 200_000), async (plan, maxBytes) => {
       await withServices(maxBytes, async ({ engine, context, watches }) => {
         const written: SentEvent[] = [];
         const clients: Client[] = [];
@@ -523,7 +523,7 @@ test("progress of a slow stream with several watches covers exactly the events b
     client.onResponse = ({ header }) => void gaps.push(header!.revision - start - client.sent.length);
     client.credits = 1;
     const step = fc.tuple(fc.array(fc.constantFrom("a", "b", "c"), { minLength: 4, maxLength: 4 }), fc.nat(2));
-    for (const [keys, credits] of fc.sample(step, { seed: 1, numRuns: 150 })) {
+    for (const [keys, credits] of await fc.sample(step, { seed: 1, numRuns: 150 })) {
       client.requestProgress();
       await Promise.all(keys.map((key) => engine.put(key, "")));
       if (credits > 0) client.addCredits(credits);

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
 import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_threads";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { createRingMemory, packReply, RequestReceiver, RequestSender, unpackReply, type DiskMessage } from "./request-ring.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
@@ -34,7 +34,7 @@ function connect() {
   return { sender, receiver, received, messages, deliver, close: () => port1.close() };
 }
 
-test("requests arrive once and in order, whether the thread is waiting on the futex or in its event loop", () => {
+test("requests arrive once and in order, whether the thread is waiting on the futex or in its event loop", async () => {
   const step = fc.oneof(
     {
       weight: 4,
@@ -42,7 +42,7 @@ test("requests arrive once and in order, whether the thread is waiting on the fu
     },
     { weight: 1, arbitrary: fc.constantFrom("other", "receive", "leave", "deliver") },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 80, size: "max" }), (steps) => {
       const { sender, receiver, received, deliver, close } = connect();
       const sent: DiskRequest[] = [];

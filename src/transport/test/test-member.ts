@@ -157,7 +157,7 @@ export class RawPeer {
     socket.on("close", () => {
       this.closed = true;
     });
-    socket.on("data", (chunk) => {
+    socket.on("data", (chunk: Buffer) => {
       assert.equal(this.#reader.read(chunk), undefined);
     });
   }

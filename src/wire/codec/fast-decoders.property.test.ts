@@ -1,7 +1,7 @@
 /** Compares the hand-optimized codecs with the table-driven ones. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteWriter } from "../../core/bytes.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { PackedEvents } from "../../server/grpc/backend.ts";
@@ -32,8 +32,8 @@ const DECODERS = {
 } as const;
 
 for (const [name, decode] of Object.entries(DECODERS) as [MessageName, (bytes: Uint8Array) => object][]) {
-  void test(`${name}: the hand-written decoder matches the table-driven one`, () => {
-    fc.assert(
+  void test(`${name}: the hand-written decoder matches the table-driven one`, async () => {
+    await fc.assert(
       fc.property(
         messageArbitrary(name),
         fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 2 }),
@@ -106,8 +106,8 @@ function headerOf(revision: number): object {
   return { cluster_id: BigInt(`0x${CLUSTER}`).toString(), member_id: "42", revision: String(revision), raft_term: "7" };
 }
 
-void test("responses encoded directly from packed results have the same content", () => {
-  fc.assert(
+void test("responses encoded directly from packed results have the same content", async () => {
+  await fc.assert(
     fc.property(
       fc.array(kvs, { maxLength: 4 }),
       revisions,
@@ -162,11 +162,11 @@ function packEvents(
   return { revision: 9, bytes: writer.take(), count: events.length, more: false };
 }
 
-void test("events are encoded once and delivered with each watch's own ID", () => {
+void test("events are encoded once and delivered with each watch's own ID", async () => {
   const events = fc.record({ kv: kvs, isDelete: fc.boolean(), before: fc.option(kvs, { nil: undefined }) });
   const ids = fc.bigInt({ min: 0n, max: (1n << 64n) - 1n });
-  fc.assert(
-    fc.property(fc.array(events, { minLength: 1, maxLength: 4 }), ids, ids, (list, ...watches) => {
+  await fc.assert(
+    fc.property(fc.array(events, { minLength: 1, maxLength: 4 }), ids, ids, (list, firstId, secondId) => {
       const packed = packEvents(list);
       const expected = list.map(({ kv, isDelete, before }) => ({
         ...(isDelete ? { type: "DELETE" } : {}),
@@ -174,7 +174,7 @@ void test("events are encoded once and delivered with each watch's own ID", () =
         ...(before === undefined ? {} : { prev_kv: kvJson(before) }),
       }));
       const batch = createEventBatch([packed], { next: 1, isFull: false });
-      for (const id of watches) {
+      for (const id of [firstId, secondId]) {
         const idField = watchIdField(id.toString(16).padStart(16, "0"));
         const response = Buffer.concat([heads.encode(batch.revision), idField, batch.encoded]);
         const signed = BigInt.asIntN(64, id);
@@ -217,8 +217,8 @@ void test("an oversized response is fragmented between events for clients that o
   assert.equal(splitIntoFragments(encodeEvents([huge])).length, 1);
 });
 
-void test("the test helpers pack the same bytes as the node", () => {
-  fc.assert(
+void test("the test helpers pack the same bytes as the node", async () => {
+  await fc.assert(
     fc.property(kvs, (kv) => {
       const writer = new ByteWriter();
       pack(writer, kv);

@@ -7,7 +7,7 @@ import { createRequire } from "node:module";
 import { test } from "node:test";
 import { createFileRegistry, fromBinary, fromJson, toBinary, toJson, type FileRegistry, create } from "@bufbuild/protobuf";
 import { FileDescriptorProtoSchema, FileDescriptorSetSchema, type FileDescriptorSet } from "@bufbuild/protobuf/wkt";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { fileDescriptor } from "./file-descriptors.ts";
 import { messageFromJson, messageToJson, parseJson } from "./json-codec.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
@@ -31,9 +31,9 @@ const registry = createRegistry();
 const jsonOptions = { useProtoFieldName: true } as const;
 
 for (const name of SERVED_MESSAGES) {
-  void test(`${name}: binary and JSON encodings match another implementation`, () => {
+  void test(`${name}: binary and JSON encodings match another implementation`, async () => {
     const schema = registry.getMessage(name)!;
-    fc.assert(
+    await fc.assert(
       fc.property(messageArbitrary(name), (message) => {
         const ours = encodeProto(name, message as never);
         const theirs = fromBinary(schema, ours);
@@ -52,7 +52,7 @@ for (const name of SERVED_MESSAGES) {
   });
 }
 
-void test("invalid bytes are rejected with MalformedMessage", () => {
+void test("invalid bytes are rejected with MalformedMessage", async () => {
   const name = fc.constantFrom(...SERVED_MESSAGES);
   const mutated = name.chain((type) =>
     fc.tuple(
@@ -62,7 +62,7 @@ void test("invalid bytes are rejected with MalformedMessage", () => {
       fc.nat(),
     ),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(mutated, ([type, message, changes, cut]) => {
       const bytes = Uint8Array.from(encodeProto(type, message as never));
       for (const [offset, byte] of changes) if (bytes.length > 0) bytes[offset % bytes.length] = byte;
@@ -70,7 +70,7 @@ void test("invalid bytes are rejected with MalformedMessage", () => {
     }),
     { numRuns: 3_000 },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(name, fc.uint8Array({ maxLength: 60 }), (type, bytes) => assertDecodesOrRejects(type, bytes)),
     { numRuns: 3_000 },
   );

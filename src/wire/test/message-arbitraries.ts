@@ -1,5 +1,5 @@
 /** fast-check arbitraries for every message type in the table. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ENUMS, fieldsOf, fieldTypeOf, MESSAGES, type FieldType, type MessageName } from "../schema/messages.ts";
 
 /** The message types used by the services. */

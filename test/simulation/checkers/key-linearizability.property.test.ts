@@ -1,7 +1,7 @@
 /** Compares the per-key search, which skips most orders, with one that tries them all. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { propertyRuns } from "../../support/depth.ts";
 import { CheckFailure, type Operation, type OperationBody } from "./history.ts";
 import { checkKeys } from "./key-linearizability.ts";
@@ -43,7 +43,7 @@ function hasOrder(pending: readonly Operation[], before?: string): boolean {
   });
 }
 
-test("the per-key check accepts exactly the histories that have a valid order", () => {
+test("the per-key check accepts exactly the histories that have a valid order", async () => {
   const verdicts = new Set<boolean>();
   const property = fc.property(fc.array(operations, { minLength: 3, maxLength: 8 }), (history) => {
     const check = (): boolean => checkKeys(history, { skip: () => false, maxSteps: 100_000 });
@@ -52,6 +52,6 @@ test("the per-key check accepts exactly the histories that have a valid order", 
     if (isValid) assert.equal(check(), true);
     else assert.throws(check, CheckFailure);
   });
-  fc.assert(property, propertyRuns(10_000));
+  await fc.assert(property, propertyRuns(10_000));
   assert.equal(verdicts.size, 2);
 });

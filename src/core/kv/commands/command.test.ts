@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { createCaller } from "../auth/caller.ts";
 import { CommandBatch, CommandReader } from "./command.ts";
@@ -208,8 +208,8 @@ test("a put with an unknown lease is rejected with the lease ID, and nothing is 
   assert.equal(machine.revision, 1);
 });
 
-test("random bytes are applied safely and identically on all members", () => {
-  fc.assert(
+test("random bytes are applied safely and identically on all members", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 8 }), fc.nat(100), (batches, count) => {
       const members = [new KvMachine({ table: createSimpleTable() }), new KvMachine({ table: createSimpleTable() })];
       for (const bytes of batches) {
@@ -220,7 +220,7 @@ test("random bytes are applied safely and identically on all members", () => {
   );
 });
 
-test("a corrupted batch is applied safely", () => {
+test("a corrupted batch is applied safely", async () => {
   const key = fc.constantFrom(bytesOf("a"), bytesOf("b"), bytesOf("abc"));
   const command = fc.oneof(
     fc.record({ kind: fc.constant("put"), key, ttlMs: fc.option(fc.integer({ min: 1, max: 9 }), { nil: undefined }) }),
@@ -232,7 +232,7 @@ test("a corrupted batch is applied safely", () => {
     offset: fc.nat(10_000),
     to: fc.oneof(fc.constantFrom(0, 1, 4, 8, 16, 20, 255), fc.integer({ min: 0, max: 255 })),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(command, { minLength: 1, maxLength: 8 }),
       fc.array(change, { minLength: 1, maxLength: 6 }),

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteReader } from "../../byte-reader.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { CommandBatch } from "../commands/command.ts";
@@ -59,7 +59,7 @@ test("omitting a command, a part of its declaration or a field of its layout doe
 /** Mostly what a field could be, so that many inputs are valid. */
 const PARTS = ["", "00", "01", "00000000", "01000000", "0100000061", "020000000062", "000000000000f03f", "0000000000000000"];
 
-test("the generated codecs read and write what their layouts do", () => {
+test("the generated codecs read and write what their layouts do", async () => {
   for (const commandSet of Object.values(COMMAND_SETS) as CommandSet[]) {
     const interpreted = new CommandSet(commandSet.declaration as CommandSetDeclaration<RecordCommand, never>, {});
     for (const { code, layout } of commandSet.declarations.filter(({ isHot }) => isHot)) {
@@ -72,7 +72,7 @@ test("the generated codecs read and write what their layouts do", () => {
         assert.deepEqual(commandSet.pack(command), bytes);
         decoded++;
       };
-      fc.assert(fc.property(encodingsOf(layout), compare), { numRuns: 400 });
+      await fc.assert(fc.property(encodingsOf(layout), compare), { numRuns: 400 });
       assert.ok(decoded > 0, `${commandSet.declaration.name} ${code}`);
     }
   }

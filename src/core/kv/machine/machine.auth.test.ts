@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
 import { ByteWriter, mapKeyToBytes as bytes } from "../../bytes.ts";
 import type { AuthChange } from "../auth/auth-change.ts";
@@ -105,7 +105,7 @@ const junk = fc.oneof(
   fc.constantFrom("", "x".repeat(AUTH_NAME_LENGTH_MAX + 1), -2, 0.5, 1e300, [[]]),
 );
 
-test("a malformed caller never throws and has no permissions, whether or not auth is enabled", () => {
+test("a malformed caller never throws and has no permissions, whether or not auth is enabled", async () => {
   const invalidCallers = [
     ...["[]", "null", "{}", '"root"', '["root"]', '["root",0]', '["root",0,-2]', '["root",-1,-1]', '["root",0.5,-1]'],
     ...['[["root"],0,-1]', '["x",0,-1,"root"]', '["x",0,-1,null]', '["x",0,-1,["root",1]]', '["root",0,-1', "[".repeat(100_000)],
@@ -128,7 +128,7 @@ test("a malformed caller never throws and has no permissions, whether or not aut
     fc.array(junk).map((list) => JSON.stringify(list)),
     fc.string({ minLength: 1 }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.oneof(
         fc.uint8Array(),
@@ -142,7 +142,7 @@ test("a malformed caller never throws and has no permissions, whether or not aut
   );
 });
 
-test("corrupt auth changes never throw, have no effect if rejected, and are never applied for a user", () => {
+test("corrupt auth changes never throw, have no effect if rejected, and are never applied for a user", async () => {
   const fields = ["kind", "user", "role", "hash", "roles", "grant", "grants", "key", "end", "digest", "__proto__"];
   const changes: readonly AuthChange[] = [
     { kind: "addUser", user: "new", hash: HASH, roles: ["a"] },
@@ -164,7 +164,7 @@ test("corrupt auth changes never throw, have no effect if rejected, and are neve
     .map(([change, field, value]) => bytes(JSON.stringify({ ...change, [field]: value })));
   const machine = machineWithUsers();
   const seen = new Set<string>();
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(fc.uint8Array(), corrupt, corrupt), (value) => {
       const { record } = authCommand(value);
       const before = machine.authStore.copy();

@@ -1,5 +1,5 @@
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Table } from "../table/table.ts";
 import { createTable } from "../table/packed-table.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
@@ -11,8 +11,8 @@ const TABLES: readonly { readonly name: string; readonly createTable: () => Tabl
 ];
 
 for (const { name, createTable: create, runs } of TABLES) {
-  test(`state, ranges, watches and snapshots match the model after any actions, on a ${name} table`, () => {
-    fc.assert(
+  test(`state, ranges, watches and snapshots match the model after any actions, on a ${name} table`, async () => {
+    await fc.assert(
       fc.property(history, actions, (limits, steps) => {
         new ModelHarness({ createTable: create, history: limits }).run(steps);
       }),

@@ -1,7 +1,7 @@
 import { readBootstrapSnapshot, readSnapshot } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
 import { CACHED_RESULT_BYTES_MAX } from "../../limits.ts";
 import type { RejectionCode } from "../rejections.ts";
@@ -379,8 +379,8 @@ test("a command rejected for lack of space is rejected again on retry", () => {
   assert.equal(pair.responder.revision, 1);
 });
 
-test("arbitrary bytes in a session's command get a response that members agree on", () => {
-  fc.assert(
+test("arbitrary bytes in a session's command get a response that members agree on", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.nat(200), fc.nat(255)), { maxLength: 6 }),
       fc.array(fc.tuple(fc.double(), fc.double()), { maxLength: 4 }),
@@ -417,7 +417,7 @@ test("a stream with corrupt or missing sessions is rejected", () => {
   }
 });
 
-test("sessions without a valid checksum are either rejected or yield a usable state", () => {
+test("sessions without a valid checksum are either rejected or yield a usable state", async () => {
   const pair = new Pair();
   const id = pair.open(16);
   pair.open(4);
@@ -432,7 +432,7 @@ test("sessions without a valid checksum are either rejected or yield a usable st
   new DataView(preamble.buffer).setFloat64(16, 0, true);
   const change = fc.tuple(fc.nat(preamble.length - 65), fc.oneof(fc.nat(255), fc.constantFrom(0, 255, 0x7f, 0x40)));
   let restoredCount = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 3 }), (changes) => {
       const corrupt = preamble.slice();
       for (const [at, byte] of changes) corrupt[64 + at] = byte;

@@ -2,7 +2,7 @@ import { apply as applyBatch, type Build } from "../test/apply-helpers.ts";
 import { getHub } from "../test/hub-registry.ts";
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { CommandBatch } from "../commands/command.ts";
 import { CommandError, type RejectionCode } from "../rejections.ts";
@@ -530,12 +530,12 @@ describe("a read-only transaction", () => {
   });
 });
 
-test("a corrupted transaction is applied safely and identically on all members, regardless of slicing", () => {
+test("a corrupted transaction is applied safely and identically on all members, regardless of slicing", async () => {
   const change = fc.record({
     at: fc.nat(10_000),
     to: fc.oneof(fc.constantFrom(0, 1, 2, 4, 8, 16, 64, 255), fc.integer({ min: 0, max: 255 })),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(anyTxn, { minLength: 1, maxLength: 3 }), fc.array(change, { maxLength: 6 }), (txns, changes) => {
       const batch = new CommandBatch();
       for (const txn of txns) appendTxn(batch, txn);
@@ -554,8 +554,8 @@ test("a corrupted transaction is applied safely and identically on all members, 
   );
 });
 
-test("bytes that are not a transaction are rejected", () => {
-  fc.assert(
+test("bytes that are not a transaction are rejected", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
       const txn = readTxn(bytes);
       assert(typeof txn !== "string" || txn.length > 0);

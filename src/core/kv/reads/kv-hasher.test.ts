@@ -1,7 +1,7 @@
 import { apply, type Build } from "../test/apply-helpers.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { KvHasher } from "./kv-hasher.ts";
 import { KvMachine } from "../machine/machine.ts";
 import { createTable, type PackedTable } from "../table/packed-table.ts";
@@ -38,8 +38,8 @@ const changes = fc.array(
   { maxLength: 40 },
 );
 
-test("members that applied the same entries have the same hash at each revision, despite slicing, compaction and later writes", () => {
-  fc.assert(
+test("members that applied the same entries have the same hash at each revision, despite slicing, compaction and later writes", async () => {
+  await fc.assert(
     fc.property(changes, fc.integer({ min: 1, max: 7 }), (list, slice) => {
       const first = create().machine;
       const second = create().machine;

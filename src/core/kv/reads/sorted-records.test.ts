@@ -1,17 +1,17 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { compareBytes } from "../../bytes.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { SortedRecords } from "./sorted-records.ts";
 
 const SORTS = ["version", "createRevision", "modRevision", "value"] as const;
 
-test("the retained records are the first ones of a full stable sort", () => {
+test("the retained records are the first ones of a full stable sort", async () => {
   const value = fc.uint8Array({ maxLength: 2, max: 3 });
   const puts = fc.array(fc.record({ key: fc.nat(30), value }), { minLength: 1, maxLength: 80 });
   const limits = fc.oneof(fc.integer({ min: 1, max: 12 }), fc.constant(Number.POSITIVE_INFINITY));
-  fc.assert(
+  await fc.assert(
     fc.property(puts, limits, fc.constantFrom(...SORTS), fc.boolean(), (written, limit, sortBy, isAscending) => {
       const table = createSimpleTable();
       written.forEach((put, at) => table.put(Uint8Array.of(put.key), put.value, 2 + (at >> 1)));

@@ -2,7 +2,7 @@ import { apply } from "../test/apply-helpers.ts";
 import { readSnapshot } from "./snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { KvMachine } from "../machine/machine.ts";
 import { SnapshotFault, SnapshotRestorer } from "./snapshot-restorer.ts";
 import { bytesOf } from "../test/model.ts";
@@ -104,9 +104,9 @@ test("trailing bytes, a bad magic number and a later version each have their own
   assert.equal(faultReason(stream.subarray(0, -1)), "truncated");
 });
 
-test("random bytes are rejected safely", () => {
+test("random bytes are rejected safely", async () => {
   const stream = snapshotStream(createFilled());
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 300 }),
       fc.integer({ min: 0, max: 200 }),

@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LEASE_GRANTED, LEASE_IMPLICIT, LeaseTable } from "./lease-table.ts";
 
 const leaseId = (number: number): string => (number + 1).toString(16).padStart(16, "0");
 
-test("leases expire in order of deadline and ID after any additions and removals", () => {
+test("leases expire in order of deadline and ID after any additions and removals", async () => {
   const step = fc.record({ id: fc.nat(30), dueMs: fc.nat(10), remove: fc.boolean() });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
       const table = new LeaseTable();
       const model = new Map<string, { dueMs: number; ref: number }>();
@@ -75,10 +75,10 @@ test("no lease ends while a state is being restored", () => {
   assert.equal(table.has(leaseId(1)), false);
 });
 
-test("renewal restores the full TTL and preserves expiry order, and an expired lease cannot be renewed", () => {
+test("renewal restores the full TTL and preserves expiry order, and an expired lease cannot be renewed", async () => {
   const ids = Array.from({ length: 50 }, (_, at) => leaseId(at));
   const renewal = fc.record({ id: fc.constantFrom(...ids), elapsedMs: fc.nat(3) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(renewal, { maxLength: 200 }), (renewals) => {
       const table = new LeaseTable();
       const due = new Map<string, number>();
@@ -122,9 +122,9 @@ test("a lease can hold more keys than a single set could without a long pause", 
   assert.deepEqual([sortedRefs.length, sortedRefs[0], sortedRefs.at(-1)], [count / 2, 16, count * 8]);
 });
 
-test("only leases with keys count as such, after any attachments and removals", () => {
+test("only leases with keys count as such, after any attachments and removals", async () => {
   const step = fc.tuple(fc.nat(3), fc.constantFrom("attach", "attach", "detach", "remove"));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: "max" }), (steps) => {
       const table = new LeaseTable();
       for (const [position, [number, action]] of steps.entries()) {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchCallers } from "../../batch.ts";
 import { mapKeyToBytes as bytes, mapKey } from "../../bytes.ts";
 import { FEATURE_LEVEL } from "../../feature-levels.ts";
@@ -187,7 +187,7 @@ function expectedRejection(machine: KvMachine, build: Build, name: string | unde
   return undefined;
 }
 
-test("usage matches a full recount, and exactly the writes that would exceed a limit are rejected", () => {
+test("usage matches a full recount, and exactly the writes that would exceed a limit are rejected", async () => {
   const rejected = new Set<string>();
   const property = fc.property(fc.array(action, { minLength: 30, maxLength: 60 }), grant, (actions, first) => {
     let machine = newMachine();
@@ -216,7 +216,7 @@ test("usage matches a full recount, and exactly the writes that would exceed a l
       }
     }
   });
-  fc.assert(property, { numRuns: scaled(20), endOnFailure: true, seed: firstSeed(15) });
+  await fc.assert(property, { numRuns: scaled(20), endOnFailure: true, seed: firstSeed(15) });
   assert.equal(rejected.size, 4, "keys and bytes of users and of prefixes were all exceeded");
 });
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { HistoryTracker } from "./history-tracker.ts";
 
 /** A reference tracker that scans every revision. */
@@ -53,7 +53,7 @@ class ReferenceLedger {
   }
 }
 
-test("the tracker matches one that scans every revision", () => {
+test("the tracker matches one that scans every revision", async () => {
   const step = fc.oneof(
     {
       weight: 6,
@@ -74,7 +74,7 @@ test("the tracker matches one that scans every revision", () => {
       }),
     },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.constantFrom(0, 1, 4_094, 4_095, 100_000),
       fc.array(step, { maxLength: 25 }),

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { compareBytes, contains, keyAfter, mapKey, type KeyInterval } from "../../bytes.ts";
 import { IntervalIndex, isSingleKey } from "./interval-index.ts";
 
@@ -12,8 +12,8 @@ const interval: fc.Arbitrary<KeyInterval> = fc.oneof(
 
 const intervalName = ({ start, end }: KeyInterval): string => `${mapKey(start)}|${end === undefined ? "" : `${mapKey(end)}.`}`;
 
-test("the index finds exactly the intervals that contain a key", () => {
-  fc.assert(
+test("the index finds exactly the intervals that contain a key", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.record({ interval, remove: fc.boolean() }), { maxLength: 60 }), fc.array(bytes), (steps, keys) => {
       const index = new IntervalIndex<string>();
       const model = new Map<string, KeyInterval>();

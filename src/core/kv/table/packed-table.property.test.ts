@@ -25,12 +25,19 @@ function testKey(i: number): Uint8Array {
 const manyKeys = Array.from({ length: 400 }, (_, i) => testKey(i));
 
 describe("the packed table matches the simple one", () => {
-  test("on keys that are awkward to compare", () => {
-    checkTableConformance({ create, keys: edgeCaseKeys(), valueBytes: (value) => value % 40, steps: 250, runs: 70, seed: 1 });
+  test("on keys that are awkward to compare", async () => {
+    await checkTableConformance({
+      create,
+      keys: edgeCaseKeys(),
+      valueBytes: (value) => value % 40,
+      steps: 250,
+      runs: 70,
+      seed: 1,
+    });
   });
 
-  test("on few keys with long chains", () => {
-    checkTableConformance({
+  test("on few keys with long chains", async () => {
+    await checkTableConformance({
       create,
       keys: edgeCaseKeys().slice(0, 3),
       valueBytes: (value) => (value % 8) * 50,
@@ -40,13 +47,13 @@ describe("the packed table matches the simple one", () => {
     });
   });
 
-  test("on enough keys for a tree of several nodes", () => {
-    checkTableConformance({ create, keys: manyKeys, valueBytes: () => 1, steps: 1200, runs: 12, seed: 3 });
+  test("on enough keys for a tree of several nodes", async () => {
+    await checkTableConformance({ create, keys: manyKeys, valueBytes: () => 1, steps: 1200, runs: 12, seed: 3 });
   });
 
-  test("on values that are empty, larger than a slab's largest slot, or larger than a slab", () => {
+  test("on values that are empty, larger than a slab's largest slot, or larger than a slab", async () => {
     const sizes = [0, 1, 262_000, 262_200, 2_097_152];
-    checkTableConformance({
+    await checkTableConformance({
       create,
       keys: edgeCaseKeys().slice(0, 4),
       valueBytes: (value) => sizes[value % 5]!,
@@ -96,7 +103,7 @@ test("replace() has the effect of put(), and only the newest record can be delet
 });
 
 describe("mutants: the property rejects", () => {
-  const assertRejected = (mutant: new () => Table): void => {
+  const assertRejected = async (mutant: new () => Table): Promise<void> => {
     const options = {
       create: () => new mutant(),
       keys: edgeCaseKeys(),
@@ -106,11 +113,11 @@ describe("mutants: the property rejects", () => {
       seed: 1,
       shrinks: false,
     };
-    assert.throws(() => checkTableConformance(options), /Property failed/);
+    await assert.rejects(checkTableConformance(options), /Property failed/);
   };
 
-  test("no correct table", () => {
-    checkTableConformance({
+  test("no correct table", async () => {
+    await checkTableConformance({
       create: createSimpleTable,
       keys: edgeCaseKeys(),
       valueBytes: (value) => value % 40,
@@ -120,8 +127,8 @@ describe("mutants: the property rejects", () => {
     });
   });
 
-  test("a table that forgets a deletion", () => {
-    assertRejected(
+  test("a table that forgets a deletion", async () => {
+    await assertRejected(
       class extends SimpleTable {
         override cursor(interval: KeyInterval, order: "ascending" | "descending", revision?: number) {
           const cursor = super.cursor(interval, order, revision);
@@ -137,8 +144,8 @@ describe("mutants: the property rejects", () => {
     );
   });
 
-  test("a table that counts a deleted key", () => {
-    assertRejected(
+  test("a table that counts a deleted key", async () => {
+    await assertRejected(
       class extends SimpleTable {
         override count(interval: KeyInterval): number {
           const cursor = this.cursor(interval, "ascending", 0);
@@ -150,8 +157,8 @@ describe("mutants: the property rejects", () => {
     );
   });
 
-  test("a table whose version keeps counting after a deletion", () => {
-    assertRejected(
+  test("a table whose version keeps counting after a deletion", async () => {
+    await assertRejected(
       class extends SimpleTable {
         override version(ref: RecordRef): number {
           let version = 0;
@@ -162,8 +169,8 @@ describe("mutants: the property rejects", () => {
     );
   });
 
-  test("a table that keeps a tombstone below the put that followed it", () => {
-    assertRejected(
+  test("a table that keeps a tombstone below the put that followed it", async () => {
+    await assertRejected(
       class extends SimpleTable {
         protected override drop(record: Parameters<SimpleTable["drop"]>[0]): void {
           const isHead = record !== undefined && this.find(record.key) === record.ref;
@@ -173,8 +180,8 @@ describe("mutants: the property rejects", () => {
     );
   });
 
-  test("a table that compacts one event too many", () => {
-    assertRejected(
+  test("a table that compacts one event too many", async () => {
+    await assertRejected(
       class extends SimpleTable {
         override compact(revision: number, maxRecords: number): boolean {
           return super.compact(revision, maxRecords + 1);

@@ -125,8 +125,8 @@ describe("a reader of a shared table", () => {
     assert.throws(() => table.setShared(15, 1), /invariant violated/);
   });
 
-  test("neither throws nor loops on corrupt memory", () => {
-    fc.assert(
+  test("neither throws nor loops on corrupt memory", async () => {
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.nat(), fc.nat(0xffffffff)), { minLength: 50, maxLength: 400, size: "max" }), (garbage) => {
         const table = createTable({ hashSeed });
         for (let i = 1; i <= 50; i++) put(table, i, i, (i % 3) * 40);

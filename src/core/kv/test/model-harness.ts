@@ -2,7 +2,7 @@
 import { getHub, rebaseHub } from "./hub-registry.ts";
 import { readSnapshot, type SnapshotSerializer } from "../snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { FEATURE_LEVEL } from "../../feature-levels.ts";
 import { CommandBatch } from "../commands/command.ts";

@@ -2,7 +2,7 @@
  * Generates random transactions, applies them to a state machine, and converts the results to the
  * model's form.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteWriter } from "../../bytes.ts";
 import { CommandError } from "../rejections.ts";
 import type { CommandBatch } from "../commands/command.ts";

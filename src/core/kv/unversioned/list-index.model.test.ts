@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
+import { failureOf } from "../../../../test/support/property-failure.ts";
 import { LIST_INDEX_CHUNK_ENTRIES, ListIndex, type ListPosition } from "./list-index.ts";
 
 /** A run of neighboring positions, long enough to split and merge chunks. */
@@ -48,8 +49,8 @@ function agreesWithArray(createIndex: () => ListIndex) {
   });
 }
 
-test("the list index agrees with a sorted array", () => {
-  fc.assert(
+test("the list index agrees with a sorted array", async () => {
+  await fc.assert(
     agreesWithArray(() => new ListIndex()),
     { numRuns: 40 },
   );
@@ -68,8 +69,8 @@ class EndsInPreviousList extends ListIndex {
 }
 
 for (const Mutant of [SeeksPastPosition, EndsInPreviousList]) {
-  test(`the comparison with a sorted array detects the mutant ${Mutant.name}`, () => {
+  test(`the comparison with a sorted array detects the mutant ${Mutant.name}`, async () => {
     const property = agreesWithArray(() => new Mutant());
-    assert.ok(fc.check(property, { seed: 1, endOnFailure: true }).failed);
+    assert.ok(await failureOf(property, { seed: 1, endOnFailure: true }));
   });
 }

@@ -4,7 +4,8 @@
  */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
+import { failureOf } from "../../../../test/support/property-failure.ts";
 import { loadKvInternals } from "../test/load-internals.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { ModelHarness, type Action } from "../test/model-harness.ts";
@@ -70,8 +71,8 @@ const parts = fc.constantFrom(
   { events: 100, bytes: 1_000_000, totalBytes: 10_000_000, minBytes: 100 },
 );
 
-test("each watcher receives exactly its events or is notified of a gap, however many start and fall behind", () => {
-  fc.assert(
+test("each watcher receives exactly its events or is notified of a gap, however many start and fall behind", async () => {
+  await fc.assert(
     fc.property(history, parts, actions, (limits, partLimits, steps) => {
       new ModelHarness({ createTable: createSimpleTable, history: limits, parts: partLimits }).run(steps);
     }),
@@ -88,7 +89,7 @@ describe("the property rejects a hub in which", () => {
   const watcherMutants = internals.KV_MUTANTS.filter((mutant) => WATCHER_MUTANT_PATTERN.test(mutant.name));
   for (const mutant of [...watcherMutants, ...internals.SPLIT_REVISION_MUTANTS]) {
     const { name, mutate = () => undefined, createTable = internals.createSimpleTable, actions: directed } = mutant;
-    test(name, () => {
+    test(name, async () => {
       if (directed !== undefined) {
         const options = {
           createTable,
@@ -102,14 +103,14 @@ describe("the property rejects a hub in which", () => {
         );
         return;
       }
-      const outcome = fc.check(
+      const failure = await failureOf(
         fc.property(history, parts, actions, (limits, partLimits, steps) => {
           new internals.ModelHarness({ createTable, mutate, history: limits, parts: partLimits }).run(steps);
         }),
         { numRuns: 500, seed: 1, endOnFailure: true },
       );
-      assert.ok(outcome.failed, "the property did not detect the mutant");
-      if (outcome.errorInstance instanceof internals.MissingMutationTarget) throw outcome.errorInstance;
+      assert.ok(failure, "the property did not detect the mutant");
+      if (failure.cause instanceof internals.MissingMutationTarget) throw failure.cause;
     });
   }
 });

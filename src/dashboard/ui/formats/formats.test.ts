@@ -1,20 +1,20 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { mapKey } from "../../../core/bytes.ts";
 import { parseHex, parseKey, showKey, textToKey, toHex } from "./bytes.ts";
 import { decodeKubernetes } from "./kubernetes.ts";
 import { indentJson } from "./values.ts";
 import { formatDuration } from "./units.ts";
 
-test("every key and value survives being shown and parsed", () => {
+test("every key and value survives being shown and parsed", async () => {
   const unit = fc.constantFrom("\\", "x", "4", "f", "é", "\n", "\uFEFF", "/");
   const keys = fc.oneof(fc.uint8Array().map(mapKey), fc.string({ unit }).map(textToKey));
-  fc.assert(
+  await fc.assert(
     fc.property(keys, (key) => parseKey(showKey(key)) === key),
     { numRuns: 2_000 },
   );
-  fc.assert(fc.property(fc.uint8Array(), (bytes) => assert.deepEqual(parseHex(toHex(bytes)), bytes)));
+  await fc.assert(fc.property(fc.uint8Array(), (bytes) => assert.deepEqual(parseHex(toHex(bytes)), bytes)));
 });
 
 test("ordinary accents are shown, and stacked ones are escaped", () => {
@@ -26,8 +26,8 @@ test("a duration is not cut down to whole minutes", () => {
   assert.deepEqual([60_000, 90_000, 100_000, 5_400_000].map(formatDuration), ["1 min", "1.5 min", "1.7 min", "1 h 30 min"]);
 });
 
-test("indenting JSON changes only white space", () => {
-  fc.assert(
+test("indenting JSON changes only white space", async () => {
+  await fc.assert(
     fc.property(fc.jsonValue({ maxDepth: 5 }), (value) =>
       assert.equal(indentJson(JSON.stringify(value)), JSON.stringify(value, undefined, 2)),
     ),

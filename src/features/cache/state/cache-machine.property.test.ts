@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { buildEdited, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { propertyRuns, unlessShort } from "../../../../test/support/depth.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
@@ -17,8 +17,8 @@ import { readBackupSnapshot } from "../../../core/kv/snapshots/snapshot-serializ
 const PREFIX = mapKeyToBytes("c/");
 const MACHINE = "features/cache/state/cache-machine.ts";
 
-test("the cache agrees with its model, evicts alike on a restored member, and leaves no trace in a backup", () => {
-  checkCacheModel(propertyRuns(150));
+test("the cache agrees with its model, evicts alike on a restored member, and leaves no trace in a backup", async () => {
+  await checkCacheModel(propertyRuns(150));
 });
 
 const MUTANTS: Readonly<Record<string, Edit>> = {
@@ -47,7 +47,7 @@ for (const [name, edit] of unlessShort(Object.entries(MUTANTS))) {
     const { file, close } = await buildEdited([edit], "src/features/cache/test/cache-model.ts");
     context.after(close);
     const mutant = (await import(pathToFileURL(file).href)) as { readonly checkCacheModel: typeof checkCacheModel };
-    assert.throws(() => mutant.checkCacheModel({ numRuns: 3_000, seed: 1, endOnFailure: true }), /Property failed/);
+    await assert.rejects(mutant.checkCacheModel({ numRuns: 3_000, seed: 1, endOnFailure: true }), /Property failed/);
   });
 }
 
@@ -85,7 +85,7 @@ test("a backup in progress keeps no overwritten value in memory", () => {
   backup.cancel();
 });
 
-test("damaged commands, records, queries and results are rejected or harmless", () => {
+test("damaged commands, records, queries and results are rejected or harmless", async () => {
   const damage = fc.tuple(fc.nat(), fc.constantFrom(0, 1, 4, 0x40, 0x7f, 0xfe, 0xff));
   const commands = fc.array(fc.tuple(cacheCommand, damage, fc.boolean()), { maxLength: 20, size: "max" });
   const property = fc.property(commands, damage, (sequence, [offset, byte]) => {
@@ -105,13 +105,13 @@ test("damaged commands, records, queries and results are rejected or harmless", 
     const restored = restore(stream, machine.appliedIndex);
     if (restored !== undefined) runAll(restored);
   });
-  fc.assert(property, propertyRuns(100));
+  await fc.assert(property, propertyRuns(100));
   const text = fc.string({ unit: "binary" });
   const field = fc.oneof(fc.jsonValue(), text, fc.array(text), fc.double(), fc.constant(undefined));
   const queries = fc.record({ kind: fc.constant("cache"), prefix: field, from: field, limit: field }, { requiredKeys: ["kind"] });
   const { data } = newMachine();
-  fc.assert(
+  await fc.assert(
     fc.property(queries, (query: object) => !isCacheLookup(query) || !!readCacheLookup(lookUpCache(data, PREFIX, query, 0))),
   );
-  fc.assert(fc.property(fc.uint8Array(), (bytes) => void readCacheLookup(bytes)));
+  await fc.assert(fc.property(fc.uint8Array(), (bytes) => void readCacheLookup(bytes)));
 });

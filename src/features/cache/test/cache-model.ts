@@ -1,6 +1,6 @@
 /** Compares the cache's state machine with a model, with a copy that keeps being restored, and with a replay of its backup. */
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { toBackupEntries } from "../../../backup/upload/backup-entries.ts";
 import { writeBatchHeader } from "../../../core/batch.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
@@ -194,11 +194,11 @@ function runSteps(steps: readonly (typeof step extends fc.Arbitrary<infer Step> 
   assert.equal(machine.data.evictable.bytes, 0, "no record is left behind");
 }
 
-/** Throws if it finds a difference. */
-export function checkCacheModel(parameters: {
+/** Rejects if it finds a difference. */
+export async function checkCacheModel(parameters: {
   readonly numRuns: number;
   readonly seed?: number;
   readonly endOnFailure?: true;
-}): void {
-  fc.assert(fc.property(fc.array(step, { maxLength: 40, size: "max" }), fc.boolean(), runSteps), parameters);
+}): Promise<void> {
+  await fc.assert(fc.property(fc.array(step, { maxLength: 40, size: "max" }), fc.boolean(), runSteps), parameters);
 }

@@ -1,7 +1,7 @@
 /** Two ends of a stream, connected by a network that a generator controls. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeInterval } from "./channel-frames.ts";
 import { PeerStream } from "./peer-stream.ts";
 import { countMessages } from "../../../protocol/channel-batch.ts";
@@ -53,8 +53,8 @@ function run(script: readonly (readonly [(typeof STEPS)[number], number, number]
   return { ends, written };
 }
 
-test("whatever happens to frames, records arrive intact and in order, or the receiver sees a reset", () => {
-  fc.assert(
+test("whatever happens to frames, records arrive intact and in order, or the receiver sees a reset", async () => {
+  await fc.assert(
     fc.property(steps, (script) => {
       const { ends, written } = run(script);
       for (const [side, { stream, events }] of ends.entries()) {
@@ -70,8 +70,8 @@ test("whatever happens to frames, records arrive intact and in order, or the rec
   );
 });
 
-test("damaged frames and records throw nothing", () => {
-  fc.assert(
+test("damaged frames and records throw nothing", async () => {
+  await fc.assert(
     fc.property(steps, fc.nat(60), fc.uint8Array({ maxLength: 24 }), (script, at, junk) => {
       run(script, (frame) => Buffer.concat([frame.subarray(0, at), junk, frame.subarray(at + junk.length)]));
       decodeInterval(junk);

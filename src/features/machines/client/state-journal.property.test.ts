@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { propertyRuns } from "../../../../test/support/depth.ts";
 import { copyValue, parseValue, stringifyValue } from "./machine-values.ts";
 import { StateJournal } from "./state-journal.ts";
@@ -77,7 +77,7 @@ const OPERATIONS: readonly ((state: State, a: number, b: number) => unknown)[] =
 
 const steps = fc.array(fc.tuple(fc.constantFrom(...OPERATIONS), fc.nat(7), fc.nat(7)), { maxLength: 12 });
 
-test("a command sees the same through drafts, a commit leaves what it did, and a rollback leaves nothing", () => {
+test("a command sees the same through drafts, a commit leaves what it did, and a rollback leaves nothing", async () => {
   const commands = fc.array(fc.tuple(steps, fc.boolean()), { minLength: 1, maxLength: 4 });
   const property = fc.property(commands, (list) => {
     const state = createState();
@@ -109,7 +109,7 @@ test("a command sees the same through drafts, a commit leaves what it did, and a
       structuredClone(state);
     }
   });
-  fc.assert(property, propertyRuns(1_000));
+  await fc.assert(property, propertyRuns(1_000));
 });
 
 test("a value that a snapshot would lose is rejected, unless the machine has a codec", () => {

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
+import { failureOf } from "../../../../test/support/property-failure.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { apply, newMachine, restore, serialize } from "../../../core/kv/test/apply-helpers.ts";
 import { LimiterModel } from "../test/limiter-model.ts";
@@ -106,8 +107,8 @@ function agreesWithModel(sequence: readonly Step[], mutate: (machine: KvMachine)
   assert.deepEqual([machine.unversioned.bytes, machine.revision], [0, 1], "everything expires, and no revision is created");
 }
 
-test("limiters agree with a model, through snapshots, and leave nothing behind", () => {
-  fc.assert(
+test("limiters agree with a model, through snapshots, and leave nothing behind", async () => {
+  await fc.assert(
     fc.property(steps, (sequence) => agreesWithModel(sequence)),
     propertyRuns(50),
   );
@@ -126,12 +127,12 @@ const MUTANTS: Readonly<Record<string, (machine: KvMachine) => void>> = {
 };
 
 for (const [name, mutate] of Object.entries(MUTANTS)) {
-  test(`the model rejects a limiter that ${name}`, () => {
-    const { errorInstance } = fc.check(
+  test(`the model rejects a limiter that ${name}`, async () => {
+    const failure = await failureOf(
       fc.property(steps, (sequence) => agreesWithModel(sequence, mutate)),
       { seed: 1, endOnFailure: true },
     );
-    assert.ok(errorInstance instanceof assert.AssertionError);
+    assert.ok(failure?.cause instanceof assert.AssertionError);
   });
 }
 
@@ -175,7 +176,7 @@ function damaged(bytes: Uint8Array, changes: readonly (readonly [number, number 
   return copy;
 }
 
-test("a damaged command is rejected or applied, and the state stays restorable", () => {
+test("a damaged command is rejected or applied, and the state stays restorable", async () => {
   const property = fc.property(fc.array(fc.tuple(command, damages, small(0, 1)), { maxLength: 30, size: "max" }), (commands) => {
     const machine = newMachine();
     for (const [at, [original, changes, cut]] of commands.entries()) {
@@ -187,10 +188,10 @@ test("a damaged command is rejected or applied, and the state stays restorable",
     }
     assert.ok(restore(serialize(machine), machine.appliedIndex));
   });
-  fc.assert(property, propertyRuns(100));
+  await fc.assert(property, propertyRuns(100));
 });
 
-test("a snapshot with a damaged record is rejected, or restores a limiter that still works", () => {
+test("a snapshot with a damaged record is rejected, or restores a limiter that still works", async () => {
   const property = fc.property(
     fc.array(command, { minLength: 1 }),
     fc.nat(),
@@ -213,15 +214,15 @@ test("a snapshot with a damaged record is rejected, or restores a limiter that s
       for (const [at, each] of after.entries()) assert.ok(run(restored, "l/", LIMITER_COMMAND_SET.pack(each), 5 + at * 900));
     },
   );
-  fc.assert(property, propertyRuns(150));
+  await fc.assert(property, propertyRuns(150));
 });
 
-test("no query and no result makes its decoder throw", () => {
+test("no query and no result makes its decoder throw", async () => {
   const field = fc.oneof(fc.jsonValue(), fc.string({ unit: "binary" }));
   const query = fc.record({ kind: fc.constantFrom("preview", "counters", "counts"), command: field, after: field });
-  fc.assert(fc.property(query, (parsed) => typeof isLimiterLookup(parsed) === "boolean"));
+  await fc.assert(fc.property(query, (parsed) => typeof isLimiterLookup(parsed) === "boolean"));
   const packed = packLimiterResult({ outcome: "done", windowId: 1, used: 2, resetAfterMs: 3, waitMs: 4 }).written().slice();
-  fc.assert(
+  await fc.assert(
     fc.property(damages, small(0, packed.length), (changes, length) => {
       const result = readLimiterResultAt(new DataView(damaged(packed, changes).buffer), 0, length);
       return result === undefined || (length === packed.length && Number.isFinite(result.used));

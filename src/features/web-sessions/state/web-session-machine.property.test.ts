@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
+import { failureOf } from "../../../../test/support/property-failure.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
@@ -154,8 +155,8 @@ const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionComma
     assert.deepEqual([machine.unversioned.bytes, machine.revision], [0, 1], "everything expires, and no revision is created");
   });
 
-test("web sessions agree with a model, through snapshots, and leave nothing behind", () => {
-  fc.assert(agreesWithModel(), propertyRuns(50));
+test("web sessions agree with a model, through snapshots, and leave nothing behind", async () => {
+  await fc.assert(agreesWithModel(), propertyRuns(50));
 });
 
 for (const [from, to] of [
@@ -164,20 +165,25 @@ for (const [from, to] of [
   ["extend", "replace"],
   ["add", "replace"],
 ] as const) {
-  test(`the model rejects a store that treats "${from}" as "${to}"`, () => {
+  test(`the model rejects a store that treats "${from}" as "${to}"`, async () => {
     const mutant = agreesWithModel((each) => (each.kind === from ? ({ ...each, kind: to } as WebSessionCommand) : each));
-    assert.ok(fc.check(mutant, { seed: 1, endOnFailure: true }).errorInstance instanceof assert.AssertionError);
+    assert.ok((await failureOf(mutant, { seed: 1, endOnFailure: true }))?.cause instanceof assert.AssertionError);
   });
 }
 
-test("the model rejects a store that ignores which session to spare", () => {
+test("the model rejects a store that ignores which session to spare", async () => {
   const mutant = agreesWithModel((each) => (each.kind === "destroyByUser" ? { ...each, except: bytesOf("") } : each));
-  assert.ok(fc.check(mutant, { seed: 1, endOnFailure: true }).errorInstance instanceof assert.AssertionError);
+  assert.ok((await failureOf(mutant, { seed: 1, endOnFailure: true }))?.cause instanceof assert.AssertionError);
 });
 
-test("an entry of touches copies a bounded number of bytes", () => {
+test("an entry of touches copies a bounded number of bytes", async () => {
   const machine = newMachine();
-  const large = { ...fc.sample(labeled, 1)[0]!, expected: bytesOf("g"), generation: bytesOf("g"), ttlMs: 1_000 };
+  const large = {
+    ...(await fc.sample(labeled, { numRuns: 1 }))[0]!,
+    expected: bytesOf("g"),
+    generation: bytesOf("g"),
+    ttlMs: 1_000,
+  };
   run(machine, "s/", WEB_SESSION_COMMAND_SET.pack({ ...large, kind: "add", data: new Uint8Array(WEB_SESSION_BYTES_MAX) }), 0);
   apply(machine, (batch) => {
     for (let at = 0; at < 600; at++)
@@ -187,7 +193,7 @@ test("an entry of touches copies a bounded number of bytes", () => {
   assert.ok(share > 0.9 && share < 1.1, String(share));
 });
 
-test("damaged commands, records and queries are rejected or harmless", () => {
+test("damaged commands, records and queries are rejected or harmless", async () => {
   const damage = fc.tuple(fc.nat(), fc.constantFrom(0, 1, 4, 0x40, 0x7f, 0xff));
   const commands = fc.array(fc.tuple(command, damage), { maxLength: 20, size: "max" });
   const property = fc.property(commands, damage, (sequence, [offset, byte]) => {
@@ -211,7 +217,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
     const restored = restore(stream, machine.appliedIndex);
     if (restored !== undefined) runAll(restored, machine.clockMs);
   });
-  fc.assert(property, propertyRuns(100));
+  await fc.assert(property, propertyRuns(100));
   const field = fc.oneof(
     fc.jsonValue(),
     fc.string({ unit: "binary" }),
@@ -220,7 +226,7 @@ test("damaged commands, records and queries are rejected or harmless", () => {
   );
   const machine = newMachine();
   const queries = fc.record({ kind: fc.constant("webSessions"), from: field, user: field });
-  fc.assert(
+  await fc.assert(
     fc.property(
       queries,
       (query: object) => !isWebSessionLookup(query) || machine.features.webSessions.lookUp(bytesOf("s/"), query, 0).length === 0,

@@ -3,15 +3,19 @@ import { generateKeyPairSync, randomBytes, type KeyObject } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import type { SignedTokenOptions } from "../token-keys.ts";
-import type { KeyPairKeyObjectResult } from "node:crypto";
 import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
 
 export const directory: string = temporaryDirectory();
 
-export const generateEcKeyPair = (namedCurve = "P-256"): KeyPairKeyObjectResult => generateKeyPairSync("ec", { namedCurve });
-export const RSA: KeyPairKeyObjectResult = generateKeyPairSync("rsa", { modulusLength: 2048 });
-export const EC: KeyPairKeyObjectResult = generateEcKeyPair();
-export const ED: KeyPairKeyObjectResult = generateKeyPairSync("ed25519");
+export interface KeyPair {
+  readonly publicKey: KeyObject;
+  readonly privateKey: KeyObject;
+}
+
+export const generateEcKeyPair = (namedCurve = "P-256"): KeyPair => generateKeyPairSync("ec", { namedCurve });
+export const RSA: KeyPair = generateKeyPairSync("rsa", { modulusLength: 2048 });
+export const EC: KeyPair = generateEcKeyPair();
+export const ED: KeyPair = generateKeyPairSync("ed25519");
 
 export function pem(
   key: KeyObject,

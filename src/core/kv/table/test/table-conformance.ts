@@ -41,8 +41,8 @@ export interface TableConformanceOptions {
   readonly shrinks?: boolean;
 }
 
-/** Throws fast-check's error if the table diverges. */
-export function checkTableConformance(options: TableConformanceOptions): void {
+/** Rejects with fast-check's error if the table diverges. */
+export async function checkTableConformance(options: TableConformanceOptions): Promise<void> {
   const keyIndex = fc.nat(options.keys.length - 1);
   const interval = fc.tuple(
     fc.integer({ min: -1, max: options.keys.length - 1 }),
@@ -86,7 +86,7 @@ export function checkTableConformance(options: TableConformanceOptions): void {
   const property = fc.property(restored, fc.array(step, { maxLength: options.steps, size: "max" }), (base, steps) =>
     run(options, base, steps),
   );
-  fc.assert(property, { numRuns: options.runs, seed: options.seed, endOnFailure: options.shrinks === false });
+  await fc.assert(property, { numRuns: options.runs, seed: options.seed, endOnFailure: options.shrinks === false });
 }
 
 function run(options: TableConformanceOptions, base: readonly number[], steps: readonly Step[]): void {
