@@ -1,3 +1,6 @@
+# /// script
+# requires-python = ">=3.15"
+# ///
 """A queue worker that needs only the standard library: python3 worker.py QUEUE http://node1:2379 http://node2:2379 ..."""
 import http.client, json, os, socket, sys, threading, time, urllib.error, urllib.parse, urllib.request
 
@@ -17,7 +20,7 @@ def post(path, **body):
         except urllib.error.HTTPError as error:
             if error.code == 409: return None
             if error.code < 500 and error.code != 429: raise RuntimeError(error.read().decode()) from None
-        except (OSError, http.client.HTTPException): pass
+        except OSError, http.client.HTTPException: pass
         if current == tried: current = (tried + 1) % len(members)
         time.sleep(0.2)
 

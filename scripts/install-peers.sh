@@ -21,8 +21,6 @@ export GOPATH=$cache/.go GOCACHE=$cache/.go/build CARGO_HOME=$cache/.cargo
 
 # Each line has a peer, the program that it needs, and the directory of its sources, if any.
 peers="
-node-20     micromamba
-node-24     micromamba
 tools       apt-get
 etcd-3.4    apt-get
 etcd-3.7    go      $peer_sources/etcd
@@ -86,17 +84,6 @@ copy_module() {
   chmod -R u+w module
 }
 
-# The oldest Node.js that the package supports.
-install_node-20() {
-  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge nodejs=20.19
-  provide "NODE_20=$PWD/conda/bin/node"
-}
-
-install_node-24() {
-  micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge nodejs=24
-  provide "NODE_24=$PWD/conda/bin/node"
-}
-
 install_tools() { apt_install h2load=nghttp2-client ip=iproute2 zsh=zsh fish=fish; }
 
 install_s3() {
@@ -119,7 +106,7 @@ install_redis() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge redis-server=8.8
   # Their peer dependencies resolve to the repository's own. One of them does not declare support for its NestJS.
   npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
-    rate-limit-redis@6.0.1 express-slow-down@3.1.1 express-rate-limit@8.7.6 @nest-lab/throttler-storage-redis@1.2.0 \
+    rate-limit-redis@6.0.2 express-slow-down@3.1.1 express-rate-limit@8.7.6 @nest-lab/throttler-storage-redis@1.2.0 \
     @socket.io/redis-emitter@5.1.0
   provide "REDIS_SERVER=$PWD/conda/bin/redis-server" "REDIS_STORES=$PWD"
 }
@@ -127,7 +114,7 @@ install_redis() {
 # What the migration guides describe, besides the development dependencies.
 install_libraries() {
   micromamba create --yes --quiet --prefix "$PWD/conda" --override-channels --channel conda-forge postgresql=18
-  npm install --prefix . --ignore-scripts --no-audit --no-fund redlock@5.0.0-beta.2 cron@4.4 pg@8
+  npm install --prefix . --ignore-scripts --no-audit --no-fund redlock@5.0.0-beta.2 cron@5.0.1 pg@8.23.1
   provide "MIGRATION_LIBRARIES=$PWD" "POSTGRES_BIN=$PWD/conda/bin"
 }
 
@@ -145,10 +132,10 @@ install_postgres() {
 # The queues that the outbox is compared with, and the database libraries that are not development dependencies.
 install_outbox() {
   npm install --prefix . --ignore-scripts --no-audit --no-fund \
-    pg-boss@12.40.0 graphile-worker@0.18.0 knex@3.3.0 prisma@7.10.1 @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1 \
+    pg-boss@12.45.0 graphile-worker@0.18.1 knex@3.3.0 prisma@7.10.1 @prisma/client@7.10.1 @prisma/adapter-pg@7.10.1 \
     @prisma/orm-postgres@8.0.1 typeorm@1.1.4 @mikro-orm/postgresql@7.2.16 sequelize@6.37.8 pg-promise@12.7.1 kysely@0.29.10 \
     slonik@49.10.9 @electric-sql/pglite@0.6.4
-  # Generating a client does not use the schema engine, which Prisma would download.
+  # Only Prisma 7 generates a client, with the CLI of its own version. That needs no schema engine, which Prisma would download.
   printf 'generator client {\n  provider = "prisma-client-js"\n}\ndatasource db {\n  provider = "postgresql"\n}\n' >schema.prisma
   printf 'model Order {\n  id Int @id\n  @@map("orders")\n}\n' >>schema.prisma
   CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=$(type -P true) node_modules/.bin/prisma generate --schema schema.prisma
@@ -157,32 +144,28 @@ install_outbox() {
 
 # Earlier versions that many applications still have, and that behave differently.
 install_old-drivers() {
-  npm install --prefix . --ignore-scripts --no-audit --no-fund postgres@3.4.12 kysely@0.27.6
+  npm install --prefix . --ignore-scripts --no-audit --no-fund postgres@3.4.13 kysely@0.27.6
   provide "OLD_DRIVERS=$PWD"
 }
 
 # What applications use together with BullMQ. Their peer dependencies resolve to the repository's own.
 install_bullmq() {
   npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
-    @nestjs/bullmq@12.0.0 @bull-board/api@9.10.1 @bull-board/express@9.10.1 @bull-board/ui@9.10.1
+    @nestjs/bullmq@12.0.2 @bull-board/api@9.16.0 @bull-board/express@9.16.0 @bull-board/ui@9.16.0
   provide "BULLMQ_LIBRARIES=$PWD"
 }
 
 # Both versions of Keyv, its test suite, and what builds on it. The benchmark compares with @keyv/redis.
 install_keyv() {
   npm install --prefix . --ignore-scripts --legacy-peer-deps --no-audit --no-fund \
-    keyv@5.6.0 keyv6@npm:keyv@6.2.0 @keyv/test-suite@2.1.2 @keyv/redis@5.1.6 cache-manager@7.2.9 @nestjs/cache-manager@12.0.5 \
-    cacheable@2.6.0 better-auth@1.7.30
-  npm install --prefix 6 --ignore-scripts --no-audit --no-fund keyv@6.2.0 @keyv/redis@6.2.0
+    keyv@5.6.0 keyv6@npm:keyv@6.3.0 @keyv/test-suite@2.1.2 @keyv/redis@5.1.6 cache-manager@7.2.12 @nestjs/cache-manager@12.0.6 \
+    better-auth@1.7.33
+  npm install --prefix 6 --ignore-scripts --no-audit --no-fund keyv@6.3.0 @keyv/redis@6.3.0 cacheable@3.0.0
   provide "KEYV_LIBRARIES=$PWD"
 }
 
-# npm skips the binding's prebuilt library unless Node.js is new enough, or --force is given.
 install_rocksdb() {
-  # The tests run on a newer Node.js than npm may, which would then skip the binding as an optional dependency.
-  local platform
-  platform=$(node -p '[process.platform, process.arch, ...(process.platform === "linux" ? ["glibc"] : [])].join("-")')
-  npm install --prefix . --ignore-scripts --force --no-audit --no-fund @harperfast/rocksdb-js{,-"$platform"}@2.15.0
+  npm install --prefix . --ignore-scripts --no-audit --no-fund @harperfast/rocksdb-js@2.18.0
   provide "ROCKSDB_LIBRARIES=$PWD"
 }
 
@@ -265,7 +248,7 @@ install_etcd-3.7() {
 
 install_etcdutl() {
   go mod init peer
-  go get go.etcd.io/etcd/etcdutl/v3@v3.7.4
+  go get go.etcd.io/etcd/etcdutl/v3@v3.7.5
   go build -o etcdutl go.etcd.io/etcd/etcdutl/v3
   provide "NEWEST_ETCDUTL=$PWD/etcdutl"
 }
@@ -290,7 +273,7 @@ install_porcupine() {
 }
 
 install_kubernetes() {
-  copy_module k8s.io/apiserver@v0.37.4
+  copy_module k8s.io/apiserver@v0.38.0
   # The storage tests start etcd through this package. The replacement starts d-engine instead.
   cp "$1/test_server.go" module/pkg/storage/etcd3/testserver/
   go -C module/pkg/storage/etcd3 test -vet=off -c -o storage-tests .
@@ -345,7 +328,7 @@ install_python() {
   venv/bin/pip install --no-compile grpcio etcd3 'protobuf<3.21'
   # etcd3-py is also imported as etcd3, so it gets a directory of its own.
   venv/bin/pip install --no-compile --target etcd3-py etcd3-py
-  venv/bin/pip install --no-compile --target patroni 'patroni[etcd3,psycopg3]==4.1.5'
+  venv/bin/pip install --no-compile --target patroni 'patroni[etcd3,psycopg3]==4.1.6'
   provide "RPC_PYTHON=$PWD/venv/bin/python" "ETCD_PYTHON=$PWD/venv/bin/python"
   provide "ETCD_PYTHON_GATEWAY=$PWD/etcd3-py" "ETCD_PYTHON_PATRONI=$PWD/patroni"
 }
@@ -356,13 +339,13 @@ python_suite() {
   python3 -m venv "$name/venv"
   "$name/venv/bin/pip" download --no-deps --no-binary "$name" "$1"
   tar --extract --file "${1/==/-}.tar.gz" --directory "$name" --strip-components 1
-  "$name/venv/bin/pip" install --no-compile pytest==9.0.3 "$@"
+  "$name/venv/bin/pip" install --no-compile pytest==9.2.0 "$@"
 }
 
 install_py-suites() {
-  python_suite aetcd==1.0.0 pytest-asyncio==1.3.0 pytest-mock==3.15.1
-  python_suite etcd3==0.12.0 'protobuf<3.21' tenacity==6.1.0 hypothesis==6.112.0 mock==5.1.0
-  python_suite etcd3gw==2.8.0 oslotest==5.0.0
+  python_suite aetcd==1.0.0 pytest-asyncio==1.5.0 pytest-mock==3.17.0
+  python_suite etcd3==0.12.0 'protobuf<3.21' tenacity==6.1.0 hypothesis==6.179.0 mock==5.2.0
+  python_suite etcd3gw==2.8.0 oslotest==6.2.0
   provide "ETCD_PYTHON_SUITES=$PWD"
 }
 
@@ -373,8 +356,8 @@ install_openapi() {
 }
 
 install_java() {
-  mvn -q -B -f "$1/pom.xml" -Dmaven.repo.local="$cache/.m2" dependency:build-classpath -Dmdep.outputFile="$PWD/class-path"
-  javac -d classes -cp "$(cat class-path)" "$1/JetcdClient.java"
+  mvn -q -B -f "$1/pom.xml" -Dmaven.repo.local="$cache/.m2" validate dependency:build-classpath -Dmdep.outputFile="$PWD/class-path"
+  javac --release 25 -d classes -cp "$(cat class-path)" "$1/JetcdClient.java"
   provide "ETCD_JAVA_CLASS_PATH=$(cat class-path):$PWD/classes"
 }
 

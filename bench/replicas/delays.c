@@ -23,8 +23,9 @@
 #include <time.h>
 #include <unistd.h>
 
-#define QUEUE_SLOTS 4096
-#define NEXT(function) ((__typeof__(&function))dlsym(RTLD_NEXT, #function))
+#define NEXT(function) ((typeof(&function))dlsym(RTLD_NEXT, #function))
+
+static constexpr unsigned QUEUE_SLOTS = 4096;
 
 struct delays {
   uint32_t round_trip_us;
@@ -50,7 +51,7 @@ static atomic_uint enqueued, delivered;
 static sem_t free_slots, filled_slots;
 static pthread_mutex_t producer = PTHREAD_MUTEX_INITIALIZER;
 
-static uint64_t now_ns(void) {
+static uint64_t now_ns() {
   struct timespec time;
   clock_gettime(CLOCK_MONOTONIC, &time);
   return (uint64_t)time.tv_sec * 1000000000 + time.tv_nsec;
@@ -58,7 +59,7 @@ static uint64_t now_ns(void) {
 
 static void wait_until(uint64_t due_ns) {
   const struct timespec due = {.tv_sec = due_ns / 1000000000, .tv_nsec = due_ns % 1000000000};
-  while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, NULL) == EINTR) continue;
+  while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, nullptr) == EINTR) continue;
 }
 
 static void send_all(const struct delayed_write *pending) {
@@ -88,23 +89,23 @@ static void *run_sender(void *argument) {
   return argument;
 }
 
-__attribute__((constructor)) static void initialize(void) {
+[[gnu::constructor]] static void initialize() {
   real_write = NEXT(write);
   real_writev = NEXT(writev);
   real_fdatasync = NEXT(fdatasync);
   const int file = open(getenv("DELAYS_FILE"), O_RDONLY);
-  delays = mmap(NULL, sizeof(struct delays), PROT_READ, MAP_SHARED, file, 0);
+  delays = mmap(nullptr, sizeof(struct delays), PROT_READ, MAP_SHARED, file, 0);
   if (delays == MAP_FAILED) abort();
   close(file);
   sem_init(&free_slots, 0, QUEUE_SLOTS);
   sem_init(&filled_slots, 0, 0);
   pthread_t sender;
-  pthread_create(&sender, NULL, run_sender, NULL);
+  pthread_create(&sender, nullptr, run_sender, nullptr);
 }
 
 /* A write must not overtake earlier ones, even if the delay has been turned off since. */
-static int must_delay(int descriptor) {
-  if (delays->round_trip_us == 0 && enqueued == delivered) return 0;
+static bool must_delay(int descriptor) {
+  if (delays->round_trip_us == 0 && enqueued == delivered) return false;
   int protocol;
   socklen_t length = sizeof protocol;
   return getsockopt(descriptor, SOL_SOCKET, SO_PROTOCOL, &protocol, &length) == 0 && protocol == IPPROTO_TCP;
