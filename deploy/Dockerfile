@@ -3,12 +3,12 @@
 #   docker build --file deploy/Dockerfile --tag d-engine .                    # the standalone server
 #   docker build --file deploy/Dockerfile --tag d-engine-app --target app .   # an application that embeds the engine
 
-FROM node:24-slim AS build
+FROM node:26-slim AS build
 WORKDIR /src
 COPY . .
 RUN npm run build && npm ci --omit=dev --ignore-scripts --no-audit --no-fund
 
-FROM node:24-slim AS base
+FROM node:26-slim AS base
 WORKDIR /app
 COPY --from=build /src/package.json /src/LICENSE /app/node_modules/d-engine/
 COPY --from=build /src/dist /app/node_modules/d-engine/dist
