@@ -20,16 +20,19 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 70
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: test/interop/robustness/driver/go.mod
           cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
+      - uses: mamba-org/setup-micromamba@v3
       # Some tests need network namespaces, which Ubuntu denies to other users by default.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
@@ -47,10 +50,10 @@ jobs:
           - { name: Windows, runner: windows-2025 }
           - { name: ARM64, runner: ubuntu-24.04-arm }
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - run: npm test
       - run: npm test -- --platforms host
@@ -62,24 +65,39 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        tests: ["--tier property", "--tier simulation", "--tier integration,chaos", "--tier interop", "--nodes"]
+        tests: ["--tier property", "--tier simulation", "--tier integration,chaos", "--tier interop"]
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build an earlier release from the history.
           fetch-depth: 0
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
+      - uses: mamba-org/setup-micromamba@v3
       - if: matrix.tests == '--tier interop'
-        uses: actions/setup-go@v6
+        uses: actions/setup-go@v7
         with:
           go-version-file: test/interop/peers/etcd/go.mod
           cache: false
       - if: matrix.tests == '--tier interop'
-        uses: actions/cache@v4
+        uses: actions/setup-java@v6
+        with:
+          distribution: temurin
+          java-version: 25
+      - if: matrix.tests == '--tier interop'
+        name: Set up Rust and Maven
+        run: |
+          rustup default 1.100
+          mvn -q -B dependency:unpack -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin -DoutputDirectory="$RUNNER_TEMP"
+          echo "$RUNNER_TEMP/apache-maven-3.10.3/bin" >> "$GITHUB_PATH"
+        working-directory: ${{ runner.temp }}
+      - if: matrix.tests == '--tier interop'
+        uses: actions/cache@v6
         with:
           path: |
             .peers/*

@@ -25,10 +25,10 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           package-manager-cache: false
       - run: npm run build -- executable
       - name: Run a temporary cluster
@@ -39,7 +39,7 @@ jobs:
       - run: |
           mv release/d-engine${{ matrix.extension }} release/d-engine-${{ matrix.target }}${{ matrix.extension }}
           mv release/LICENSES.txt release/LICENSES-${{ matrix.target }}.txt
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: release/
@@ -53,7 +53,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - run: sha256sum d-engine-* > SHA256SUMS
