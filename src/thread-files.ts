@@ -71,6 +71,8 @@ export function passwordThreadFile(): URL {
  * website path.
  */
 function toAbsoluteUrl(literal: URL): URL {
+  // A module that runs from its source, as in a unit test, starts the threads that ship.
+  if (import.meta.url.endsWith("/src/thread-files.ts")) return new URL(`../dist/${literal.href.split("/").at(-1)}`, literal);
   return new URL(String(literal));
 }
 

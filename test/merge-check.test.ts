@@ -1,13 +1,9 @@
 /** Tests what the merge check runs, and that each tier has only its own kind of test. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { pathToFileURL } from "node:url";
-import { readText, repoPath } from "./support/paths.ts";
+import { nightlyOnlyFiles, testFiles } from "../scripts/tiers.ts";
+import { readText } from "./support/paths.ts";
 
-const { testFiles, nightlyOnlyFiles } = (await import(pathToFileURL(repoPath("scripts/tiers.mjs")).href)) as {
-  testFiles: (words: readonly string[]) => readonly Readonly<Record<"source" | "tier", string>>[];
-  nightlyOnlyFiles: () => readonly string[];
-};
 const files = testFiles([]);
 const omitted = nightlyOnlyFiles();
 const merged = files.filter(({ source }) => !omitted.includes(source));

@@ -54,7 +54,7 @@ class Deployment {
       discovery: this.#s3.url,
       peer: { listen },
     };
-    const program = new URL("harness/member.js", this.#home);
+    const program = new URL("harness/member.ts", this.#home);
     const member: Member = new NodeProcess(name, { program, env: S3_ENVIRONMENT, args: [JSON.stringify(options)] });
     this.members.push(member);
     await member.start();

@@ -11,7 +11,7 @@ import type { BenchContext } from "../context.ts";
 import { median, round, summarize } from "../report.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
-const program = new URL("./discovery-member.js", import.meta.url);
+const program = new URL("./discovery-member.ts", import.meta.url);
 
 /** Returns when each member's write was acknowledged, in milliseconds and in ascending order. */
 async function start(directoryPrefix: string, usesBucket: boolean): Promise<readonly number[]> {

@@ -106,7 +106,7 @@ async function sampleEngine(
 async function sampleRedis(directoryPrefix: string, crash: Crash): Promise<Sample> {
   const contenders = new Contenders(mkdtempSync(directoryPrefix));
   const redis = await startRedis(directoryPrefix, "always");
-  const program = new URL("redis-contender.js", import.meta.url);
+  const program = new URL("redis-contender.ts", import.meta.url);
   const start = (name: string): Promise<Contender> => contenders.start(name, { redisPort: redis.port }, { program });
   try {
     const [holder, other] = [await start("holder"), await start("other")];

@@ -12,7 +12,7 @@ import type { BenchContext } from "../context.ts";
 import { measure, type Measurement } from "./measure.ts";
 import { median } from "../report.ts";
 import type { Members } from "./protocol.ts";
-import { compiledPath } from "../../test/support/paths.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
 type Loads = Readonly<Record<string, Partial<Parameters<typeof measure>[1]>>>;
 
@@ -78,9 +78,9 @@ export function comparisons(setting: BenchContext, checkouts: readonly string[])
 /** Copies the benchmark programs to a directory in which "d-engine" resolves to the checkout. */
 export function createCheckoutHome(checkout: string, directoryPrefix: string): string {
   const home = mkdtempSync(directoryPrefix);
-  cpSync(compiledPath("bench"), path.join(home, "bench"), { recursive: true });
+  cpSync(repoPath("bench"), path.join(home, "bench"), { recursive: true });
   // The programs' helpers come from this build.
-  for (const name of ["src", "test"]) symlinkSync(compiledPath(name), path.join(home, name));
+  for (const name of ["src", "test"]) symlinkSync(repoPath(name), path.join(home, name));
   mkdirSync(path.join(home, "node_modules"));
   symlinkSync(path.resolve(checkout), path.join(home, "node_modules/d-engine"));
   writeFileSync(path.join(home, "package.json"), JSON.stringify({ type: "module" }));

@@ -16,16 +16,16 @@ const modes = (home: string): Readonly<Record<Mode, ClusterOptions["engine"] & {
   /** No fsync at all. */
   relaxed: { unsafeNoFsync: true },
   /** Adds 2 ms to every sync. */
-  slow: { workerUrl: new URL("harness/slow/worker.js", home) },
+  slow: { workerUrl: new URL("harness/slow/worker.ts", home) },
   /** In-memory record store. */
   memory: { recordStore: "memory" },
   /** Records event-loop stalls on the node thread. */
-  timed: { workerUrl: new URL("harness/timed/worker.js", home) },
+  timed: { workerUrl: new URL("harness/timed/worker.ts", home) },
 });
 
 /** Creates a cluster without starting its members. */
 export function createMembers(options: Omit<ClusterOptions, "program">, home: string = HOME): Promise<Members> {
-  return ProcessCluster.create<Request>({ ...options, program: new URL("harness/member.js", home) });
+  return ProcessCluster.create<Request>({ ...options, program: new URL("harness/member.ts", home) });
 }
 
 /** Starts the members, and writes each of `keys` keys once. */

@@ -10,7 +10,7 @@ export interface Floor {
 export async function startFloor(directory: string, keys: number): Promise<Floor> {
   const start = async (name: string, ...args: readonly string[]): Promise<Member> => {
     const member = new NodeProcess<Request>(name, {
-      program: new URL("floor-member.js", import.meta.url),
+      program: new URL("floor-member.ts", import.meta.url),
       args: [directory, ...args],
     });
     await member.start();

@@ -18,7 +18,7 @@ const CALLERS = 100;
 const ETCD = process.env["NEWEST_ETCD"] ?? "etcd";
 
 export async function measureLocks(context: BenchContext): Promise<void> {
-  const program = new URL("lock-member.js", import.meta.url);
+  const program = new URL("lock-member.ts", import.meta.url);
   const cluster = await ProcessCluster.create<LockRequest>({ directoryPrefix: context.directoryPrefix, nodes: 3, program });
   try {
     await cluster.start();

@@ -12,7 +12,7 @@ import path from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import { compiledUrl, repoPath } from "../../test/support/paths.ts";
+import { repoUrl, repoPath } from "../../test/support/paths.ts";
 import type { BenchContext } from "../context.ts";
 import { median, round, summarize, table } from "../report.ts";
 import type { MachineLoad, MachineReport } from "./load.ts";
@@ -96,7 +96,7 @@ async function startTrio({ directoryPrefix }: BenchContext, program: string, ...
 }
 
 function startOurs(context: BenchContext, side: "machine" | "keys" | "log"): Promise<Trio> {
-  return startTrio(context, process.execPath, fileURLToPath(compiledUrl("bench/machines/member.ts")), side);
+  return startTrio(context, process.execPath, fileURLToPath(repoUrl("bench/machines/member.ts")), side);
 }
 
 export async function measureMachines(context: BenchContext, side: "machine" | "keys"): Promise<void> {
@@ -107,7 +107,7 @@ export async function measureMachines(context: BenchContext, side: "machine" | "
     return print("\nThe comparison with hashicorp/raft is skipped, because Go could not build it.");
   await using theirs = await startTrio(context, program);
   await using ours = await startOurs(context, side);
-  const floorFile = fileURLToPath(compiledUrl("bench/machines/floor.ts"));
+  const floorFile = fileURLToPath(repoUrl("bench/machines/floor.ts"));
   await using stripped = await (side === "machine" ? startOurs(context, "log") : startTrio(context, process.execPath, floorFile));
   const [turns, durationMs] = quick ? [6, 300] : [20, 400];
   const rows: string[][] = [];

@@ -6,7 +6,7 @@ import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { availableParallelism, cpus } from "node:os";
 import path from "node:path";
-import { pathToFileURL } from "node:url";
+import { peerEnvironment } from "../../scripts/tiers.ts";
 import { parseArgs } from "node:util";
 import { measureFsyncMs } from "../../src/cli/serve/fsync-latency.ts";
 import { readText, repoPath, ROOT } from "../../test/support/paths.ts";
@@ -44,8 +44,7 @@ function startRecording(): Recording {
 
 async function record(previous: Recording | undefined): Promise<Recording> {
   execFileSync("bash", ["scripts/install-peers.sh", ...PEERS], { cwd: ROOT, stdio: "inherit" });
-  const tiers = (await import(pathToFileURL(repoPath("scripts/tiers.mjs")).href)) as { peerEnvironment(): NodeJS.ProcessEnv };
-  Object.assign(process.env, tiers.peerEnvironment());
+  Object.assign(process.env, peerEnvironment());
   let recording = previous ?? startRecording();
   const output = path.join(temporaryDirectory(), "results.json");
   for (const part of PARTS.filter((each) => !(each in recording.parts))) {

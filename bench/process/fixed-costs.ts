@@ -102,7 +102,7 @@ function compare(context: BenchContext, checkouts: readonly string[], cost: Fixe
 }
 
 function createRun(home: string, directoryPrefix: string): Run {
-  const program = fileURLToPath(new URL("process/fixed-cost-process.js", home));
+  const program = fileURLToPath(new URL("process/fixed-cost-process.ts", home));
   return (name) => {
     const directory = mkdtempSync(directoryPrefix);
     try {

@@ -21,7 +21,7 @@ export async function measureSharing(context: BenchContext): Promise<void> {
   const dataDir = mkdtempSync(context.directoryPrefix);
   const members: Member[] = [];
   const start = async (): Promise<Member> => {
-    const member: Member = new NodeProcess("member", { program: new URL("sharing-member.js", import.meta.url), args: [dataDir] });
+    const member: Member = new NodeProcess("member", { program: new URL("sharing-member.ts", import.meta.url), args: [dataDir] });
     members.push(member);
     await member.start();
     return member;

@@ -152,7 +152,7 @@ function memoryOf(create: string, dataDir: string): number {
     const before = await residentAfter(0, 100);
     console.log((await residentAfter(100, 10_000)) - before);
     process.exit();`;
-  const options = { cwd: new URL("../../..", import.meta.url), encoding: "utf8" } as const;
+  const options = { cwd: new URL("../..", import.meta.url), encoding: "utf8" } as const;
   return Number(execFileSync(process.execPath, ["--input-type=module", "-e", program, dataDir], options)) / 1e6;
 }
 

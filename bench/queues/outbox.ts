@@ -66,7 +66,7 @@ export async function measureOutbox({ directoryPrefix, quick, print, goals }: Be
     const cluster = await ProcessCluster.create<OutboxLoad>({
       nodes: side === "d-engine, two replicas" || side === APART ? 2 : 1,
       directoryPrefix,
-      program: new URL("outbox-member.js", import.meta.url),
+      program: new URL("outbox-member.ts", import.meta.url),
       env: { DATABASE_URL: url, OUTBOX_LIBRARIES: libraries, OUTBOX_SIDE: side },
     });
     clusters.push(cluster);

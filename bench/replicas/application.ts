@@ -38,7 +38,7 @@ export async function measureApplication({ directoryPrefix, quick, print, goals,
   const agent = new Agent({ keepAlive: true });
   const clusters: ProcessCluster<ApplicationCommand>[] = [];
   const startSide = async (name: Side["name"], env: Record<string, string>): Promise<Side> => {
-    const program = new URL("application-member.js", import.meta.url);
+    const program = new URL("application-member.ts", import.meta.url);
     const cluster = await ProcessCluster.create<ApplicationCommand>({ program, nodes: 2, directoryPrefix, env });
     clusters.push(cluster);
     await cluster.start();

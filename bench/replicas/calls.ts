@@ -31,7 +31,7 @@ export async function measureReplicaCalls({ directoryPrefix, quick, print, goals
   const { env } = delays;
   const redis = await startRedis(directoryPrefix, "everysec", env);
   const cluster = await ProcessCluster.create<CallsCommand>({
-    program: new URL("calls-member.js", import.meta.url),
+    program: new URL("calls-member.ts", import.meta.url),
     nodes: 3,
     directoryPrefix,
     env: { ...env, REDIS_PORT: String(redis.port) },

@@ -126,7 +126,7 @@ async function compare(
   const members: Member[] = [];
   const start: Start = async (role, engine) => {
     const args = [JSON.stringify({ role, engine, redisPort: redis.port } satisfies ShapeMember)];
-    const member: Member = new NodeProcess(role, { program: new URL("shape-member.js", import.meta.url), args });
+    const member: Member = new NodeProcess(role, { program: new URL("shape-member.ts", import.meta.url), args });
     members.push(member);
     await member.start();
     return member;

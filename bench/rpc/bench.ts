@@ -4,7 +4,7 @@
  * installed, and from our client otherwise. The servers alternate within each round, and the result
  * is the median of the per-round ratios.
  *
- *   node build/bench/rpc/bench.js [rounds] [seconds per measurement]
+ *   node bench/rpc/bench.ts [rounds] [seconds per measurement]
  */
 import { execFile, fork, spawnSync, type ChildProcess } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -29,7 +29,7 @@ interface Server {
 }
 
 async function startServer(name: ServerName): Promise<Server> {
-  const child = fork(fileURLToPath(new URL("./server.js", import.meta.url)), [name], { execArgv: ["--expose-gc"] });
+  const child = fork(fileURLToPath(new URL("./server.ts", import.meta.url)), [name], { execArgv: ["--expose-gc"] });
   const { port } = await nextMessage<{ port: number }>(child);
   return { name, child, port };
 }

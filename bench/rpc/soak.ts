@@ -2,7 +2,7 @@
  * A soak test: after many calls and connections, memory usage must return to its baseline. Client
  * and server share the process, so a leak in either is detected.
  *
- *   node --expose-gc build/bench/rpc/soak.js [calls] [connections]
+ *   node --expose-gc bench/rpc/soak.ts [calls] [connections]
  *
  * The defaults are 1,000,000 calls and 10,000 connections.
  */

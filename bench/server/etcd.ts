@@ -25,7 +25,7 @@ import { canRun, findEtcd, createBuildSide, getSideVersion, type Side } from "./
 import { measureFootprint, warmCache } from "./footprint.ts";
 import { measureLoads } from "./loads.ts";
 import { measureMigration, SNAPSHOT_TOOLS } from "./migration.ts";
-import { ROOT, compiledPath } from "../../test/support/paths.ts";
+import { ROOT, repoPath } from "../../test/support/paths.ts";
 
 /** Row names for --only. `more` covers additional workloads, which --quick skips. */
 const ROWS = "put1 put3 embedded paced start restart new memory kubernetes puts gets watchers snapshot more".split(" ");
@@ -44,7 +44,7 @@ const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
 /** The embedded rows consume the package as an application would, so they have a program of their own. */
 function measureEmbedded({ directory, report }: Comparison): void {
-  const args = [compiledPath("bench/server/sequential-writes.ts"), JSON.stringify({ directory, quick, against })];
+  const args = [repoPath("bench/server/sequential-writes.ts"), JSON.stringify({ directory, quick, against })];
   const output = execFileSync(process.execPath, args, { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });
   for (const { heading, rounds } of JSON.parse(output) as readonly { heading: RowHeading; rounds: Rounds }[])
     report(heading, rounds);

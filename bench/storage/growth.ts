@@ -103,7 +103,7 @@ async function withReplicas<T>(prefix: string, dist: string, use: (first: Replic
       discovery,
       peer: { listen, joinKey: "0f".repeat(32) },
     };
-    const program = new URL("growth-member.js", import.meta.url);
+    const program = new URL("growth-member.ts", import.meta.url);
     return new NodeProcess<GrowthCommand>(name, { program, args: [JSON.stringify(options), dist] });
   });
   try {

@@ -30,7 +30,7 @@ const ONE_REPLICA: readonly Workload[] = [
 ];
 const TWO_REPLICAS = { callers: 1, setEvery: 20, required: 2.5, target: 4 };
 const SIDES: readonly CacheSide[] = ["d-engine", "Redis"];
-const PROGRAM = new URL("cache-member.js", import.meta.url);
+const PROGRAM = new URL("cache-member.ts", import.meta.url);
 
 const FLOOD_WRITES_PER_SECOND = 200;
 /** A little more than the default in a container of 512 MiB. */

@@ -17,7 +17,7 @@ export async function measureSessions({ directoryPrefix, quick, print, goals, se
   const version = redisVersion();
   if (version === undefined) return print("\nRedis is not installed; skipping the comparison of session stores");
   const redis = await startRedis(directoryPrefix, "none");
-  const program = new URL("session-member.js", import.meta.url);
+  const program = new URL("session-member.ts", import.meta.url);
   const cluster = await ProcessCluster.create<SessionCommand>({ program, nodes: 3, directoryPrefix });
   try {
     await cluster.start();

@@ -2,7 +2,7 @@
  * Bundles the application with esbuild into the given directory, and copies the engine's worker
  * files there:
  *
- *   node build.js DIRECTORY && node DIRECTORY/application.js
+ *   node build.ts DIRECTORY && node DIRECTORY/application.js
  *
  * Without `bundle`, or with `external: ["d-engine"]`, nothing needs to be copied.
  */
@@ -14,11 +14,11 @@ import { build } from "esbuild";
 const outdir = path.resolve(process.argv[2] ?? "bundled");
 
 await build({
-  entryPoints: [fileURLToPath(new URL("application.js", import.meta.url))],
+  entryPoints: [fileURLToPath(new URL("application.ts", import.meta.url))],
   bundle: true,
   platform: "node",
   format: "esm",
-  target: "node20",
+  target: "node26",
   outdir,
 });
 for (const name of ["worker", "disk-worker"])

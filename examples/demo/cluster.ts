@@ -38,7 +38,7 @@ export class DemoNode {
 
   /** Resolves once the engine is open. */
   start(): Promise<void> {
-    const child = fork(new URL("node.js", import.meta.url), [JSON.stringify(this.#options)], {
+    const child = fork(new URL("node.ts", import.meta.url), [JSON.stringify(this.#options)], {
       stdio: ["ignore", "inherit", "pipe", "ipc"],
     });
     this.#child = child;

@@ -15,8 +15,7 @@ declare module "express-session" {
   }
 }
 
-// This file runs from build/examples/service.
-const PUBLIC = new URL("../../../examples/service/public", import.meta.url);
+const PUBLIC = new URL("public", import.meta.url);
 
 export function createApp(
   engine: Client,

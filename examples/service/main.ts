@@ -23,7 +23,7 @@ const replicas = new Map<string, { child: ChildProcess; port?: number }>();
 
 async function start(name: string): Promise<void> {
   const DATA_DIR = path.join(directory, name);
-  const child = fork(new URL("replica.js", import.meta.url), {
+  const child = fork(new URL("replica.ts", import.meta.url), {
     env: { ...process.env, ...settings, NAME: name, DATA_DIR },
   });
   replicas.set(name, { child });

@@ -2,7 +2,7 @@
 import { mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import manifest from "../../package.json" with { type: "json" };
-import { root } from "../../scripts/prepare.mjs";
+import { root } from "../../scripts/prepare.ts";
 import { createSidebar } from "../navigation.mjs";
 import { bundlePlayground } from "../playground/bundle.mjs";
 import { createReference } from "./reference.mjs";

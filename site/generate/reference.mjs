@@ -2,7 +2,7 @@
 import path from "node:path";
 import { Application, Comment, ReflectionKind, TSConfigReader } from "typedoc";
 import manifest from "../../package.json" with { type: "json" };
-import { root } from "../../scripts/prepare.mjs";
+import { root } from "../../scripts/prepare.ts";
 
 const ENTRY_POINTS = ["index", ...Object.keys(manifest.typesVersions["*"])];
 

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { build } from "rolldown";
-import { licenses } from "../../rolldown.config.mjs";
+import { licenses } from "../../rolldown.config.ts";
 
 const local = (file) => path.join(import.meta.dirname, file);
 const BUILTINS = local("worker/node-builtins.ts");

@@ -75,7 +75,7 @@ test("Nest's logger receives one message per record, at its own levels", (contex
 test("console and console.log print one line per record, whatever it contains", () => {
   const source = `
     import { Engine } from "d-engine";
-    import { callLogger } from "./build/src/client/settings.js";
+    import { callLogger } from "./src/client/settings.ts";
     for (const log of [console.log, console]) {
       await (await Engine.open({ dataDir: "memory:", log })).close();
       callLogger(log, { level: "info", message: "a\\nb\\u001B%s", fields: { stack: "c\\nd\\u2028" } });

@@ -1,5 +1,5 @@
 /**
- * The page's files by name, gzipped and in Base64. scripts/bundle.mjs generates them as a module, because every bundler and
+ * The page's files by name, gzipped and in Base64. scripts/bundle.ts generates them as a module, because every bundler and
  * file tracer follows an import.
  */
 declare const assets: Readonly<Record<string, string>>;

@@ -11,7 +11,7 @@ import { attachEngine, canAttach, createEngineHandle } from "./attached-engine.t
 import type { Watch } from "../client/watch.ts";
 import type { Engine } from "./engine.ts";
 import { openEngine } from "./open-engine.ts";
-import { compiledUrl } from "../../test/support/paths.ts";
+import { repoUrl } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const ENGINE = { electionTimeoutMs: 100, heartbeatMs: 20 } as const;
@@ -158,7 +158,7 @@ test("terminating an attached engine's thread ends its leases, and the node keep
       for await (const batch of watch) parentPort.postMessage(batch.kind);
     `;
     const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(source)}`), {
-      workerData: { url: compiledUrl("src/engine/attached-engine.ts").href, handle },
+      workerData: { url: repoUrl("src/engine/attached-engine.ts").href, handle },
       transferList: [handle.port],
     });
     await new Promise((resolve, reject) => worker.once("message", resolve).once("error", reject));

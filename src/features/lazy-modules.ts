@@ -1,6 +1,6 @@
 /**
  * The parts of the client that most applications never use. tsx rewrites every file that contains import(), which takes over
- * half a second for the client's bundle. So these calls are kept in a small chunk (rolldown.config.mjs).
+ * half a second for the client's bundle. So these calls are kept in a small chunk (rolldown.config.ts).
  */
 
 export const loadRevert = (): Promise<typeof import("./undo/client/revert.ts")> => import("./undo/client/revert.ts");

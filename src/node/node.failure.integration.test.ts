@@ -18,7 +18,7 @@ import type { NodeOptions } from "./context/node-options.ts";
 import { createInlineEnvironment } from "./real-environment.ts";
 import { until } from "../host/test/until.ts";
 import { FailingFileSystem, type FileOperation } from "./test/failing-file-system.ts";
-import { compiledUrl } from "../../test/support/paths.ts";
+import { repoUrl } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 async function open(
@@ -247,7 +247,7 @@ test(
     const pipe = `${dataDir}.hang`;
     const engine = await Engine.open({
       dataDir,
-      workerUrl: compiledUrl("src/node/test/hanging/worker.ts"),
+      workerUrl: repoUrl("src/node/test/hanging/worker.ts"),
       closeTimeoutMs: 700,
     });
     await engine.put("a", "1");

@@ -2,14 +2,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { transformSync } from "esbuild";
-import { compiledUrl, readText } from "../../test/support/paths.ts";
+import { repoUrl, readText } from "../../test/support/paths.ts";
 
 test("the index's example runs", async () => {
   const source = readText("src/rpc/index.ts");
   const lines = source.slice(0, source.indexOf("*/")).split("\n");
   const code = lines.filter((line) => line.startsWith(" *     ")).map((line) => line.slice(7));
   assert.ok(code.length > 10);
-  const index = compiledUrl("src/rpc/index.ts").href;
+  const index = repoUrl("src/rpc/index.ts").href;
   const program = [
     `import { RpcClient, RpcError, RpcServer, GrpcStatus } from ${JSON.stringify(index)};`,
     'import { once } from "node:events";',

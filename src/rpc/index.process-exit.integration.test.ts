@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
-import { compiledUrl } from "../../test/support/paths.ts";
+import { repoUrl } from "../../test/support/paths.ts";
 
 const PROGRAM = `
 const { createServer } = await import("node:net");
@@ -34,7 +34,7 @@ process.stdout.write("closed\\n");
 `;
 
 test("a process exits once its servers and clients are closed", () => {
-  const index = compiledUrl("src/rpc/index.ts").href;
+  const index = repoUrl("src/rpc/index.ts").href;
   const { status, stdout, stderr, signal } = spawnSync(
     process.execPath,
     ["--unhandled-rejections=strict", "--input-type=module", "-e", PROGRAM, index],

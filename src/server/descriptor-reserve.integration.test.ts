@@ -11,7 +11,7 @@ import { createInterface } from "node:readline";
 import { test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { until } from "../host/test/until.ts";
-import { compiledPath } from "../../test/support/paths.ts";
+import { repoPath } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const FILES_MAX = 256;
@@ -20,7 +20,7 @@ const skip = process.platform === "win32" ? "Windows has no ulimit" : false;
 /** Starts the application and stops it when the test ends. */
 async function start(context: TestContext): Promise<{ readonly address: string; send(line: string): Promise<string> }> {
   const directory = temporaryDirectory();
-  const program = compiledPath("src/server/test/low-fd-limit-application.ts");
+  const program = repoPath("src/server/test/low-fd-limit-application.ts");
   const command = `ulimit -n ${FILES_MAX} && exec "$0" "$1" "$2"`;
   const child = spawn("sh", ["-c", command, process.execPath, program, path.join(directory, "data")], {
     stdio: ["pipe", "pipe", "inherit"],

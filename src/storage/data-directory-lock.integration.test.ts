@@ -13,7 +13,7 @@ import { EngineError } from "../errors.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "./data-directory-lock.ts";
 import { checkLockHost } from "./lock-host.ts";
-import { compiledUrl } from "../../test/support/paths.ts";
+import { repoUrl } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const root = temporaryDirectory();
@@ -45,7 +45,7 @@ async function listenAsHolder(directory: string): Promise<Server> {
   return server;
 }
 
-const importOf = (file: string): string => `(await import(${JSON.stringify(compiledUrl(file).href)}))`;
+const importOf = (file: string): string => `(await import(${JSON.stringify(repoUrl(file).href)}))`;
 const lockScript = (directory: string): string => `await ${importOf("src/storage/data-directory-lock.ts")}
   .lockDataDirectory(${JSON.stringify(directory)}, ${importOf("src/host/node-random.ts")}.createNodeRandom());`;
 

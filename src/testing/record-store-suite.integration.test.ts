@@ -12,7 +12,7 @@ import { numberKey } from "../storage/records/record-index.ts";
 import { recordStoreSuite } from "./record-store-suite.ts";
 import type { RecordStore } from "../storage/records/record-store.ts";
 import { openSegmentRecordStoreWith } from "../storage/records/segment-store-adapter.ts";
-import { compiledUrl } from "../../test/support/paths.ts";
+import { repoUrl } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const directory = temporaryDirectory();
@@ -21,7 +21,7 @@ let moduleCount = 0;
 /** Writes a module that wraps one of our stores. `methods` is the source of the methods that it replaces. */
 function suiteOf(open: "openSegmentRecordStore" | "openSqliteRecordStore", methods = ""): readonly SuiteCase[] {
   const module = join(directory, `store-${moduleCount++}.mjs`);
-  const source = `import { ${open} } from "${compiledUrl("src/storage/index.ts").href}";
+  const source = `import { ${open} } from "${repoUrl("src/storage/index.ts").href}";
     let latest;
     export default async (path) => {
       const store = (latest = await ${open}(path));

@@ -11,7 +11,7 @@ import { TEST_TIMEOUT, waitUntil } from "./replicas.ts";
 
 type Replica = NodeProcess<ReplicaCommand>;
 
-const program = new URL("broadcast-replica.js", import.meta.url);
+const program = new URL("broadcast-replica.ts", import.meta.url);
 
 /** Each returns the replicas, of which the first is the one to kill. */
 const DEPLOYMENTS: Readonly<Record<string, (context: TestContext) => Promise<readonly Replica[]>>> = {

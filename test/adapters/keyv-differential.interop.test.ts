@@ -163,7 +163,7 @@ const ROLES: Readonly<Record<string, (context: TestContext) => Promise<Engine>>>
   "an owner": open,
   "an attached process": async (context) => {
     const dataDir = temporaryDirectory();
-    const program = new URL("../integration/cache-process.js", import.meta.url);
+    const program = new URL("../integration/cache-process.ts", import.meta.url);
     const owner = new NodeProcess("owner", { program, args: [JSON.stringify({ dataDir })] });
     context.after(() => owner.kill());
     await owner.start();

@@ -155,7 +155,7 @@ test(
     const { port } = await openRedis(context);
     const events = new EventEmitter();
     const cluster = await ProcessCluster.create<ReplicaCommand>({
-      program: new URL("session-replica-process.js", import.meta.url),
+      program: new URL("session-replica-process.ts", import.meta.url),
       nodes: 3,
       engine: { timeoutMs: 60_000 },
       onNotification: () => events.emit("paused"),
@@ -192,7 +192,7 @@ test(
   async (context) => {
     const events = new EventEmitter();
     const cluster = await ProcessCluster.create<ReplicaCommand>({
-      program: new URL("session-replica-process.js", import.meta.url),
+      program: new URL("session-replica-process.ts", import.meta.url),
       nodes: 3,
       engine: { timeoutMs: 60_000 },
       onNotification: () => events.emit("paused"),

@@ -13,7 +13,7 @@ import type { SocketIoCommand } from "./socket-io-replica.ts";
 
 type Replica = NodeProcess<SocketIoCommand>;
 
-const program = new URL("socket-io-replica.js", import.meta.url);
+const program = new URL("socket-io-replica.ts", import.meta.url);
 const USERS = ["ann", "bob", "cy"];
 
 /** Each returns the options of the three processes. */

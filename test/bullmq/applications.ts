@@ -46,7 +46,7 @@ export class Applications {
 
   async start(engine: EngineOptions): Promise<Application> {
     const application: Application = new NodeProcess(`process ${this.#started.length + 1}`, {
-      program: new URL("application-process.js", import.meta.url),
+      program: new URL("application-process.ts", import.meta.url),
       args: [JSON.stringify({ ...this.#options, engine: { ...this.#options.engine, ...engine } })],
       // Parsing extra certificates would add a fifth of a second to each start.
       env: { ...S3_ENVIRONMENT, NODE_EXTRA_CA_CERTS: "" },

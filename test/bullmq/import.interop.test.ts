@@ -384,7 +384,7 @@ test("each job runs once, after killed imports and two at once, beside running w
   const [runs, childCounts]: [number[], number[]] = [[], []];
   newWorker("a", async ({ data }) => runs.push(data as number));
   newWorker("b", async (job) => childCounts.push(Object.keys(await job.getChildrenValues()).length));
-  const program = path.join(import.meta.dirname, "import-process.js");
+  const program = path.join(import.meta.dirname, "import-process.ts");
   const start = (killAfterJobs: number) =>
     promisify(execFile)(process.execPath, [program, dataDir, `${server.port}`, `${killAfterJobs}`]);
   for (const killAfterJobs of [100, 300]) await assert.rejects(start(killAfterJobs), { signal: "SIGKILL" });

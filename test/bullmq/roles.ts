@@ -15,7 +15,7 @@ export const ROLES: Readonly<Record<string, (context: TestContext, log: EngineOp
   "an owner": (context, log) => open(context, { dataDir: "memory:", log }),
   "an attached process": async (context, log) => {
     const dataDir = temporaryDirectory();
-    const program = new URL("../integration/cache-process.js", import.meta.url);
+    const program = new URL("../integration/cache-process.ts", import.meta.url);
     const owner = new NodeProcess("owner", { program, args: [JSON.stringify({ dataDir })] });
     try {
       await owner.start();

@@ -23,7 +23,7 @@ class Deployment {
 
   constructor(context: TestContext, edits: readonly BundleEdit[] = []) {
     copyPackage(this.#directory, edits);
-    this.#program = pathToFileURL(`${this.#directory}/build/test/support/caching-process.js`);
+    this.#program = pathToFileURL(`${this.#directory}/test/support/caching-process.ts`);
     context.after(() => Promise.all(this.#processes.map((each) => each.kill())));
   }
 

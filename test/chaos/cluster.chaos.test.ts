@@ -36,7 +36,7 @@ test(
 );
 
 test("without namespace tools, the runner falls back to the proxy, says why, and prints a verdict", () => {
-  const args = [fileURLToPath(new URL("main.js", import.meta.url)), "--minutes=0", "--seconds=0", "--megabytes=0", "--seed=4"];
+  const args = [fileURLToPath(new URL("main.ts", import.meta.url)), "--minutes=0", "--seconds=0", "--megabytes=0", "--seed=4"];
   const { status, stdout } = spawnSync(process.execPath, args, { env: { ...process.env, PATH: "" }, encoding: "utf8", timeout });
   assert.match(stdout, /^network: proxy \(no namespaces: .+\)\n[^]* operations [^]*\nverdict: all guarantees held\n$/);
   assert.equal(status, 0);

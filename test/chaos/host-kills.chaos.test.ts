@@ -42,7 +42,7 @@ for (const [name, check, violation, edit] of [
   test(`the sharing checks detect the mutant: ${name}`, { timeout: 900_000 }, async (t) => {
     const mutant = temporaryDirectory();
     copyPackage(mutant, [edit]);
-    const program = pathToFileURL(`${mutant}/build/test/support/sharing-process.js`);
+    const program = pathToFileURL(`${mutant}/test/support/sharing-process.ts`);
     await assert.rejects(check(t, temporaryDirectory(), { program }), violation);
   });
 }

@@ -16,7 +16,7 @@ import type {
   SnapshotNotification,
 } from "./member-protocol.ts";
 import type { ChaosNetwork } from "./network.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 
 /** Polling interval for member status. */
 const POLL_INTERVAL_MS = 200;
@@ -121,14 +121,14 @@ export class ChaosMember {
         recordStore: this.recordStore,
         history: "forever",
         timeoutMs: CALL_TIMEOUT_MS,
-        workerUrl: compiledUrl("test/support/faulty/worker.ts"),
+        workerUrl: repoUrl("test/support/faulty/worker.ts"),
       },
       listen: this.clientAddress,
       faulty: { routes: endpoint.routes, logBytes: LOG_BYTES },
       logFile: `${this.dataDir}.log`,
     };
     const node = new NodeProcess<MemberCommand>(this.name, {
-      program: new URL("member-process.js", import.meta.url),
+      program: new URL("member-process.ts", import.meta.url),
       args: [JSON.stringify(options)],
       launcher: endpoint.launcher,
       onNotification: (_, notification) => this.#onNotification(notification as Notification),

@@ -83,7 +83,7 @@ test("namespaces delay, cut and reset connections, and block one direction", { t
 /** A program that pauses a process on one machine and prints all processes in namespaces. */
 const OWNER_PROGRAM = `
   import { spawn } from "node:child_process";
-  import { NamespaceRouter } from ${JSON.stringify(new URL("namespaces.js", import.meta.url))};
+  import { NamespaceRouter } from ${JSON.stringify(new URL("namespaces.ts", import.meta.url))};
   const router = await NamespaceRouter.open();
   const { namespace } = await router.addMachine();
   const [program, ...words] = namespace.launcher;

@@ -46,7 +46,7 @@ async function run(
   context.after(() => server.close());
   const directory = temporaryDirectory();
   copyPackage(directory, edits);
-  const program = pathToFileURL(path.join(directory, "build/test/support/outbox-process.js"));
+  const program = pathToFileURL(path.join(directory, "test/support/outbox-process.ts"));
   const env = { DATABASE_URL: server.url };
   const cluster = await ProcessCluster.create<OutboxCommand>({ nodes: 3, program, env, engine: { leaseTtlMs: TTL_MS } });
   context.after(() => cluster.close());

@@ -106,7 +106,7 @@ test("no job is lost or completes twice while workers, producers and members are
   await using observer = await connect({ endpoints, timeoutMs: 60_000, connectTimeoutMs: 60_000 });
   const queue = observer.queue(CHAOS_QUEUE);
   await queue.configure({ keepCompleted: { maxCount: 1e9 } });
-  const program = new URL("queue-process.js", import.meta.url);
+  const program = new URL("queue-process.ts", import.meta.url);
   const clients = ["c1", "c2"].map((name) => {
     return new NodeProcess<QueueLoadCommand>(name, {
       program,

@@ -7,7 +7,7 @@ import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { startReplica, type ExitingProcess } from "../integration/exiting-process.ts";
 import { scaled } from "../support/depth.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import {
@@ -75,7 +75,7 @@ async function deploy(context: TestContext, count: number): Promise<readonly Slo
     const routes = Object.fromEntries(links.filter(({ from }) => from === port).map(({ to, via }) => [to, via]));
     const setup = encodeURIComponent(JSON.stringify({ dataDir, routes }));
     const process = await startReplica(context, store.url, {
-      NODE_OPTIONS: `--import=${String(compiledUrl("test/support/faulty/preload.ts"))}?setup=${setup}`,
+      NODE_OPTIONS: `--import=${String(repoUrl("test/support/faulty/preload.ts"))}?setup=${setup}`,
       D_ENGINE_DATA_DIR: dataDir,
       D_ENGINE_PEER_LISTEN: `http://127.0.0.1:${port}`,
       D_ENGINE_BACKUP_SYNCHRONOUS_FOR: "1ms",

@@ -152,7 +152,7 @@ export async function runBlocks(
   const steps = blocks.map(({ line, code }) => {
     const directory = path.join(cwd, `line-${line}`);
     mkdirSync(directory);
-    const compiled = transformSync(code, { loader: "ts", format: "esm", target: "node20", tsconfigRaw });
+    const compiled = transformSync(code, { loader: "ts", format: "esm", target: "node26", tsconfigRaw });
     writeFileSync(path.join(directory, "block.js"), compiled.code);
     // This makes it a project of its own, with its own default store.
     writeFileSync(path.join(directory, "pnpm-workspace.yaml"), "");

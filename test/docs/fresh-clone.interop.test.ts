@@ -67,7 +67,7 @@ test(
     async function checkStart(command: string): Promise<void> {
       const started = startInTerminal(command);
       await started.waitForOutput(
-        /Installing dependencies\.\.\. \d+ s[^]*Compiling\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/,
+        /Installing dependencies\.\.\. \d+ s[^]*Building\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/,
         600_000,
       );
       const [, put = "", get = "", curl = ""] = await started.waitForOutput(

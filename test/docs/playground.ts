@@ -6,6 +6,7 @@ import type { AddressInfo } from "node:net";
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
+import { install } from "../../scripts/prepare.ts";
 import { build } from "esbuild";
 import { repoPath, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -42,7 +43,7 @@ const load = (file: string) => import(pathToFileURL(file).href);
 
 export async function startPlayground(context: TestContext): Promise<Playground> {
   const directory = temporaryDirectory();
-  await (await load(repoPath("scripts/prepare.mjs"))).install(repoPath("site"));
+  await install(repoPath("site"));
   await (await load(repoPath("site/playground/bundle.mjs"))).bundlePlayground(directory);
 
   const page = `<!doctype html><html lang="en" data-theme="dark"><meta charset="utf-8"><title>Playground</title>

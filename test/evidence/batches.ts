@@ -4,9 +4,12 @@
  */
 import { execFile } from "node:child_process";
 import { constants, setPriority, tmpdir } from "node:os";
-import { pathToFileURL } from "node:url";
+import { CORE_TESTS, PROCESS_TESTS } from "../../scripts/platforms.ts";
+import { runFile } from "../../scripts/test-file.ts";
+import type { ReportedEvent } from "../../scripts/test-reporter.ts";
+import { peerEnvironment, testFiles, type TestFile } from "../../scripts/tiers.ts";
 import type { SoakResult } from "../chaos/soak/replica-soak.ts";
-import { compiledPath, repoPath, ROOT } from "../support/paths.ts";
+import { repoPath, ROOT } from "../support/paths.ts";
 import { sumCounts, type Counts, type Outcome } from "./results.ts";
 
 /** Only guards against a hang. */
@@ -20,33 +23,10 @@ export interface BatchOptions {
   readonly deadlineMs: number;
 }
 
-type Environment = Readonly<Record<string, string | number>>;
-/** See scripts/tiers.mjs. */
-export type TestFile = Readonly<Record<"source" | "tier", string>>;
-/** See scripts/test-reporter.mjs. */
-type TestEvent = Readonly<Record<"kind" | "name" | "text" | "reason", string>>;
-
-/** See runFile() in scripts/test.mjs. `skipped` has the reason for each skipped test. */
-export interface FileResult {
-  readonly file: TestFile;
-  readonly passed: number;
-  readonly skipped: readonly string[];
-  readonly failures: readonly { readonly what: string; readonly error: string }[];
-  readonly isOutOfTime: boolean;
-}
-
-export const importScript = (name: string): Promise<unknown> => import(pathToFileURL(repoPath(`scripts/${name}.mjs`)).href);
-const { testFiles, peerEnvironment } = (await importScript("tiers")) as {
-  testFiles: (words: readonly string[]) => readonly TestFile[];
-  peerEnvironment: () => Environment;
-};
-const { runFile } = (await importScript("test")) as { runFile: (file: TestFile, options: object) => Promise<FileResult> };
-
 /** Listed once, because many parts look their files up. */
 export const TEST_FILES: readonly TestFile[] = testFiles([]);
 
-const { CORE_TESTS, PROCESS_TESTS } = (await importScript("platforms")) as Record<"CORE_TESTS" | "PROCESS_TESTS", string[]>;
-/** The files that `npm test -- --platforms` and `--nodes` can run. */
+/** The files that `npm test -- --platforms` can run. */
 export const PLATFORM_TESTS: readonly string[] = TEST_FILES.filter(
   ({ source, tier }) =>
     tier === "quick" || (tier === "integration" && [...CORE_TESTS, ...PROCESS_TESTS].some((word) => source.includes(word))),
@@ -78,12 +58,12 @@ export async function runTests(
   if (files.length !== 1) throw new Error(`${files.length} test files match ${file}`);
   const reports: Partial<Outcome>[] = [];
   const skipped: string[] = [];
-  const observe = ({ kind, name, text, reason }: TestEvent): void => {
-    if (kind === "note" && text.startsWith('{"')) reports.push(JSON.parse(text) as Partial<Outcome>);
-    else if (controls?.test(name) === true) return;
-    else if (kind === "skipped") skipped.push(`${name}: ${reason}`);
-    else if (kind === "passed" && MUTANT_TEST.test(name)) reports.push({ counts: { "mutants caught": 1 } });
-    else if (kind === "passed" && passed !== undefined) reports.push({ counts: { [passed]: 1 } });
+  const observe = (event: ReportedEvent): void => {
+    if (event.kind === "note" && event.text.startsWith('{"')) reports.push(JSON.parse(event.text) as Partial<Outcome>);
+    else if (!("name" in event) || controls?.test(event.name) === true) return;
+    else if (event.kind === "skipped") skipped.push(`${event.name}: ${event.reason}`);
+    else if (event.kind === "passed" && MUTANT_TEST.test(event.name)) reports.push({ counts: { "mutants caught": 1 } });
+    else if (event.kind === "passed" && passed !== undefined) reports.push({ counts: { [passed]: 1 } });
   };
   const result = await runFile(files[0]!, {
     ...options,
@@ -151,7 +131,7 @@ export async function runTestCommand(
 }
 
 export async function runSoak(minutes: number, options: BatchOptions): Promise<Outcome | undefined> {
-  const { json, stderr, problem } = await runProgram([compiledPath("test/chaos/soak/main.ts"), `--minutes=${minutes}`], options);
+  const { json, stderr, problem } = await runProgram([repoPath("test/chaos/soak/main.ts"), `--minutes=${minutes}`], options);
   if (json !== undefined) return { ...(JSON.parse(json) as SoakResult), skipped: [] };
   return unfinished(
     problem === undefined ? [] : [summarize(/^(?:\w*Error|npm run soak):.*/m.exec(stderr)?.[0] ?? `the soak ${problem}`)],
@@ -170,7 +150,7 @@ export async function runSeeds(
     `--seeds=${count}`,
     ...(profile === undefined ? [] : [`--profile=${profile}`]),
   ];
-  const { json, stderr, problem } = await runProgram([compiledPath("test/simulation/cli.ts"), ...args], {
+  const { json, stderr, problem } = await runProgram([repoPath("test/simulation/cli.ts"), ...args], {
     ...options,
     maxMs: count * SEED_MS_MAX,
     isBackground: true,

@@ -2,7 +2,8 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { test } from "node:test";
 import { readText, repoPath } from "../support/paths.ts";
-import { TEST_FILES, type FileResult } from "./batches.ts";
+import type { FileResult } from "../../scripts/test-file.ts";
+import { TEST_FILES } from "./batches.ts";
 import { describeStatus, renderPage } from "./page.ts";
 import { findSources, identifyCode } from "./part-sources.ts";
 import { PARTS } from "./parts.ts";
@@ -47,7 +48,7 @@ const TREE = new Map([
   ["src/cli.ts", ""],
   ["test/simulated.test.ts", 'import { raft } from "../src/raft.ts";\nreadText(`test/models/${name}`);'],
   ["test/models/pair.pml", ""],
-  ["test/real.test.ts", 'start(new URL("replica.js", import.meta.url));'],
+  ["test/real.test.ts", 'start(new URL("replica.ts", import.meta.url));'],
   ["test/replica.ts", 'import { Engine } from "d-engine";'],
   ["bench/main.ts", ""],
 ]);
@@ -117,9 +118,17 @@ test("a failure is retried only on request, and stays on the page afterwards", (
 });
 
 test("a tier counts each skipped test by its reason, and reuses only a file whose tests all ran and passed", () => {
-  const clean: FileResult = { file: TEST_FILES[0]!, passed: 2, skipped: [], failures: [], isOutOfTime: false };
+  const clean: FileResult = {
+    file: TEST_FILES[0]!,
+    passed: 2,
+    skipped: [],
+    failures: [],
+    isOutOfTime: false,
+    hasCrashed: false,
+    seconds: 1,
+  };
   const skipping = { ...clean, skipped: ["no IPv6", "no IPv6"] };
-  const failing = { ...clean, failures: [{ what: "a.test.ts: a put", error: "lost\n  at put" }] };
+  const failing = { ...clean, failures: [{ what: "a.test.ts: a put", error: "lost\n  at put", rerun: "" }] };
   const interrupted = { ...clean, isOutOfTime: true };
   assert.deepEqual([clean, skipping, failing, interrupted].filter(isReusable), [clean]);
   assert.deepEqual(summarizeTier("chaos", [clean, skipping, failing]), {

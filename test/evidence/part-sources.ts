@@ -10,7 +10,7 @@ export type SourceTree = ReadonlyMap<string, string>;
 
 /** They decide how all code is compiled, and which dependencies it has. */
 const BUILD_FILES = ["package.json", "package-lock.json", "tsconfig.base.json"];
-const PACKAGE_FILES = ["src/", "rolldown.config.mjs", "scripts/bundle.mjs", "scripts/declarations.mjs"];
+const PACKAGE_FILES = ["src/", "rolldown.config.ts", "scripts/bundle.ts", "scripts/declarations.ts"];
 /** The start of a string, up to its end or its first placeholder, if it looks like a path. */
 const PATH_LITERAL = /(?<=["`])[\w.-]*[./][\w./-]*(?=["`]|\$\{)/g;
 const TYPE_IMPORT = /^(?:import|export) type [^;]*;/gm;
@@ -48,10 +48,8 @@ export function findSources(roots: readonly string[], tree: SourceTree): readonl
     const code = tree.get(file)!.replaceAll(TYPE_IMPORT, "");
     if (PACKAGE_IMPORT.test(code)) for (const name of PACKAGE_FILES) add(name);
     for (const literal of code.match(PATH_LITERAL) ?? []) {
-      for (const name of [literal, literal.replace(/js$/, "ts")]) {
-        add(name);
-        if (!name.endsWith("/")) add(path.posix.join(path.posix.dirname(file), name));
-      }
+      add(literal);
+      if (!literal.endsWith("/")) add(path.posix.join(path.posix.dirname(file), literal));
     }
   }
   return [...sources].toSorted();

@@ -58,17 +58,14 @@ const SEEDS_PER_SCENARIO = { short: 1, full: 10 };
 const HOSTING_DEPTH = { short: 1, full: 5 };
 const SIMULATOR = "test/simulation/cli.ts";
 const PROFILE_NAMES = Object.keys(PROFILES);
-/** The label, and the arguments of `npm test`. The short profile has the first four. */
+/** The label, and the arguments of `npm test`. The short profile has the first three. */
 const PLATFORM_RUNS = [
   ["macOS, imitated: core and process tests", "--platforms", "macos"],
   ["Windows, on Wine: core and process tests", "--platforms", "windows"],
   ["musl: core and process tests", "--platforms", "musl"],
-  ["Node.js 26: quick tier", "--nodes", "26"],
   ["ARM64, on QEMU: core tests", "--platforms", "arm64"],
   ["macOS, imitated: quick tier", "--platforms", "macos", "--quick"],
   ["Windows, on Wine: quick tier", "--platforms", "windows", "--quick"],
-  ["Node.js 22: quick tier", "--nodes", "22"],
-  ["Node.js 24: quick tier", "--nodes", "24"],
 ] as const;
 
 /** Those that use real time come first, because they are the likeliest to fail. */
@@ -506,9 +503,9 @@ them with fresh seeds. When a tier runs again, it reuses the result of each file
     description: `[The platforms page](platforms.md) says what each emulation covers, and what it cannot. The figures count the tests that passed, and leave out
 those that do not apply to a platform. Windows, musl and ARM64 use Node.js 24; the version below is the host's.`,
     units: "runs",
-    size: { short: 4, full: PLATFORM_RUNS.length }[profile],
+    size: { short: 3, full: PLATFORM_RUNS.length }[profile],
     shortSeconds: 650,
-    roots: [...PLATFORM_TESTS, "scripts/platforms.mjs", "scripts/platforms/", "scripts/nodes.mjs", "test/fixtures/", "examples/"],
+    roots: [...PLATFORM_TESTS, "scripts/platforms.ts", "scripts/platforms/", "test/fixtures/", "examples/"],
     runsAlone: true,
     command: ({ from, count }) =>
       PLATFORM_RUNS.slice(from, from + count)

@@ -4,18 +4,13 @@
  */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import type { FileResult } from "../../scripts/test-file.ts";
+import { runFiles } from "../../scripts/test.ts";
+import { installPeers, TIERS, type Tier } from "../../scripts/tiers.ts";
 import { repoPath } from "../support/paths.ts";
-import { importScript, summarize, TEST_FILES, type BatchOptions, type FileResult, type TestFile } from "./batches.ts";
+import { summarize, TEST_FILES, type BatchOptions } from "./batches.ts";
 import { identifyCode, readSourceTree } from "./part-sources.ts";
 import { sumCounts, type Outcome } from "./results.ts";
-
-const { TIERS, installPeers } = (await importScript("tiers")) as {
-  TIERS: Readonly<Record<string, { readonly peers?: readonly string[] }>>;
-  installPeers: (peers: readonly string[]) => boolean;
-};
-const { runFiles } = (await importScript("test")) as {
-  runFiles: (files: readonly TestFile[], options: object) => Promise<readonly FileResult[]>;
-};
 
 /** Has one result per file, named after a hash of all that the file runs. */
 const CACHE = repoPath("node_modules/.cache/d-engine-passed-files");
@@ -38,8 +33,8 @@ export function summarizeTier(tier: string, results: readonly FileResult[]): Out
   return { counts: sumCounts(counts), faults: {}, failures, skipped: isOutOfTime ? ["the rest of the batch"] : [] };
 }
 
-export async function runTier(tier: string, { deadlineMs }: BatchOptions): Promise<Outcome | undefined> {
-  const { peers } = TIERS[tier]!;
+export async function runTier(tier: Tier, { deadlineMs }: BatchOptions): Promise<Outcome | undefined> {
+  const { peers } = TIERS[tier];
   // A peer that cannot be installed shows up as skipped tests.
   if (peers !== undefined) installPeers(peers);
   const tree = readSourceTree();

@@ -4,12 +4,12 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import pg from "pg";
 import { startOnEmptyDisk } from "../docs/framework-guides.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { compareSnapshots, takeSnapshot } from "./process-snapshot.ts";
 
-const PROGRAM = fileURLToPath(compiledUrl("test/guest/guest-process.ts"));
+const PROGRAM = fileURLToPath(repoUrl("test/guest/guest-process.ts"));
 const DOCUMENTED = [
   /^globalThis\.Symbol\(d-engine\.\w+\)$/,
   /^listener [01] of process for (?:exit|SIGINT|SIGTERM)$/,

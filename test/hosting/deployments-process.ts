@@ -83,7 +83,7 @@ function install(): void {
 
 await startRouter();
 install();
-const [s3Url] = (await once(fork(new URL("bucket-process.js", import.meta.url)), "message")) as [string];
+const [s3Url] = (await once(fork(new URL("bucket-process.ts", import.meta.url)), "message")) as [string];
 const volume = path.join(directory, "bucket");
 mkdirSync(volume);
 const bucket = platform.bucket === "volume" ? pathToFileURL(volume).href : s3Url;

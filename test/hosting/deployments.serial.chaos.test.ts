@@ -22,7 +22,7 @@ for (const [name, { graceMs, order }] of platforms) {
   test(`${name}: repeated deployments need no operator, and lose no write, session or job`, { skip }, async (context) => {
     const router = await LinuxNamespace.open();
     context.after(() => router.close());
-    const file = fileURLToPath(new URL("deployments-process.js", import.meta.url));
+    const file = fileURLToPath(new URL("deployments-process.ts", import.meta.url));
     const crashes = IS_SHORT && name !== SHORT_FORM[0] ? 0 : scaled(2);
     const parameters = [name, String(DEPLOYMENTS), temporaryDirectory(), String(crashes)] as const;
     const [program, ...args] = [...router.launcher, process.execPath, file, ...parameters];

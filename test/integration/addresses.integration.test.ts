@@ -8,7 +8,7 @@ import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
 import { NamespaceRouter, type RoutedMachine } from "../chaos/namespaces.ts";
 import type { NodeProcessCommand, TestNode } from "../support/node-commands.ts";
 import { leaderOf, NodeProcess } from "../support/process-cluster.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const skip = (await namespacesUnavailableReason()) ?? false;
@@ -30,7 +30,7 @@ async function startOn(
     peer: { listen: `${ip}:2380`, advertise: `${name}.test:2380`, insecure: true },
     bootstrap: Object.fromEntries(NAMES.map((peer) => [peer, `${peer}.test:2380`])),
   };
-  const program = compiledUrl("test/support/node-process.ts");
+  const program = repoUrl("test/support/node-process.ts");
   const node = new NodeProcess<NodeProcessCommand>(name, {
     program,
     args: [JSON.stringify(options)],

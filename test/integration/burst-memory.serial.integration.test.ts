@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import type { Scenario } from "./burst-process.ts";
 
 async function run(scenario: Scenario, ...flags: string[]): Promise<Record<string, number>> {
-  const program = fileURLToPath(new URL("burst-process.js", import.meta.url));
+  const program = fileURLToPath(new URL("burst-process.ts", import.meta.url));
   const { stdout, stderr } = await promisify(execFile)(process.execPath, [...flags, program, scenario]);
   assert.equal(stderr, "");
   return JSON.parse(stdout) as Record<string, number>;

@@ -16,7 +16,7 @@ const OPTIONS = { timeout: 2 * WAIT_MS_MAX };
 const SECRET = "a-key-of-a-test-which-protects-nothing";
 
 async function start(context: TestContext, options: EngineOptions): Promise<Replica> {
-  const program = new URL("cache-process.js", import.meta.url);
+  const program = new URL("cache-process.ts", import.meta.url);
   const replica: Replica = new NodeProcess("replica", { program, args: [JSON.stringify(options)], env: S3_ENVIRONMENT });
   context.after(() => replica.kill());
   await replica.start();

@@ -27,7 +27,7 @@ async function startContainer(t: TestContext, mib: number, shape: Shape, options
   const [shell, ...launcherArgs] = group.launcher;
   const command = [
     process.execPath,
-    fileURLToPath(new URL("container-process.js", import.meta.url)),
+    fileURLToPath(new URL("container-process.ts", import.meta.url)),
     JSON.stringify({ options, shape }),
   ];
   const child = spawn(shell, [...launcherArgs, ...command], {

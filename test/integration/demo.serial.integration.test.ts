@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { examples, run } from "./examples.ts";
 import { ROOT } from "../support/paths.ts";
 
-const demo = path.join(examples, "demo/main.js");
+const demo = path.join(examples, "demo/main.ts");
 /** The demo stores its files in the system's temporary directory. */
 const leftovers = (): readonly string[] => readdirSync(tmpdir()).filter((name) => name.startsWith("d-engine-demo-"));
 

@@ -10,17 +10,17 @@ import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const expectedOutput: Readonly<Record<string, RegExp>> = {
-  "single-node.js": /^started 1 times, revision 2\nsession\/ann \{ page: '\/' \}\n$/,
-  "three-nodes.js": /^a leader was elected true\nhello\nhello\n\[ 'n1 voter', 'n2 voter', 'n3 voter' \]\nstill here\n$/,
-  "watch-config.js": /revision 5: \{ 'config\/log-level': 'debug' \}\n$/,
-  "counter.js": /^incremented by 20\n$/,
-  "ledger.js": /^ann has 70\nthe leader is closed\nann still has 70\nrejected: ann has only 70\n\{ ann: 70, bob: 80 \}\n$/,
-  "errors.js": /^rejected: prefix\nin use: dataDir\nAbortError did not happen\n$/,
+  "single-node.ts": /^started 1 times, revision 2\nsession\/ann \{ page: '\/' \}\n$/,
+  "three-nodes.ts": /^a leader was elected true\nhello\nhello\n\[ 'n1 voter', 'n2 voter', 'n3 voter' \]\nstill here\n$/,
+  "watch-config.ts": /revision 5: \{ 'config\/log-level': 'debug' \}\n$/,
+  "counter.ts": /^incremented by 20\n$/,
+  "ledger.ts": /^ann has 70\nthe leader is closed\nann still has 70\nrejected: ann has only 70\n\{ ann: 70, bob: 80 \}\n$/,
+  "errors.ts": /^rejected: prefix\nin use: dataDir\nAbortError did not happen\n$/,
 };
 
 test("this file lists every example", () => {
   assert.deepEqual(
-    readdirSync(examples).filter((name) => name.endsWith(".js")),
+    readdirSync(examples).filter((name) => name.endsWith(".ts")),
     Object.keys(expectedOutput).toSorted(),
   );
 });
@@ -38,7 +38,7 @@ for (const [name, expected] of Object.entries(expectedOutput)) {
 
 test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
   const directory = temporaryDirectory();
-  const built = await run(path.join(examples, "bundle/build.js"), [directory], { kind: "none" }, ROOT);
+  const built = await run(path.join(examples, "bundle/build.ts"), [directory], { kind: "none" }, ROOT);
   assert.equal(built.code, 0, built.output);
   const result = await run(path.join(directory, "application.js"), [], { kind: "none" }, directory);
   assert.equal(result.output, "bundled: yes\n");
@@ -64,7 +64,7 @@ test("the service starts, shares a login among its three replicas, and stops", {
   assert.deepEqual(await service.stop(), [0, ""]);
 });
 
-const demo = path.join(examples, "demo/main.js");
+const demo = path.join(examples, "demo/main.ts");
 test("the demo reads commands from a pipe", { timeout: 60_000 }, async () => {
   const commands = [
     "put a 1",

@@ -1,8 +1,8 @@
 /** Runs the compiled examples. */
 import { spawn } from "node:child_process";
-import { compiledPath } from "../support/paths.ts";
+import { repoPath } from "../support/paths.ts";
 
-export const examples: string = compiledPath("examples");
+export const examples: string = repoPath("examples");
 
 interface ExitResult {
   readonly code: number | null;

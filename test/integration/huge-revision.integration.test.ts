@@ -12,7 +12,7 @@ const GROWTH_MB_MAX = 64;
 const HEAP_MB = 100;
 
 test("a watch reads a huge deletion in parts and in bounded memory, yielding to the event loop between them", async (t) => {
-  const file = fileURLToPath(new URL("huge-revision-process.js", import.meta.url));
+  const file = fileURLToPath(new URL("huge-revision-process.ts", import.meta.url));
   const flags = [`--max-old-space-size=${HEAP_MB}`, "--expose-gc"];
   const { stdout } = await promisify(execFile)(process.execPath, [...flags, file, String(KEYS)], { timeout: 120_000 });
   const report = JSON.parse(stdout) as Record<string, number>;

@@ -8,7 +8,7 @@ import { promisify } from "node:util";
 import { connect, defineMachine, Engine } from "d-engine";
 import { serve } from "d-engine/server";
 import type { MachineRequest } from "../support/machine-process.ts";
-import { compiledUrl, repoPath } from "../support/paths.ts";
+import { repoUrl, repoPath } from "../support/paths.ts";
 import { ProcessCluster, type Leadership } from "../support/process-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -21,7 +21,7 @@ const counter = defineMachine({
 type Reading = { readonly applied: number; readonly count: number };
 
 async function startProcesses(context: TestContext, nodes: 1 | 3): Promise<ProcessCluster<MachineRequest>> {
-  const cluster = await ProcessCluster.create<MachineRequest>({ nodes, program: compiledUrl("test/support/machine-process.ts") });
+  const cluster = await ProcessCluster.create<MachineRequest>({ nodes, program: repoUrl("test/support/machine-process.ts") });
   context.after(() => cluster.close());
   await cluster.start();
   await Promise.all(cluster.nodes.map((node) => node.request({ kind: "read" })));

@@ -36,7 +36,7 @@ test(
       process.execPath,
       [
         `--max-old-space-size=${LIMIT_MB - 48}`,
-        fileURLToPath(new URL("filling-process.js", import.meta.url)),
+        fileURLToPath(new URL("filling-process.ts", import.meta.url)),
         path.join(directory, "data"),
       ],
       { stdio: ["ignore", "pipe", "inherit"] },

@@ -7,7 +7,7 @@ import type { EngineOptions } from "d-engine";
 import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
 import { NamespaceRouter } from "../chaos/namespaces.ts";
 import type { LoadResult, NodeProcessCommand, TestNode } from "../support/node-commands.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 import { NodeProcess } from "../support/process-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -43,7 +43,7 @@ test(
         discovery: pathToFileURL(path.join(directory, "bucket")).href,
         peer: { joinKey: "k".repeat(32) },
       };
-      const program = compiledUrl("test/support/node-process.ts");
+      const program = repoUrl("test/support/node-process.ts");
       nodes.push(
         new NodeProcess<NodeProcessCommand>(`n${number}`, {
           program,
@@ -73,7 +73,7 @@ test("neither a dial nor a request waits for an address that hangs", { skip, tim
   await router.namespace.run(["ip route add blackhole 192.0.2.1"]);
   // No dial times out, so without probes of the other addresses this never ends.
   const program = `
-    import { TestMember } from "${compiledUrl("src/transport/test/test-member.ts").href}";
+    import { TestMember } from "${repoUrl("src/transport/test/test-member.ts").href}";
     const dialer = await new TestMember(1).open({ limits: { handshakeTimeoutMs: 600000 } });
     const peer = await new TestMember(2).open();
     const address = "192.0.2.1:2380," + peer.address.address;

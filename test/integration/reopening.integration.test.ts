@@ -7,12 +7,12 @@ import { defineMachine, Engine } from "d-engine";
 import { serve } from "d-engine/server";
 import { createCertificate, generatePrivateKey } from "../../src/host/tls/node-x509.ts";
 import { until } from "../../src/host/test/until.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { startApplication, writeApplication } from "./stop-signals.ts";
 
 const TIMEOUT = { timeout: 120_000 };
-const workerUrl = compiledUrl("test/support/faulty/worker.ts");
+const workerUrl = repoUrl("test/support/faulty/worker.ts");
 
 const counter = defineMachine({
   name: "counter",
@@ -193,7 +193,7 @@ test("calls, workers and a takeover work under fake timers, and afterward", TIME
 
 test("an error in an exit handler is printed, and changes neither the status nor the other handlers", async (context) => {
   const cwd = writeApplication(`
-    const { addExitHandler } = await import(${JSON.stringify(compiledUrl("src/host/process/node-exit.ts"))});
+    const { addExitHandler } = await import(${JSON.stringify(repoUrl("src/host/process/node-exit.ts"))});
     addExitHandler("leases", function* () { yield; throw new Error("a bug"); });
     addExitHandler("members", function* () { yield; console.log("sealed"); });`);
   const program = startApplication(context, cwd);

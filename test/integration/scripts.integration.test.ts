@@ -22,8 +22,8 @@ function createProject(start: string): string {
   const directory = temporaryDirectory();
   cpSync(repoPath("scripts"), path.join(directory, "scripts"), { recursive: true });
   write(directory, {
-    "package.json": JSON.stringify({ scripts: { start: "node start.mjs" } }),
-    "start.mjs": `import { install, runNode } from "./scripts/prepare.mjs"; ${start}`,
+    "package.json": JSON.stringify({ type: "module", scripts: { start: "node start.mjs" } }),
+    "start.mjs": `import { install, runNode } from "./scripts/prepare.ts"; ${start}`,
     "slow.cjs": `
       const stop = () => setTimeout(() => (require("node:fs").writeFileSync("stopped", ""), process.exit(1)), 500);
       process.on("SIGINT", stop).on("SIGTERM", stop);

@@ -11,7 +11,7 @@ export interface Service {
 }
 
 export async function startService(): Promise<Service> {
-  const child = fork(path.join(examples, "service/main.js"), { silent: true, env: { ...process.env, PORT: "0" } });
+  const child = fork(path.join(examples, "service/main.ts"), { silent: true, env: { ...process.env, PORT: "0" } });
   let stderr = "";
   child.stderr!.on("data", (bytes: Buffer) => (stderr += String(bytes)));
   const exited = once(child, "exit");

@@ -9,7 +9,7 @@ import { test, type TestContext } from "node:test";
 import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError } from "d-engine";
 import { serve } from "d-engine/server";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 /** Opens an engine and lets it establish that its disk is fast. */
@@ -18,7 +18,7 @@ async function openWarmEngine(
 ): Promise<{ engine: Engine; injectFault: (spec: string) => string; logged: string[] }> {
   const directory = temporaryDirectory();
   const dataDir = path.join(directory, "data");
-  const workerUrl = compiledUrl("test/support/faulty/worker.ts");
+  const workerUrl = repoUrl("test/support/faulty/worker.ts");
   const logged: string[] = [];
   const engine = await Engine.open({ dataDir, workerUrl, log: ({ message }) => void logged.push(message) });
   context.after(async () => {

@@ -8,7 +8,7 @@ import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { leadershipSeenBy, withCluster, type LoadResult, type NodeSummary, type TestNode } from "../support/node-commands.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 
 const STALL_MS = 5_000;
 
@@ -16,7 +16,7 @@ test(
   "no call fails during a five-second sync on a follower, or on the leader, which transfers leadership",
   { timeout: 120_000 },
   async (t) => {
-    const workerUrl = compiledUrl("test/support/faulty/worker.ts").href;
+    const workerUrl = repoUrl("test/support/faulty/worker.ts").href;
     await withCluster({ nodes: 3, engine: { workerUrl } }, async (cluster) => {
       const leader = await cluster.leader();
       const followers = cluster.nodes.filter((node) => node !== leader);

@@ -1,4 +1,4 @@
-/** Runs scripts/test.mjs on a small project whose tests pass, fail, crash and hang. */
+/** Runs scripts/test.ts on a small project whose tests pass, fail, crash and hang. */
 import assert from "node:assert/strict";
 import { cpSync, readFileSync } from "node:fs";
 import path from "node:path";
@@ -7,7 +7,7 @@ import { pathToFileURL } from "node:url";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { write } from "../support/toolchain.ts";
-import { compiledUrl, repoPath } from "../support/paths.ts";
+import { repoUrl, repoPath } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { NO_POSIX_SHELL } from "../support/platform.ts";
 
@@ -19,12 +19,12 @@ function createProject(files: Readonly<Record<string, string>>): string {
   cpSync(repoPath("scripts"), path.join(directory, "scripts"), { recursive: true });
   write(directory, {
     "package.json": JSON.stringify({ type: "module", scripts: { test: "node run.mjs" } }),
-    "run.mjs": `import { test } from "./scripts/test.mjs"; 
+    "run.mjs": `import { test } from "./scripts/test.ts"; 
       const args = process.argv.slice(2);
       process.exitCode = await test(args[0] === "--tier" ? args.splice(0, 2)[1].split(",") : ["quick"], args);`,
   });
   for (const [name, code] of Object.entries(files))
-    write(directory, { [`src/${name}.test.ts`]: "", [`build/src/${name}.test.js`]: `import { test } from "node:test"; ${code}` });
+    write(directory, { [`src/${name}.test.ts`]: `import { test } from "node:test"; ${code}` });
   return directory;
 }
 
@@ -152,7 +152,7 @@ test("the merge check runs every file that is not listed, and fails for a test t
 
 test("--depth and --seeds choose what a test runs, and the command that reruns it repeats them", options, async (context) => {
   const cwd = createProject({
-    "a.property": `import { scaled, seeds } from "${compiledUrl("test/support/depth.ts").href}";
+    "a.property": `import { scaled, seeds } from "${repoUrl("test/support/depth.ts").href}";
       test("t", () => { throw new Error(JSON.stringify([scaled(10), seeds(2), seeds([7, 2])])); });`,
   });
   const run = async (flags: string): Promise<string> =>
@@ -191,7 +191,7 @@ test("a process that is still writing to a temporary directory fails neither its
     a: `import { spawn } from "node:child_process";
       import { once } from "node:events";
       import { setTimeout } from "node:timers/promises";
-      import { temporaryDirectory } from "${compiledUrl("test/support/temporary-directory.ts").href}";
+      import { temporaryDirectory } from "${repoUrl("test/support/temporary-directory.ts").href}";
       test("t", async () => {
         const options = { cwd: temporaryDirectory(), detached: true, stdio: ["ignore", "pipe", "ignore"] };
         const child = spawn(process.execPath, ["-e", ${JSON.stringify(writer)}, process.cwd()], options);
@@ -208,7 +208,7 @@ test("a process that is still writing to a temporary directory fails neither its
 });
 
 test("a platform's result is found even if its emulator prints more afterward", async () => {
-  const { run } = (await import(pathToFileURL(repoPath("scripts/platforms.mjs")).href)) as {
+  const { run } = (await import(pathToFileURL(repoPath("scripts/platforms.ts")).href)) as {
     readonly run: (platform: string, command: readonly string[]) => Promise<{ readonly result?: readonly string[] }>;
   };
   const resultOf = async (output: string): Promise<string | undefined> =>

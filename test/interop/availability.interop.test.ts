@@ -9,7 +9,7 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
-import { compiledPath } from "../support/paths.ts";
+import { repoPath } from "../support/paths.ts";
 import { S3_KEYS, seaweedArguments } from "../support/seaweedfs.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -31,7 +31,7 @@ async function createDeployment(context: TestContext) {
   mkdirSync(path.join(root, "store"));
   const bucket = new CliProcess(context, seaweedArguments(root, s3Ports), { command: [S3_SEAWEEDFS!], cwd: root });
   const endpoint = `http://127.0.0.1:${s3Ports[0]}`;
-  const setup = [process.execPath, compiledPath("test/interop/discovery-bucket-process.ts"), `${endpoint}/bucket`];
+  const setup = [process.execPath, repoPath("test/interop/discovery-bucket-process.ts"), `${endpoint}/bucket`];
   assert.equal(await new CliProcess(context, [], { command: setup }).exited, 0);
   const url = `s3://bucket/app?endpoint=${endpoint}`;
   const start = (flags: readonly string[] = [], dataDir?: string): Replica => {

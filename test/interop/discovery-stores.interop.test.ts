@@ -11,7 +11,7 @@ import { StoreProbe } from "../../src/discovery/ledger/store-probe.ts";
 import { createNodeClock } from "../../src/host/time/node-clock.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { createNodeRandom } from "../../src/host/node-random.ts";
-import { compiledPath } from "../support/paths.ts";
+import { repoPath } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { expectServing, linesOf, stop, type ReplicaProcess } from "./discovery-replicas.ts";
 import { skipWithout, startS3Server, type S3Server } from "./s3-servers.ts";
@@ -58,7 +58,7 @@ async function createDeployment(context: TestContext) {
         closeTimeoutMs: 60_000,
       };
       const program = new CliProcess(context, [JSON.stringify(options)], {
-        command: [process.execPath, compiledPath("test/interop/discovery-process.ts")],
+        command: [process.execPath, repoPath("test/interop/discovery-process.ts")],
         environment: { AWS_ACCESS_KEY_ID: keys.accessKeyId, AWS_SECRET_ACCESS_KEY: keys.secretAccessKey },
       });
       all.push({ program });

@@ -8,7 +8,7 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { namespacesUnavailableReason } from "../chaos/namespace-network.ts";
 import { NamespaceRouter } from "../chaos/namespaces.ts";
-import { compiledPath } from "../support/paths.ts";
+import { repoPath } from "../support/paths.ts";
 import { S3_KEYS, seaweedArguments } from "../support/seaweedfs.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { expectServing, linesOf, stop, type ReplicaProcess } from "./discovery-replicas.ts";
@@ -36,7 +36,7 @@ async function createDeployment(context: TestContext, kind: "bucket" | "dns") {
   const ports = await freePorts(8);
   runService(S3_SEAWEEDFS!, ...seaweedArguments(root, ports, services.ip));
   const endpoint = `http://${services.ip}:${ports[0]}`;
-  const setup = runService(process.execPath, compiledPath("test/interop/discovery-bucket-process.ts"), `${endpoint}/bucket`);
+  const setup = runService(process.execPath, repoPath("test/interop/discovery-bucket-process.ts"), `${endpoint}/bucket`);
   assert.equal(await setup.exited, 0, setup.stderr);
   const [hosts, resolvConf] = [path.join(root, "hosts"), path.join(root, "resolv.conf")];
   writeFileSync(hosts, "");
@@ -73,7 +73,7 @@ async function createDeployment(context: TestContext, kind: "bucket" | "dns") {
       };
       const named = ["unshare", "--uts", "sh", "-c", `hostname ${name} && exec "$@"`, "sh"];
       const program = new CliProcess(context, [JSON.stringify(options)], {
-        command: [...namespace.launcher, ...named, process.execPath, compiledPath("test/interop/discovery-process.ts")],
+        command: [...namespace.launcher, ...named, process.execPath, repoPath("test/interop/discovery-process.ts")],
         environment: { AWS_ACCESS_KEY_ID: S3_KEYS.accessKeyId, AWS_SECRET_ACCESS_KEY: S3_KEYS.secretAccessKey },
       });
       all.push({ program, ip, dataDir });

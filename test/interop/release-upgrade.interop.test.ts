@@ -186,7 +186,7 @@ class Deployment {
 
   async #open(dist: string, options: EngineOptions): Promise<Replica> {
     const replica = new NodeProcess<ReplicaCommand>(`${dist === NEXT ? "new" : "old"} replica ${++this.#starts}`, {
-      program: new URL("release-upgrade-process.js", import.meta.url),
+      program: new URL("release-upgrade-process.ts", import.meta.url),
       args: [dist, JSON.stringify(options)],
       env: S3_ENVIRONMENT,
       onNotification: (name, event) => this.#events.push({ ...(event as LoadEvent), replica: name }),

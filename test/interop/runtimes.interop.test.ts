@@ -5,7 +5,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { revocationList } from "../../src/cli/test/revocation-list.ts";
-import { compiledPath } from "../support/paths.ts";
+import { repoPath } from "../support/paths.ts";
 import { install, runNode } from "../support/toolchain.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
@@ -25,7 +25,7 @@ const RUNTIMES = {
 };
 
 if (directory !== undefined) {
-  cpSync(new URL("runtimes-process.js", import.meta.url), file("application.mjs"));
+  cpSync(new URL("runtimes-process.ts", import.meta.url), file("application.mjs"));
   runNode(directory, CLI, "cert", "create", "foreign=127.0.0.1");
   cpSync(file("certs/foreign"), file("foreign"), { recursive: true });
   rmSync(file("certs"), { recursive: true });
@@ -75,7 +75,7 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
   }
 
   test(`on ${runtime}, threads share one monotonic clock, even after a step of the wall clock`, options, async (context) => {
-    const program = start(context, command, compiledPath("test/interop/thread-clocks-process.ts"));
+    const program = start(context, command, repoPath("test/interop/thread-clocks-process.ts"));
     assert.equal(await program.exited, 0, program.stderr);
   });
 

@@ -19,7 +19,7 @@ import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 
 type Node = NodeProcess<UpgradeCommand>;
 
-const CURRENT = new URL("upgrade-process.js", import.meta.url);
+const CURRENT = new URL("upgrade-process.ts", import.meta.url);
 const CLIENTS = 4;
 
 /** In the next version, a put is a new command that marks the value. */

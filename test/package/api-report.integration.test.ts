@@ -2,17 +2,11 @@ import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { pathToFileURL } from "node:url";
-import { readText, repoPath } from "../support/paths.ts";
+import { checkApiReport, writeApiReport } from "../../scripts/api-report.ts";
+import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-interface ApiReport {
-  readonly writeApiReport: (root: string) => void;
-  readonly checkApiReport: (root: string) => { readonly passed: boolean; readonly output: string };
-}
-
-test("the API check fails on a changed type or a broken convention, but not on comments or line endings", async () => {
-  const { writeApiReport, checkApiReport } = (await import(pathToFileURL(repoPath("scripts/api-report.mjs")).href)) as ApiReport;
+test("the API check fails on a changed type or a broken convention, but not on comments or line endings", () => {
   const root = temporaryDirectory();
   const write = (file: string, text: string): void => writeFileSync(path.resolve(root, file), text.replaceAll("\n", "\r\n"));
   const declare = (member: string): void => write("options.d.ts", `export interface Options {\n  ${member};\n}\n`);

@@ -52,7 +52,7 @@ before(() => {
     succeed("npm", "install", "--prefix", file("node"), "--ignore-scripts", "--no-audit", "--no-save", `${name}@24`);
     node = file(`node/node_modules/${name}/bin/node`);
   }
-  if (built === undefined) succeed(node, repoPath("scripts/executable/build.mjs"), file("release"));
+  if (built === undefined) succeed(node, repoPath("scripts/executable/build.ts"), file("release"));
   copyFileSync(built ?? file("release/d-engine"), executable);
   chmodSync(home, 0o555);
 }, OPTIONS);

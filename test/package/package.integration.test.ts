@@ -231,7 +231,7 @@ async function bundle(
     entryPoints: [source],
     bundle: true,
     platform: "node",
-    target: "node20",
+    target: "node26",
     outfile,
     logLevel: "error",
     logOverride: { "empty-import-meta": "silent" },

@@ -1,4 +1,4 @@
-/** Tests the shorter build that `npm pack` runs. The other tests use the output of the full build. */
+/** Tests the build that `npm pack` runs, on the files from which the container image is built. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { cpSync, readFileSync, readdirSync, symlinkSync } from "node:fs";
@@ -25,20 +25,14 @@ function readPackage(root: string): ReadonlySet<string> {
   return new Set(listFiles(dist).map((name) => normalize(`${name}\n${readFileSync(path.join(dist, name), "utf8")}`)));
 }
 
-test("npm pack compiles no test in a fresh clone, and ships the same code as the full build", { timeout: 300_000 }, () => {
+test("npm pack ships the same code from the image's build context as from a whole checkout", { timeout: 300_000 }, () => {
   const clone = temporaryDirectory();
-  const filter = (file: string): boolean => !/(?:\.generated\.ts|node_modules)$/.test(file);
-  // These are also all the files that deploy/Dockerfile builds from.
+  const filter = (file: string): boolean => !/(?:\.generated\.ts|-assets\.cjs|node_modules)$/.test(file);
   for (const name of readText(".dockerignore").match(/(?<=^!).+/gm)!)
     cpSync(repoPath(name), path.join(clone, name), { recursive: true, filter });
   symlinkSync(repoPath("node_modules"), path.join(clone, "node_modules"), "junction");
   const { scripts } = JSON.parse(readText("package.json")) as { readonly scripts: { readonly prepack: string } };
   execFileSync(process.execPath, scripts.prepack.split(" ").slice(1), { cwd: clone, stdio: "pipe" });
-  assert.deepEqual(
-    listFiles(path.join(clone, "build")).filter((name) => /\.test\./.test(name)),
-    [],
-  );
-  assert.doesNotMatch(readFileSync(path.join(clone, "build/tsconfig.package.json"), "utf8"), /noCheck/, "it checks types");
   const [packed, built] = [readPackage(clone), readPackage(ROOT)];
   assert.deepEqual(
     [...built].filter((file) => !packed.has(file)).map((file) => file.split("\n", 1)[0]),

@@ -18,7 +18,7 @@ const CHUNKS = readdirSync(repoPath("dist")).filter((name) => name.endsWith(".js
 
 /** Returns the chunk that has a module of src/, and those that it imports statically. */
 function listLoadedChunks(entry: string): ReadonlySet<string> {
-  const chunks = new Set(CHUNKS.filter((chunk) => bundledModules(repoPath(`dist/${chunk}`)).includes(`src/${entry}.js`)));
+  const chunks = new Set(CHUNKS.filter((chunk) => bundledModules(repoPath(`dist/${chunk}`)).includes(`src/${entry}.ts`)));
   assert.equal(chunks.size, 1);
   for (const chunk of chunks)
     for (const [, imported] of readText(`dist/${chunk}`).matchAll(/^import .*"\.\/(.+\.js)";$/gm)) chunks.add(imported!);
@@ -62,8 +62,8 @@ test("no chunk imports node:http, which would load all of fetch()", () => {
 });
 
 test("the node's worker does not contain the disk's code", () => {
-  assert.ok(bundledModules(repoPath("dist/disk-worker.mjs")).includes("src/storage/log/wal-recovery.js"));
-  assert.ok(!bundledModules(repoPath("dist/worker.mjs")).includes("src/storage/log/wal-recovery.js"));
+  assert.ok(bundledModules(repoPath("dist/disk-worker.mjs")).includes("src/storage/log/wal-recovery.ts"));
+  assert.ok(!bundledModules(repoPath("dist/worker.mjs")).includes("src/storage/log/wal-recovery.ts"));
 });
 
 test("an import starts no thread, and an open that fails before it uses its thread stops it", async () => {

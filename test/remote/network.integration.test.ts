@@ -12,7 +12,7 @@ import { serve } from "../../src/server/serve.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { connectOverNetwork } from "../../src/remote/network-client.ts";
 import { connectForTest, startRelay } from "../../src/remote/test/clients.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 
 const INLINE = { thread: "inline" } as const;
 const LONG_TIMEOUTS = { timeoutMs: 30_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000 };
@@ -83,7 +83,7 @@ test("with waitForServerMs, connect() waits for a server that starts later, unti
 test("after unref(), calls in flight keep the process alive, and watches, leases and token timers do not", async (context) => {
   const { address, engine } = await startServed(context, {}, INLINE);
   const script = `
-    const { connect } = await import(${JSON.stringify(compiledUrl("src/remote/index.ts").href)});
+    const { connect } = await import(${JSON.stringify(repoUrl("src/remote/index.ts").href)});
     const options = { endpoints: [${JSON.stringify(address)}], ...${JSON.stringify(LONG_TIMEOUTS)}, auth: { token: () => "t" } };
     for (const protocol of ["auto", "etcd"]) {
       const client = (await connect({ ...options, protocol })).unref();
@@ -107,7 +107,7 @@ test("after unref(), a pending watch.ready() or campaign() keeps the process ali
   const { address, engine } = await startServed(context, {}, INLINE);
   const leadership = await engine.election("e").campaign({ leaseTtlMs: 600_000 });
   const script = `
-    const { connect } = await import(${JSON.stringify(compiledUrl("src/remote/index.ts").href)});
+    const { connect } = await import(${JSON.stringify(repoUrl("src/remote/index.ts").href)});
     const client = (await connect({ endpoints: [${JSON.stringify(address)}], ...${JSON.stringify({ ...LONG_TIMEOUTS, ...INLINE })} })).unref();
     await client.namespace("app/").watch("k").ready();
     // This timer fires only if something else keeps the process alive.

@@ -172,7 +172,7 @@ test("behind nginx's defaults, event streams deliver at once and outlive its rea
   const [port] = (await freePorts(1)) as [number];
   const { address, engine } = await startServed(context);
   // The examples are compiled separately.
-  const { createApp } = await import(new URL("../../examples/service/app.js", import.meta.url).href);
+  const { createApp } = await import(new URL("../../examples/service/app.ts", import.meta.url).href);
   const application = createApp(engine, "replica", "secret").listen(0, "127.0.0.1");
   context.after(() => application.close().closeAllConnections());
   await once(application, "listening");

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test } from "node:test";
 import { buildEdited } from "../simulation/mutants/mutant-bundle.ts";
-import { compiledPath } from "../support/paths.ts";
+import { repoPath } from "../support/paths.ts";
 import { firstSeed, scaled } from "../support/depth.ts";
 
 const rounds = scaled(8);
@@ -20,7 +20,7 @@ async function runUnderAttack(program: string): Promise<{ readonly code: number 
 }
 
 test("no client crashes the serving application or leaks a watch", { timeout: 300_000 }, async () => {
-  const { code, output } = await runUnderAttack(compiledPath("src/server/test/attacked-application.ts"));
+  const { code, output } = await runUnderAttack(repoPath("src/server/test/attacked-application.ts"));
   assert.equal(code, 0, output);
 });
 

@@ -19,7 +19,7 @@ import { grpcMessage } from "../../src/rpc/test/raw-peer.ts";
 import { ROUTE_REQUESTS } from "../../src/server/test/auth/route-cases.ts";
 import { RPCS, type Call } from "../../src/server/test/auth/transports.ts";
 import type { Cost } from "../../src/server/test/measured-server.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 import { PUBLIC_REQUEST_BYTES_MAX, PROTECTED_REQUEST_BYTES_MAX } from "../../src/server/admission.ts";
 import { maxRequestFields } from "../../src/wire/codec/message-codec.ts";
 
@@ -31,7 +31,7 @@ const AUTHENTICATED_COST_MAX: Cost = { cpuMs: 1_000, allocatedBytes: 32 << 20 };
 const NO_USER = /user name is empty|get a token/;
 const BAD_TOKEN = "aaaaaaaaaaaaaaaa.1";
 
-const child = fork(compiledUrl("src/server/test/measured-server.ts"), [String(REQUEST_BYTES_MAX)], {
+const child = fork(repoUrl("src/server/test/measured-server.ts"), [String(REQUEST_BYTES_MAX)], {
   execArgv: ["--expose-gc", "--min-semi-space-size=64", "--max-semi-space-size=64"],
 });
 let server: { readonly address: string; readonly token: string };

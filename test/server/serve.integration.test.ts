@@ -16,7 +16,7 @@ import { CERTIFICATE, KEY } from "../../src/rpc/test/certificate.ts";
 import { serve, type ServeOptions } from "../../src/server/serve.ts";
 import { bytes, startServed, WireClient } from "../../src/server/test/wire.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
-import { compiledUrl } from "../support/paths.ts";
+import { repoUrl } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 void test("invalid options are rejected before the server listens", async (context) => {
@@ -169,8 +169,8 @@ void test("a server can serve both plaintext and TLS, and with TLS accepts any H
 if (process.allowedNodeEnvironmentFlags.has("--allow-net")) {
   void test("if Node.js denies network access, serve() rejects and the process keeps running", () => {
     const application = `
-    import { Engine } from ${JSON.stringify(compiledUrl("src/index.ts").href)};
-    import { serve } from ${JSON.stringify(compiledUrl("src/server/serve.ts").href)};
+    import { Engine } from ${JSON.stringify(repoUrl("src/index.ts").href)};
+    import { serve } from ${JSON.stringify(repoUrl("src/server/serve.ts").href)};
     const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
     for (const listen of ["127.0.0.1:0", "localhost:0", "0.0.0.0:0", "unix:/tmp/d-engine-forbidden"])
       console.log(await serve(engine, { listen, insecure: true }).catch(({ code }) => code));
@@ -183,8 +183,8 @@ if (process.allowedNodeEnvironmentFlags.has("--allow-net")) {
 
   void test("The error about a forbidden network names --allow-net, which lets serve() listen", () => {
     const application = `
-    import { Engine } from ${JSON.stringify(compiledUrl("src/index.ts").href)};
-    import { serve } from ${JSON.stringify(compiledUrl("src/server/serve.ts").href)};
+    import { Engine } from ${JSON.stringify(repoUrl("src/index.ts").href)};
+    import { serve } from ${JSON.stringify(repoUrl("src/server/serve.ts").href)};
     const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
     console.log(await serve(engine, { listen: "127.0.0.1:0" }).then((server) => server.close().then(() => "served"), String));
     await engine.close();

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { PROFILES } from "./profiles.ts";
 
-const program = fileURLToPath(new URL("cli.js", import.meta.url));
+const program = fileURLToPath(new URL("cli.ts", import.meta.url));
 
 function run(...args: readonly string[]): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
   return spawnSync(process.execPath, [program, ...args], { encoding: "utf8", timeout: 60_000 });

@@ -59,7 +59,7 @@ export class Contenders {
   }
 
   async start(name: string, options: ContenderOptions, processOptions: Partial<ProcessOptions> = {}): Promise<Contender> {
-    const program = new URL("contender-process.js", import.meta.url);
+    const program = new URL("contender-process.ts", import.meta.url);
     const args = [JSON.stringify(options), this.#file, name];
     const contender: Contender = new NodeProcess(name, { program, args, ...processOptions });
     this.#processes.push(contender);

@@ -33,13 +33,13 @@ export function editBundles(dist: string, edits: readonly BundleEdit[]): void {
   assert.deepEqual([...unused], [], "the text of these edits is not in the package");
 }
 
-/** Copies the package into an empty directory. Programs in its build/test/support import that copy. */
+/** Copies the package into an empty directory. Programs in its test/support import that copy. */
 export function copyPackage(directory: string, edits: readonly BundleEdit[] = []): void {
-  for (const name of ["package.json", "dist", "build/test/support"])
+  for (const name of ["package.json", "dist", "test/support"])
     cpSync(repoPath(name), path.join(directory, name), {
       recursive: true,
       filter: (file) => !/\/types$|\.cjs$/.test(file) || /load-/.test(file),
     });
-  for (const name of ["node_modules", "build/src"]) symlinkSync(repoPath(name), path.join(directory, name));
+  for (const name of ["node_modules", "src"]) symlinkSync(repoPath(name), path.join(directory, name));
   if (edits.length > 0) editBundles(path.join(directory, "dist"), edits);
 }

@@ -95,7 +95,7 @@ export type TestNode = NodeProcess<NodeProcessCommand>;
  * error. `program` is a file in this directory.
  */
 export async function withCluster(
-  { program = "node-process.js", ...options }: Omit<ClusterOptions, "program"> & { readonly program?: string },
+  { program = "node-process.ts", ...options }: Omit<ClusterOptions, "program"> & { readonly program?: string },
   body: (cluster: ProcessCluster<NodeProcessCommand>) => Promise<void>,
 ): Promise<void> {
   const cluster = await ProcessCluster.create<NodeProcessCommand>({ ...options, program: new URL(program, import.meta.url) });

@@ -3,8 +3,7 @@ import { readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 
-/** The repository root. This module runs from build/test/support. */
-export const ROOT: string = fileURLToPath(new URL("../../..", import.meta.url));
+export const ROOT: string = fileURLToPath(new URL("../..", import.meta.url));
 
 /** The bundled CLI, as shipped. */
 export const CLI: string = repoPath("dist/cli/main.js");
@@ -19,12 +18,7 @@ export function readText(file: string): string {
   return readFileSync(path.resolve(ROOT, file), "utf8").replaceAll("\r\n", "\n");
 }
 
-/** Returns the compiler's output for a source file, whose path is relative to the repository root. */
-export function compiledPath(source: string): string {
-  return path.join(ROOT, "build", source.replace(/\.ts$/, ".js"));
-}
-
-/** Like compiledPath(), for import() and workers. */
-export function compiledUrl(source: string): URL {
-  return pathToFileURL(compiledPath(source));
+/** Like repoPath(), for import() and workers. */
+export function repoUrl(file: string): URL {
+  return pathToFileURL(repoPath(file));
 }

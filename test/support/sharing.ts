@@ -15,7 +15,7 @@ export type SharingProcess = NodeProcess<SharingCommand>;
 export async function startSharing(
   t: TestContext,
   options: EngineOptions,
-  { launcher = [], program = new URL("sharing-process.js", import.meta.url) }: Partial<ProcessOptions> = {},
+  { launcher = [], program = new URL("sharing-process.ts", import.meta.url) }: Partial<ProcessOptions> = {},
 ): Promise<SharingProcess> {
   const started: SharingProcess = new NodeProcess("process", {
     program,

@@ -10,7 +10,7 @@ test("a temporary directory outlives the hooks that stop its writers", (context)
 });
 
 test("a temporary directory is removed when its process exits", () => {
-  const module = JSON.stringify(import.meta.resolve("./temporary-directory.js"));
+  const module = JSON.stringify(import.meta.resolve("./temporary-directory.ts"));
   const program = `import(${module}).then(({ temporaryDirectory }) => process.stdout.write(temporaryDirectory()))`;
   const directory = execFileSync(process.execPath, ["-e", program], { encoding: "utf8" });
   assert.match(directory, /d-engine-/);

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 import type { SlowRequest } from "../../client/diagnostics.ts";
 import { Engine } from "../../index.ts";
 import { serve } from "../../server/index.ts";
@@ -16,7 +16,7 @@ import { temporaryDirectory } from "../../../test/support/temporary-directory.ts
 
 test("doctor and slow-requests blame a stalled disk, through the application's data directory", async (context) => {
   const dataDir = path.join(temporaryDirectory(), "data");
-  const engine = await Engine.open({ dataDir, timeoutMs: 60_000, workerUrl: compiledUrl("test/support/faulty/worker.ts") });
+  const engine = await Engine.open({ dataDir, timeoutMs: 60_000, workerUrl: repoUrl("test/support/faulty/worker.ts") });
   context.after(() => engine.close());
   const target = ["--data-dir", dataDir, "--timeout", "30s"];
   // After a few fast syncs, a sole member appends inline.

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { passwordThreadFile } from "../../thread-files.ts";
 import { hashPassword, PasswordPool } from "./passwords.ts";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { NO_PROCFS } from "../../../test/support/platform.ts";
 
@@ -72,6 +72,6 @@ test("a missing file or a crashed thread fails one call, and the next call succe
 });
 
 test("a pending hash keeps the process alive, but the idle thread does not", () => {
-  const program = `import(${JSON.stringify(compiledUrl("src/client/auth/passwords.ts"))}).then((m) => m.hashPassword("secret", 4)).then(console.log)`;
+  const program = `import(${JSON.stringify(repoUrl("src/client/auth/passwords.ts"))}).then((m) => m.hashPassword("secret", 4)).then(console.log)`;
   assert.match(execFileSync(process.execPath, ["-e", program], { encoding: "utf8", timeout: 9_000 }), /^\$2a\$04\$/);
 });

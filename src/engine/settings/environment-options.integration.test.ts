@@ -287,7 +287,7 @@ test("the same program runs alone without variables, and as a cluster with them"
   const cwd = temporaryDirectory();
   writeFileSync(
     path.join(cwd, "app.mjs"),
-    `import { Engine } from ${JSON.stringify(new URL("../../index.js", import.meta.url))};
+    `import { Engine } from ${JSON.stringify(new URL("../../index.ts", import.meta.url))};
     const quick = { thread: "inline", unsafeNoFsync: true, timeoutMs: Infinity };
     const engines = [await Engine.open(quick), await Engine.open({ ...quick, dataDir: "memory:" })];
     engines.push(await Engine.open({ ...quick, dataDir: String(process.pid), env: false }));

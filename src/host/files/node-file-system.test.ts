@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { FileError } from "./file-system.ts";
 import { createNodeFileSystem } from "./node-file-system.ts";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { uncreatableDirectory, IS_WINDOWS } from "../../../test/support/platform.ts";
 
@@ -68,7 +68,7 @@ test("all calls also work without syncing", () => {
 });
 
 test("a FileError from another copy of the package is recognized", async () => {
-  const copy = (await import(`${compiledUrl("src/host/files/file-system.ts").href}?copy`)) as {
+  const copy = (await import(`${repoUrl("src/host/files/file-system.ts").href}?copy`)) as {
     readonly FileError: typeof FileError;
   };
   const error = new copy.FileError({ operation: "write", path: "/a", errno: "ENOSPC" });

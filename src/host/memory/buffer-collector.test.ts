@@ -2,13 +2,13 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { GCProfiler } from "node:v8";
 import { test } from "node:test";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 import { createBufferCollector } from "./buffer-collector.ts";
 
 test("in a small process, discarded buffers are collected long before V8's threshold, at no cost in memory", () => {
   const program = `
     import { GCProfiler } from "node:v8";
-    import { createBufferCollector } from ${JSON.stringify(compiledUrl("src/host/memory/buffer-collector.ts"))};
+    import { createBufferCollector } from ${JSON.stringify(repoUrl("src/host/memory/buffer-collector.ts"))};
     const collect = createBufferCollector(2 << 20);
     const profiler = new GCProfiler();
     profiler.start();

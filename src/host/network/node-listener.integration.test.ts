@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { test } from "node:test";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 import { listenAt } from "./node-listener.ts";
 import { createSocketDirectory } from "../ipc/node-socket-directory.ts";
 import { fillBacklog } from "../test/backlog.ts";
@@ -15,7 +15,7 @@ test("the socket of a suspended server is not replaced until that server is dead
   const directory = createSocketDirectory("served");
   t.after(() => rmSync(directory, { recursive: true }));
   const endpoint = { path: `${directory}/served` };
-  const script = `import(${JSON.stringify(compiledUrl("src/host/network/node-listener.ts").href)})
+  const script = `import(${JSON.stringify(repoUrl("src/host/network/node-listener.ts").href)})
     .then(({ listenAt }) => listenAt(net.createServer, ${JSON.stringify(endpoint)})).then(() => console.log("listening"))`;
   const child = spawn(process.execPath, ["-e", script]);
   t.after(() => child.kill("SIGKILL"));

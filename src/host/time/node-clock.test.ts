@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { Worker } from "node:worker_threads";
 import { createNodeClock, monotonicOrigin } from "./node-clock.ts";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 import { NO_PROCFS } from "../../../test/support/platform.ts";
 
 test("the monotonic clock never goes back and has sub-millisecond resolution", () => {
@@ -22,7 +22,7 @@ test("the monotonic clock never goes back and has sub-millisecond resolution", (
 test("all threads of the process share the origin of the monotonic clock", async () => {
   const clock = createNodeClock();
   const before = clock.now();
-  const module = compiledUrl("src/host/time/node-clock.ts").href;
+  const module = repoUrl("src/host/time/node-clock.ts").href;
   const source = `import(${JSON.stringify(module)}).then(({ createNodeClock }) =>
     require("node:worker_threads").parentPort.postMessage(createNodeClock().now()))`;
   const worker = new Worker(source, { eval: true });
@@ -46,7 +46,7 @@ test("elapsed time follows the monotonic clock, even if the wall clock is change
 });
 
 test("all processes on a machine report the same origin for the monotonic clock", () => {
-  const module = compiledUrl("src/host/time/node-clock.ts").href;
+  const module = repoUrl("src/host/time/node-clock.ts").href;
   const source = `import { monotonicOrigin } from ${JSON.stringify(module)}; process.stdout.write(monotonicOrigin());`;
   const { stdout } = spawnSync(process.execPath, ["--input-type=module", "-e", source], { encoding: "utf8" });
   assert.notEqual(stdout, "");

@@ -16,10 +16,10 @@ import { openInlineNode } from "../threads/inline-port.ts";
 import { backendSettingOf, type NodeOptions } from "../context/node-options.ts";
 import { createInlineEnvironment } from "../real-environment.ts";
 import { FailingFileSystem } from "../test/failing-file-system.ts";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
-const JSON_STORE = compiledUrl("src/node/test/stores/json-store.ts");
+const JSON_STORE = repoUrl("src/node/test/stores/json-store.ts");
 
 async function withDataDir(run: (dataDir: string) => Promise<void>): Promise<void> {
   const directory = temporaryDirectory();

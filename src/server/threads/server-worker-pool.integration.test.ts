@@ -12,7 +12,7 @@ import type { ListenAddress } from "../listen-addresses.ts";
 import { resolveServeOptions, type ServeOptions } from "../serve-options.ts";
 import { serve } from "../serve.ts";
 import { bytes, WireClient } from "../test/wire.ts";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 
 const skip = canSharePort() ? false : "multiple server threads require Linux and Node.js 22.12 or later";
 
@@ -165,7 +165,7 @@ void test("a server thread that exits is restarted, and its calls and watches ar
       import { parentPort } from "node:worker_threads";
       parentPort.postMessage({ kind: "log", line: ["warn", "a line of a thread", {}] });
       parentPort.on("message", ({ kind }) => kind === "renew" && process.exit(1));
-      await import(${JSON.stringify(compiledUrl("src/server/threads/server-thread.ts").href)});
+      await import(${JSON.stringify(repoUrl("src/server/threads/server-thread.ts").href)});
     `)}`,
   );
   const { address, threads } = await openThreads(

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { holdFile, injectSharingViolations } from "../../host/test/busy-file.ts";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { retryWhileBusy, withPatience } from "../../host/files/node-busy-files.ts";
 import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
@@ -18,7 +18,7 @@ injectSharingViolations();
 const ENTRY_BYTES = 3_000;
 
 async function open(t: TestContext, directory: string): Promise<Storage> {
-  const workerUrl = compiledUrl("test/support/faulty/busy-disk-worker.ts").href;
+  const workerUrl = repoUrl("test/support/faulty/busy-disk-worker.ts").href;
   const storage = await openDiskStorage({ directory, thread: "worker", workerUrl, unsafeNoFsync: true, segmentBytes: 16_384 });
   t.after(() => storage.close());
   if (storage.recovered.log === undefined) await storage.bootstrap(meta());

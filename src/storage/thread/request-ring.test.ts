@@ -5,7 +5,7 @@ import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_thread
 import * as fc from "fast-check";
 import { createRingMemory, packReply, RequestReceiver, RequestSender, unpackReply, type DiskMessage } from "./request-ring.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
-import { compiledUrl } from "../../../test/support/paths.ts";
+import { repoUrl } from "../../../test/support/paths.ts";
 
 /** Each buffer is filled with its own number, so that a mix-up is visible. */
 const buffers: Uint8Array[] = [1, 2, 3].map((number) => new Uint8Array(new SharedArrayBuffer(64)).fill(number));
@@ -99,7 +99,7 @@ test("a thread that leaves the futex after each request misses none", async () =
     });`;
   const worker = new Worker(program, {
     eval: true,
-    workerData: { memory, url: compiledUrl("src/storage/thread/request-ring.ts").href },
+    workerData: { memory, url: repoUrl("src/storage/thread/request-ring.ts").href },
   });
   const sender = new RequestSender(memory, (message) => worker.postMessage(message, []));
   try {

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { EngineOptions } from "d-engine";
 import { freePorts } from "../../../src/host/network/node-free-ports.ts";
 import { S3_ENVIRONMENT } from "../../support/memory-s3.ts";
-import { compiledUrl } from "../../support/paths.ts";
+import { repoUrl } from "../../support/paths.ts";
 import { NodeCommandError, NodeProcess, type CommonCommand } from "../../support/process-cluster.ts";
 import { CLOSE_GRACE_MS, LOADING_MS_MAX, TICK_MS } from "./limits.ts";
 import type { Facts, Health } from "./oracle.ts";
@@ -201,7 +201,7 @@ export class Replica {
     const options: EngineOptions = { dataDir: this.disk, discovery: url, backup, peer: this.#peer };
     const logLines: string[] = [];
     const child = new NodeProcess<ReplicaCommand>(`${this.name}#${this.#boots.length + 1}`, {
-      program: compiledUrl("test/chaos/pair/replica-process.ts"),
+      program: repoUrl("test/chaos/pair/replica-process.ts"),
       args: [JSON.stringify(options)],
       // Parsing extra certificates would add a fifth of a second to each start.
       env: { ...S3_ENVIRONMENT, NODE_EXTRA_CA_CERTS: "" },

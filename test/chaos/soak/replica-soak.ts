@@ -97,7 +97,7 @@ export async function runSoak(options: SoakOptions): Promise<SoakResult> {
     const args = [
       JSON.stringify({ dataDir, role: "voter", discovery: s3.url, backup, peer: { listen: `127.0.0.1:${port}`, joinKey } }),
     ];
-    const program = new URL("replica-process.js", import.meta.url);
+    const program = new URL("replica-process.ts", import.meta.url);
     const process = new NodeProcess<SoakCommand>(name, {
       program,
       args,

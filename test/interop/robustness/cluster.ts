@@ -6,7 +6,7 @@ import { CliProcess } from "../../../src/cli/test/processes.ts";
 import type { PeerNetworkFault } from "../../chaos/network.ts";
 import { ProxyNetwork } from "../../chaos/proxy-network.ts";
 import type { PreloadSetup } from "../../support/faulty/preload.ts";
-import { compiledUrl } from "../../support/paths.ts";
+import { repoUrl } from "../../support/paths.ts";
 import { temporaryDirectory } from "../../support/temporary-directory.ts";
 import { pollUntil } from "./poll.ts";
 
@@ -63,7 +63,7 @@ export class Member {
     const { context, cli, network, onCrash } = this.#options;
     // A schedule may still be running after its test has failed.
     context.signal.throwIfAborted();
-    const preload = compiledUrl("test/support/faulty/preload.ts");
+    const preload = repoUrl("test/support/faulty/preload.ts");
     const setup: PreloadSetup = { dataDir: this.dataDir, routes: network.endpointOf(this.name).routes };
     preload.searchParams.set("setup", JSON.stringify(setup));
     const args = [

@@ -62,18 +62,14 @@ export async function buildEdited(
       bundle: true,
       platform: "node",
       format: "esm",
-      target: "node20",
+      target: "node26",
       logLevel: "silent",
       // CommonJS packages need require().
       banner: { js: 'import { createRequire } from "node:module"; const require = createRequire(import.meta.url);' },
       plugins: [
         {
           name: "edits",
-          setup: ({ onLoad, onResolve }) => {
-            // The build generates this module, so it has no source.
-            onResolve({ filter: /dashboard-assets\.cjs$/ }, () => ({
-              path: repoPath("build/src/dashboard/dashboard-assets.cjs"),
-            }));
+          setup: ({ onLoad }) => {
             // Let esbuild read all other files itself, which is much faster.
             const names = edits.map((edit) => path.basename(edit.file).replaceAll(".", "\\."));
             onLoad({ filter: new RegExp(`(${names.join("|")})$`) }, async ({ path: filePath }) => {

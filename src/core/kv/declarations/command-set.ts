@@ -55,7 +55,7 @@ export interface RecordDeclaration<Command, Result> extends CommandTraits {
   };
   /** Returns another prefix whose records it changes, if any. It then requires permission to read and write both. */
   linkedPrefix?(command: Command): Uint8Array | undefined;
-  /** The build generates its codec (scripts/codecs.mjs). */
+  /** The build generates its codec (scripts/codecs.ts). */
   readonly isHot?: true;
   /** A server relays it without decoding it, because a malformed one costs the state machine less than a valid one. */
   readonly isRelayedUnchecked?: true;

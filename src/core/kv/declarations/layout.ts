@@ -118,7 +118,7 @@ export function unrollList<T>(field: Codec<readonly T[]>, unroll: (item: Layout<
   return listField(max, layout, unroll(layout));
 }
 
-/** Interprets a layout. That takes about twice the CPU time of the code that scripts/codecs.mjs generates for hot commands. */
+/** Interprets a layout. That takes about twice the CPU time of the code that scripts/codecs.ts generates for hot commands. */
 export function codecOf<T>(layout: Layout<T>, tag: { readonly kind?: string } = {}): Codec<T> {
   let bits = 0;
   const entries = Object.entries(layout) as [keyof T, Codec<T[keyof T]>][];

@@ -8,7 +8,7 @@ import { SEGMENT_WORDS, type SharedTableGrowth } from "./layout.ts";
 import { createTable, type PackedTable } from "./packed-table.ts";
 import { HISTORY_KEYS, historyKey, isDeletion, valueBytesOf } from "../test/shared-history.ts";
 import type { ReaderInput, ReaderReport } from "../test/shared-history-reader.ts";
-import { compiledUrl } from "../../../../test/support/paths.ts";
+import { repoUrl } from "../../../../test/support/paths.ts";
 
 const hashSeed = { low: 1, high: 2 };
 
@@ -157,7 +157,7 @@ describe("a reader of a shared table", () => {
       const stop = new SharedArrayBuffer(4);
       const input: ReaderInput = { handle: table.share(), growths: port2, readCount: 150_000, stop };
       table.onSharedGrowth((growth) => port1.postMessage(growth));
-      const worker = new Worker(compiledUrl("src/core/kv/test/shared-history-reader.ts"), {
+      const worker = new Worker(repoUrl("src/core/kv/test/shared-history-reader.ts"), {
         workerData: input,
         transferList: [port2],
       });

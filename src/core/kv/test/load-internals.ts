@@ -29,7 +29,7 @@ export async function loadKvInternals(): Promise<typeof import("./internals.ts")
       packages: "external",
       platform: "node",
       format: "esm",
-      target: "node20",
+      target: "node26",
       logLevel: "silent",
       plugins: [
         {

@@ -2,7 +2,26 @@
 import { spawnSync } from "node:child_process";
 import { existsSync, readFileSync, readdirSync } from "node:fs";
 import path from "node:path";
-import { filesUnder, root } from "./prepare.mjs";
+import { filesUnder, root } from "./prepare.ts";
+
+export type Tier = "quick" | "integration" | "interop" | "chaos" | "simulation" | "property";
+
+interface TierSettings {
+  readonly filesPerCore: number;
+  readonly isRealTime: boolean;
+  readonly maxFileMinutes: number;
+  readonly peers?: readonly string[];
+}
+
+/** A test file, or a group of them that share a process. */
+export interface TestFile {
+  /** The path from the repository's root, or the words that select the group. */
+  readonly source: string;
+  readonly tier: Tier;
+  /** Whether it asserts on real time or memory, and so must not compete with other files. */
+  readonly isSerial?: boolean;
+  readonly members?: readonly TestFile[];
+}
 
 /**
  * Each tier is a kind of test; CONTRIBUTING.md defines them. `filesPerCore` exceeds 1 where tests spend much of their time
@@ -10,7 +29,7 @@ import { filesUnder, root } from "./prepare.mjs";
  * slowly they run. `maxFileMinutes` only guards against hangs at the default depth, and allows for a machine that is several
  * times slower. `peers` are the arguments of scripts/install-peers.sh, which installs all peers if there are none.
  */
-export const TIERS = {
+export const TIERS: Readonly<Record<Tier, TierSettings>> = {
   quick: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 10 },
   integration: { filesPerCore: 2, isRealTime: true, maxFileMinutes: 15 },
   interop: { filesPerCore: 1.5, isRealTime: true, maxFileMinutes: 20, peers: [] },
@@ -20,36 +39,35 @@ export const TIERS = {
 };
 
 /** Returns the start of the command that runs a tier. */
-export const commandOf = (tier) => (tier === "quick" ? "npm test --" : `npm test -- --tier ${tier}`);
+export const commandOf = (tier: Tier): string => (tier === "quick" ? "npm test --" : `npm test -- --tier ${tier}`);
 
-/** Returns a test file's tier, and whether it asserts on real time or memory, and so must not compete with other files. */
-export function classify(file) {
-  const [, serial, tier = "quick"] = /(?:(\.serial)?\.(integration|chaos|interop|simulation|property))?\.test\.[jt]s$/.exec(file);
-  return { tier, isSerial: serial !== undefined };
+function classify(source: string): TestFile {
+  const [, serial, tier = "quick"] = /(?:(\.serial)?\.(integration|chaos|interop|simulation|property))?\.test\.ts$/.exec(source)!;
+  return { source, tier: tier as Tier, isSerial: serial !== undefined };
 }
 
 /** Returns the test files whose source path contains one of the words, or all of them. */
-export function testFiles(words) {
-  const rankOf = (source) => words.findIndex((word) => source.includes(word));
+export function testFiles(words: readonly string[]): readonly TestFile[] {
+  const rankOf = (source: string): number => words.findIndex((word) => source.includes(word));
   // Tests of the whole system take longest. They come first, so that the short ones in src keep all cores busy to the end.
   return ["test", "src"]
     .flatMap((directory) => [...filesUnder(path.join(root, directory))].toSorted((a, b) => (a < b ? -1 : 1)))
     .map((file) => path.relative(root, file).replaceAll(path.sep, "/"))
     .filter((source) => source.endsWith(".test.ts") && (words.length === 0 || words.some((word) => source.includes(word))))
     .toSorted((a, b) => rankOf(a) - rankOf(b))
-    .map((source) => ({ source, compiled: path.join(root, "build", source.replace(/ts$/, "js")), ...classify(source) }));
+    .map(classify);
 }
 
-function readList(name) {
+function readList(name: string): readonly string[] {
   const lines = readFileSync(path.join(root, ".ci", name), "utf8").split(/\r?\n/);
   return lines.filter((line) => line !== "" && !line.startsWith("#"));
 }
 
 /** Returns the test files that the merge check leaves out. */
-export const nightlyOnlyFiles = () => readList("nightly-only");
+export const nightlyOnlyFiles = (): readonly string[] => readList("nightly-only");
 
 /** Returns the peers that the merge check uses. Some tests would do more with others, so it ignores those. */
-export const mergeCheckPeers = () => readList("peers");
+export const mergeCheckPeers = (): readonly string[] => readList("peers");
 
 /** The directories whose tests run whole engines, mostly in virtual time, and so load and optimize the same code. */
 const ENGINE_DIRECTORIES = ["adapters", "client", "doctor", "engine", "node", "sharing", "testing"].map((name) => `src/${name}/`);
@@ -59,21 +77,19 @@ const ENGINE_DIRECTORIES = ["adapters", "client", "doctor", "engine", "node", "s
  * and likewise those of all ENGINE_DIRECTORIES. Loading and optimizing the engine takes longer than
  * most quick files do. The largest groups come first, so that none is left to run alone at the end.
  */
-export function groupByDirectory(files) {
-  const groups = new Map();
-  for (const file of files) {
-    const directory = /^(?:src\/core|\w+)\/(?:[^/]+\/)?/.exec(file.source)[0];
+export function groupByDirectory(files: readonly TestFile[]): readonly TestFile[] {
+  const groups = Map.groupBy(files, ({ source }) => {
+    const [directory] = /^(?:src\/core|\w+)\/(?:[^/]+\/)?/.exec(source)!;
     // A group's name is also the words that select it.
-    const name = ENGINE_DIRECTORIES.includes(directory) ? ENGINE_DIRECTORIES.join(" ") : directory;
-    groups.set(name, [...(groups.get(name) ?? []), file]);
-  }
+    return ENGINE_DIRECTORIES.includes(directory) ? ENGINE_DIRECTORIES.join(" ") : directory;
+  });
   return [...groups]
     .toSorted(([, a], [, b]) => b.length - a.length)
-    .map(([source, members]) => (members.length === 1 ? members[0] : { source, tier: members[0].tier, members }));
+    .map(([source, members]) => (members.length === 1 ? members[0]! : { source, tier: members[0]!.tier, members }));
 }
 
 /** Returns whether it succeeded. A peer whose toolchain is missing is skipped, which is not a failure. */
-export function installPeers(peers) {
+export function installPeers(peers: readonly string[]): boolean {
   return spawnSync("bash", ["scripts/install-peers.sh", ...peers], { cwd: root, stdio: ["ignore", 2, 2] }).status === 0;
 }
 
@@ -81,13 +97,13 @@ export function installPeers(peers) {
  * Returns the environment variables that point the tests at the peers installed by
  * scripts/install-peers.sh, by default all of them.
  */
-export function peerEnvironment(peers) {
+export function peerEnvironment(peers?: readonly string[]): NodeJS.ProcessEnv {
   const cache = path.join(root, ".peers");
   const files = (peers ?? (existsSync(cache) ? readdirSync(cache) : [])).map((peer) => path.join(cache, peer, "env"));
-  const environment = { PATH: process.env.PATH };
+  const environment: NodeJS.ProcessEnv = { PATH: process.env["PATH"] };
   for (const file of files.filter((each) => existsSync(each))) {
-    for (const [, name, value] of readFileSync(file, "utf8").matchAll(/^(\w+)=(.*)$/gm))
-      environment[name] = name === "PATH" ? `${value}${path.delimiter}${environment.PATH}` : (process.env[name] ?? value);
+    for (const [, name = "", value] of readFileSync(file, "utf8").matchAll(/^(\w+)=(.*)$/gm))
+      environment[name] = name === "PATH" ? `${value}${path.delimiter}${environment["PATH"]}` : (process.env[name] ?? value);
   }
   return environment;
 }

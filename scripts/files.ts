@@ -9,9 +9,8 @@
  */
 import { readFileSync, readdirSync } from "node:fs";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
+import { root } from "./prepare.ts";
 
-const root = fileURLToPath(new URL("..", import.meta.url));
 const word = process.argv[2]?.toLowerCase() ?? "";
 
 const files = ["src", "test", "bench"]
@@ -25,7 +24,7 @@ const files = ["src", "test", "bench"]
 for (const file of files.toSorted((a, b) => (a < b ? -1 : 1))) {
   const text = readFileSync(path.join(root, file), "utf8");
   const comment = /\/\*\*(.*?)\*\//s.exec(text)?.[1] ?? "";
-  const [paragraph] = comment
+  const [paragraph = ""] = comment
     .replaceAll(/^\s*\* ?/gm, "")
     .trim()
     .split(/\n\s*\n/);

@@ -3,13 +3,14 @@
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { parseSync } from "oxc-parser";
-import { filesUnder, root } from "./prepare.mjs";
+import { filesUnder, root } from "./prepare.ts";
 
-const { printWidth } = JSON.parse(readFileSync(path.join(root, ".oxfmtrc.json"), "utf8"));
-const isChecked = (file) => /\.[cm]?[jt]sx?$/.test(file) && !/\.generated\.|\/node_modules\//.test(file);
-const isShipped = (file) => file.startsWith("src/") && !/\.test\.|\/test\//.test(file);
+const { printWidth } = JSON.parse(readFileSync(path.join(root, ".oxfmtrc.json"), "utf8")) as { readonly printWidth: number };
+const isChecked = (file: string): boolean =>
+  /\.[cm]?[jt]sx?$/.test(file) && !/\.generated\.|-assets\.cjs$|\/node_modules\//.test(file);
+const isShipped = (file: string): boolean => file.startsWith("src/") && !/\.test\.|\/test\//.test(file);
 
-function checkFile(file) {
+function checkFile(file: string): void {
   const text = readFileSync(path.join(root, file), "utf8").replaceAll("\r\n", "\n");
   let comments;
   let start = 0;

@@ -3,11 +3,11 @@
 import { after, describe } from "node:test";
 
 for (const source of process.argv.slice(2)) {
-  await new Promise((resolve) => {
+  await new Promise<void>((resolve) => {
     void describe(source, async () => {
       after(() => resolve());
       try {
-        await import(new URL(`../build/${source.replace(/ts$/, "js")}`, import.meta.url).href);
+        await import(new URL(`../${source}`, import.meta.url).href);
       } catch (error) {
         resolve();
         throw error;

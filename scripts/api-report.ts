@@ -4,14 +4,15 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { diffLines } from "diff";
-import { descendants, reachDeclarations, read } from "./declarations.mjs";
+import type { Span } from "oxc-parser";
+import { descendants, reachDeclarations, read } from "./declarations.ts";
 
 const REPORT = "test/package/api-report.txt";
 /** Types whose shape another library dictates. */
 const FOREIGN_TYPES = new Set(["S3Credentials"]);
 
 /** Returns the naming convention that a property breaks, if any. */
-function brokenConvention(name, type) {
+function brokenConvention(name: string, type: string): string | undefined {
   if (/[a-z](Max|Min)$/.test(name)) return "a limit is named maxX or minX";
   if (/^(what|of|at)$/.test(name)) return "a field is named with a noun";
   if (/^on[A-Z]/.test(name) && !type.includes("=>")) return "onX is a callback; a policy is named ifX";
@@ -21,10 +22,15 @@ function brokenConvention(name, type) {
   return undefined;
 }
 
-function describeApi(root) {
-  const entries = Object.entries(JSON.parse(read(path.join(root, "package.json"))).exports)
-    .filter(([, conditions]) => conditions.require !== undefined)
-    .map(([entry, conditions]) => ({ entry, file: path.resolve(root, conditions.require.types) }));
+interface Manifest {
+  readonly exports: Readonly<Record<string, { readonly require?: { readonly types: string } }>>;
+}
+
+function describeApi(root: string): { readonly report: string; readonly violations: readonly string[] } {
+  const { exports } = JSON.parse(read(path.join(root, "package.json"))) as Manifest;
+  const entries = Object.entries(exports).flatMap(([entry, conditions]) =>
+    conditions.require === undefined ? [] : [{ entry, file: path.resolve(root, conditions.require.types) }],
+  );
   const { reached, exportsOf } = reachDeclarations(entries.map(({ file }) => file));
   const entryPoints = entries.map(({ entry, file }) => {
     const names = [...new Set(exportsOf(file))].sort((a, b) => a.localeCompare(b, "en"));
@@ -34,10 +40,11 @@ function describeApi(root) {
   const declarations = [];
   const violations = [];
   for (const { name, node, module } of reached) {
-    const textOf = ({ start, end }) => module.text.slice(start, end).replace(/\s*\0+/g, "");
+    const textOf = ({ start, end }: Span): string => module.text.slice(start, end).replace(/\s*\0+/g, "");
     declarations.push({ name, text: textOf(node).replace(/^declare /, "") });
     for (const child of descendants(node)) {
-      const broken = child.key?.name && child.typeAnnotation && brokenConvention(child.key.name, textOf(child.typeAnnotation));
+      if (!("key" in child && child.key.type === "Identifier" && "typeAnnotation" in child && child.typeAnnotation)) continue;
+      const broken = brokenConvention(child.key.name, textOf(child.typeAnnotation));
       if (broken && !FOREIGN_TYPES.has(name)) violations.push(`${name}.${child.key.name}: ${broken}`);
     }
   }
@@ -45,11 +52,11 @@ function describeApi(root) {
   return { report: `${[...entryPoints, ...declarations.map(({ text }) => text)].join("\n\n")}\n`, violations };
 }
 
-export function writeApiReport(root) {
+export function writeApiReport(root: string): void {
   writeFileSync(path.join(root, REPORT), describeApi(root).report);
 }
 
-export function checkApiReport(root) {
+export function checkApiReport(root: string): { readonly passed: boolean; readonly output: string } {
   const { report, violations } = describeApi(root);
   const changes = diffLines(read(path.join(root, REPORT)), report)
     .filter(({ added, removed }) => added || removed)

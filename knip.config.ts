@@ -1,6 +1,7 @@
-import { ENTRY_POINTS } from "./rolldown.config.mjs";
+import type { KnipConfig } from "knip";
+import { ENTRY_POINTS } from "./rolldown.config.ts";
 
-export default {
+const config: KnipConfig = {
   entry: [
     ...Object.values(ENTRY_POINTS).flatMap((group) => Object.values(group)),
     "src/rpc/index.ts",
@@ -10,8 +11,8 @@ export default {
     "test/**/*-process.ts",
     "test/support/faulty/*.ts",
     "test/{chaos,evidence,fixtures,chaos/soak}/main.ts",
-    "scripts/{bundle,check-layers,check-mutants,check-width,codecs,kubernetes-schema,schema,test-group}.mjs",
-    "scripts/executable/{build,main,thread-files}.mjs",
+    "scripts/{bundle,check-layers,check-mutants,check-width,codecs,coverage-hook,decorators,kubernetes-schema,schema,test-group}.ts",
+    "scripts/executable/{build,main,thread-files}.ts",
     "examples/*.ts",
     "examples/{bundle,coordination}/*.ts",
     "examples/service/{main,replica}.ts",
@@ -24,7 +25,7 @@ export default {
     "bench/harness/{slow,timed}/*.ts",
     "bench/{rpc,server}/*.ts",
   ],
-  project: ["{src,test,bench,examples}/**/*.{ts,tsx}", "scripts/**/*.mjs", "!examples/{nestjs,two-replicas,web-and-worker}/**"],
+  project: ["{src,test,bench,examples,scripts}/**/*.{ts,tsx}", "!examples/{nestjs,two-replicas,web-and-worker}/**"],
   ignoreExportsUsedInFile: true,
   ignoreDependencies: ["@arethetypeswrong/cli", "@grpc/proto-loader", "oxlint", "oxlint-tsgolint", "publint"],
   ignoreBinaries: [
@@ -48,3 +49,5 @@ export default {
   ],
   exclude: ["duplicates"],
 };
+
+export default config;

@@ -3,7 +3,7 @@
 import { existsSync, readFileSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import protobuf from "protobufjs";
-import { root } from "./prepare.mjs";
+import { root } from "./prepare.ts";
 
 const protoDirectory = path.join(root, "src/wire/proto");
 const target = path.join(root, "src/wire/schema/tables.generated.ts");
@@ -11,60 +11,71 @@ const target = path.join(root, "src/wire/schema/tables.generated.ts");
 /** A table entry that fits within this width is emitted on one line. */
 const LINE_MAX = 140;
 
+interface ProtoFile {
+  readonly name: string;
+  readonly package: string;
+  readonly imports: readonly string[];
+}
+
 const types = new protobuf.Root();
 /** The files with their packages and imports, in dependency order. */
-const files = new Map();
-function read(name) {
+const files = new Map<string, ProtoFile>();
+function read(name: string): void {
   if (files.has(name)) return;
   const parsed = protobuf.parse(readFileSync(path.join(protoDirectory, name), "utf8"), types, { keepCase: true });
   const imports = parsed.imports ?? [];
   for (const imported of imports) read(imported);
-  files.set(name, { name, package: parsed.package, imports });
+  files.set(name, { name, package: parsed.package!, imports });
 }
 // This is also the order of services in the docs, and most readers want those of rpc.proto.
 for (const name of ["rpc.proto", ...readdirSync(protoDirectory).sort()]) read(name);
 types.resolveAll();
 
-const nameOf = (type) => type.fullName.slice(1);
-const quoted = (text) => JSON.stringify(text);
+const nameOf = (type: protobuf.ReflectionObject): string => type.fullName.slice(1);
+const quoted = (text: string): string => JSON.stringify(text);
 
 /** Returns a field's type in the notation of messages.ts. An unsupported type fails to compile. */
-function typeOf(field) {
+function typeOf(field: protobuf.Field): string {
   if (field.map) return "map";
-  const isOptional = field.options?.proto3_optional === true;
+  const isOptional = field.options?.["proto3_optional"] === true;
   const label = field.repeated ? "repeated " : isOptional ? "optional " : "";
   const { resolvedType } = field;
   if (resolvedType !== null)
     return `${label}${resolvedType instanceof protobuf.Enum ? "enum" : "message"} ${nameOf(resolvedType)}`;
-  return `${label}${field.type}${field.options?.jstype === "JS_STRING" ? " id" : ""}`;
+  return `${label}${field.type}${field.options?.["jstype"] === "JS_STRING" ? " id" : ""}`;
 }
 
-function fieldRow(field) {
+function fieldRow(field: protobuf.Field): string {
   // The parser represents an optional field as a synthetic single-member oneof.
-  const isInOneof = field.partOf !== null && field.options?.proto3_optional !== true;
-  return `${field.name}: [${field.id}, ${quoted(typeOf(field))}${isInOneof ? `, ${quoted(field.partOf.name)}` : ""}]`;
+  const isInOneof = field.partOf !== null && field.options?.["proto3_optional"] !== true;
+  return `${field.name}: [${field.id}, ${quoted(typeOf(field))}${isInOneof ? `, ${quoted(field.partOf!.name)}` : ""}]`;
 }
 
-function methodRow(method) {
+function methodRow(method: protobuf.Method): string {
   if (method.requestStream && !method.responseStream)
     throw new Error(`${method.name}: client-streaming methods are not supported`);
   const kind = method.requestStream ? "bidi" : method.responseStream ? "serverStream" : "unary";
-  const fields = [kind, nameOf(method.resolvedRequestType), nameOf(method.resolvedResponseType)];
+  const fields = [kind, nameOf(method.resolvedRequestType!), nameOf(method.resolvedResponseType!)];
   return `${method.name}: [${fields.map(quoted).join(", ")}]`;
 }
 
 /** Yields the declarations of a package or message, recursively. */
-function* declaredIn(parent) {
+function* declaredIn(parent: protobuf.NamespaceBase): Generator<protobuf.ReflectionObject> {
   for (const each of parent.nestedArray) {
     if (each instanceof protobuf.Type || each instanceof protobuf.Enum || each instanceof protobuf.Service) yield each;
     if (each instanceof protobuf.Type) yield* declaredIn(each);
   }
 }
 
-function table(comment, name, kind, rowsOf) {
+function table<Kind extends protobuf.ReflectionObject>(
+  comment: string,
+  name: string,
+  kind: new (name: string) => Kind,
+  rowsOf: (declared: Kind) => string[],
+): string {
   const declared = [...files.values()]
-    .flatMap((file) => [...declaredIn(types.lookup(file.package))])
-    .filter((each) => each instanceof kind);
+    .flatMap((file) => [...declaredIn(types.lookup(file.package) as protobuf.Namespace)])
+    .filter((each): each is Kind => each instanceof kind);
   const entries = declared.map((each) => {
     const rows = rowsOf(each);
     const line = `  ${quoted(nameOf(each))}: {${rows.length === 0 ? "" : ` ${rows.join(", ")} `}},\n`;
@@ -73,7 +84,7 @@ function table(comment, name, kind, rowsOf) {
   return `/** ${comment} */\nexport const ${name} = {\n${entries.join("")}} as const;\n`;
 }
 
-function fileRow(file) {
+function fileRow(file: ProtoFile): string {
   const imports = file.imports.map(quoted).join(", ");
   return `  { name: ${quoted(file.name)}, package: ${quoted(file.package)}, imports: [${imports}] },\n`;
 }
@@ -94,7 +105,7 @@ const services = table(
   ({ methodsArray }) => methodsArray.map(methodRow),
 );
 
-const text = `/** Generated by scripts/schema.mjs from the files in ../proto. Do not edit. */
+const text = `/** Generated by scripts/schema.ts from the files in ../proto. Do not edit. */
 
 /** The files with their packages and imports. A file comes after the files that it imports. */
 export const PROTO_FILES = [
@@ -104,5 +115,5 @@ ${messages}
 ${enums}
 ${services}`;
 
-// An unchanged file keeps its timestamp, so that the compiler skips it.
+// An unchanged file keeps its timestamp, so that the type checker skips it.
 if (!existsSync(target) || readFileSync(target, "utf8") !== text) writeFileSync(target, text);

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { SOURCE_DIRECTORIES, filesUnder, onNpmExit, root } from "./prepare.mjs";
+import { filesUnder, onNpmExit, root } from "./prepare.ts";
 
 const PLATFORMS = ["macos", "windows", "musl", "arm64"];
 
@@ -19,7 +19,7 @@ const USAGE = `usage: npm test -- --platforms [PLATFORM...] [--quick] [WORD...] 
 `;
 
 /** Selects the README's example, a failover, sharing, the CLI, and the layer that calls the operating system. */
-export const CORE_TESTS = [
+export const CORE_TESTS: readonly string[] = [
   "test/docs/walkthrough",
   "test/integration/smoke",
   "test/integration/sharing-smoke",
@@ -29,7 +29,7 @@ export const CORE_TESTS = [
 ];
 
 /** These also depend on the operating system, but start too many processes and threads for QEMU, which is 15 times slower. */
-export const PROCESS_TESTS = [
+export const PROCESS_TESTS: readonly string[] = [
   "test/integration/shar",
   "src/cli/child-command",
   "src/cli/commands/snapshot-save.integration",
@@ -42,12 +42,12 @@ export const PROCESS_TESTS = [
   "src/storage/thread/disk-thread",
 ];
 
-/** Mirrors the working tree with CRLF line endings. Unchanged files are left alone, to keep builds incremental. */
-function checkOutWithCrlf() {
+/** Mirrors the working tree with CRLF line endings. Unchanged files are left alone, which saves a build. */
+function checkOutWithCrlf(): string {
   const checkout = path.join(root, ".platforms/crlf checkout");
   const listed = execFileSync("git", ["ls-files", "-z", "--cached", "--others", "--exclude-standard"], { cwd: root });
   for (const file of String(listed).split("\0")) {
-    const [source, target] = [root, checkout].map((directory) => path.join(directory, file));
+    const [source, target] = [path.join(root, file), path.join(checkout, file)];
     if (file === "" || !existsSync(source)) continue;
     const original = readFileSync(source);
     const bytes = isUtf8(original) ? Buffer.from(String(original).replaceAll(/\r?\n/g, "\r\n")) : original;
@@ -55,33 +55,38 @@ function checkOutWithCrlf() {
     mkdirSync(path.dirname(target), { recursive: true });
     writeFileSync(target, bytes);
   }
-  for (const directory of [...SOURCE_DIRECTORIES, "docs"]) {
+  for (const directory of ["src", "test", "bench", "examples", "scripts", "docs"]) {
     for (const file of filesUnder(path.join(checkout, directory)))
       if (!existsSync(path.join(root, path.relative(checkout, file)))) rmSync(file);
   }
   return checkout;
 }
 
+interface Outcome {
+  readonly status: number | null;
+  readonly result: RegExpExecArray | undefined;
+}
+
 /**
  * Prints a command's output with the platform as a prefix. Resolves to its exit status, and the match of its last
  * "N passed, N failed". That need not be the last line, because Wine's server can report leaked objects as it exits.
  */
-export async function run(platform, [command, ...args], cwd = root) {
-  const child = spawn(command, args, { cwd, stdio: ["ignore", "pipe", "inherit"] });
+export async function run(platform: string, [command, ...args]: readonly string[], cwd: string = root): Promise<Outcome> {
+  const child = spawn(command!, args, { cwd, stdio: ["ignore", "pipe", "inherit"] });
   // unshare(1) ignores SIGTERM.
   const stop = () => child.kill(platform === "host" ? "SIGTERM" : "SIGHUP");
   process.on("exit", stop);
-  let result;
+  let result: RegExpExecArray | undefined;
   createInterface({ input: child.stdout }).on("line", (line) => {
     result = /^(\d+) passed, (\d+) failed$/.exec(line) ?? result;
     process.stdout.write(`[${platform}] ${line}\n`);
   });
-  const [status] = await once(child, "close");
+  const [status] = (await once(child, "close")) as [number | null];
   process.off("exit", stop);
   return { status, result };
 }
 
-async function runTests(platform, args) {
+async function runTests(platform: string, args: readonly string[]): Promise<Outcome> {
   const script = ["scripts/run.mjs", "test", "--tier", ...args];
   if (platform === "host") return run(platform, [process.execPath, ...script]);
   const installed = await run(platform, [path.join(root, "scripts/platforms/install.sh"), platform]);
@@ -94,7 +99,7 @@ async function runTests(platform, args) {
 }
 
 /** Resolves to the exit status. The last line on standard output is "N passed, N failed". */
-export async function testOnPlatforms(args) {
+export async function testOnPlatforms(args: readonly string[]): Promise<number> {
   const named = args.filter((arg) => [...PLATFORMS, "host"].includes(arg));
   const platforms = named.length > 0 ? named : PLATFORMS;
   const canEmulate = process.platform === "linux" && process.arch === "x64";
@@ -105,7 +110,7 @@ export async function testOnPlatforms(args) {
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(130));
   onNpmExit(() => process.exit(130));
   const rest = args.filter((arg) => !named.includes(arg) && arg !== "--quick");
-  const hasWords = rest.length > 0 && !rest[0].startsWith("-");
+  const hasWords = rest.length > 0 && !rest[0]!.startsWith("-");
   const total = { passed: 0, failed: 0 };
   let summary = "";
   for (const platform of platforms) {

@@ -4,11 +4,11 @@
 // Type-only imports count like any other.
 import { readFileSync } from "node:fs";
 import path from "node:path";
-import { ENTRY_POINTS as BUNDLES } from "../rolldown.config.mjs";
-import { filesUnder, root } from "./prepare.mjs";
+import { ENTRY_POINTS as BUNDLES } from "../rolldown.config.ts";
+import { filesUnder, root } from "./prepare.ts";
 
 /** The layers that each layer may import, lowest first. A nested path must precede its parent. */
-const LAYERS = {
+const LAYERS: Readonly<Record<string, string>> = {
   "errors.ts": "",
   "version.ts": "",
   "thread-files.ts": "errors.ts version.ts",
@@ -62,7 +62,7 @@ const LAZY_DISCOVERY = "discovery/lazy-parts.ts";
  * A feature's roles, each a file or a directory of that name. For each: the feature's other roles, and the kernel's layers, that
  * it may import. The registry features/ROLE.ts may import the same.
  */
-const ROLES = {
+const ROLES: Readonly<Record<string, readonly [roles: string, layers: string]>> = {
   limits: ["", "core"],
   api: ["", "errors.ts client"],
   commands: ["limits", "core core/kv"],
@@ -77,9 +77,9 @@ const ROLES = {
   adapters: ["limits api commands state client", "errors.ts core host postgres client engine adapters"],
 };
 /** The registries that list parts of another role. */
-const REGISTRY_ROLES = { inspection: "client", "lazy-modules": "client" };
+const REGISTRY_ROLES: Readonly<Record<string, string>> = { inspection: "client", "lazy-modules": "client" };
 /** The features that each feature builds on. */
-const DEPENDENCIES = {
+const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
   tasks: ["locks"],
   distributions: ["locks", "tasks"],
   queues: ["locks"],
@@ -102,20 +102,20 @@ const TUNABLE = new RegExp(
 /** The other two describe the simulated world and RFC 9113, which nobody tunes. */
 const HOMES_OF_TUNABLES = /\/limits\.ts$|^testing\/|^rpc\/http2\/protocol\.ts$/;
 
-const listFiles = (top) =>
+const listFiles = (top: string): string[] =>
   [...filesUnder(path.join(root, top))]
     .filter((file) => /\.(?:c?ts|tsx)$/.test(file))
     .map((file) => path.relative(root, file).replaceAll(path.sep, "/"));
-const isTest = (file) => file.endsWith(".test.ts") || file.includes("/test/");
+const isTest = (file: string): boolean => file.endsWith(".test.ts") || file.includes("/test/");
 
 /** Returns undefined for a file of the kernel. A registry has no `feature`. */
-function placeOf(file) {
+function placeOf(file: string): { readonly feature: string | undefined; readonly role: string } | undefined {
   const [, feature, name] = /^features\/(?:([^/]+)\/)?([\w-]+)/.exec(file) ?? [];
-  return name && { feature, role: feature === undefined ? (REGISTRY_ROLES[name] ?? name) : name };
+  return name === undefined ? undefined : { feature, role: feature === undefined ? (REGISTRY_ROLES[name] ?? name) : name };
 }
 
 /** A registry is a layer of its own. */
-function layerOf(file) {
+function layerOf(file: string): string | undefined {
   const place = placeOf(file);
   if (place === undefined) return Object.keys(LAYERS).find((layer) => file === layer || file.startsWith(`${layer}/`));
   if (!isTest(file) && !Object.hasOwn(ROLES, place.role)) return undefined;
@@ -123,8 +123,8 @@ function layerOf(file) {
 }
 
 /** Returns the subdirectory of its layer that contains the file, or the file itself if there is none. */
-function partOf(file) {
-  const layer = layerOf(file);
+function partOf(file: string): string {
+  const layer = layerOf(file)!;
   if (layer === "discovery/node") return layer;
   // Membership is as large as a layer, so its subdirectories must be free of cycles too.
   const depth = (file.startsWith("node/membership/") ? "node/membership" : layer).split("/").length;
@@ -132,30 +132,32 @@ function partOf(file) {
 }
 
 /** Returns why `file` may not import `target`, or undefined if it may. */
-function checkImport(file, target) {
-  const [from, to] = [layerOf(file), layerOf(target)];
+function checkImport(file: string, target: string): string | undefined {
+  const [from, to] = [layerOf(file)!, layerOf(target)];
   // Tests may import higher layers, but core/raft and core/kv stay independent even there.
   if (isTest(file)) return from.startsWith("core/") && to?.startsWith("core/") && to !== from ? from : undefined;
   if (isTest(target) || to === undefined) return "shipped code";
   const [importer, imported] = [placeOf(file), placeOf(target)];
-  const allows = (list, name) => list.split(" ").includes(name);
+  const allows = (list: string, name: string): boolean => list.split(" ").includes(name);
   if (importer === undefined) {
     if (imported !== undefined && ENTRY_POINTS.has(file)) return undefined;
-    return to === from || allows(LAYERS[from], to) ? undefined : imported?.feature === undefined ? from : "the kernel";
+    return to === from || allows(LAYERS[from]!, to) ? undefined : imported?.feature === undefined ? from : "the kernel";
   }
-  const [roles, layers] = ROLES[importer.role];
+  const [roles, layers] = ROLES[importer.role]!;
   if (allows(layers, to)) return undefined;
   if (imported === undefined || (imported.role !== importer.role && !allows(roles, imported.role)))
     return `role ${importer.role}`;
   if (importer.feature === undefined || importer.feature === imported.feature) return undefined;
-  return DEPENDENCIES[importer.feature]?.includes(imported.feature) ? undefined : `feature ${importer.feature}`;
+  return DEPENDENCIES[importer.feature]?.includes(imported.feature!) ? undefined : `feature ${importer.feature}`;
 }
 
+type Graph = Map<string, Set<string>>;
+
 /** Returns the cycles that a depth-first search finds, each as a list of vertices. */
-function findCycles(graph) {
-  const cycles = [];
-  const visited = new Set();
-  const visit = (vertex, trail) => {
+function findCycles(graph: Graph): string[][] {
+  const cycles: string[][] = [];
+  const visited = new Set<string>();
+  const visit = (vertex: string, trail: readonly string[]): void => {
     if (trail.includes(vertex)) cycles.push([...trail.slice(trail.indexOf(vertex)), vertex]);
     if (visited.has(vertex)) return;
     visited.add(vertex);
@@ -165,22 +167,22 @@ function findCycles(graph) {
   return cycles;
 }
 
-const problems = [];
-const exporters = new Map();
-const fileGraph = new Map();
-const partGraph = new Map();
-const addEdge = (graph, from, to) => from === to || graph.set(from, (graph.get(from) ?? new Set()).add(to));
-const knownFiles = ["src", "test", "bench"].flatMap(listFiles);
+const problems: string[] = [];
+const exporters = new Map<string, string>();
+const fileGraph: Graph = new Map();
+const partGraph: Graph = new Map();
+const addEdge = (graph: Graph, from: string, to: string): unknown => from === to || graph.getOrInsert(from, new Set()).add(to);
+const knownFiles = ["rolldown.config.ts", ...["src", "test", "bench", "scripts"].flatMap(listFiles)];
 
 for (const source of listFiles("src")) {
   const file = source.slice("src/".length);
   const text = readFileSync(path.join(root, source), "utf8");
   if (layerOf(file) === undefined) {
-    problems.push(`${source}: not in any layer or role of scripts/check-layers.mjs`);
+    problems.push(`${source}: not in any layer or role of scripts/check-layers.ts`);
     continue;
   }
   for (const match of text.matchAll(IMPORT)) {
-    const target = path.posix.join(path.posix.dirname(file), match[1] ?? match[2]);
+    const target = path.posix.join(path.posix.dirname(file), match[1] ?? match[2]!);
     const importer = checkImport(file, target);
     if (importer !== undefined) problems.push(`${source}: ${importer} may not import ${target}`);
     else if (!isTest(file) && file !== LAZY_DISCOVERY) {
@@ -188,7 +190,7 @@ for (const source of listFiles("src")) {
       addEdge(partGraph, partOf(file), partOf(target));
     }
   }
-  for (const [, comment] of text.matchAll(/^\s*(?:\/?\*+|\/\/)(.*)$/gm)) {
+  for (const [, comment = ""] of text.matchAll(/^\s*(?:\/?\*+|\/\/)(.*)$/gm)) {
     for (const [, name] of comment.matchAll(/(?<![\w@/.-])((?:[\w-]+\/)*[\w.-]*\w\.ts)\b/g)) {
       if (!knownFiles.some((known) => known === name || known.endsWith(`/${name}`)))
         problems.push(`${source}: a comment names ${name}, which does not exist`);
@@ -201,16 +203,15 @@ for (const source of listFiles("src")) {
   if (isTest(file) || /^(?:cli\/commands|dashboard\/ui|features\/[^/]+\/(?:cli|ui))\//.test(file) || file === "index.ts")
     continue;
   for (const [, name] of text.matchAll(EXPORT)) {
-    const other = exporters.get(name) ?? source;
+    const other = exporters.getOrInsert(name!, source);
     if (other !== source) problems.push(`${source}: exports ${name}, as does ${other}; rename one of them`);
-    exporters.set(name, source);
   }
 }
 
 // Users copy the examples, so these import only each other and packages.
 for (const source of listFiles("examples")) {
   for (const match of readFileSync(path.join(root, source), "utf8").matchAll(IMPORT)) {
-    const target = path.posix.join(path.posix.dirname(source), match[1] ?? match[2]);
+    const target = path.posix.join(path.posix.dirname(source), match[1] ?? match[2]!);
     if (!target.startsWith("examples/")) problems.push(`${source}: an example may not import ${target}; import "d-engine"`);
   }
 }

@@ -1,9 +1,9 @@
-// Bundles the compiler's output (build/) into the package (dist/). See
-// docs/decisions/047-bundle-with-rolldown.md.
+// Bundles src/ into the package (dist/).
 import { readFileSync, readdirSync } from "node:fs";
-import { createRequire } from "node:module";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import type { BuildOptions, InputOptions, OutputOptions, Plugin } from "rolldown";
+import manifest from "./package.json" with { type: "json" };
 
 /** The source of each file in dist/. No other part of the build names a source file. */
 export const ENTRY_POINTS = {
@@ -53,10 +53,10 @@ export const ENTRY_POINTS = {
 };
 
 /**
- * CommonJS packages that the CLI loads lazily, each of which becomes one file in dist/ instead of a dependency.
- * See docs/decisions/189-keep-the-install-small.md.
+ * Packages that the CLI loads lazily, each of which becomes one file in dist/ instead of a dependency.
+ * Their other files would make up much of an installation.
  */
-export const BUNDLED_PACKAGES = ["cross-spawn", "yaml"];
+export const BUNDLED_PACKAGES: readonly string[] = ["cross-spawn", "yaml"];
 
 /**
  * The only user of the ASN.1 packages. It is bundled with them into one file for both module formats. As a chunk, it would also
@@ -147,17 +147,15 @@ const CHUNKS = {
 /** The module that looks for the worker bundles in its own directory. */
 export const WORKER_LOCATOR = "src/thread-files.ts";
 
-const root = path.dirname(fileURLToPath(import.meta.url));
-const { dependencies, peerDependencies } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"));
+const root = import.meta.dirname;
 
-/** Returns the compiler's output for a source file. */
-export const compiled = (source, extension = ".js") =>
-  path.join(root, "build", source.replace(/\.tsx?$/, extension).replace(/\.cts$/, ".cjs"));
+export const sourcePath = (source: string): string => path.join(root, source);
 
-const inputOf = (entries) => Object.fromEntries(Object.entries(entries).map(([name, source]) => [name, compiled(source)]));
+const inputOf = (entries: Readonly<Record<string, string>>): Record<string, string> =>
+  Object.fromEntries(Object.entries(entries).map(([name, source]) => [name, sourcePath(source)]));
 
 /** Returns a comment with the licenses of the packages in a chunk, as those licenses require. */
-export function licenses({ moduleIds }) {
+export function licenses({ moduleIds }: { readonly moduleIds: readonly string[] }): string {
   const bundled = new Set(moduleIds.flatMap((id) => /^.*[\\/]node_modules[\\/](?:@[^\\/]+[\\/])?[^\\/]+/.exec(id) ?? []));
   const notices = [...bundled].map((directory) => {
     const file = readdirSync(directory).find((name) => /^licen[sc]e/i.test(name));
@@ -171,44 +169,50 @@ export function licenses({ moduleIds }) {
  * Keeps the CommonJS modules that load a dependency lazily in separate files. Inside an ES module,
  * their require() would become createRequire(), which an application's bundler cannot follow.
  */
-const keepCommonJs = {
+const keepCommonJs: Plugin = {
   name: "keep-commonjs",
-  resolveId: (source) => (source.endsWith(".cjs") ? { id: `./${path.basename(source)}`, external: true } : null),
+  resolveId: (source) => (/\.c[jt]s$/.test(source) ? { id: `./${path.parse(source).name}.cjs`, external: true } : null),
 };
 
-const useX509Bundle = {
+const useX509Bundle: Plugin = {
   name: "use-x509-bundle",
   resolveId: (source, importer = root) =>
-    path.resolve(path.dirname(importer), source) === compiled(X509_MODULE) ? { id: "./x509.cjs", external: true } : null,
+    path.resolve(path.dirname(importer), source) === sourcePath(X509_MODULE) ? { id: "./x509.cjs", external: true } : null,
 };
 
-const useBundledPackages = {
+const useBundledPackages: Plugin = {
   name: "use-bundled-packages",
   resolveId: (source) => (BUNDLED_PACKAGES.includes(source) ? { id: `./${source}.cjs`, external: true } : null),
 };
 
-// Relative to build/, the comment that the bundler puts before each module names its source.
-const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
+export const INPUT_OPTIONS: InputOptions = {
+  cwd: root,
+  platform: "node",
+  tsconfig: false,
+  // As in Node.js, only `import type` is erased, so the modules run in the same order here and from their source.
+  transform: { typescript: { onlyRemoveTypeImports: true }, jsx: { runtime: "automatic", importSource: "preact" } },
+};
 // Despite the option's name, "dce-only" is Rolldown's default: it drops dead code, and keeps names and line breaks.
 // V8 stores a whole file with two bytes per character if one of them needs that.
-const output = { dir: path.join(root, "dist"), comments: false, minify: "dce-only", charset: "ascii" };
+const output: OutputOptions = { dir: path.join(root, "dist"), comments: false, minify: "dce-only", charset: "ascii" };
 // Chunks stay next to the worker bundles, which they locate by relative URL.
-const shared = { ...output, minifyInternalExports: false, postFooter: licenses };
+const shared: OutputOptions = { ...output, minifyInternalExports: false, postFooter: licenses };
 const codeSplitting = {
   groups: Object.entries(CHUNKS).map(([name, sources], index, all) => ({
     name,
-    test: (id) => sources.some((source) => id.startsWith(compiled(`src/${source}${source.endsWith("/") ? "" : ".ts"}`))),
+    test: (id: string) =>
+      sources.some((source) => id.startsWith(sourcePath(`src/${source}${source.endsWith("/") ? "" : ".ts"}`))),
     priority: all.length - index,
   })),
 };
 
 /** Returns the modules that entry points import statically, at any depth, except for the adapters' own. */
-export function importsOf(sources) {
-  const entries = sources.map((source) => compiled(source));
+export function importsOf(sources: readonly string[]): ReadonlySet<string> {
+  const entries = sources.map((source) => sourcePath(source));
   const modules = new Set(entries);
   for (const file of modules)
-    for (const [, name] of readFileSync(file, "utf8").matchAll(/^(?:import|export) .*"(\.[^"]+\.js)";$/gm))
-      modules.add(path.resolve(path.dirname(file), name));
+    for (const [, name] of readFileSync(file, "utf8").matchAll(/^(?:import|export) (?!type )[^;=(]*"(\.[^"]+\.ts)";$/gm))
+      modules.add(path.resolve(path.dirname(file), name!));
   return new Set([...modules].filter((file) => !entries.includes(file) && !/[\\/]adapters[\\/]/.test(path.relative(root, file))));
 }
 
@@ -221,27 +225,27 @@ function commonJsGroups() {
   const base = importsOf(sources.filter((source) => source.includes("/adapters/")));
   const library = importsOf(sources);
   return [
-    { name: "base", test: (id) => base.has(id), priority: 1 },
-    { name: "library", test: (id) => library.has(id) },
+    { name: "base", test: (id: string) => base.has(id), priority: 1 },
+    { name: "library", test: (id: string) => library.has(id) },
   ];
 }
 
-const packages = Object.keys({ ...dependencies, ...peerDependencies });
-const external = (id) => packages.some((name) => id === name || id.startsWith(`${name}/`));
+const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
+const external = (id: string): boolean => packages.some((name) => id === name || id.startsWith(`${name}/`));
 
-/** scripts/bundle.mjs compresses its output, so this is not among the default export's bundles. */
-export const DASHBOARD_BUNDLE = {
-  ...common,
+/** scripts/bundle.ts compresses its output, so this is not among the default export's bundles. */
+export const DASHBOARD_BUNDLE: BuildOptions = {
+  ...INPUT_OPTIONS,
   platform: "browser",
   input: inputOf(ENTRY_POINTS.browser),
   write: false,
   output: { format: "esm", minify: true, comments: false, postFooter: licenses },
 };
 
-/** Returns the bundles. It reads the compiler's output, whereas importing this module does not. */
-export default () => [
+/** Returns the bundles. It reads the generated sources, whereas importing this module does not. */
+export default (): BuildOptions[] => [
   {
-    ...common,
+    ...INPUT_OPTIONS,
     input: inputOf({ ...ENTRY_POINTS.library, ...ENTRY_POINTS.cli, ...ENTRY_POINTS.threads }),
     external,
     makeAbsoluteExternalsRelative: false,
@@ -250,7 +254,7 @@ export default () => [
   },
   // For programs that implement their own require(), such as Jest. Node's require() loads the ES modules.
   {
-    ...common,
+    ...INPUT_OPTIONS,
     input: inputOf(ENTRY_POINTS.library),
     external,
     makeAbsoluteExternalsRelative: false,
@@ -266,26 +270,26 @@ export default () => [
     },
   },
   // Each worker is self-contained, because an application's bundler copies it as a single file.
-  ...Object.entries(ENTRY_POINTS.workers).map(([name, source]) => ({
-    ...common,
-    input: { [name]: compiled(source) },
+  ...Object.entries(ENTRY_POINTS.workers).map(([name, source]): BuildOptions => ({
+    ...INPUT_OPTIONS,
+    input: { [name]: sourcePath(source) },
     // The backup thread loads the application's driver, if it can.
     external: ["pg", "postgres"],
     output: { ...output, format: "esm", entryFileNames: "[name].mjs", codeSplitting: false, postFooter: licenses },
   })),
-  ...Object.entries(ENTRY_POINTS.loaders).map(([name, source]) => ({
-    ...common,
-    input: { [name]: compiled(source) },
+  ...Object.entries(ENTRY_POINTS.loaders).map(([name, source]): BuildOptions => ({
+    ...INPUT_OPTIONS,
+    input: { [name]: sourcePath(source) },
     external,
     makeAbsoluteExternalsRelative: false,
     plugins: [useBundledPackages],
     output: { ...output, format: "cjs", entryFileNames: "[name].cjs" },
   })),
   ...[
-    ...BUNDLED_PACKAGES.map((name) => ({ [name]: createRequire(import.meta.url).resolve(name) })),
-    { x509: compiled(X509_MODULE) },
-  ].map((input) => ({
-    ...common,
+    ...BUNDLED_PACKAGES.map((name) => ({ [name]: fileURLToPath(import.meta.resolve(name)) })),
+    { x509: sourcePath(X509_MODULE) },
+  ].map((input): BuildOptions => ({
+    ...INPUT_OPTIONS,
     input,
     output: { ...output, format: "cjs", strict: true, entryFileNames: "[name].cjs", postFooter: licenses },
   })),
