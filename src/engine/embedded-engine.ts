@@ -60,10 +60,10 @@ export function openEmbeddedEngine(
   return openNodeClient(port, (opened) => new EmbeddedEngine(port, clock, settings, random, opened), settings.log);
 }
 
-// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
 export interface EmbeddedEngine extends Operations, Features, MemberFeatures {}
 
 /** See the Engine interface for method documentation. */
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
 export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #core: ClientCore;
   readonly #authCache: AuthCache;

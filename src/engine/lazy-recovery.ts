@@ -3,6 +3,7 @@
  * on the caller's thread, which otherwise needs neither.
  */
 import { EventEmitter } from "node:events";
+import { checkNodeVersion } from "../host/node-runtime.ts";
 import type {
   BucketRestoreOptions,
   BucketRestoreResult,
@@ -17,6 +18,7 @@ export function restoreLazily(options: RestoreOptions): Promise<RestoreResult>;
 export async function restoreLazily(
   options: RestoreOptions | BucketRestoreOptions,
 ): Promise<RestoreResult | BucketRestoreResult> {
+  checkNodeVersion();
   if (isFromBucket(options)) return await (await import("./restore-from-bucket.ts")).restoreFromBucket(options);
   // A stream that fails before it is read would otherwise crash the process. Reading it reports the error.
   const from = (options as RestoreOptions | undefined)?.from;
@@ -31,5 +33,6 @@ function isFromBucket(options: RestoreOptions | BucketRestoreOptions): options i
 }
 
 export async function recoverLazily(options: RecoverOptions): Promise<RecoverResult> {
+  checkNodeVersion();
   return await (await import("./recover.ts")).recoverEngine(options);
 }

@@ -6,6 +6,16 @@ import { EngineError } from "../errors.ts";
 export const RUNTIME: "Node.js" | "Bun" | "Deno" =
   process.versions["bun"] !== undefined ? "Bun" : process.versions["deno"] !== undefined ? "Deno" : "Node.js";
 
+/** Throws UNSUPPORTED on an older Node.js, which would otherwise fail much later, at the first call of something that it lacks. */
+export function checkNodeVersion(): void {
+  const { node } = process.versions;
+  if (RUNTIME !== "Node.js" || Number.parseInt(node, 10) >= 26) return;
+  throw new EngineError("UNSUPPORTED", `d-engine requires Node.js 26 or later, but this is Node.js ${node}`, {
+    feature: "runtime",
+    server: RUNTIME,
+  });
+}
+
 /** Lets a worker thread exit once its other work is done. In Deno, the parent port cannot be closed. */
 export function closeParentPort(port: MessagePort): void {
   if (typeof port.close === "function") port.close();

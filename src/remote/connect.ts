@@ -1,3 +1,4 @@
+import { checkNodeVersion } from "../host/node-runtime.ts";
 import { platformCloseTimeoutMs } from "../client/close-deadline.ts";
 import { SignalHandler } from "../client/scope/signal-handler.ts";
 import type { ConnectOptions, RemoteClient } from "./options.ts";
@@ -11,6 +12,7 @@ import type { ConnectOptions, RemoteClient } from "./options.ts";
  * (not counting DNS lookups) or `waitForServerMs`, whichever is longer.
  */
 export async function connect(options: ConnectOptions | string): Promise<RemoteClient> {
+  checkNodeVersion();
   if (typeof options !== "object" || options?.handleSignals !== true) return await openClient(options);
   // oxlint-disable-next-line node/no-process-env, no-restricted-globals -- the application has opted in
   const { closeTimeoutMs = platformCloseTimeoutMs(process.env) } = options;

@@ -184,12 +184,10 @@ export async function findSharedPort(address: TcpListenAddress): Promise<TcpList
 }
 
 /**
- * Returns whether the OS load-balances a port's connections across threads, and this Node.js
- * version can request it.
+ * Returns whether the OS load-balances a port's connections across threads. Other systems either fail or give all connections
+ * to the last listener. Transferring accepted sockets to the threads would work there too, but it costs more CPU time per
+ * connection, makes every new connection wait for the application's thread, and is missing from Bun and Deno.
  */
 export function canSharePort(): boolean {
-  const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-  const isSupported = major > 23 || (major === 23 && minor >= 1) || (major === 22 && minor >= 12);
-  // Other systems either fail or give all connections to the last listener.
-  return isSupported && process.platform === "linux";
+  return process.platform === "linux";
 }

@@ -157,9 +157,9 @@ export interface ServeOptions {
    * 1 to 32. The kernel distributes connections among them.
    *
    * Default: the number of CPU cores minus two, at least 1, at most 8, and at most one per 256 MiB
-   * available to the process; 1 if an OpenTelemetry SDK is registered. More than one requires Linux, Node.js 22.12 or later, an
-   * engine whose node runs in its own thread, and a d-engine that is not bundled into the application; otherwise only one is
-   * used. `Server.serverThreads` reports the actual number.
+   * available to the process; 1 if an OpenTelemetry SDK is registered. More than one requires Linux, an engine whose node
+   * runs in its own thread, and a d-engine that is not bundled into the application; otherwise only one is used.
+   * `Server.serverThreads` reports the actual number.
    *
    * Each additional thread uses about 27 MB and is restarted if it exits. Metrics cover all threads. A Unix domain
    * socket is served by one.

@@ -2,6 +2,7 @@
 import { existsSync, realpathSync } from "node:fs";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
+import { checkNodeVersion } from "../host/node-runtime.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { checkFlag } from "../client/validation.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
@@ -98,6 +99,7 @@ export function openApplicationEngine(input?: OpenOptions): Promise<Engine> {
 }
 
 async function openInProcess(input: OpenOptions | undefined): Promise<Engine> {
+  checkNodeVersion();
   checkFlag(input?.handleSignals, "handleSignals");
   const handler = input?.handleSignals === true ? new SignalHandler() : undefined;
   const open = (options: OpenOptions | undefined): Promise<Engine> =>

@@ -14,7 +14,6 @@ import { EXIT } from "../../src/cli/exit.ts";
 import { program } from "../../src/cli/program.ts";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
-import { canSharePort } from "../../src/server/listeners.ts";
 import { startMemoryS3 } from "../support/memory-s3.ts";
 import { CLI, repoPath } from "../support/paths.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
@@ -47,9 +46,9 @@ before(() => {
   const built = process.env["D_ENGINE_EXECUTABLE"];
   // A Node.js that is split into shared libraries, as distributions build it, cannot become one file.
   const isShared = process.config.variables.node_shared_openssl;
-  if (built === undefined && IS_LINUX && (isShared || !canSharePort())) {
+  if (built === undefined && IS_LINUX && isShared) {
     const name = `node-linux-${process.arch}`;
-    succeed("npm", "install", "--prefix", file("node"), "--ignore-scripts", "--no-audit", "--no-save", `${name}@24`);
+    succeed("npm", "install", "--prefix", file("node"), "--ignore-scripts", "--no-audit", "--no-save", `${name}@26`);
     node = file(`node/node_modules/${name}/bin/node`);
   }
   if (built === undefined) succeed(node, repoPath("scripts/executable/build.ts"), file("release"));

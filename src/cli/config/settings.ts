@@ -141,7 +141,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
   number(
     "server-threads",
     "COUNT",
-    "Number of server threads, 1 to 32. More than one requires Linux and Node 22.12. Default: cores minus two, 1 to 8",
+    "Number of server threads, 1 to 32. More than one requires Linux. Default: cores minus two, 1 to 8",
   ),
   {
     ...list("allowed-hosts", "NAMES", "Additional host names that browsers may use without TLS. * allows any"),

@@ -25,7 +25,7 @@ interface StartupInfo {
 }
 
 /** Logged when several server threads are configured but only one can run. */
-const SINGLE_THREAD_NOTICE = "running a single server thread: more require Linux, Node 22.12 or later, and a TCP port";
+const SINGLE_THREAD_NOTICE = "running a single server thread: more require Linux and a TCP port";
 
 export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo): void {
   const { engine, settings, syncMs, server, metrics } = info;

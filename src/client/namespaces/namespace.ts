@@ -45,7 +45,6 @@ import type { Primitives } from "../primitives.ts";
 import { AuthCalls } from "../auth/auth-calls.ts";
 import { ClusterCalls } from "../cluster/cluster-calls.ts";
 
-// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addFeatures()
 export interface Namespace extends Features {}
 
 function deniedError(): EngineError {
@@ -71,6 +70,7 @@ const NO_MAINTENANCE: Maintenance = {
   snapshot: () => ({ [Symbol.asyncIterator]: () => ({ next: deny }) }),
 };
 
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addFeatures()
 export class Namespace implements Client {
   readonly cluster: Cluster = NO_CLUSTER;
   readonly maintenance: Maintenance = NO_MAINTENANCE;

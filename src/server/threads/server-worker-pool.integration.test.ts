@@ -14,7 +14,7 @@ import { serve } from "../serve.ts";
 import { bytes, WireClient } from "../test/wire.ts";
 import { repoUrl } from "../../../test/support/paths.ts";
 
-const skip = canSharePort() ? false : "multiple server threads require Linux and Node.js 22.12 or later";
+const skip = canSharePort() ? false : "multiple server threads require Linux";
 
 async function openEngine(context: TestContext): Promise<Engine> {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
