@@ -6,7 +6,7 @@ import { EngineError } from "../errors.ts";
 export const RUNTIME: "Node.js" | "Bun" | "Deno" =
   process.versions["bun"] !== undefined ? "Bun" : process.versions["deno"] !== undefined ? "Deno" : "Node.js";
 
-/** Throws UNSUPPORTED on an older Node.js, which would otherwise fail much later, at the first call of something that it lacks. */
+/** Throws UNSUPPORTED on an older Node.js, which would otherwise fail later, at the first call of something that it lacks. */
 export function checkNodeVersion(): void {
   const { node } = process.versions;
   if (RUNTIME !== "Node.js" || Number.parseInt(node, 10) >= 26) return;
