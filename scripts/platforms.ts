@@ -1,4 +1,6 @@
-// Runs tests on emulated platforms. See docs/decisions/117-test-other-platforms-by-emulation.md.
+// Runs tests on emulated platforms. Debian's /usr replaces the host's in a private mount namespace. Unlike a chroot or a
+// container, that keeps every path valid, and needs no daemon. Windows gets CRLF line endings, because editors and archives can
+// convert files despite .gitattributes.
 import { isUtf8 } from "node:buffer";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";

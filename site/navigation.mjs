@@ -134,14 +134,7 @@ const SECTIONS = [
   },
   {
     label: "Contributors",
-    items: [
-      "contributing",
-      "architecture",
-      ["guarantee-tests", "Guarantees and their tests"],
-      "formats",
-      "dependencies",
-      "decisions/readme",
-    ],
+    items: ["contributing", "architecture", "design", ["guarantee-tests", "Guarantees and their tests"], "formats"],
   },
 ];
 

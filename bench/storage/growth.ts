@@ -31,7 +31,7 @@ const DIST = path.resolve(CLI, "../..");
 /** The pause between the last write and the measurement of memory. */
 const SETTLE_MS = 5_000;
 const COLUMNS = { memoryMib: "memory, MiB", restartMs: "restart, ms", joinMs: "new replica, ms", joinPeakMib: "its peak, MiB" };
-/** At the largest size, relative to Redis. Memory is only reported (decision 194). */
+/** At the largest size, relative to Redis. Memory is only reported. */
 const REQUIRED = { restartMs: 1.3, joinMs: 1.1 };
 /** Either side's times vary by a tenth between runs. */
 const GOAL_TURNS = 5;

@@ -1,4 +1,5 @@
 // Builds the CLI into one file, together with the Node.js that runs this script: `node build.ts [DIRECTORY]`.
+// The bundles are embedded as assets, because unpacking them would need a writable directory that no other user can tamper with.
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";

@@ -43,14 +43,13 @@ function write(file, content) {
 const reference = await createReference();
 const docs = readdirSync(path.join(root, "docs"), { recursive: true }).map((name) => `docs/${name.replaceAll(path.sep, "/")}`);
 
-/** Grows while it is rendered: any other document, such as a decision record, is published once a page links to it. */
+/** Grows while it is rendered: any other document, such as a directory's README, is published once a page links to it. */
 const files = new Set([
-  ...docs.filter((file) => file.endsWith(".md") && !file.startsWith("docs/decisions/")),
+  ...docs.filter((file) => file.endsWith(".md")),
   "CHANGELOG.md",
   "SECURITY.md",
   "CONTRIBUTING.md",
   "ARCHITECTURE.md",
-  "docs/decisions/README.md",
   ...reference.documents.keys(),
 ]);
 
@@ -62,8 +61,6 @@ function read(file) {
     .replaceAll(UNPACKED_PAGE, (_, page) => {
       return `[${page}](${relative(dirname(file), page)})`;
     });
-  // Markdown would renumber a list that has gaps.
-  if (file === "docs/decisions/README.md") return text.replaceAll(/^(\d+\.) \[/gm, "* [$1 ");
   return file === "docs/reference.md" ? `${text}\n${reference.index}` : text;
 }
 

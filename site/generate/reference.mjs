@@ -1,4 +1,6 @@
-// Renders TypeDoc's model of the shipped declarations as Markdown, one page per name.
+// Renders TypeDoc's model of the shipped declarations as Markdown, one page per name. TypeDoc's Markdown plugin would put the
+// value `Engine` and the interface `Engine` on separate pages, and add several headings to every method. The site has its own
+// TypeScript 6, because TypeDoc does not support 7.
 import path from "node:path";
 import { Application, Comment, ReflectionKind, TSConfigReader } from "typedoc";
 import manifest from "../../package.json" with { type: "json" };

@@ -1,4 +1,8 @@
-/** Hedged requests, for when there is no time to wait for a stalled one to fail. */
+/**
+ * Hedged requests, for when there is no time to wait for a stalled one to fail.
+ *
+ * No attempt is canceled, because a slow one may be about to finish.
+ */
 import type { Clock, Timer } from "../host/time/clock.ts";
 import { BACKUP_HEDGE_MS } from "./limits.ts";
 import type { Bucket } from "./buckets/bucket.ts";

@@ -1,5 +1,5 @@
 /**
- * Divides `closeTimeoutMs` between the application and the engine (docs/decisions/150-close-within-one-deadline.md):
+ * Divides `closeTimeoutMs` between the application and the engine:
  *
  *   | grace period | aborted functions settle | hand over the vote, or seal | stop the node |
  *   0                                         half                                 closeTimeoutMs

@@ -7,7 +7,7 @@
 export const CALL_BATCH_BYTES_MAX: number = 256 << 10;
 /** The takeover of a shared directory normally takes a fraction of this. A slower one causes a warning, and ends readiness. */
 export const TAKEOVER_WARNING_MS = 5_000;
-/** How long calls wait for a takeover, on top of the default timeout (docs/decisions/200-wait-out-a-takeover.md). */
+/** How long calls wait for a takeover, on top of the default timeout. */
 export const TAKEOVER_WAIT_MS_MAX = 120_000;
 /** Approximate size of a scan page. A scan holds one page at a time, so this bounds its memory. */
 export const SCAN_PAGE_BYTES: number = 256 << 10;

@@ -1,4 +1,4 @@
-/** Decides whether a client keeps its process alive (decision 193). */
+/** Decides whether a client keeps its process alive. */
 import type { Undo } from "../host/async/cancellation.ts";
 import type { NodePort } from "../protocol/messages.ts";
 

@@ -1,6 +1,6 @@
 /**
- * The copies of leased records that a client keeps if it cannot read its node's memory (decision 221). It serves them only under
- * a lease from its member (node/data/client-leases.ts), and asks for one only when it reads a copy.
+ * The copies of leased records that a client keeps if it cannot read its node's memory. It serves them only under a lease from
+ * its member (node/data/client-leases.ts), and asks for one only when it reads a copy.
  */
 import { readHeader } from "../core/kv/unversioned/record-format.ts";
 import { randomId, type Random } from "../host/random.ts";

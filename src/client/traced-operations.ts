@@ -1,4 +1,8 @@
-/** Gives each call of a client a span, if it is made within a sampled trace. Keys and values are not recorded. */
+/**
+ * Gives each call of a client a span, if it is made within a sampled trace. Keys and values are not recorded.
+ *
+ * Outside a trace, background loops would create one trace for each request.
+ */
 import { inSpan, type Tracing } from "../host/telemetry/tracing.ts";
 
 const TRACED = ["get", "getMany", "range", "count", "put", "delete", "compareAndSwap", "increment", "txn", "lease"] as const;

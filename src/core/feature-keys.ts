@@ -7,6 +7,7 @@ export const RESERVED_SEGMENT = "__d-engine/";
 /**
  * Follows the name of a lock or task in all of its keys but the candidates. etcd's clients take every key under `NAME/` for
  * a candidate, so these lie beside that prefix. A permission or a limit for `NAME/` also covers them (auth/key-range-set.ts).
+ * It differs from RESERVED_SEGMENT, or a permission for `a/` would reach the queues and sessions of a namespace `a.`.
  */
 export const LOCK_STATE_SEGMENT = ".__d-engine-lock/";
 

@@ -331,7 +331,7 @@ export const LISTING_ITEMS_MAX = 10_000;
  */
 export const SEARCH_TEXT_BYTES_MAX = 250;
 
-/** The part of the free space that all evictable records together may borrow (decision 185). Replicated. */
+/** The part of the free space that all evictable records together may borrow. Replicated. */
 export const BORROWED_POOL_SHARE: number = 3 / 4;
 
 /** Raft's timing, as in etcd. connect() assumes it too. */

@@ -1,4 +1,4 @@
-/** Serves the dashboard to requests whose origin has been checked and whose user is known. See decision 104. */
+/** Serves the dashboard to requests whose origin has been checked and whose user is known. */
 import { FairQueue } from "../client/auth/fair-queue.ts";
 import { auditDenial } from "../engine/audit/audited-calls.ts";
 import type { Engine } from "../engine/engine.ts";

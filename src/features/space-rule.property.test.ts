@@ -1,4 +1,4 @@
-/** How the kinds of records share the quota (decision 185), applied directly to state machines. */
+/** How the kinds of records share the quota, applied directly to state machines. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { CommandBatch } from "../core/kv/commands/command.ts";

@@ -1,4 +1,4 @@
-/** How keys and the kinds of records share the quota (decision 185), as applications and the doctor see it. */
+/** How keys and the kinds of records share the quota, as applications and the doctor see it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Client } from "../client/client.ts";

@@ -1,5 +1,5 @@
 /**
- * The one way in which a member stops, for close(), signals and exits (docs/decisions/262-stop-in-one-way.md).
+ * The one way in which a member stops, for close(), signals and exits.
  *
  *   1. If an attached process stays, the member is left to it.
  *   2. Otherwise it hands over its vote, seals its cluster, or just uploads the last writes.

@@ -1,6 +1,6 @@
 /**
- * The member that runs in this process. It outlasts its nodes, and is the port of its client, which it reconnects to each
- * (docs/decisions/260-reopen-a-member-under-its-clients.md). member-state.ts has its lifecycle.
+ * The member that runs in this process. It outlasts its nodes, and is the port of its client, which it reconnects to each.
+ * member-state.ts has its lifecycle.
  */
 import { asEngineError, fromWire, toWire, type EngineError } from "../errors.ts";
 import { Cancellation } from "../host/async/cancellation.ts";

@@ -1,6 +1,6 @@
 /**
  * Decides how much of the node an iteration runs. Between two wakeups, a component's code and data leave the CPU's caches, so
- * even a check that finds nothing is slow (docs/decisions/170-skip-housekeeping-in-routine-iterations.md).
+ * even a check that finds nothing is slow.
  *
  * - The components that manage membership run behind this one. It skips them if the cluster is steady, the input is only
  *   reads, writes and replication, and none of their deadlines has passed.

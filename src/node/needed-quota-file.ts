@@ -1,7 +1,7 @@
 /* oxlint-disable no-restricted-imports -- part of the real environment, outside the deterministic core */
 /**
  * Records how large a quota a directory's data needs, so that a process with too little memory finds out before it loads the data
- * and is killed (decision 195). The file is only a hint: without it, such a process rejects growth but still deletes nothing.
+ * and is killed. The file is only a hint: without it, such a process rejects growth but still deletes nothing.
  */
 import { constants, promises } from "node:fs";
 import { EngineError } from "../errors.ts";

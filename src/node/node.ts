@@ -46,7 +46,8 @@ import { checkForTwin } from "../discovery/index.ts";
 
 /**
  * Under sustained writes, a member that the quorum does not need lags by this much, so that it
- * receives entries in larger batches. Capped at half a heartbeat.
+ * receives entries in larger batches. Capped at half a heartbeat. A shorter delay costs CPU time without improving latency.
+ * A longer one saves syncs, but a write waits this long whenever the faster follower stalls.
  */
 const REPLICATION_BATCH_DELAY_MS = 8;
 /**

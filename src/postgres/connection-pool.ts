@@ -1,8 +1,11 @@
 /**
- * The two connections that a thread has to one database, which discovery, the backup and the outboxes share
- * (docs/decisions/173-share-two-connections.md). Statements wait in lanes, and each lane has one in flight. The backup and the
- * outboxes take turns on one connection, so that discovery waits for neither, as long as both connections work. Writes wait
- * for the backup's tail, so its lane takes whichever connection is free first.
+ * The two connections that a thread has to one database, which discovery, the backup and the outboxes share. Statements wait in
+ * lanes, and each lane has one in flight. The backup and the outboxes take turns on one connection, so that discovery waits for
+ * neither, as long as both connections work. Writes wait for the backup's tail, so its lane takes whichever connection is free
+ * first.
+ *
+ * Small database plans allow few connections, and a deployment doubles the replicas. The last connection that works is closed
+ * only after a new one has worked, so that a rotated password does not cut off a running replica.
  */
 import { isDeepStrictEqual } from "node:util";
 import { overLimitError } from "../errors.ts";

@@ -1,7 +1,4 @@
-/**
- * Hides the differences between `pg` and postgres.js (docs/decisions/166-keep-the-bucket-in-postgresql.md). It uses only what
- * their documentation or their published types declare.
- */
+/** Hides the differences between `pg` and postgres.js. It uses only what their documentation or their published types declare. */
 import { Socket } from "node:net";
 import { invalidArgument } from "../errors.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";

@@ -1,6 +1,6 @@
 /**
- * Finds and creates our tables (docs/decisions/174-keep-the-tables-in-a-schema.md). They are looked up in the catalog and named
- * with their schema, so no search path can hide one, and none is overlooked where an earlier configuration has created it.
+ * Finds and creates our tables. They are looked up in the catalog and named with their schema, so no search path can hide one,
+ * and none is overlooked where an earlier configuration has created it.
  */
 import { EngineError, invalidArgument, messageOf } from "../errors.ts";
 import type { PostgresConnection } from "./connection.ts";

@@ -1,6 +1,6 @@
 /**
- * The lookup with which a client reads leased records, and holds a read lease on its copies of them (decision 221). Names have
- * one character per byte.
+ * The lookup with which a client reads leased records, and holds a read lease on its copies of them. Names have one character per
+ * byte.
  *
  * A lookup may be repeated, reordered, or moved to another member, and its result may be lost. So a member numbers its results to
  * each *holder* with a version, and repeats every invalidation in all of them until the holder has acknowledged that version.

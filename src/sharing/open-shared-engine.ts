@@ -106,7 +106,7 @@ async function openInProcess(input: OpenOptions | undefined): Promise<Engine> {
     withEnvironment(options, async (merged: EngineOptions & OpenOptions, surroundings) => {
       const { handleSignals: _, ...completed } = merged;
       const checked = checkEngineOptions(completed);
-      // A script may import the module that opens the engine (docs/decisions/261-vote-by-options-and-time.md).
+      // A script may import the module that opens the engine.
       const defersVote = checked.discovery !== undefined && completed.role === undefined;
       const resolved = { ...checked, node: { ...checked.node, defersVote }, survivesFailures: true };
       if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;

@@ -1,4 +1,4 @@
-/** Keeps a takeover out of the default timeout of calls that take several steps (docs/decisions/200-wait-out-a-takeover.md). */
+/** Keeps a takeover out of the default timeout of calls that take several steps. */
 import type { Clock, Timer } from "../host/time/clock.ts";
 import { SUSPENDED_POLL_MS_MIN } from "./limits.ts";
 

@@ -166,7 +166,7 @@ export const FASTIFY: AnyLibrary = library({
 
 export const THROTTLER: AnyLibrary = library({
   options: fc.record({ limit: orComputed(limit), ttl: orComputed(durationMs), blockMs: orComputed(durationMs) }),
-  // Redis fails without a block (findings/), so no response to a blockMs of 0 could be compared.
+  // Redis fails without a block, so no response to a blockMs of 0 could be compared.
   request: fc.record({ throttler: mostly("default", "other"), key, limit, ttl: durationMs, blockMs: durationMs }),
   open(backend, options) {
     const { ThrottlerStorageRedisService } = loadPeer("@nest-lab/throttler-storage-redis") as {
@@ -185,7 +185,7 @@ export const THROTTLER: AnyLibrary = library({
         const record = await storage.increment(name, pick("ttl"), pick("limit"), pick("blockMs"), request.throttler);
         const { totalHits, isBlocked } = record;
         const [reset, blockTicks] = [toTicks(1_000 * record.timeToExpire), toTicks(1_000 * record.timeToBlockExpire)];
-        // Only Redis carries a count past the end of a block (findings/). The stores then agree on that key only by chance.
+        // Only Redis carries a count past the end of a block. The stores then agree on that key only by chance.
         if (Date.now() >= (blockEnds.get(name) ?? Infinity) && blockEnds.delete(name) && totalHits > 1) divergedKeys.add(name);
         if (isBlocked && !blockEnds.has(name)) blockEnds.set(name, Date.now() + blockTicks * TICK_MS);
         if (backend.kind === "redis" && divergedKeys.has(name)) return {};
@@ -246,7 +246,7 @@ export const FLEXIBLE: AnyLibrary = library({
       async send({ keyPrefix, key: name, method, points, customDuration, seconds: duration }): Promise<Observation> {
         const limiter = limiters.get(keyPrefix)!;
         const stored = limiter.getKey(name);
-        // Only Redis gives a permanent key the duration of its next hit (findings/). The stores then agree on it only by chance.
+        // Only Redis gives a permanent key the duration of its next hit. The stores then agree on it only by chance.
         if (method === "delete") divergedKeys.delete(stored);
         else if (
           backend.kind === "redis" &&

@@ -1,4 +1,4 @@
-/** Outages (decision 205), and standing claims (decision 204). BullMQ runs in the cluster's virtual time. */
+/** Outages, and standing claims. BullMQ runs in the cluster's virtual time. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";

@@ -39,7 +39,7 @@ test("the README leads to the tutorial, and four pages lead from the one without
 test("the index of docs/ names every page, and that of examples/ every example", () => {
   const index = "docs/README.md";
   const linked = new Set([index, ...linkTargets(index)]);
-  const pages = DOCUMENTS.filter((name) => /^docs\/(?!decisions\/)/.test(name));
+  const pages = DOCUMENTS.filter((name) => name.startsWith("docs/"));
   assert.deepEqual(
     pages.filter((page) => !linked.has(page) && !readText(index).includes(`\`${page}\``)),
     [],

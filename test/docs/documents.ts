@@ -14,7 +14,7 @@ export const DOCUMENTS: readonly string[] = [
   ...readdirSync(ROOT),
   "bench/README.md",
   "bench/goals.md",
-  "findings/README.md",
+  ...["", "discovery/", "features/", "member/", "node/membership/", "storage/"].map((directory) => `src/${directory}README.md`),
   ...readdirSync(path.join(ROOT, "docs"), { recursive: true, encoding: "utf8" }).map(
     (name) => `docs/${name.replaceAll(path.sep, "/")}`,
   ),
@@ -23,9 +23,7 @@ export const DOCUMENTS: readonly string[] = [
 /** What is written by hand for users, as opposed to generated pages and those for contributors. */
 export const USER_PAGES: readonly string[] = DOCUMENTS.filter(
   (name) =>
-    !/^(?:ARCHITECTURE|CONTRIBUTING|docs\/(?:cli|dependencies|evidence|formats|guarantee-tests|decisions\/.*)|(?:bench|findings)\/.*)\.md$/.test(
-      name,
-    ),
+    !/^(?:ARCHITECTURE|CONTRIBUTING|docs\/(?:cli|design|evidence|formats|guarantee-tests)|(?:bench|src)\/.*)\.md$/.test(name),
 );
 
 export interface Block {

@@ -49,7 +49,7 @@ async function checkFiles(context: TestContext): Promise<void> {
 
   await context.test("every document is in the sidebar and in llms.txt", () => {
     const [sidebar = ""] = /<nav class="sidebar[^]*?<\/nav>/.exec(files.get("/tutorial/")!) ?? [];
-    for (const document of DOCUMENTS.filter((name) => /^docs\/(?!decisions)/.test(name))) {
+    for (const document of DOCUMENTS.filter((name) => name.startsWith("docs/"))) {
       const slug = document.slice("docs/".length, -".md".length).toLowerCase();
       assert.ok(sidebar.includes(`href="/${slug}/"`), document);
       assert.ok(files.get("/llms.txt")!.includes(`](${slug}.md)`), document);

@@ -86,7 +86,7 @@ const CHECKERS: Readonly<Record<string, (code: string) => unknown>> = {
 const OTHER_LANGUAGES = new Set(["", "text", "ts", "hex", "nginx", "haproxy", "go", "python"]);
 
 test("every shell command and configuration block is valid", () => {
-  for (const document of DOCUMENTS.filter((name) => /^(?:README|docs\/(?!decisions))/.test(name))) {
+  for (const document of DOCUMENTS.filter((name) => /^(?:README|docs\/)/.test(name))) {
     for (const [, language = "", code = ""] of readText(document).matchAll(/^ *```(\w*).*\n([^]*?)^ *```$/gm)) {
       if (OTHER_LANGUAGES.has(language)) continue;
       const check = CHECKERS[language];

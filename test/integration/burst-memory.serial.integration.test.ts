@@ -1,4 +1,4 @@
-/** Checks what a burst of calls leaves in the application's heap (decision 187). */
+/** Checks what a burst of calls leaves in the application's heap. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";

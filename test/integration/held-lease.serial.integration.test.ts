@@ -105,7 +105,7 @@ for (const [nodes, name] of [
       const livedMs = performance.now() - heldAt;
       t.diagnostic(`${starts.length} starts in ${livedMs.toFixed(0)} ms`);
       assert.ok(livedMs >= ttlMs, "the lease lasts for its whole TTL");
-      // The holder was killed before the first start. Each outage since then counts for up to a tenth of the TTL (decision 232).
+      // The holder was killed before the first start. Each outage since then counts for up to a tenth of the TTL.
       const startsWithLease = starts.slice(0, -1);
       const countedMs = startsWithLease.slice(1).map((start, at) => Math.min(start - startsWithLease[at]!, ttlMs / 10));
       assert.ok(countedMs.reduce((sum, ms) => sum + ms, 0) < ttlMs, "no restart after the TTL finds the lease");

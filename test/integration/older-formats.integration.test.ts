@@ -1,4 +1,4 @@
-/** Data and peers of an earlier release candidate are rejected, and the data is left as it is (decision 124). */
+/** Data and peers of an earlier release candidate are rejected, and the data is left as it is. */
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync, statSync, writeFileSync, mkdirSync } from "node:fs";
 import path from "node:path";

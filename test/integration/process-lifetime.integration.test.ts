@@ -1,4 +1,4 @@
-/** What keeps an application's process alive, and what lets it exit (decision 193). */
+/** What keeps an application's process alive, and what lets it exit. */
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import path from "node:path";

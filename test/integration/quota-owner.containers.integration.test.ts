@@ -1,4 +1,4 @@
-/** A process without a memory limit shares a data directory with small containers (decision 195). */
+/** A process without a memory limit shares a data directory with small containers. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { until } from "../../src/host/test/until.ts";

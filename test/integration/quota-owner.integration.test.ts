@@ -1,4 +1,4 @@
-/** Processes with different amounts of memory take turns on one data directory (decision 195). */
+/** Processes with different amounts of memory take turns on one data directory. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { temporaryDirectory } from "../support/temporary-directory.ts";

@@ -1,4 +1,4 @@
-/** What the tests of a quota under processes of different sizes have in common (decision 195). */
+/** What the tests of a quota under processes of different sizes have in common. */
 import type { TestContext } from "node:test";
 import { until } from "../../src/host/test/until.ts";
 import { installApplication, ScriptedApplication } from "../support/scripted-application.ts";

@@ -1,4 +1,4 @@
-/** Root uses the data directory of an ordinary user (decision 196). */
+/** Root uses the data directory of an ordinary user. */
 import assert from "node:assert/strict";
 import * as fs from "node:fs";
 import path from "node:path";

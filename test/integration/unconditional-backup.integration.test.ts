@@ -1,4 +1,4 @@
-/** A backup to an S3 server that rejects conditional writes (decision 138). */
+/** A backup to an S3 server that rejects conditional writes. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";

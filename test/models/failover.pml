@@ -1,6 +1,6 @@
 /*
- * Whether a pair can fail over, with late claims, restarts and one-way partitions (decision 130). pair.pml shows that
- * any claim is safe. This model shows that none leaves the pair dependent on the wrong voter.
+ * Whether a pair can fail over, with late claims, restarts and one-way partitions. pair.pml shows that any claim is safe. This
+ * model shows that none leaves the pair dependent on the wrong voter.
  *
  * Properties:
  *

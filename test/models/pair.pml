@@ -1,6 +1,6 @@
 /*
- * Raft with a tiebreaker for each pair of voters (decision 130). models.interop.test.ts lists the
- * configurations that are searched, and their bounds. To run one, and to replay a violation:
+ * Raft with a tiebreaker for each pair of voters. models.interop.test.ts lists the configurations that are searched, and their
+ * bounds. To run one, and to replay a violation:
  *
  *   spin -DRENEW_WITHOUT_JOINT -a pair.pml && gcc -O2 -DSAFETY -DNOREDUCE -o pan pan.c && ./pan -E
  *   spin -DRENEW_WITHOUT_JOINT -t -p -g pair.pml
@@ -67,7 +67,7 @@
  *   CLAIMS          claiming, reading the winner and checking the ledger are separate steps
  *   EMPTIED_BUCKET  the bucket is emptied once, and may be registered again under a new identity
  *   OTHER_BUCKET    any member may use a second bucket, which has a ledger of its own
- *   PROMOTION       the bucket is a database (decision 166). Its standby receives claims late or never, and is promoted
+ *   PROMOTION       the bucket is a database. Its standby receives claims late or never, and is promoted
  *                   at any time. The old primary keeps accepting claims, and each request may reach either server
  *
  * The bucket must lose its ledger no later than a tiebreaker, and must not accept a claim while it is

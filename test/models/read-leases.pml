@@ -1,6 +1,6 @@
 /*
- * Read leases across a change of leader, restarts and suspensions, with bounded clock drift (decision 163). It takes from
- * reads.pml that a leader's read succeeds only if no later leader existed when it began, and covers every committed write.
+ * Read leases across a change of leader, restarts and suspensions, with bounded clock drift. It takes from reads.pml that a
+ * leader's read succeeds only if no later leader existed when it began, and covers every committed write.
  *
  * Property: a holder that may serve a read has applied every write that has been acknowledged.
  *

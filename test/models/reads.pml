@@ -1,6 +1,6 @@
 /*
- * Raft with reads that their own request confirms (decision 161), and a follower that commits by itself (decision 162).
- * read-leases.pml builds on the reads of this model.
+ * Raft with reads that their own request confirms, and a follower that commits by itself. read-leases.pml builds on the reads of
+ * this model.
  *
  * Properties:
  *

@@ -1,6 +1,6 @@
 /*
- * A pair on a bucket that checks conditions per region, and converges late (decision 147). Members 0 and 1 are the pair,
- * each in its own region. Member 2 may join either. Any member may crash, for good or to restart with only its log.
+ * A pair on a bucket that checks conditions per region, and converges late. Members 0 and 1 are the pair, each in its own region.
+ * Member 2 may join either. Any member may crash, for good or to restart with only its log.
  *
  * Properties:
  *

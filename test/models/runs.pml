@@ -1,6 +1,6 @@
 /*
- * The numbered runs of one member, with twins (decision 146). Each process has a disk, of which all but the first
- * are copies, made at any moment. A process may crash at any step, and its claim may still take effect afterward.
+ * The numbered runs of one member, with twins. Each process has a disk, of which all but the first are copies, made at any
+ * moment. A process may crash at any step, and its claim may still take effect afterward.
  *
  * Properties:
  *

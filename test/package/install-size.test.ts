@@ -1,4 +1,4 @@
-/** Limits what a user installs beside the package. See docs/decisions/189-keep-the-install-small.md. */
+/** Limits what a user installs beside the package. */
 import assert from "node:assert/strict";
 import { readdirSync, statSync } from "node:fs";
 import path from "node:path";

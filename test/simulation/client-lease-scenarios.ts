@@ -1,4 +1,4 @@
-/** Races of clients that keep copies of cache entries (decision 221). */
+/** Races of clients that keep copies of cache entries. */
 import assert from "node:assert/strict";
 import type { Client } from "../../src/client/client.ts";
 import { Lister, parseListOptions } from "../../src/client/listings/lister.ts";

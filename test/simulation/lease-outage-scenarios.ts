@@ -1,4 +1,4 @@
-/** What an outage does to leases (decision 232), for the shipped code and for mutants. */
+/** What an outage does to leases, for the shipped code and for mutants. */
 import assert from "node:assert/strict";
 import type { Engine } from "../../src/engine/engine.ts";
 import { ObservedCluster } from "./observed-cluster.ts";

@@ -1,4 +1,4 @@
-/** Counts the round trips and syncs of a replica's calls, in virtual time (decisions 161 to 163). */
+/** Counts the round trips and syncs of a replica's calls, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EngineError } from "../../src/errors.ts";

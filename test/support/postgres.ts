@@ -188,6 +188,7 @@ export class PostgresServer extends Daemon {
 
   /** Makes this standby a primary. The old one keeps accepting writes unless it is killed. */
   async promote(): Promise<void> {
+    // A call that waits holds a snapshot, so the replay of a vacuum can cancel it with a recovery conflict.
     await this.query("SELECT pg_promote(wait => false)");
     await this.#waitUntil("NOT pg_is_in_recovery()");
   }

@@ -5,6 +5,8 @@
  *   - Its content security policy allows no request, and the worker inherits it.
  *   - The program runs in the worker, which cannot navigate, has no WebRTC, and can be terminated.
  *   - The iframe relays one bounded string per request, which the page validates.
+ *
+ * A hostile program can still falsify its own run, and exhaust the tab's memory, because browsers have no limit for a worker.
  */
 import * as v from "valibot";
 import { RESPONSE_CHARS_MAX, START_TIMEOUT_MS, STEP_TIMEOUT_MS } from "../limits.ts";

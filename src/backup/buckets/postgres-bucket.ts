@@ -1,4 +1,4 @@
-/** A bucket in a table of PostgreSQL (docs/decisions/166-keep-the-bucket-in-postgresql.md). Load this file with import(). */
+/** A bucket in a table of PostgreSQL. Load this file with import(). */
 import { randomBytes } from "node:crypto";
 import type { ListedObject } from "../../client/backup-access.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";

@@ -1,6 +1,6 @@
 /**
  * The table that holds a deployment's objects, and the lineage of the server that has it. A replica that took another table for
- * it would start a second cluster (docs/decisions/174-keep-the-tables-in-a-schema.md).
+ * it would start a second cluster.
  */
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { SQL_STATES, sqlStateOf } from "../../postgres/database-errors.ts";

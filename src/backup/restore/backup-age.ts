@@ -1,5 +1,8 @@
 /**
- * Measures the time since a timeline ended. It uses the bucket's clock, so a host's fast clock cannot inflate it (decision 136).
+ * Measures the time since a timeline ended. It uses the bucket's clock, so a host's fast clock cannot inflate it.
+ *
+ * The newest object was stored after the last lease clock reading in the backup, so no time is counted twice. The ledger's seal
+ * would not do, because a repair can add later readings.
  */
 import { EngineError } from "../../errors.ts";
 import { randomId } from "../../host/random.ts";

@@ -1,6 +1,6 @@
 /**
- * Keeps evictable records out of a backup's entries (decision 183). Their commands are replaced instead of removed, because a
- * command's position determines its caller, its sequence number in a session, and the IDs of the leases that it creates.
+ * Keeps evictable records out of a backup's entries. Their commands are replaced instead of removed, because a command's position
+ * determines its caller, its sequence number in a session, and the IDs of the leases that it creates.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { ByteWriter } from "../../core/bytes.ts";

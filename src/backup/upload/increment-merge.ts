@@ -1,7 +1,6 @@
 /**
  * Merges runs of small increments, so that the number of objects that a restore lists and downloads depends on the size of the
- * data, and not on the age of the base (decision 270). The entries stay as they are, so every revision and time remains
- * restorable.
+ * data, and not on the age of the base. The entries stay as they are, so every revision and time remains restorable.
  */
 import { decodeEntry } from "../../core/raft/entry.ts";
 import { FEATURE_LEVEL_MIN } from "../../core/feature-levels.ts";

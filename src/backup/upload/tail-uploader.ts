@@ -1,7 +1,6 @@
 /**
- * Stores the leader's entries in the tail of the backup, for as long as it commits them only afterward
- * (docs/decisions/180-back-up-a-young-cluster-synchronously.md). One object is in flight at a time, so the entries that are
- * appended meanwhile share the next, as in a group commit.
+ * Stores the leader's entries in the tail of the backup, for as long as it commits them only afterward. One object is in flight
+ * at a time, so the entries that are appended meanwhile share the next, as in a group commit.
  */
 import { EngineError, messageOf } from "../../errors.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";

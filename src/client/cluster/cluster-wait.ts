@@ -1,4 +1,4 @@
-/** Lets whatever runs until it is closed, such as a view, start before its cluster is available (decision 231). */
+/** Lets whatever runs until it is closed, such as a view, start before its cluster is available. */
 import { EngineError } from "../../errors.ts";
 import { Cancellation } from "../../host/async/cancellation.ts";
 import type { Clock } from "../../host/time/clock.ts";

@@ -1,5 +1,5 @@
 /**
- * Gives up the leases of a client's features when its process exits (decision 151).
+ * Gives up the leases of a client's features when its process exits.
  *
  *   1. Every lease is marked as lost, including those whose grant is in flight. A later exit listener may throw, and the
  *      program then goes on.

@@ -1,6 +1,8 @@
 /**
  * Lets a declaration of background work replace the earlier ones with the same identity. Hot reloading evaluates a module
  * again without closing what it started, so the old code would otherwise keep running.
+ *
+ * Comparing call sites would need no identity, but an edit moves them.
  */
 
 export interface Declared {

@@ -1,6 +1,6 @@
 /**
  * The one rule by which a failure ends the process: background work depends on an engine that has failed for good or has failed
- * to open, and the application leaves that work open. The process would otherwise look healthy, and do nothing (decision 260).
+ * to open, and the application leaves that work open. The process would otherwise look healthy, and do nothing.
  */
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Cancellation } from "../../host/async/cancellation.ts";

@@ -1,6 +1,5 @@
 /**
- * The cluster lease: an external store's promise that no other cluster replaces this one before some time
- * (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md).
+ * The cluster lease: an external store's promise that no other cluster replaces this one before some time.
  *
  * While the configuration needs it, a leader without it commits nothing and serves no read. Every later leader
  * has a committed configuration in its log, so from then on the whole cluster stops when the lease ends.

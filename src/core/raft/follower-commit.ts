@@ -1,6 +1,6 @@
 /**
  * Lets a follower commit its callers' writes without waiting for its acknowledgment to return, where it and the leader are a
- * quorum (docs/decisions/162-let-a-follower-commit.md). That takes one round trip and one sync instead of two and one.
+ * quorum. That takes one round trip and one sync instead of two and one.
  *
  * An append proves nothing about the leader's disk, because it is sent before the sync. So the leader announces its durable
  * index, and the follower commits what is durable on both. The follower may then respond before the leader knows of the commit,
@@ -13,7 +13,7 @@ import type { RaftState } from "./state.ts";
 
 /**
  * Reads wait until an announced index is committed. So a follower that takes longer than this to acknowledge one gets no
- * announcements for a multiple of its delay. That costs its writes a round trip (decision 223).
+ * announcements for a multiple of its delay. That costs its writes a round trip.
  */
 const ACKNOWLEDGMENT_MS_MAX = 150;
 const SLOW_PERIOD = { factor: 20, maxMs: 60_000 };

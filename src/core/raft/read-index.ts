@@ -8,10 +8,10 @@
  * a leader with a valid lease returns without a round.
  *
  * Such a round goes only to the voters that completed the last quorum. If they are late, a heartbeat to every member
- * follows, whose confirmation also covers the earlier rounds (docs/decisions/280-ask-only-a-quorum-to-confirm-a-read.md).
+ * follows, whose confirmation also covers the earlier rounds.
  *
- * No round is needed either if the follower and the leader are a quorum (docs/decisions/161-confirm-a-read-with-its-request.md).
- * The request shows that the follower had voted in no later term when the read began, and the leader knows the same of itself.
+ * No round is needed either if the follower and the leader are a quorum. The request shows that the follower had voted in no
+ * later term when the read began, and the leader knows the same of itself.
  *
  * The index covers what a follower may have committed by itself (follower-commit.ts). It is returned only once the leader has
  * committed it too, because a read must never wait for an index that the next leader's log may not reach.

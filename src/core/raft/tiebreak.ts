@@ -1,5 +1,5 @@
 /**
- * Lets a pair of voters survive the loss of either (docs/decisions/130-let-the-bucket-break-a-pairs-tie.md).
+ * Lets a pair of voters survive the loss of either.
  *
  * A pair's tiebreaker is a write-once register in an external store. The voter that it names, the winner, is a
  * quorum of that pair by itself. Every quorum of the pair contains the winner, so quorums still intersect, which is

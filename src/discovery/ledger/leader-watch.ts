@@ -1,7 +1,6 @@
 /**
- * Watches a cluster in which this replica has no leader, and fences it if it has vanished and the options allow that
- * (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). It compares no timestamps: silence is a heartbeat
- * number that this process has seen unchanged, on its own monotonic clock.
+ * Watches a cluster in which this replica has no leader, and fences it if it has vanished and the options allow that. It compares
+ * no timestamps: silence is a heartbeat number that this process has seen unchanged, on its own monotonic clock.
  */
 import { assert } from "../../core/assert.ts";
 import type { LogRecord } from "../../client/settings.ts";
@@ -15,7 +14,8 @@ const LEADER_WATCH_GAP_MS_MAX = 5_000;
 const FENCE_SURVIVOR_WAIT_MS = 5_000;
 /**
  * After a cluster lease, it waits this long instead, for the holders of locks that it knows nothing of. That is three
- * times the default TTL. The locks that it does know of stay held for their full TTL.
+ * times the default TTL. The locks that it does know of stay held for their full TTL. Recording the longest TTL
+ * instead would let one long-lived key delay a recovery for days.
  */
 const FENCE_LOCK_WAIT_MS = 30_000;
 /** A synchronous backup has every write and every lock, so only the read leases are left, which last half a second. */
@@ -167,7 +167,7 @@ export class LeaderWatch {
     const durableIndexes = synchronous && newest?.durableIndexes;
     const fence = { number: number + 1, term: "fence", isLeased, synchronous, durableIndexes, epoch: ledger.epoch } as const;
     const isCreated = await ledger.addHeartbeat(clusterId, fence);
-    // The fence counts only if it is the newest record.
+    // The fence counts only if it is the newest record. Old ones are deleted, so a paused writer can reuse a number.
     await this.#readNewest(ledger);
     if (this.#fence === undefined) return "running";
     const message = "fenced a cluster that has had no leader for too long";

@@ -1,6 +1,6 @@
 /**
- * The record of a deployment's clusters in a bucket (docs/decisions/090-record-generations-in-a-ledger.md, and
- * docs/formats.md). Every object is created once and never changes. Addresses are only hints.
+ * The record of a deployment's clusters in a bucket (docs/formats.md). Every object is created once and never changes.
+ * Addresses are only hints.
  */
 import { formatVersionError, corruptDataError } from "../../storage/storage-errors.ts";
 import { checkListingSize, type Bucket } from "../../backup/buckets/bucket.ts";
@@ -47,7 +47,7 @@ export interface SynchronousPeriod {
   readonly silenceMs: number;
 }
 
-/** One of a cluster's numbered heartbeats (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). */
+/** One of a cluster's numbered heartbeats. */
 export interface HeartbeatRecord {
   readonly number: number;
   /** The leader's term, or "fence" in the record that ends the cluster. */
@@ -56,7 +56,11 @@ export interface HeartbeatRecord {
   readonly isLeased: boolean;
   /** A fence has this if its successor loses nothing. */
   readonly synchronous?: SynchronousPeriod | undefined;
-  /** Only in the record that precedes the claim: how much longer than the usual silence the claimant may take to start. */
+  /**
+   * Only in the record that precedes the claim: how much longer than the usual silence the claimant may take to start. Without
+   * it, two replicas that load slowly would fence each other in turn. Heartbeats during the load would let a claimant with a
+   * stalled disk keep a healthy replica waiting forever.
+   */
   readonly startMs?: number | undefined;
   /** Random for each opening of a node. It distinguishes two leaders of one term. */
   readonly author?: string | undefined;
@@ -112,7 +116,7 @@ const FORMAT_VERSION = 5;
 /** Every method rejects as the bucket does, or with CORRUPT or INCOMPATIBLE for an object that it cannot read. */
 export class Ledger {
   readonly bucket: Bucket;
-  /** If set, reading an entry rejects once the bucket has failed over (docs/decisions/166-keep-the-bucket-in-postgresql.md). */
+  /** If set, reading an entry rejects once the bucket has failed over. */
   readonly epoch: string | undefined;
 
   constructor(bucket: Bucket, epoch?: string) {

@@ -1,7 +1,9 @@
 /**
  * Warns if replicas in several regions share a bucket that may check conditional writes only within a region, which no
- * probe can see (docs/decisions/148-verify-each-store.md). Each replica marks its region in the bucket, so this also finds
- * the replicas of a second cluster. The marks expire by the wall clock, which is good enough for a warning.
+ * probe can see. Each replica marks its region in the bucket, so this also finds the replicas of a second cluster. The marks
+ * expire by the wall clock, which is good enough for a warning.
+ *
+ * It does not fail, because the bucket's type may be safe. We do not send X-Tigris-Consistent, which Tigris no longer documents.
  */
 import { processVariables, type Variables } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";

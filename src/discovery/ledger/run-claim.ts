@@ -1,6 +1,6 @@
 /**
- * Numbers the runs of a member in the ledger (docs/decisions/146-tell-a-copy-from-a-restart.md). Each start claims the number
- * after the one on its disk, so of a data directory and its copies, only one can continue the series.
+ * Numbers the runs of a member in the ledger. Each start claims the number after the one on its disk, so of a data directory and
+ * its copies, only one can continue the series.
  */
 import { EngineError } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";

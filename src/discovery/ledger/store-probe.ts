@@ -1,7 +1,10 @@
 /**
- * Tests whether a bucket's conditional writes are atomic (docs/decisions/148-verify-each-store.md). In each round, two
- * writers create one name. Both hold back their last byte, so a server that checks the condition when a request begins
- * accepts both. They then finish together, which is the best chance to expose a server that checks later, but without a lock.
+ * Tests whether a bucket's conditional writes are atomic. In each round, two writers create one name. Both hold back their last
+ * byte, so a server that checks the condition when a request begins accepts both. They then finish together, which is the best
+ * chance to expose a server that checks later, but without a lock.
+ *
+ * SeaweedFS 4.09 checks when a request begins. The last bytes wait for no response, because MinIO makes the second writer wait
+ * for the first. Releasing them in turn would not test a server behind a proxy that buffers requests.
  */
 import { assert } from "../../core/assert.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";

@@ -1,6 +1,6 @@
 /**
- * Decides when a replica probes its store (docs/decisions/148-verify-each-store.md). The data directory remembers the last
- * store that passed, so that a restart waits for no probe.
+ * Decides when a replica probes its store. The data directory remembers the last store that passed, so that a restart waits for
+ * no probe.
  */
 import { EngineError } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/files/file-system.ts";

@@ -1,7 +1,7 @@
 /**
- * Decides whether a leader commits through the backup (docs/decisions/213-commit-through-the-backup-when-alone.md). It is a pure
- * function: ledger-link.ts makes the observations, and applies each state to Raft. A successor relies on the *promise* in the
- * newest heartbeat, so a leader keeps it from before it may be written until it is known to be withdrawn.
+ * Decides whether a leader commits through the backup. It is a pure function: ledger-link.ts makes the observations, and applies
+ * each state to Raft. A successor relies on the *promise* in the newest heartbeat, so a leader keeps it from before it may be
+ * written until it is known to be withdrawn.
  *
  *   state        waits for the backup   condition                                      next state
  *   -----------  ---------------------  ---------------------------------------------  -----------

@@ -1,6 +1,6 @@
 /**
- * The leader's handling of members that are about to stop (docs/decisions/092-leave-by-becoming-a-learner.md).
- * Each request is repeated until it is fulfilled, and each call takes at most one step toward that.
+ * The leader's handling of members that are about to stop. Each request is repeated until it is fulfilled, and each call takes at
+ * most one step toward that.
  */
 import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";

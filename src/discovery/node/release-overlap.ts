@@ -1,4 +1,4 @@
-/** Recognizes that a deployment is in progress (docs/decisions/149-treat-a-release-as-a-failure-domain.md). */
+/** Recognizes that a deployment is in progress. */
 import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 

@@ -1,6 +1,6 @@
 /**
- * Keeps the cluster available while two releases overlap (docs/decisions/149-treat-a-release-as-a-failure-domain.md). A platform
- * may kill either. No majority survives that, but a pair with one voter in each does, so the other members become learners.
+ * Keeps the cluster available while two releases overlap. A platform may kill either. No majority survives that, but a pair with
+ * one voter in each does, so the other members become learners.
  */
 import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";

@@ -1,6 +1,6 @@
 /**
  * Keeps a copy of a data directory from running beside the original, its *twin*. Both have one identity, so each could cast
- * the member's vote, or acknowledge an entry that the other lacks (docs/decisions/146-tell-a-copy-from-a-restart.md).
+ * the member's vote, or acknowledge an entry that the other lacks.
  *
  *   - A starting member asks its former address whether the original is running there.
  *   - Its peers admit a new run at another address only if the run that they know does not respond.

@@ -1,6 +1,6 @@
 /**
  * Both ends of a ledger agent that runs on the backup thread, where a blocked application delays neither a tiebreak nor the
- * cluster lease (docs/decisions/214-reach-the-store-from-our-own-thread.md).
+ * cluster lease.
  */
 // oxlint-disable-next-line no-restricted-imports -- type-only import
 import type { MessagePort } from "node:worker_threads";

@@ -1,7 +1,4 @@
-/**
- * Leaves or seals the cluster for a replica whose thread is blocked in the exit listener
- * (docs/decisions/198-leave-on-every-exit.md). It runs on the backup thread.
- */
+/** Leaves or seals the cluster for a replica whose thread is blocked in the exit listener. It runs on the backup thread. */
 import type { Uploader } from "../../backup/upload/uploader.ts";
 import { Ledger } from "../ledger/ledger.ts";
 import type { AgentSettings } from "./agent-messages.ts";

@@ -1,6 +1,6 @@
 /**
- * Records the leader's heartbeats in the ledger (docs/decisions/131-fence-a-cluster-through-its-heartbeats.md). They show that
- * the cluster is running, renew the cluster lease, and expose outdated copies of its members' disks and a second leader.
+ * Records the leader's heartbeats in the ledger. They show that the cluster is running, renew the cluster lease, and expose
+ * outdated copies of its members' disks and a second leader.
  */
 import { assert } from "../../core/assert.ts";
 import type { NodeAccess } from "../../member/node-access.ts";

@@ -1,7 +1,6 @@
 /**
- * The steps by which a member leaves its cluster, or seals it as the last voter
- * (docs/decisions/091-seal-with-a-configuration-entry.md). close() takes them on the application's thread, and an exit on the
- * backup thread. Each is idempotent, so an exit can repeat those of a close() that it has interrupted.
+ * The steps by which a member leaves its cluster, or seals it as the last voter. close() takes them on the application's thread,
+ * and an exit on the backup thread. Each is idempotent, so an exit can repeat those of a close() that it has interrupted.
  */
 import { hedge } from "../../backup/hedge.ts";
 import type { FlushOptions } from "../../backup/upload/upload-term.ts";

@@ -1,7 +1,6 @@
 /**
  * A node that was opened through discovery. It keeps the ledger's addresses current, dismisses the node if
- * the cluster goes on without it, and leaves or seals the cluster when the node closes
- * (docs/decisions/091-seal-with-a-configuration-entry.md). replica-state.ts has its lifecycle.
+ * the cluster goes on without it, and leaves or seals the cluster when the node closes. replica-state.ts has its lifecycle.
  */
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import type { FlushOptions } from "../../backup/upload/upload-term.ts";

@@ -1,7 +1,7 @@
 /**
  * Decides what a starting replica does next, including whether it discards its data directory. These are pure functions:
- * cluster-discovery.ts makes the observations and performs the action. The design is in
- * docs/decisions/090-record-generations-in-a-ledger.md. The first row that matches applies.
+ * cluster-discovery.ts makes the observations and performs the action.
+ * The first row that matches applies.
  *
  *   directory                      ledger                                 action
  *   -----------------------------  -------------------------------------  ------------------------------

@@ -1,6 +1,6 @@
 /**
- * Says why a starting replica waits: in the log, as a process warning if there is no logger, and in the error if it gives up
- * (docs/decisions/154-say-why-a-replica-waits.md). A cause becomes a warning only if it lasts, so a routine start prints none.
+ * Says why a starting replica waits: in the log, as a process warning if there is no logger, and in the error if it gives up. A
+ * cause becomes a warning only if it lasts, so a routine start prints none.
  */
 import type { LogRecord } from "../../client/settings.ts";
 import { EngineError } from "../../errors.ts";

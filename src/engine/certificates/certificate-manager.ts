@@ -3,6 +3,8 @@
  * The thread that opened the engine polls their files synchronously, bypassing libuv's thread pool.
  * Their status is sent to the node so that any thread can query it, and anything that needs
  * operator action is logged.
+ *
+ * The node's thread must not block on a volume, and the disk thread would stall the log if a mounted secret hung.
  */
 import { messageOf } from "../../errors.ts";
 import type { Timer } from "../../host/time/clock.ts";

@@ -84,7 +84,8 @@ const JOIN_KEY_LENGTH_MIN = 32;
 const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
 /**
  * Log size that triggers the next snapshot. Only `recordStore: "memory"` takes
- * snapshots; without a directory, the log is compacted sooner.
+ * snapshots; without a directory, the log is compacted sooner. Each snapshot rewrites all data, whereas replaying this much
+ * adds only a second or two to a start.
  */
 const SNAPSHOT_LOG_BYTES = 256 << 20;
 

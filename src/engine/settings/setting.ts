@@ -82,7 +82,7 @@ export class SettingError extends Error {}
 
 /**
  * Returns the setting of an option of Engine.open, such as peer-replace-after for `peer.replaceAfterMs`. A setting whose value is
- * the path of a file has "-file" appended (decision 211).
+ * the path of a file has "-file" appended.
  */
 export const settingName = (option: string): string =>
   option

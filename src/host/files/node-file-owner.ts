@@ -1,11 +1,13 @@
 /**
- * Lets root work in another user's directory without locking that user out: whatever root creates there belongs to the user
- * (decision 196). If only the user's group is known, that group gets access. For everybody else, and in root's own directories,
- * these functions do what `node:fs` does.
+ * Lets root work in another user's directory without locking that user out: whatever root creates there belongs to the user. If
+ * only the user's group is known, that group gets access. For everybody else, and in root's own directories, these functions do
+ * what `node:fs` does.
  *
  * An entry is created under a temporary name, and gets its real one only after its owner. A kill therefore leaves nothing of
  * root's under a name that matters. The user can replace any path meanwhile, so ownership changes through descriptors, and
  * never through a symbolic link.
+ *
+ * Changing owners at the exit would not survive a kill, and seteuid() would change the whole process.
  */
 import * as fs from "node:fs";
 import { basename, dirname } from "node:path";

@@ -1,6 +1,6 @@
 /**
- * Proves the exit of a process in another container, whose PID means nothing here (decision 152). The process listens on a
- * Unix socket, which the kernel closes only once none of its threads can run.
+ * Proves the exit of a process in another container, whose PID means nothing here. The process listens on a Unix socket, which
+ * the kernel closes only once none of its threads can run.
  *
  * A socket file also refuses connections if its listener is alive, but is bound to another inode or in another kernel: after
  * the directory or its volume was copied, or on a network file system. A listener pins its inode and its mount, so neither

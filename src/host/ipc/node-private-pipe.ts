@@ -9,6 +9,8 @@
  * A proof is an HMAC of the sender's role, the pipe's name and both nonces, so it cannot be reflected,
  * relayed to another pipe, or replayed. What follows needs no protection: only a pipe's creator may add
  * instances to it, so nobody can get between two ends that agree on the name.
+ *
+ * Node.js can neither set a pipe's ACL nor ask who is at its other end, and Bun and Deno lack TLS with a pre-shared key.
  */
 import type { Socket } from "node:net";
 import { createHash, createHmac, loadCrypto } from "../node-builtins.ts";

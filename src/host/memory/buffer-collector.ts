@@ -3,7 +3,7 @@
  * buffers, which is too late for a process limited to 300 MB. No flag is needed to cross that
  * threshold early: V8 counts a buffer's length, but pages that are never touched use no memory.
  *
- * It is only for our own threads and the standalone server, never for a thread of the application (decision 194).
+ * It is only for our own threads and the standalone server, never for a thread of the application.
  */
 import { getHeapStatistics } from "node:v8";
 import { usableMemory } from "./node-memory.ts";

@@ -1,6 +1,6 @@
 /**
  * Frees large intermediate buffers without a garbage collection. V8 lets about 64 MB of dead buffers accumulate, and we may not
- * prompt it on a thread of the application (decision 273).
+ * prompt it on a thread of the application.
  */
 import { bestEffort } from "../best-effort.ts";
 

@@ -1,4 +1,8 @@
-/** Recognizes the development tools that restart this process after each edit (decision 179). */
+/**
+ * Recognizes the development tools that restart this process after each edit.
+ *
+ * A terminal or a missing NODE_ENV would be simpler evidence, but production has both.
+ */
 import { isAbsolute, relative, sep } from "node:path";
 import { bestEffort } from "../best-effort.ts";
 import { readFileSync } from "../files/node-files.ts";

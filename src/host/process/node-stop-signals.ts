@@ -1,5 +1,5 @@
 /**
- * Listens for stop signals on behalf of all clients that have `handleSignals` (decision 191).
+ * Listens for stop signals on behalf of all clients that have `handleSignals`.
  *
  * If the application listens for the signal too, it decides when the process ends, and the clients keep serving it. Otherwise the
  * process is stopped here, in steps that each wait for all clients, because a request or a job may use several:

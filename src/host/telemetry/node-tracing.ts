@@ -1,4 +1,8 @@
-/** Creates OpenTelemetry spans if the application has registered an SDK. See docs/guides/tracing.md. */
+/**
+ * Creates OpenTelemetry spans if the application has registered an SDK. See docs/guides/tracing.md.
+ *
+ * It looks in the API's global registry before it loads the package, so an application that does not trace pays nothing.
+ */
 import type * as OpenTelemetry from "@opentelemetry/api";
 import { EngineError, messageOf } from "../../errors.ts";
 import loadOpenTelemetry from "./load-opentelemetry.cts";

@@ -1,6 +1,6 @@
 /**
- * Parses the DER fields of certificates and revocation lists that the runtime does not expose. Decision 23
- * explains why no library is used.
+ * Parses the DER fields of certificates and revocation lists that the runtime does not expose. The ASN.1 library would
+ * take 120 ms to load on the node's thread during a handshake, and blocks ten times as long on a large revocation list.
  */
 
 interface DerValue {

@@ -1,6 +1,6 @@
 /**
- * The error for a log entry that a bug keeps from being applied (docs/decisions/216-recover-before-a-failed-entry.md). Every
- * member stops at it, at every start, so the message must contain the way out.
+ * The error for a log entry that a bug keeps from being applied. Every member stops at it, at every start, so the message must
+ * contain the way out.
  */
 import { EngineError, messageOf } from "../../errors.ts";
 

@@ -1,4 +1,4 @@
-/** Limits the share of time for which clients and members can make writes wait, by withholding their leases (decision 224). */
+/** Limits the share of time for which clients and members can make writes wait, by withholding their leases. */
 
 export interface ProbationRule {
   /** Each millisecond of waiting is paid off in this many. */

@@ -1,6 +1,5 @@
 /**
- * Read leases let every member serve *leased records*, such as web sessions, without the network
- * (docs/decisions/163-read-sessions-under-a-lease.md).
+ * Read leases let every member serve *leased records*, such as web sessions, without the network.
  *
  * A read lease is a read index that stays usable for READ_LEASE_MS after it was requested. In return, the response to a write of
  * such a record waits until no lease can serve the state before that write:

@@ -114,7 +114,7 @@ export interface NodeOptions extends RetentionPolicy {
   readonly searchDomains: readonly string[];
 }
 
-/** Returns whether the member accepts no connections, and is therefore always a learner (decision 153). */
+/** Returns whether the member accepts no connections, and is therefore always a learner. */
 export function isDialOnly({ peer }: NodeOptions): boolean {
   return peer?.advertise === "";
 }

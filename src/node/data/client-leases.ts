@@ -1,5 +1,5 @@
 /**
- * Serves lookups of leased records, and passes this member's read lease on to clients that keep copies of them (decision 221).
+ * Serves lookups of leased records, and passes this member's read lease on to clients that keep copies of them.
  *
  * A client's lease ends no later than its member's, so every timeout of consensus/read-leases.ts covers it too. Before that, the
  * member confirms an entry only if it has applied it, and no client can serve an outdated copy of a record that the entry names.

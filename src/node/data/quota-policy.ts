@@ -1,7 +1,7 @@
 /**
- * Chooses the storage quota, which is part of the replicated state and outlives the process that set it (decision 195). An
- * explicit option always applies. A default raises the quota. It lowers only one that would exhaust this process's memory, and
- * only to a size that holds the data, with every failed job.
+ * Chooses the storage quota, which is part of the replicated state and outlives the process that set it. An explicit option
+ * always applies. A default raises the quota. It lowers only one that would exhaust this process's memory, and only to a size
+ * that holds the data, with every failed job.
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { QUOTA_BYTES_ASSUMED } from "../../core/kv/unversioned/unversioned-store.ts";

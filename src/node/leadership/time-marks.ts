@@ -1,7 +1,6 @@
 /**
- * Keeps the replicated wall clock, from which revisions get their timestamps, in step with real time
- * (decision 83). The leader appends a time mark at the start of its term, and whenever its wall clock
- * has moved relative to the lease clock.
+ * Keeps the replicated wall clock, from which revisions get their timestamps, in step with real time. The leader appends a time
+ * mark at the start of its term, and whenever its wall clock has moved relative to the lease clock.
  *
  * Timestamps never go backwards, so a single mark from a clock that is far ahead would freeze them.
  * Followers therefore report their clocks, and the leader uses its own only if a majority agrees. A

@@ -1,4 +1,9 @@
-/** The listings that find leases and the state of features, neither of which visits ordinary keys. */
+/**
+ * The listings that find leases and the state of features, neither of which visits ordinary keys.
+ *
+ * Tasks are found through a derived index. They could not write a registry key, because a task's permission covers only its
+ * prefix.
+ */
 import type { LeaseTable } from "../../core/kv/state/lease-table.ts";
 import { RUN_LOG_SUFFIX } from "../../core/feature-keys.ts";
 import type { RecordRef } from "../../core/kv/table/table.ts";

@@ -1,6 +1,6 @@
 /**
- * CORS for the pages in `allowedOrigins` (decision 212). These headers only let a page read responses. origin-guard.ts decides
- * which requests run. Access-Control-Allow-Credentials is never sent, because such a page must use a token (credentials.ts).
+ * CORS for the pages in `allowedOrigins`. These headers only let a page read responses. origin-guard.ts decides which requests
+ * run. Access-Control-Allow-Credentials is never sent, because such a page must use a token (credentials.ts).
  */
 import type { ServerResponse } from "node:http";
 import type { HttpCall } from "./http-call.ts";

@@ -68,7 +68,7 @@ export class ProgressChecker {
     const leader = this.#leader()!;
     const roundTripMs = (name: string): number => (name === leader ? 0 : 2 * network.linkFaults(leader, name).delayMaxMs);
     const quorumMs = Math.min(...nodes.filter(({ name }) => name !== leader).map(({ name }) => roundTripMs(name)));
-    // With three voters, a lease read may wait for the commit of a write that the leader has announced (decision 162).
+    // With three voters, a lease read may wait for the commit of a write that the leader has announced.
     const isLeased = consistency === "lease" && nodes.length > 3 && quorumMs <= LEASED_ROUND_TRIP_MS_MAX;
     return roundTripMs(node.split("#", 1)[0]!) + (isLeased ? 0 : quorumMs);
   }

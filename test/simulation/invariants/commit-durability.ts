@@ -1,7 +1,7 @@
 /**
  * A committed entry is durable on a majority of voters, or on majorities of both halves of a joint
  * configuration (Raft 5.3, 6). This counts what the disks have confirmed, not what the first member to
- * commit it believes, which may be a follower (decision 162).
+ * commit it believes, which may be a follower.
  */
 import { CheckFailure } from "../checkers/history.ts";
 import type { CommittedEntries } from "./committed-entries.ts";

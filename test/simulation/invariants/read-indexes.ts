@@ -1,6 +1,6 @@
 /**
  * The index that a leader returns to a follower covers everything that any member had committed when the follower asked, and is
- * itself committed (decisions 161 and 162). No request ID is used twice, even across restarts.
+ * itself committed. No request ID is used twice, even across restarts.
  */
 import type { Message } from "../../../src/core/raft/message.ts";
 import { CheckFailure } from "../checkers/history.ts";

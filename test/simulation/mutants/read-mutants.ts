@@ -1,6 +1,6 @@
 /**
- * Mutants of confirmed requests, follower commits and read leases (decisions 161 to 163). Those that need a rare race, a tiebreak
- * or the cluster lease are in reads.simulation.test.ts and raft.mutants.property.test.ts.
+ * Mutants of confirmed requests, follower commits and read leases. Those that need a rare race, a tiebreak or the cluster lease
+ * are in reads.simulation.test.ts and raft.mutants.property.test.ts.
  */
 import type { SwarmProfile } from "../fault-plan.ts";
 import { FOLLOWER_COMMITS, MEMBERSHIP, WEB_SESSIONS, WEB_SESSION_PAIRS } from "../profiles.ts";

@@ -1,6 +1,6 @@
 /**
  * Users who log in, save their sessions and log out through any member, while all members read those sessions. A read that begins
- * after a save or logout was acknowledged must reflect it (decision 163). The sessions are in a session store or a cache.
+ * after a save or logout was acknowledged must reflect it. The sessions are in a session store or a cache.
  */
 import type { Engine } from "../../../src/engine/engine.ts";
 import { EngineError } from "../../../src/errors.ts";

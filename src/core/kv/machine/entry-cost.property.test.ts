@@ -1,6 +1,6 @@
 /**
- * Searches all features for entries whose cost is far above their size (decision 203). It derives the commands from their
- * declarations, so it covers a new one by itself. queues/test/cost-fuzzer.ts covers queues and their transactions.
+ * Searches all features for entries whose cost is far above their size. It derives the commands from their declarations, so it
+ * covers a new one by itself. queues/test/cost-fuzzer.ts covers queues and their transactions.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";

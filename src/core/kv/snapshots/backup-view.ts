@@ -1,6 +1,6 @@
 /**
- * Keeps evictable records out of a backup's bases (decision 183). The result equals the state that a replay of the backup's
- * entries reaches (backup/upload/backup-entries.ts), which is how a backup is verified.
+ * Keeps evictable records out of a backup's bases. The result equals the state that a replay of the backup's entries reaches
+ * (backup/upload/backup-entries.ts), which is how a backup is verified.
  */
 import { isEvictableOp } from "../commands/command-table.ts";
 import type { SnapshotView } from "../state/snapshot-view.ts";

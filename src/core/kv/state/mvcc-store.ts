@@ -40,8 +40,8 @@ export class MvccStore {
   readonly machineManifests: SuffixIndex;
   readonly unversioned: UnversionedStore;
   /**
-   * The records that may be lost: those of caches (decision 183). They count toward no quota and are in no backup, so nothing
-   * else in the state may depend on them. Of this store's scalars, only the sequence is used.
+   * The records that may be lost: those of caches. They count toward no quota and are in no backup, so nothing else in the state
+   * may depend on them. Of this store's scalars, only the sequence is used.
    */
   readonly evictable: UnversionedStore;
   readonly budget: SpaceBudget;
@@ -90,7 +90,7 @@ export class MvccStore {
     return Math.floor(clockMs) + this.unversioned.windowOffsetMs;
   }
 
-  /** Applies a time mark. The first after a restore advances the window clock as far as the wall clock (decision 157). */
+  /** Applies a time mark. The first after a restore advances the window clock as far as the wall clock. */
   markTime(wallMs: number, clockMs: number, revision: number): void {
     const { unversioned, times } = this;
     if (unversioned.hasStaleClocks && times.offsetMs !== undefined)

@@ -1,5 +1,5 @@
 /**
- * The wall-clock timestamps of revisions (decision 83).
+ * The wall-clock timestamps of revisions.
  *
  * A time mark in the log sets the offset between the lease clock and the wall clock. A revision's
  * timestamp is its entry's lease clock reading plus that offset, or the previous timestamp if that is

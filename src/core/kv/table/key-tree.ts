@@ -11,6 +11,8 @@
  *
  * Empty nodes are removed. A node that is less than a quarter full is merged with a neighbor if the
  * result is at most three-quarters full.
+ *
+ * A second tree of only the live keys would double the cost of creating a key, and serve no read that overlaps a write.
  */
 import { assert } from "../../assert.ts";
 import { KEY_BYTES, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS_MASK } from "./layout.ts";

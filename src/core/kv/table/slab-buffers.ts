@@ -1,6 +1,6 @@
 /**
  * Allocates the shared buffers of slabs. Page faults take an eighth of the time of loading a state, so a node that is waiting for
- * its disk thread to recover the log takes them in advance (decision 188).
+ * its disk thread to recover the log takes them in advance.
  */
 import { SLAB_BYTES } from "./layout.ts";
 

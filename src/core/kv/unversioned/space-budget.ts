@@ -1,5 +1,5 @@
 /**
- * Divides the storage quota among the kinds of records (decision 185). Every member computes the same, from the leader's quota.
+ * Divides the storage quota among the kinds of records. Every member computes the same, from the leader's quota.
  *
  * Records leave the last eighth of the quota free for keys. Each kind of record has a minimum, which neither keys nor other kinds
  * can take. Any kind may use what is left, the *pool*. Evictable kinds only borrow it, up to three quarters together, so
@@ -15,7 +15,10 @@ export const RECORDS_QUOTA_SHARE: number = 7 / 8;
 const EVICTABLE_POOL_SHARE = 1 / 4;
 /** The part of the space available to a user that all of that user's prefixes may take together. Replicated. */
 const USER_SHARE = 3 / 4;
-/** Free space is rationed once it is less than this fraction of the total. Replicated. */
+/**
+ * Free space is rationed once it is less than this fraction of the total. The nth flooded prefix then gets about 1/n^2 of the
+ * space instead of 1/2^n. Replicated.
+ */
 const SCARCE_FRACTION = 1 / 3;
 /** A kind's total counts only up to this fraction of the quota there, or rationing would waste much of the pool. Replicated. */
 const RATIONED_QUOTA_SHARE = 1 / 8;
@@ -148,7 +151,7 @@ export class SpaceBudget {
     return this.spareBytes(kind, unusedPoolBytes) + (unusedPoolBytes > 0 ? this.#borrowedBytes() : 0);
   }
 
-  /** Returns the part of freeBytes() that is available to one prefix of this user (decision 157). */
+  /** Returns the part of freeBytes() that is available to one prefix of this user. */
   availableBytes(kind: SpaceKind, userHash: number): number {
     const freeBytes = this.#rationedBytes(kind);
     if (userHash === 0) return freeBytes;

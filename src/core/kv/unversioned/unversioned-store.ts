@@ -1,5 +1,5 @@
 /**
- * The replicated state that has no history: jobs, rate-limit counters and web sessions (decision 139). It creates no revision.
+ * The replicated state that has no history: jobs, rate-limit counters and web sessions. It creates no revision.
  *
  * The records are stored in a second table, in which a private *sequence* takes the place of the revision. It advances
  * with every write, and everything before it is compacted unless it is pinned. Snapshots and the record store therefore

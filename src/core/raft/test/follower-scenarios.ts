@@ -1,6 +1,6 @@
 /**
- * Scripted scenarios for a follower that is a quorum with its leader: its request confirms its read (decision
- * 161), and it commits by itself (decision 162). follower-commit.test.ts runs them against the shipped code,
+ * Scripted scenarios for a follower that is a quorum with its leader: its request confirms its read, and it commits by
+ * itself. follower-commit.test.ts runs them against the shipped code,
  * and raft.mutants.property.test.ts against mutants.
  */
 import assert from "node:assert/strict";

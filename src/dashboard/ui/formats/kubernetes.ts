@@ -1,6 +1,9 @@
 /**
  * Decodes the built-in objects of Kubernetes, which are stored as "k8s\0" and a protobuf envelope, into the form that
  * its API returns as JSON. Fields that the schema lacks appear under their numbers.
+ *
+ * It uses a generated table of field numbers. Protobuf libraries generate code at run time or ship it for every message, and do
+ * not know which fields Kubernetes inlines in JSON.
  */
 import { mapKey } from "../../../core/bytes.ts";
 import { NESTING_MAX } from "../limits.ts";

@@ -1,5 +1,5 @@
 /**
- * Orders and paces the calls of one of BullMQ's objects, as its connection to Redis would (decision 208).
+ * Orders and paces the calls of one of BullMQ's objects, as its connection to Redis would.
  *
  * Calls start in the order in which they were made. A client applies its commands in the order in which they were sent, so plain
  * writes need not wait for each other, and share a commit. Anything else waits for the running calls that could change its

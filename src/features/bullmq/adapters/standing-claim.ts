@@ -1,4 +1,4 @@
-/** A worker's side of a standing claim (decision 204). It ends when BullMQ takes its job, or else is withdrawn. */
+/** A worker's side of a standing claim. It ends when BullMQ takes its job, or else is withdrawn. */
 import type { Timer } from "../../../host/time/clock.ts";
 import { STANDING_CLAIM_MS } from "../../queues/limits.ts";
 import type { FoundJob } from "../../queues/state/reads/queue-lookups.ts";

@@ -1,6 +1,6 @@
 /**
  * Keeps one of BullMQ's workers registered under a lease. The end of its process revokes the lease, so its jobs then move at
- * once. If the lease expires instead, each job stays with the worker for as long as its lock lasts (decision 205).
+ * once. If the lease expires instead, each job stays with the worker for as long as its lock lasts.
  */
 import type { Lease } from "../../../client/lease.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";

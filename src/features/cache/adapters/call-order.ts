@@ -1,5 +1,5 @@
 /**
- * Orders and paces the calls of a Keyv store, as a connection to Redis does (decision 220).
+ * Orders and paces the calls of a Keyv store, as a connection to Redis does.
  *
  * A cache keeps its client's writes in order, and makes a read wait for earlier writes. But a read that has to wait can see a
  * later write, as in `Promise.all([get(key), delete(key)])`. So from such a read on, the reads and the writes of

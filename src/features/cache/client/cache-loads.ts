@@ -1,6 +1,6 @@
 /**
- * Implements getOrLoad() (decision 184). A client runs one *flight* per key, and the flights of all clients compete for the key's
- * claim. Any write to the key ends the claim, and only a claim's holder can store its value:
+ * Implements getOrLoad(). A client runs one *flight* per key, and the flights of all clients compete for the key's claim. Any
+ * write to the key ends the claim, and only a claim's holder can store its value:
  *
  *   1. A claims the key, and reads the old row from the database.
  *   2. B updates the row, and deletes the key, which ends A's claim.

@@ -1,6 +1,5 @@
 /**
- * Stores the entries of all caches, and evicts them (decision 183). Reads do not reach the log, so clients report which entries
- * they have read.
+ * Stores the entries of all caches, and evicts them. Reads do not reach the log, so clients report which entries they have read.
  */
 import { assert } from "../../../core/assert.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";

@@ -1,7 +1,7 @@
 /**
- * Decides which entry is evicted next (decisions 183 and 220). Each cache orders its own entries by LRU. The cache that loses
- * one is the largest, of the user who holds the most, among the writer's and a sample of the others. So a flood displaces nothing
- * from a user who holds less, nor from a smaller cache of the same user.
+ * Decides which entry is evicted next. Each cache orders its own entries by LRU. The cache that loses one is the largest, of the
+ * user who holds the most, among the writer's and a sample of the others. So a flood displaces nothing from a user who holds
+ * less, nor from a smaller cache of the same user.
  */
 import type { RecordContext } from "../../../core/kv/state/feature-machine.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
@@ -10,7 +10,10 @@ import * as format from "../../../core/kv/unversioned/record-format.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import { CACHE_ENTRIES, RECENCY, TAG_RECENCY, TYPE_RECENCY } from "./cache-records.ts";
 
-/** The number of caches that one eviction compares, which bounds its work. Replicated. */
+/**
+ * The number of caches that one eviction compares, which bounds its work. Among hundreds of small caches, a sample seldom has the
+ * large one, which then gives way slowly. Replicated.
+ */
 const SAMPLED_CACHES = 8;
 /** A cache that has been unused for this long goes first, or an abandoned one would keep its share forever. Replicated. */
 const IDLE_MS = 3_600_000;

@@ -1,5 +1,5 @@
 /**
- * Connects a Socket.IO server or emitter to its channel, and finds out which servers there are (decision 165).
+ * Connects a Socket.IO server or emitter to its channel, and finds out which servers there are.
  *
  * Silence cannot tell a busy server from a dead one, but each has one subscription, which the members count. A roll call is
  * complete once that many servers have responded. It is a fetchSockets() that matches nothing.

@@ -1,5 +1,5 @@
 /**
- * Routes the messages of channels between this member's callers and its peers, without Raft (decision 143).
+ * Routes the messages of channels between this member's callers and its peers, without Raft.
  *
  * Each subscription is announced to every peer. The peer confirms it in its stream, and from then on sends the matching
  * messages. A subscriber is notified of a gap twice for one outage:
@@ -9,6 +9,8 @@
  *      a member that joins or restarts, and one that a new subscription did not wait for.
  *
  * Subscribers fetch their messages with long polls, so nothing is pushed to one that is not reading.
+ *
+ * Announcing only distinct names would save traffic, but a client that fails over could then receive a message twice.
  */
 import { singleKeyInterval, EMPTY_BYTES, type KeyInterval } from "../../../core/bytes.ts";
 import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";

@@ -1,5 +1,5 @@
 /**
- * Implements Machine, and connects its parts (decision 240):
+ * Implements Machine, and connects its parts:
  *
  *   execute() -> command-queue -> machine-log -> the store -> log-follower -> machine-replica <- query()
  *

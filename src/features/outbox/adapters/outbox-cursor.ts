@@ -1,7 +1,10 @@
 /**
- * Keeps a scan away from the dead rows at the head of the index, which vacuum cannot remove while any transaction stays open
- * (docs/decisions/175-bind-an-outbox-to-its-deployment.md). A position alone would skip a row that commits late, so a cursor
- * describes one snapshot, and the next scan first looks up the rows of the transactions that have ended since.
+ * Keeps a scan away from the dead rows at the head of the index, which vacuum cannot remove while any transaction stays open. A
+ * position alone would skip a row that commits late, so a cursor describes one snapshot, and the next scan first looks up the
+ * rows of the transactions that have ended since.
+ *
+ * Waiting for the oldest transaction would be stalled by the very one that causes the problem, and ordering by transaction ID
+ * would break the order of a group.
  */
 import type { SqlRow, SqlValue } from "../../../postgres/drivers.ts";
 

@@ -1,6 +1,6 @@
 /**
- * Says which deployment an outbox's rows belong to (docs/decisions/175-bind-an-outbox-to-its-deployment.md). Its ID is a key, so
- * it passes from a cluster to its successors with the backup.
+ * Says which deployment an outbox's rows belong to. Its ID is a key, so it passes from a cluster to its successors with the
+ * backup.
  */
 import type { Client } from "../../../client/client.ts";
 import { waitForCluster } from "../../../client/cluster/cluster-wait.ts";

@@ -1,6 +1,6 @@
 /**
- * Moves an outbox's rows into their queues (docs/decisions/167-relay-an-outbox-with-receipts.md). Only the replica that has the
- * *turn* can write, and it takes the turn with its first batch.
+ * Moves an outbox's rows into their queues. Only the replica that has the *turn* can write, and it takes the turn with its first
+ * batch.
  *
  *   1. If another replica has had the turn, read its receipts.
  *   2. Read a batch. A row that commits late is read like any other.

@@ -1,4 +1,4 @@
-/** Implements Queue. docs/decisions/139-keep-jobs-and-rate-limits-outside-the-history.md explains the design. */
+/** Implements Queue. docs/design.md explains the design. */
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { crc32 } from "../../../core/checksum.ts";
 import { inSpan } from "../../../host/telemetry/tracing.ts";

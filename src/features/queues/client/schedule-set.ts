@@ -1,6 +1,9 @@
 /**
- * Keeps a queue's declared schedules equal to the union of what its live replicas declare (decision 159). Each replica lists
- * its names under a lease, and periodically repairs any difference, so no race between replicas has a lasting effect.
+ * Keeps a queue's declared schedules equal to the union of what its live replicas declare. Each replica lists its names under a
+ * lease, and periodically repairs any difference, so no race between replicas has a lasting effect.
+ *
+ * If the last declaration simply won, an old replica that restarts during a deployment would remove the new release's schedules.
+ * A version number cannot tell that restart from a rollback.
  */
 import { warnApplication } from "../../../client/settings.ts";
 import type { BackgroundOptions } from "../../../client/background-work.ts";

@@ -1,4 +1,4 @@
-/** The commands that give a new job the past that it had in another system (decision 206). They follow its add. */
+/** The commands that give a new job the past that it had in another system. They follow its add. */
 import type { CommandDeclarations } from "../../../core/kv/declarations/command-set.ts";
 import {
   FLAG,

@@ -1,6 +1,6 @@
 /**
- * Searches for entries whose cost is far above their size (decision 203). It fills queues with jobs whose values are large, and
- * then measures what small commands and transactions write.
+ * Searches for entries whose cost is far above their size. It fills queues with jobs whose values are large, and then measures
+ * what small commands and transactions write.
  */
 import assert from "node:assert/strict";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";

@@ -1,8 +1,11 @@
 /**
- * Implements RateLimiter, and the hit counting that other libraries expect of their stores (decision 75).
+ * Implements RateLimiter, and the hit counting that other libraries expect of their stores.
  *
  * Those count denied hits too. Once a key's stored count has passed every threshold that its library acts on, a further hit
  * only reads that count, and is added to it locally. Such hits are written with the next write for their key, or in batches.
+ *
+ * Where a library's memory and Redis stores differ, we follow Redis, except where that does harm: an Express count never falls
+ * below 0, a throttler's key starts afresh when its block ends, and a permanent block stays permanent.
  */
 import type { CallOptions } from "../../../client/kv.ts";
 import type { ConsumeOptions, RateLimiter, RateLimiterOptions, RateLimitWindow } from "../api.ts";

@@ -1,10 +1,13 @@
 /**
- * Decides hits without the cluster, for a limiter with a `tolerance` (docs/decisions/164-share-a-limiters-tolerance.md).
+ * Decides hits without the cluster, for a limiter with a `tolerance`.
  *
  * With its first hit in a key's window, a client takes a *share* of that window's tolerance. It then allows hits by itself while
  * the key seems to be below `max`, and while those that the cluster has not confirmed fit into its share. A window's shares are
  * issued once and add up to less than the tolerance, so neither a partition nor a crash lets a key exceed it. Only the cluster
  * denies, and it counts a reported hit only in the window that allowed it, so no key is denied early.
+ *
+ * Shares of a whole limiter would make first hits local too, but a late report could not name its window, and each restart would
+ * add a share.
  */
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Scope } from "../../../client/scope/scope.ts";

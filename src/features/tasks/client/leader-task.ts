@@ -1,7 +1,7 @@
 /**
- * whileLeader(): a singleton for which only the Raft leader queues (decision 229). The lock supplies the fencing token, and keeps
- * the processes of one member from running it together. Each candidate's value names its member and term, so that a new leader
- * can delete the keys of earlier terms instead of waiting for their leases.
+ * whileLeader(): a singleton for which only the Raft leader queues. The lock supplies the fencing token, and keeps the processes
+ * of one member from running it together. Each candidate's value names its member and term, so that a new leader can delete the
+ * keys of earlier terms instead of waiting for their leases.
  */
 import type { StatusTracker } from "../../../client/cluster/status-tracker.ts";
 import type { KeyValue } from "../../../client/kv.ts";

@@ -1,6 +1,9 @@
 /**
  * The key in which a schedule records its last occurrence (docs/formats.md). Every write is
  * conditional on the record that the writer last saw and on lock ownership.
+ *
+ * A backup may lack the claims of runs that have started, so a record from another cluster is not trusted, unless it has this
+ * cluster's ancestor. The cluster's ID alone would not do: it changes at each scale to zero, which loses nothing.
  */
 import { assert } from "../../../core/assert.ts";
 import { EngineError } from "../../../errors.ts";

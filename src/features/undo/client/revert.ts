@@ -1,4 +1,4 @@
-/** Compares a range with its earlier state, and restores that state with new writes (decision 84). */
+/** Compares a range with its earlier state, and restores that state with new writes. */
 import type { BackupLocation, BackupTarget } from "../../../client/backup-access.ts";
 import { toInterval } from "../../../client/calls/arguments.ts";
 import type { Bytes, CallOptions, KeyRange, KeyValue, Revision } from "../../../client/kv.ts";

@@ -1,4 +1,8 @@
-/** d-engine/fastify-session: a store for @fastify/session. */
+/**
+ * d-engine/fastify-session: a store for @fastify/session.
+ *
+ * The plugin requires compareAndSet, so the stores of express-session do not work with it.
+ */
 import type { SessionStore } from "@fastify/session";
 import type { Session } from "fastify";
 import { whenOpen } from "../../../adapters/when-open.ts";

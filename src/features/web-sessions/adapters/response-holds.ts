@@ -1,6 +1,8 @@
 /**
- * Keeps a response in the process until every replica has the change to its session (decision 222). express-session sends the
- * headers before its save has finished, and a browser follows a redirect as soon as it has them.
+ * Keeps a response in the process until every replica has the change to its session. express-session sends the headers before its
+ * save has finished, and a browser follows a redirect as soon as it has them.
+ *
+ * It corks the socket, because deferring end() would change what the handler sees of its response.
  */
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";

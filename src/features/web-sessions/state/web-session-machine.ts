@@ -1,6 +1,4 @@
-/**
- * Stores the sessions of web applications (decisions 144 and 157), which are unrelated to the sessions that deduplicate writes.
- */
+/** Stores the sessions of web applications, which are unrelated to the sessions that deduplicate writes. */
 import { ByteWriter, equalBytes, mapKeyToBytes, EMPTY_BYTES } from "../../../core/bytes.ts";
 import { RECORD_NAME_BYTES_MAX } from "../../../core/limits.ts";
 import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";

@@ -1,7 +1,6 @@
 /**
- * Carries frames between two members that only dial, and therefore cannot connect to each other (decision 153). They go
- * through the leader, to which every member that serves is connected. Like any frame, they may be lost, above all when the
- * leader changes.
+ * Carries frames between two members that only dial, and therefore cannot connect to each other. They go through the leader, to
+ * which every member that serves is connected. Like any frame, they may be lost, above all when the leader changes.
  */
 import type { Configuration, MemberId } from "../../../core/raft/configuration.ts";
 import type { Raft } from "../../../core/raft/raft.ts";

@@ -1,7 +1,7 @@
 /**
- * Times how long each peer takes to acknowledge what the leader has persisted (docs/decisions/215-treat-a-slow-peer-as-dead.md).
- * A peer with a slow disk or network still responds to heartbeats, so nothing else shows that it holds up the writes. The time
- * counts from the leader's own sync, so disks that are equally slow do not count.
+ * Times how long each peer takes to acknowledge what the leader has persisted. A peer with a slow disk or network still responds
+ * to heartbeats, so nothing else shows that it holds up the writes. The time counts from the leader's own sync, so disks that are
+ * equally slow do not count.
  *
  * It times heartbeats too. A read is abandoned after an election timeout, so a longer round trip would fail all of them.
  */

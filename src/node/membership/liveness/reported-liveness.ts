@@ -1,5 +1,5 @@
 /**
- * Decides which members listMembers() and watchMembers() report as alive (decision 230). The cluster does not act on it.
+ * Decides which members listMembers() and watchMembers() report as alive. The cluster does not act on it.
  *
  * Only the leader hears from every member, so it tells the others which ones are silent. Without a leader, a member asks its
  * peers itself. Each member then applies hysteresis, so that a quick restart or an election causes no event, and a member that

@@ -1,4 +1,9 @@
-/** Imports BullMQ's queues from Redis. docs/guides/importing-jobs.md is the guide, and decision 206 explains the design. */
+/**
+ * Imports BullMQ's queues from Redis. docs/guides/importing-jobs.md is the guide.
+ *
+ * Redis is read twice, first to check and then to write, so memory holds only IDs and one page of jobs. Adding the jobs again
+ * through BullMQ would lose their IDs, attempts and due times.
+ */
 import type { Client } from "../../../../client/client.ts";
 import {
   checkCallback,

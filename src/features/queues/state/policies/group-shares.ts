@@ -1,7 +1,7 @@
 /**
- * Keeps one group from filling its queue's backlog (decision 158). The first half of the backlog, in jobs and in bytes, is
- * open to all. A job that is added beyond that is charged to its group until it finishes, and a group may be charged only as
- * much as remains free. A runaway group thus stops at three quarters, and a second one at seven eighths.
+ * Keeps one group from filling its queue's backlog. The first half of the backlog, in jobs and in bytes, is open to all. A job
+ * that is added beyond that is charged to its group until it finishes, and a group may be charged only as much as remains free. A
+ * runaway group thus stops at three quarters, and a second one at seven eighths.
  *
  *   b NAME   f64 jobs | f64 bytes. It is in no list, and exists while one of the group's jobs is charged.
  */

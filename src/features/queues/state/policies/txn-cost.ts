@@ -1,6 +1,6 @@
 /**
- * Bounds what a transaction rewrites (decision 203). It cannot stop halfway, so its operations are charged for the most that they
- * can do before the first one runs. What an operation writes from its own bytes is free, because the request's size bounds that.
+ * Bounds what a transaction rewrites. It cannot stop halfway, so its operations are charged for the most that they can do before
+ * the first one runs. What an operation writes from its own bytes is free, because the request's size bounds that.
  */
 import * as records from "../records/queue-records.ts";
 import { mapKey } from "../../../../core/bytes.ts";

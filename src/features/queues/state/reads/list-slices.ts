@@ -1,5 +1,5 @@
 /**
- * Counts and lists slices of a queue's lists, all from one state (decision 208).
+ * Counts and lists slices of a queue's lists, all from one state.
  *
  * One lookup resolves every slice into *spans*, which have the positions of their first and last jobs. It lists as many jobs as a
  * page holds, and returns the remaining spans for further lookups. Unlike offsets, positions do not shift, so those find exactly

@@ -3,6 +3,9 @@
  * A receipt has the layout of a deduplication key (deduplication-keys.ts), and expires with the throttles:
  *
  *   k 0xff LEASE TOKEN   bytes result | no bytes. Its name has the lease's 16 digits, and the token in decimal.
+ *
+ * The job's record could not serve as a receipt, because it may be gone or claimed again. Keeping the lease instead would count
+ * against the limits on leases, and list finished claims as workers.
  */
 import { EMPTY_BYTES, mapKeyToBytes, prefixEnd } from "../../../../core/bytes.ts";
 import { openRecord, recordBytes, recordKey } from "../../../../core/kv/unversioned/record-format.ts";

@@ -1,6 +1,6 @@
 /**
  * Lets a claim that has found no job stand for a moment, so that the entry which adds the next job also starts it. To every
- * observer, that is a claim which the network has delayed (decision 204). A queue keeps only its newest one.
+ * observer, that is a claim which the network has delayed. A queue keeps only its newest one.
  */
 import * as records from "../records/queue-records.ts";
 import { ByteWriter, EMPTY_BYTES, equalBytes } from "../../../../core/bytes.ts";
