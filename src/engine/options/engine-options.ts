@@ -209,8 +209,8 @@ export interface EngineOptions {
   /** Acknowledges writes without fsync, so a power failure loses acknowledged writes. For tests only. */
   readonly unsafeNoFsync?: boolean | undefined;
   /**
-   * The storage backend, which holds the member's log and state: "segments" (built in), "sqlite" (Node.js 22.13 or later), or a
-   * module whose default export opens a `RecordStore` of d-engine/storage. See docs/guides/storage.md.
+   * The storage backend, which holds the member's log and state: "segments" (built in), "sqlite", or a module whose
+   * default export opens a `RecordStore` of d-engine/storage. See docs/guides/storage.md.
    *
    * If the directory uses another backend, opening first moves its data, which needs disk space for a second copy. If omitted,
    * the directory keeps its backend, and a new one gets "segments". A module's `options` must be JSON, and are stored on disk.

@@ -4,32 +4,16 @@
  */
 // oxlint-disable-next-line no-restricted-imports -- SQLite writes these files itself, and not through a FileSystem
 import { existsSync, statSync } from "node:fs";
+import type { DatabaseSync, StatementSync } from "node:sqlite";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { FileError, withOpenFile } from "../../host/files/file-system.ts";
 import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "../records/record-store.ts";
 
-/** The part of `node:sqlite` that is used here. The types of Node.js 20 lack the module. */
-interface SqliteModule {
-  readonly DatabaseSync: new (path: string) => Database;
-}
-
-interface Database {
-  exec(sql: string): void;
-  prepare(sql: string): Statement;
-  close(): void;
-}
-
-interface Statement {
-  run(...parameters: Uint8Array[]): unknown;
-  get(...parameters: Uint8Array[]): object | undefined;
-  iterate(...parameters: Uint8Array[]): Iterable<object>;
-}
-
 /** The statements that change one record, and STATEMENT_RECORDS of them. */
 interface Change {
-  readonly one: Statement;
-  readonly many: Statement;
+  readonly one: StatementSync;
+  readonly many: StatementSync;
 }
 
 type Row = { readonly key: Uint8Array; readonly value: Uint8Array };
@@ -66,35 +50,31 @@ const SQLITE_NOTADB = 26;
 /** The WAL's index could not grow, which is how a full disk shows there. */
 const SQLITE_IOERR_SHMSIZE = 4874;
 
-/** Throws INVALID_ARGUMENT on a runtime without `node:sqlite`. */
-export function loadSqlite(): SqliteModule {
-  const sqlite = process.getBuiltinModule("node:sqlite") as SqliteModule | undefined;
-  if (sqlite !== undefined) return sqlite;
-  const runtime = process.versions["bun"] === undefined ? `Node.js ${process.versions.node}` : "Bun";
-  throw invalidArgument(
-    "recordStore",
-    `"sqlite" needs node:sqlite, which ${runtime} does not provide; use Node.js 22.13 or later`,
-  );
+/** Throws INVALID_ARGUMENT if Node.js runs with --no-experimental-sqlite, or was built without SQLite. */
+export function loadSqlite(): { readonly DatabaseSync: typeof DatabaseSync } {
+  const sqlite = process.getBuiltinModule("node:sqlite");
+  if (sqlite === undefined) throw invalidArgument("recordStore", '"sqlite" needs node:sqlite, which is disabled in this runtime');
+  return sqlite;
 }
 
 /**
  * Opens or creates the store that `recordStore: "sqlite"` uses, in the file `records.sqlite` of a directory. Call it to build
- * your own store on SQLite, for example one that encrypts values. Rejects with INVALID_ARGUMENT before Node.js 22.13.
+ * your own store on SQLite, for example one that encrypts values.
  */
 export function openSqliteRecordStore(path: string): Promise<RecordStore> {
   return openSqliteStore(path, { sync: true });
 }
 
 export async function openSqliteStore(path: string, { sync }: { readonly sync: boolean }): Promise<RecordStore> {
-  const { DatabaseSync } = loadSqlite();
+  const sqlite = loadSqlite();
   const fileSystem = createNodeFileSystem({ sync });
   const file = `${path}/${DATABASE_NAME}`;
   fileSystem.makeDirectory(path);
   // This gives the file the owner and mode of the engine's other files, which SQLite then copies to its journal.
   if (!fileSystem.exists(file)) withOpenFile(fileSystem, file, "create", () => {});
-  let database: Database | undefined;
+  let database: DatabaseSync | undefined;
   try {
-    database = new DatabaseSync(file);
+    database = new sqlite.DatabaseSync(file);
     prepareDatabase(database, sync);
     return new SqliteStore(database, file);
   } catch (error) {
@@ -103,7 +83,7 @@ export async function openSqliteStore(path: string, { sync }: { readonly sync: b
   }
 }
 
-function prepareDatabase(database: Database, sync: boolean): void {
+function prepareDatabase(database: DatabaseSync, sync: boolean): void {
   database.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}; PRAGMA synchronous = ${sync ? "FULL" : "OFF"}; PRAGMA fullfsync = ON`);
   // A statement's undo journal would otherwise go to /tmp, which may be full, or read-only as in a hardened container.
   database.exec("PRAGMA temp_store = MEMORY");
@@ -128,11 +108,11 @@ function unlessFull(run: () => void): void {
 }
 
 class SqliteStore implements RecordStore {
-  readonly #database: Database;
+  readonly #database: DatabaseSync;
   readonly #file: string;
   /** The database's file, and its WAL unless a tool has changed the journal mode. */
   readonly #openFiles: readonly string[];
-  readonly #statements: Readonly<Record<"get" | "range" | "begin" | "commit", Statement>>;
+  readonly #statements: Readonly<Record<"get" | "range" | "begin" | "commit", StatementSync>>;
   readonly #put: Change;
   readonly #delete: Change;
   /** A transaction spans iterations of the event loop, so later calls wait for it. */
@@ -141,14 +121,13 @@ class SqliteStore implements RecordStore {
   #measuredAt = Number.NEGATIVE_INFINITY;
   #isClosed = false;
 
-  constructor(database: Database, file: string) {
+  constructor(database: DatabaseSync, file: string) {
     this.#database = database;
     this.#file = file;
     this.#openFiles = [file, `${file}-wal`].filter((path) => existsSync(path));
-    // Some versions of Node.js bind an empty array as NULL.
     this.#statements = {
       get: database.prepare("SELECT value FROM records WHERE key = ?"),
-      range: database.prepare("SELECT key, value FROM records WHERE key >= ifnull(?, x'') AND key < ? ORDER BY key"),
+      range: database.prepare("SELECT key, value FROM records WHERE key >= ? AND key < ? ORDER BY key"),
       begin: database.prepare("BEGIN IMMEDIATE"),
       commit: database.prepare("COMMIT"),
     };
@@ -158,7 +137,7 @@ class SqliteStore implements RecordStore {
     });
     const toInsert = (rows: string): string =>
       `INSERT INTO records VALUES ${rows} ON CONFLICT DO UPDATE SET value = excluded.value`;
-    this.#put = prepareChange(toInsert, "(?, ifnull(?, x''))");
+    this.#put = prepareChange(toInsert, "(?, ?)");
     this.#delete = prepareChange((rows) => `DELETE FROM records WHERE key IN (${rows})`, "?");
   }
 
