@@ -7,13 +7,7 @@ export function abortableSleep(ms: number, signal: AbortSignal): Promise<void> {
   return sleep(ms, undefined, { signal }).catch(() => {});
 }
 
-/**
- * Returns a signal that aborts with `signal`, or after `timeoutMs`. `AbortSignal.timeout()` cannot
- * be used here: `AbortSignal.any()` of Node.js 20 holds it weakly, so a garbage collection cancels it.
- */
+/** Returns a signal that aborts with `signal`, or after `timeoutMs`. */
 export function withTimeoutSignal(signal: AbortSignal, timeoutMs: number): AbortSignal {
-  const controller = new AbortController();
-  const expire = (): void => controller.abort(new DOMException("The operation was aborted due to timeout", "TimeoutError"));
-  setTimeout(expire, Math.min(Math.ceil(timeoutMs), TIMER_MS_MAX)).unref();
-  return AbortSignal.any([signal, controller.signal]);
+  return AbortSignal.any([signal, AbortSignal.timeout(Math.min(Math.ceil(timeoutMs), TIMER_MS_MAX))]);
 }

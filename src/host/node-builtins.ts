@@ -59,7 +59,4 @@ export const createHttpsAgent = (options: https.AgentOptions): https.Agent =>
 const loadZlib = (): typeof zlib => process.getBuiltinModule("node:zlib");
 export const deflateRawSync: typeof zlib.deflateRawSync = lazy(() => loadZlib().deflateRawSync);
 export const inflateRawSync: typeof zlib.inflateRawSync = lazy(() => loadZlib().inflateRawSync);
-
-const crc32: typeof zlib.crc32 = lazy(() => loadZlib().crc32);
-/** Node.js 20 and 22 return 0 instead of `crc` for an empty view that has no memory behind it. */
-export const zlibCrc32 = (bytes: Uint8Array, crc = 0): number => (bytes.byteLength === 0 ? crc : crc32(bytes, crc));
+export const zlibCrc32: (bytes: Uint8Array, crc?: number) => number = lazy(() => loadZlib().crc32);

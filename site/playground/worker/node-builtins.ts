@@ -72,7 +72,8 @@ const MODULES: Record<string, Record<string, unknown>> = {
   },
   "node:v8": { getHeapStatistics: () => ({ heap_size_limit: MEMORY_BYTES }) },
   "node:vm": {
-    runInThisContext: () => Object.assign(Object.create(null) as object, { setTimeout, clearTimeout, queueMicrotask }),
+    runInThisContext: () =>
+      Object.assign(Object.create(null) as object, { setTimeout, clearTimeout, setImmediate, queueMicrotask }),
   },
   "node:zlib": { crc32 },
 };

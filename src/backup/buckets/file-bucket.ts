@@ -105,7 +105,7 @@ async function publish(temporary: string, path: string): Promise<boolean> {
   return true;
 }
 
-/** Durably creates a directory and its ancestors. Node.js's `recursive` option retries for as long as it gets ENOENT. */
+/** Durably creates a directory and its ancestors. */
 async function makeDirectory(path: string): Promise<void> {
   if ((await unlessMissing(stat(path))) !== undefined) return;
   const parent = dirname(path);

@@ -1,7 +1,6 @@
 /**
- * Multiplexes abort listeners for signals shared by many calls. Node.js warns when a signal has
- * more than ten listeners, and an engine must not print anything, so each signal gets a single shared
- * listener.
+ * Multiplexes abort listeners for signals shared by many calls. addEventListener() scans all of a signal's listeners, which
+ * takes quadratic time for a burst of calls, so each signal gets a single shared listener.
  */
 
 const listenersBySignal: WeakMap<AbortSignal, Set<() => void>> = new WeakMap();

@@ -132,10 +132,7 @@ class NodeFileHandle implements FileHandle {
   }
 }
 
-/**
- * Returns the directories that were missing, deepest first. Creates them one at a time, because Node.js's
- * `recursive` option never returns for some paths on some systems.
- */
+/** Returns the directories that were missing, deepest first. Creates them one at a time, so that each gets the right owner. */
 function createDirectories(target: string): readonly string[] {
   const missing: string[] = [];
   for (let ancestor = target; !existsSync(ancestor); ancestor = dirname(ancestor)) {

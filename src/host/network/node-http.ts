@@ -1,7 +1,4 @@
-/**
- * Node's HTTP module. An `import` of it would evaluate its lazy `WebSocket` export, which on
- * Node.js 22 and later loads the whole fetch() implementation.
- */
+/** Node's HTTP module. An `import` of it would evaluate its lazy `WebSocket` export, which loads all of fetch(). */
 import type * as http from "node:http";
 
 export const nodeHttp: typeof http = process.getBuiltinModule("node:http");

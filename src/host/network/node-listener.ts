@@ -124,15 +124,9 @@ function listen(server: Server, options: ListenOptions & SharingOptions): Promis
   });
 }
 
-/**
- * Returns whether Node.js is running with --permission but without the network permission, which
- * was added in version 25.
- */
+/** Returns whether Node.js is running with --permission but without --allow-net. */
 function isNetworkDenied(): boolean {
-  return (
-    (process.permission as typeof process.permission | undefined)?.has("net") === false &&
-    process.allowedNodeEnvironmentFlags.has("--allow-net")
-  );
+  return (process.permission as typeof process.permission | undefined)?.has("net") === false;
 }
 
 /**

@@ -1,4 +1,7 @@
-/** Sends HTTP requests through the proxy that HTTPS_PROXY, HTTP_PROXY and NO_PROXY select. */
+/**
+ * Sends HTTP requests through the proxy that HTTPS_PROXY, HTTP_PROXY and NO_PROXY select. An agent's `proxyEnv` would not do:
+ * it cannot abort a pending CONNECT, ignores `ca` for the proxy, and matches no CIDR ranges or subdomains of a plain name.
+ */
 import { once } from "node:events";
 import type { ClientRequest, IncomingMessage, OutgoingHttpHeaders } from "node:http";
 import type { RequestOptions } from "node:https";

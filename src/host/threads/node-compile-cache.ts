@@ -1,15 +1,10 @@
 /**
  * Extends Node's compile cache to the engine's threads, if the CLI or the application has enabled it.
- * Node keeps one cache per thread, and enables it in a worker only through the environment.
+ * Node keeps one cache per thread, and enables it in a worker only through the environment. Deno has no such cache.
  */
+import type * as module from "node:module";
 
-/** Missing from Node.js 20 and its type declarations. */
-interface CompileCache {
-  getCompileCacheDir?(): string | undefined;
-  flushCompileCache?(): void;
-}
-
-const compileCache = (): CompileCache => process.getBuiltinModule("node:module") as CompileCache;
+const compileCache = (): Partial<typeof module> => process.getBuiltinModule("node:module");
 
 /** Returns the variables that make a new thread use this thread's cache. */
 export function compileCacheEnvironment(): Record<string, string> {

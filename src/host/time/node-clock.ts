@@ -31,8 +31,7 @@ export function createNodeClock(): Clock {
     wallNow: realTime.wallNow,
     // Only Linux reports uptime with subsecond precision and including time spent suspended.
     ...(process.platform === "linux" ? { elapsedNow: () => suspended.elapsedMs() } : {}),
-    // A runtime without this measure counts as idle.
-    busyMs: () => (performance as Partial<typeof performance>).eventLoopUtilization?.().active ?? 0,
+    busyMs: () => performance.eventLoopUtilization().active,
     setTimer: (delayMs, callback) => new NodeTimer(delayMs, callback),
     defer: (callback) => {
       realTime.setImmediate(callback);

@@ -2,7 +2,6 @@
  * The runtime's own timers and clocks. An application's tests may replace the globals with fakes, but the node's thread and the
  * peers go on in real time, so a client must too.
  */
-import { setImmediate } from "node:timers";
 import { runInThisContext } from "node:vm";
 import { bestEffort } from "../best-effort.ts";
 import { RUNTIME } from "../node-runtime.ts";
@@ -28,8 +27,7 @@ export const realTime: {
 } = {
   setTimeout: unfaked(root, "setTimeout").bind(root),
   clearTimeout: unfaked(root, "clearTimeout").bind(root),
-  // Deno may have it only in node:timers.
-  setImmediate: unfaked(root, "setImmediate") ?? setImmediate,
+  setImmediate: unfaked(root, "setImmediate"),
   queueMicrotask: unfaked(root, "queueMicrotask").bind(root),
   hrtime: unfaked(root.process ?? process, "hrtime"),
   wallNow: () => RealDate.now(),

@@ -182,6 +182,7 @@ function parseCron(expression: string): LocalTimes {
   }
 }
 
+/** Temporal would reject names that Intl accepts and stored schedules may have, such as "PST" and "SystemV/EST5EDT". */
 function createOffsetLookup(timeZone: string): OffsetAt {
   const format = bestEffort(() => new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" }));
   if (format === undefined)

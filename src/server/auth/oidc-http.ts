@@ -1,7 +1,4 @@
-/**
- * Fetches the JSON documents of an OpenID Connect issuer. It uses node:http rather than fetch(),
- * which takes neither a CA nor, before Node.js 24, a proxy.
- */
+/** Fetches the JSON documents of an OpenID Connect issuer. It uses node:http, because fetch() takes neither a CA nor a proxy. */
 import { once } from "node:events";
 import type { ClientRequest, IncomingMessage } from "node:http";
 import type { Socket } from "node:net";

@@ -234,7 +234,7 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 
   /**
-   * Clients of etcd's gateway parse each HTTP chunk as one message. Unless the socket is already corked, Node.js 24.24
+   * Clients of etcd's gateway parse each HTTP chunk as one message. Unless the socket is already corked, Node.js
    * corks the response instead, and joins all writes of a tick into one chunk.
    */
   #corkSocket(): void {

@@ -64,10 +64,6 @@ export function sizeClassUnits(sizeClass: number): number {
   return ((((sizeClass - 16) & 7) + 9) << ((sizeClass - 16) >> 3)) << 1;
 }
 
-/** The types of ES2023 lack resizable buffers, which Node.js 20 has. */
-const ResizableBuffer = ArrayBuffer as new (bytes: number, options: { maxByteLength: number }) => ArrayBuffer;
-type ResizableBuffer = ArrayBuffer & { resize(bytes: number): void };
-
 export class SlabAllocator {
   /**
    * Buffers by slab number, empty if there is none. A slot's first word is at (ref &
@@ -187,7 +183,7 @@ export class SlabAllocator {
   /** Returns temporary slabs to the operating system at once, which neither a collection nor free() would do. */
   dispose(): void {
     assert(this.#onGrowth === undefined, "other threads may be reading shared slabs");
-    for (const { buffer, length } of this.bytes) if (length > 0) (buffer as ResizableBuffer).resize(0);
+    for (const { buffer, length } of this.bytes) if (length > 0) (buffer as ArrayBuffer).resize(0);
     // Any further use now throws.
     for (const views of [this.words, this.bytes, this.views]) views.length = 0;
     this.memoryBytes = 0;
@@ -257,7 +253,7 @@ export class SlabAllocator {
     const slab = this.#freeSlabNumbers.pop() ?? this.words.length;
     assert(slab < this.#maxSlabs, "the table's address space must not be exhausted");
     const shared = this.#onGrowth === undefined ? undefined : createSlabBuffer(bytes);
-    const buffer = shared ?? new ResizableBuffer(bytes, { maxByteLength: bytes });
+    const buffer = shared ?? new ArrayBuffer(bytes, { maxByteLength: bytes });
     this.words[slab] = new Uint32Array(buffer, 0, bytes / 4);
     this.bytes[slab] = new Uint8Array(buffer, 0, bytes);
     this.views[slab] = new DataView(buffer, 0, bytes);
