@@ -197,7 +197,7 @@ export class Timeline {
     let merged: Upload | undefined;
     for (const increment of [...this.#increments.values()].sort(byCoverage)) {
       if (merged !== undefined && replaces(merged, increment)) {
-        if (replaced.get(merged)?.push(increment) === undefined) replaced.set(merged, [increment]);
+        replaced.getOrInsert(merged, []).push(increment);
       } else if (increment.kind === "merged" && isComplete(increment)) merged = increment;
     }
     return replaced;

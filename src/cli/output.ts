@@ -21,7 +21,7 @@ export const escapeControlChars = (text: string): string =>
   );
 
 /** Formats bytes for JSON: a string for text, and { base64 } for anything else. */
-export const jsonBytes = (bytes: Uint8Array): unknown => decodeText(bytes) ?? { base64: Buffer.from(bytes).toString("base64") };
+export const jsonBytes = (bytes: Uint8Array): unknown => decodeText(bytes) ?? { base64: bytes.toBase64() };
 
 /** Formats a key that may already be text for JSON. */
 export const jsonKey = (key: string | Uint8Array): unknown => (typeof key === "string" ? key : jsonBytes(key));

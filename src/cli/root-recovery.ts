@@ -70,29 +70,25 @@ export async function withdrawRecoveryRequest(directory: string): Promise<boolea
 export async function consumeRecoveryRequest(directory: string): Promise<RecoveryRequest | undefined> {
   // Without O_NONBLOCK, a FIFO at this path would block a thread pool thread forever.
   const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
-  const handle = await unlessMissing(open(path.join(directory, REQUEST_FILE), flags)).catch(async (error: unknown) => {
+  await using handle = await unlessMissing(open(path.join(directory, REQUEST_FILE), flags)).catch(async (error: unknown) => {
     await withdrawRecoveryRequest(directory);
     throw error;
   });
   if (handle === undefined) return undefined;
-  try {
-    const stats = await handle.stat();
-    if (!(await withdrawRecoveryRequest(directory))) return undefined;
-    if (!stats.isFile() || stats.nlink !== 1 || stats.size > RECOVERY_REQUEST_BYTES_MAX)
-      throw new Error("request is not a small regular file");
-    // Windows has no POSIX owners or modes, so only the directory's permissions apply there.
-    const ownUid = process.geteuid?.();
-    if (ownUid !== undefined && stats.uid !== ownUid)
-      throw new Error(`request file is owned by uid ${stats.uid}, not by the server's user`);
-    if (ownUid !== undefined && (stats.mode & 0o077) !== 0) throw new Error("request file is accessible to group or others");
-    if (Math.abs(Date.now() - stats.mtimeMs) > RECOVERY_REQUEST_AGE_MS_MAX)
-      throw new Error("request file is more than an hour old");
-    const { hash, id } = parsedFields(parseAsciiJson(await handle.readFile()));
-    if (!isPasswordHash(hash)) throw new Error("request contains no password hash");
-    return { hash, id: typeof id === "string" ? id : undefined };
-  } finally {
-    await handle.close();
-  }
+  const stats = await handle.stat();
+  if (!(await withdrawRecoveryRequest(directory))) return undefined;
+  if (!stats.isFile() || stats.nlink !== 1 || stats.size > RECOVERY_REQUEST_BYTES_MAX)
+    throw new Error("request is not a small regular file");
+  // Windows has no POSIX owners or modes, so only the directory's permissions apply there.
+  const ownUid = process.geteuid?.();
+  if (ownUid !== undefined && stats.uid !== ownUid)
+    throw new Error(`request file is owned by uid ${stats.uid}, not by the server's user`);
+  if (ownUid !== undefined && (stats.mode & 0o077) !== 0) throw new Error("request file is accessible to group or others");
+  if (Math.abs(Date.now() - stats.mtimeMs) > RECOVERY_REQUEST_AGE_MS_MAX)
+    throw new Error("request file is more than an hour old");
+  const { hash, id } = parsedFields(parseAsciiJson(await handle.readFile()));
+  if (!isPasswordHash(hash)) throw new Error("request contains no password hash");
+  return { hash, id: typeof id === "string" ? id : undefined };
 }
 
 /** `problem` is undefined if root's password was changed. */

@@ -8,13 +8,13 @@ import { describeValue } from "./validation.ts";
 
 /** `kind` names the order that the position belongs to. The result is safe in a URL and on a command line. */
 export function encodeCursor(kind: string, position: Uint8Array): string {
-  return `${kind}.${Buffer.from(position).toString("hex")}`;
+  return `${kind}.${position.toHex()}`;
 }
 
 export function decodeCursor(kind: string, cursor: string): Uint8Array {
   const hex = typeof cursor === "string" && cursor.startsWith(`${kind}.`) ? cursor.slice(kind.length + 1) : "";
   if (hex.length > 2 * KEY_BYTES_MAX || hex.length % 2 !== 0 || !/^[\da-f]+$/.test(hex)) throw invalidCursor(cursor);
-  return new Uint8Array(Buffer.from(hex, "hex"));
+  return Uint8Array.fromHex(hex);
 }
 
 export function invalidCursor(cursor: string): EngineError {

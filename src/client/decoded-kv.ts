@@ -44,7 +44,7 @@ export interface KeyValueParts extends Omit<KeyMeta, "key" | "keyBytes"> {
 export function formatBytesField(name: "key" | "value", bytes: Uint8Array | string): Record<string, string> {
   const text = typeof bytes === "string" ? bytes : decodeText(bytes);
   if (text !== undefined) return { [name]: text };
-  return { [`${name}Base64`]: Buffer.from(bytes as Uint8Array).toString("base64") };
+  return { [`${name}Base64`]: (bytes as Uint8Array).toBase64() };
 }
 
 function formatWithMeta(kv: Omit<KeyMeta, "key" | "keyBytes">, bytes: Record<string, string>): Record<string, unknown> {

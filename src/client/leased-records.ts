@@ -59,8 +59,7 @@ export class LeasedRecords<Item> {
     this.#prefix = prefix;
     this.#source = source;
     this.#stem = mapKey(prefix);
-    this.#pending = pendingByClient.get(calls.context) ?? new Map();
-    pendingByClient.set(calls.context, this.#pending);
+    this.#pending = pendingByClient.getOrInsertComputed(calls.context, () => new Map());
   }
 
   /**

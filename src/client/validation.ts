@@ -154,7 +154,7 @@ export function checkCallback(callback: unknown, argument: string): void {
 }
 
 export function checkName(name: string, argument: string, maxLength: number = NAME_LENGTH_MAX): void {
-  const isValid = typeof name === "string" && name !== "" && name.length <= maxLength && !/\p{Surrogate}/u.test(name);
+  const isValid = typeof name === "string" && name !== "" && name.length <= maxLength && name.isWellFormed();
   if (!isValid) throw invalidArgument(argument, `must be a string of 1 to ${maxLength} characters, got ${describeValue(name)}`);
 }
 

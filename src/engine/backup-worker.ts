@@ -53,8 +53,7 @@ class BackupWorker {
   #isForwarding = false;
   #onPong: (() => void) | undefined;
   /** One response settles all requests, so a callback that never returns does not hold up later ones. */
-  #credentials: Promise<S3Credentials> | undefined;
-  #pending: { resolve(value: S3Credentials): void; reject(error: EngineError): void } | undefined;
+  #credentials: PromiseWithResolvers<S3Credentials> | undefined;
   #lastCredentials: S3Credentials | undefined;
 
   constructor(parent: MessagePort) {
@@ -97,7 +96,7 @@ class BackupWorker {
   async #loadCredentials(): Promise<S3Credentials> {
     const isOverdue = this.#credentials !== undefined;
     this.#post({ kind: "getCredentials" });
-    const loading = (this.#credentials ??= new Promise((resolve, reject) => (this.#pending = { resolve, reject })));
+    const loading = (this.#credentials ??= Promise.withResolvers()).promise;
     if (this.#lastCredentials === undefined) return await loading;
     return (await raceTimer(this.#clock, isOverdue ? 0 : CREDENTIALS_WAIT_MS, loading)) ?? this.#lastCredentials;
   }
@@ -114,12 +113,14 @@ class BackupWorker {
       case "exit":
         return void this.#finishAtExit(node, message).then((warning) => message.port.postMessage(warning, []));
       case "credentials":
+        this.#credentials?.resolve(message.credentials);
         this.#credentials = undefined;
         this.#lastCredentials = message.credentials;
-        return this.#pending?.resolve(message.credentials);
+        return;
       case "noCredentials":
+        this.#credentials?.reject(fromWire(message.error));
         this.#credentials = undefined;
-        return this.#pending?.reject(fromWire(message.error));
+        return;
     }
   }
 

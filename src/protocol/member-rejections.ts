@@ -17,7 +17,7 @@ export type MemberRejection = keyof typeof MEMBER_REJECTIONS;
 /** Returns the name of the rejection whose text matches `reason`, if any. */
 export function classifyMemberRejection(reason: string): MemberRejection | undefined {
   return (Object.keys(MEMBER_REJECTIONS) as MemberRejection[]).find((name) => {
-    const template = MEMBER_REJECTIONS[name]("\0", "\0").replaceAll(/[$()*+.?[\\\]^{|}]/g, "\\$&");
-    return new RegExp(`^${template.replaceAll("\0", ".*")}$`, "s").test(reason);
+    const literals = MEMBER_REJECTIONS[name]("\0", "\0").split("\0");
+    return new RegExp(`^${literals.map((literal) => RegExp.escape(literal)).join(".*")}$`, "s").test(reason);
   });
 }

@@ -82,8 +82,7 @@ const REGISTRY = Symbol.for("d-engine.localEngines");
 /** `directory` must be a real path. Call `release` once, when the engine has closed or has failed to open. */
 function acquireLocalEngines(directory: string): { readonly local: LocalEngines; release(): void } {
   const registry = ((globalThis as { [REGISTRY]?: Map<string, LocalEngines> })[REGISTRY] ??= new Map<string, LocalEngines>());
-  const local = registry.get(directory) ?? { declarations: new Map(), engines: new Set(), users: 0 };
-  registry.set(directory, local);
+  const local = registry.getOrInsert(directory, { declarations: new Map(), engines: new Set(), users: 0 });
   local.users++;
   const release = (): void => {
     assert(local.users > 0, "each engine releases its directory once");

@@ -274,7 +274,7 @@ class SnapshotLoader {
     }
     const value = leaf.value(index).subarray(0, SNAPSHOT_DESCRIPTION_BYTES_MAX);
     if (name === format.EXTRA_KEYS.description) this.#storedDescription = readDescription(decodeJson(value));
-    if (name === format.EXTRA_KEYS.digest) this.#storedDigest = Buffer.from(value).toString("hex");
+    if (name === format.EXTRA_KEYS.digest) this.#storedDigest = value.toHex();
     return name !== format.EXTRA_KEYS.digest;
   }
 

@@ -69,20 +69,20 @@ export function releaseLocksAtExit(directory: string): void {
 type Purpose = "data" | "election";
 
 async function lock(directory: string, random: Random, purpose: Purpose): Promise<DataDirectoryLock> {
-  const undo: (() => void)[] = [];
+  const undo = new DisposableStack();
   const release = (): void => {
-    while (undo.length > 0) undo.pop()!();
+    undo.dispose();
     releases.delete(release);
   };
   releases.set(release, directory);
   try {
     const file = HAS_EXCLUSIVE_OPEN ? await openLock(directory, purpose) : undefined;
     // Removing the file cannot break the next holder's exclusive lock, because Windows then rejects the removal.
-    if (IS_WINDOWS && file!.isExclusive) undo.push(() => removeLockFile(lockFileOf(directory)));
-    if (file !== undefined) undo.push(file.close);
+    if (IS_WINDOWS && file!.isExclusive) undo.defer(() => removeLockFile(lockFileOf(directory)));
+    if (file !== undefined) undo.defer(file.close);
     if (!IS_WINDOWS) await lockSocket(directory, random, purpose === "data", undo);
-    else if (!file!.isExclusive) undo.push(await lockPipe(directory));
-    if (IS_WINDOWS && purpose === "data") undo.push(recordHolder(directory));
+    else if (!file!.isExclusive) undo.defer(await lockPipe(directory));
+    if (IS_WINDOWS && purpose === "data") undo.defer(recordHolder(directory));
     return { isFallback: file?.isExclusive === false, release };
   } catch (error) {
     release();

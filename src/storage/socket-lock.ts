@@ -63,14 +63,14 @@ export async function lockSocket(
   directory: string,
   random: Random,
   excludesOtherHosts: boolean,
-  undo: (() => void)[],
+  undo: DisposableStack,
 ): Promise<void> {
   const id = randomId(random);
   let isHeld = false;
   const server = createLockServer(() => (isHeld ? "holder" : "candidate"));
   const path = `${directory}/lock-${id}.sock`;
   const temporary = `lock-${id}.new`;
-  undo.push(() => {
+  undo.defer(() => {
     server.close();
     for (const file of [`${directory}/${temporary}`, path, hostFileOf(path)]) removeLockFile(file);
   });

@@ -74,13 +74,10 @@ interface InboundConnection {
  * one round trip, before its handshake can finish.
  */
 function chooseEviction(handshakes: ReadonlySet<PendingHandshake>): PendingHandshake {
-  const bySource = new Map<string, PendingHandshake[]>();
-  for (const handshake of handshakes) {
-    const key = `${networkSource(handshake.socket.remoteAddress ?? "local")} ${handshake.socket.bytesRead > 0}`;
-    const alike = bySource.get(key) ?? [];
-    bySource.set(key, alike);
-    alike.push(handshake);
-  }
+  const bySource = Map.groupBy(
+    handshakes,
+    ({ socket }) => `${networkSource(socket.remoteAddress ?? "local")} ${socket.bytesRead > 0}`,
+  );
   return [...bySource.values()].reduce((largest, alike) => (alike.length > largest.length ? alike : largest))[0]!;
 }
 

@@ -207,9 +207,8 @@ export function parseHosts(text: string): ReadonlyMap<string, readonly string[]>
     const [address, ...hosts] = line.replace(/#.*/, "").trim().split(/\s+/);
     if (address === undefined || isIP(address) === 0) continue;
     for (const host of hosts) {
-      const addresses = names.get(host.toLowerCase()) ?? [];
+      const addresses = names.getOrInsert(host.toLowerCase(), []);
       if (!addresses.includes(address) && addresses.length < PEER_HOST_ADDRESSES_MAX) addresses.push(address);
-      names.set(host.toLowerCase(), addresses);
     }
   }
   return names;

@@ -152,7 +152,7 @@ function ignoredSettingNotices(config: Config): readonly Notice[] {
   for (const [name, { value, source }] of config) {
     const setting = findSetting(name);
     if (setting?.ignoredReason === undefined || matchesBuiltInBehavior(setting, String(value))) continue;
-    names.set(setting.ignoredReason, [...(names.get(setting.ignoredReason) ?? []), `${name} (${source})`]);
+    names.getOrInsert(setting.ignoredReason, []).push(`${name} (${source})`);
   }
   return [...names].map(([reason, settingNames]) => ({
     level: "info",

@@ -68,8 +68,7 @@ export class FairQueue {
         if (error === undefined) resolve();
         else reject(error);
       };
-      const queue = this.#queues.get(source) ?? [];
-      this.#queues.set(source, queue);
+      const queue = this.#queues.getOrInsert(source, []);
       queue.push(waiter);
       signal?.addEventListener("abort", onAbort);
       if (++this.#waitingCount > this.#options.maxWaiting) this.#shedLoad(queue);

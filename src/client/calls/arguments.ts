@@ -30,8 +30,7 @@ export function toBytes(value: string | Uint8Array, argument: string): Uint8Arra
   if (typeof value === "string") {
     const ascii = encodeShortAscii(value);
     if (ascii !== undefined) return ascii;
-    if (!(value as string & { isWellFormed(): boolean }).isWellFormed())
-      throw invalidArgument(argument, "string contains a lone surrogate and cannot be encoded as UTF-8");
+    if (!value.isWellFormed()) throw invalidArgument(argument, "string contains a lone surrogate and cannot be encoded as UTF-8");
     return Buffer.from(value, "utf8");
   }
   // Accepts a Uint8Array from another realm, but not a lookalike object.
@@ -78,8 +77,7 @@ function isDetached(bytes: Uint8Array): boolean {
  */
 function toTransientBytes(value: string | Uint8Array, argument: string, scratch: Buffer): Uint8Array {
   if (typeof value !== "string" || value.length * 3 > scratch.byteLength) return toBytes(value, argument);
-  if (!(value as string & { isWellFormed(): boolean }).isWellFormed())
-    throw invalidArgument(argument, "string contains a lone surrogate and cannot be encoded as UTF-8");
+  if (!value.isWellFormed()) throw invalidArgument(argument, "string contains a lone surrogate and cannot be encoded as UTF-8");
   return scratch.subarray(0, scratch.write(value, 0, "utf8"));
 }
 
@@ -164,7 +162,7 @@ export function toTargetInterval(target: Target): KeyInterval {
 
 /** Adds the key to the error of a single-key call, since members omit it from rejections. */
 export function withKeyName<E>(error: E, key: Key): E | EngineError {
-  const id = typeof key === "string" ? key : Buffer.from(key).toString("hex");
+  const id = typeof key === "string" ? key : key.toHex();
   if (EngineError.is(error, "INVALID_VALUE")) return invalidValue(id, error.details.issues);
   if (!EngineError.is(error, "NOT_FOUND") || error.details.resource !== "key") return error;
   return new EngineError("NOT_FOUND", `key ${id} not found, so its value or lease cannot be kept`, { resource: "key", id });

@@ -77,8 +77,7 @@ export class LeasePool {
     if (!this.#canReuse()) return false;
     if (this.#idleCount >= LEASE_POOL_IDLE_MAX || this.#clock.now() - observed.grantedAt >= LEASE_POOL_REUSE_MS) return false;
     observed.onLost = undefined;
-    const key = poolKey(observed.settings);
-    if (this.#idle.get(key)?.push(observed) === undefined) this.#idle.set(key, [observed]);
+    this.#idle.getOrInsert(poolKey(observed.settings), []).push(observed);
     this.#idleCount++;
     if (this.#timer === undefined) {
       this.#timer = this.#clock.setTimer(LEASE_POOL_REUSE_MS, () => void this.drain());

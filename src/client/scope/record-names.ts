@@ -22,7 +22,7 @@ export function toRecordPrefix(text: string): Uint8Array {
  * from a listing can be passed back.
  */
 export function shortened(text: string): string {
-  const isPlain = Buffer.byteLength(text) <= RECORD_NAME_BYTES_MAX && !/\p{Surrogate}/u.test(text);
+  const isPlain = Buffer.byteLength(text) <= RECORD_NAME_BYTES_MAX && text.isWellFormed();
   // Unlike UTF-8, UTF-16 keeps lone surrogates distinct.
   return isPlain ? text : `#${createHash("sha256").update(text, "utf16le").digest("base64url")}`;
 }

@@ -249,8 +249,7 @@ export class Scope implements WorkControl {
   }
 
   holdWork(): () => void {
-    let release!: () => void;
-    const held = new Promise<void>((resolve) => (release = resolve));
+    const { promise: held, resolve: release } = Promise.withResolvers<void>();
     this.#heldUntil = held;
     return () => {
       if (this.#heldUntil === held) this.#heldUntil = undefined;

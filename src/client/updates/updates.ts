@@ -58,8 +58,7 @@ export class Updates {
     // Copy the key, because the caller may mutate it while this call waits.
     const keyBytes = new Uint8Array(toKey(key));
     const name = mapKey(keyBytes);
-    const queue = this.#queues.get(name) ?? { waiters: new Set(), enqueuedCount: 0, advancedAt: 0, lastWrite: undefined };
-    this.#queues.set(name, queue);
+    const queue = this.#queues.getOrInsert(name, { waiters: new Set(), enqueuedCount: 0, advancedAt: 0, lastWrite: undefined });
     this.#pendingCount++;
     try {
       return await new QueuedUpdate(this.#scope, queue, checked).run(keyBytes, change);
@@ -109,8 +108,7 @@ class QueuedUpdate {
 
   async run(key: Uint8Array, change: Change): Promise<PutResult | undefined> {
     const { waiters } = this.#queue;
-    let wake!: () => void;
-    const woken = new Promise<void>((resolve) => (wake = resolve));
+    const { promise: woken, resolve: wake } = Promise.withResolvers<void>();
     const undo = this.#cancellation.cancelOnAbort(this.#options.signal);
     waiters.add(wake);
     this.#armTimeout();

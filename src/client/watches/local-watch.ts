@@ -57,8 +57,7 @@ export class LocalWatch implements Watch, WatchReader {
   };
 
   async ready(options: CallOptions = {}): Promise<{ readonly revision: Revision }> {
-    let notify!: () => void;
-    const notified = new Promise<void>((resolve) => (notify = resolve));
+    const { promise: notified, resolve: notify } = Promise.withResolvers<void>();
     if (this.#registeredRevision !== undefined || this.#endReason !== undefined) notify();
     this.#readyWaiters.add(notify);
     try {

@@ -105,7 +105,7 @@ export function toByteString(key: Key): ByteString {
 }
 
 export function encodeBase64(bytes: Uint8Array | undefined, maxBytes?: number): Base64 {
-  return bytes === undefined ? "" : Buffer.from(bytes.subarray(0, maxBytes)).toString("base64");
+  return bytes?.subarray(0, maxBytes).toBase64() ?? "";
 }
 
 export function spanToKeyRange([start, end]: Span): KeyRange {

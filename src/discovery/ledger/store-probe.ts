@@ -100,8 +100,7 @@ export class StoreProbe {
   async #race(name: string): Promise<(boolean | undefined)[]> {
     const { bucket, clock } = this.#options;
     const notYetHeld = new Set(BODIES);
-    let release: () => void;
-    const released = new Promise<void>((resolve) => (release = resolve));
+    const { promise: released, resolve: release } = Promise.withResolvers<void>();
     const write = async (body: Uint8Array): Promise<boolean | undefined> => {
       // The release must not wait for a response, because MinIO makes the second writer wait for the first.
       const hold = (): Promise<void> => {

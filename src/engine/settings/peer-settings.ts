@@ -146,7 +146,7 @@ export function parseInitialCluster(list: string | undefined): MemberAddressList
     const [, member, url] = /^\s*([^=]+)=(.+?)\s*$/.exec(entry) ?? [];
     if (member === undefined || url === undefined)
       throw new SettingError(`bootstrap: invalid entry ${JSON.stringify(entry)}; expected NAME=URL`);
-    urls.set(member, [...(urls.get(member) ?? []), parsePeerUrl(url, "bootstrap")]);
+    urls.getOrInsert(member, []).push(parsePeerUrl(url, "bootstrap"));
   }
   const members = [...urls].map(([name, memberUrls]) => [name, toAddressList(memberUrls)] as const);
   return Object.fromEntries(members.length === 1 ? members.map(([name, address]) => [name, toDialable(address)]) : members);

@@ -156,11 +156,7 @@ export class ForwardedWrites {
   }
 
   #getStream(from: MemberId, { term, isUrgent }: Pick<ForwardFrame, "term" | "isUrgent">, bootId: number): InboundStream {
-    let streams = this.#streams.get(from);
-    if (streams === undefined) {
-      streams = [];
-      this.#streams.set(from, streams);
-    }
+    const streams = this.#streams.getOrInsert(from, []);
     let stream = streams.find((candidate) => candidate.bootId === bootId && candidate.isUrgent === isUrgent);
     if (stream === undefined) {
       stream = { term, bootId, isUrgent, nextOrdinal: 1, acked: 1, ackedAt: 0 };

@@ -34,13 +34,7 @@ export class UnreadResponses {
   }
 
   onSent(call: CallId, bytes: number): void {
-    const thread = threadOfCall(call);
-    let budget = this.#budgets.get(thread);
-    if (budget === undefined) {
-      budget = new ByteBudget(this.#maxBytes);
-      this.#budgets.set(thread, budget);
-    }
-    budget.forceReserve(bytes);
+    this.#budgets.getOrInsertComputed(threadOfCall(call), () => new ByteBudget(this.#maxBytes)).forceReserve(bytes);
   }
 
   /** Records that the thread consumed this many bytes. Infinity means that it has exited. */

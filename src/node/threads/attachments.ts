@@ -193,7 +193,5 @@ export class Attachment {
 }
 
 function append(messagesByThread: Map<number, FromNode[]>, thread: number, message: FromNode): void {
-  const list = messagesByThread.get(thread);
-  if (list === undefined) messagesByThread.set(thread, [message]);
-  else list.push(message);
+  messagesByThread.getOrInsert(thread, []).push(message);
 }

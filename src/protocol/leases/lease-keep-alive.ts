@@ -225,10 +225,7 @@ export class KeepAliveManager {
       if (renewed.length === RENEWED_LEASES_MAX) break;
     }
     // A command has a single caller. Usually all leases belong to the application.
-    const byCaller = new Map<string | undefined, KeepAlive[]>();
-    for (const keepAlive of renewed) {
-      if (byCaller.get(keepAlive.caller?.text)?.push(keepAlive) === undefined) byCaller.set(keepAlive.caller?.text, [keepAlive]);
-    }
+    const byCaller = Map.groupBy(renewed, ({ caller }) => caller?.text);
     for (const leases of byCaller.values()) this.#send(leases, sentAt, timeoutMs);
   }
 

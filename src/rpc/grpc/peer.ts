@@ -27,12 +27,7 @@ const peers = new WeakMap<Socket, CallPeer>();
  * introduced an unverified certificate.
  */
 export function getCallPeer(socket: Socket): CallPeer {
-  let peer = peers.get(socket);
-  if (peer === undefined) {
-    peer = new SocketPeer(socket);
-    peers.set(socket, peer);
-  }
-  return peer;
+  return peers.getOrInsertComputed(socket, () => new SocketPeer(socket));
 }
 
 /** Parses the certificate's names lazily. */

@@ -148,12 +148,7 @@ export class Backend {
 
   /** Returns a client whose calls are authorized as `caller`. It must not be closed. */
   clientFor(caller: Caller): Client {
-    let client = this.#clients.get(caller);
-    if (client === undefined) {
-      client = createUserClient(this.client, caller);
-      this.#clients.set(caller, client);
-    }
-    return client;
+    return this.#clients.getOrInsertComputed(caller, () => createUserClient(this.client, caller));
   }
 
   /** Returns a context whose calls and watches are authorized as `caller`. */

@@ -93,7 +93,7 @@ export class CheckedStore {
     const value = new Uint8Array(stored.buffer, stored.byteOffset, Math.max(0, end));
     const expected = stored[end]! | (stored[end + 1]! << 8) | (stored[end + 2]! << 16) | (stored[end + 3]! << 24);
     if (end >= 0 && expected >>> 0 === zlibCrc32(value, zlibCrc32(key))) return value;
-    const found = `${CHECKSUM_MISMATCH} in record ${Array.from(key, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
+    const found = `${CHECKSUM_MISMATCH} in record ${key.toHex()}`;
     throw corruptDataError(`${this.path} is corrupt: found ${found}`, this.path, "valid records", found);
   }
 }

@@ -132,7 +132,7 @@ export function messageToJson(name: MessageName, message: object, encodeBytes: (
 }
 
 function toBase64(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64");
+  return bytes.toBase64();
 }
 
 function scalarToJson(type: LayoutField, value: unknown, encodeBytes: (bytes: Uint8Array) => string): Json {

@@ -4,7 +4,6 @@ import { CHART_HISTORY_MS, LOG_ROWS_MAX } from "../limits.ts";
 import type { Json } from "../state/api.ts";
 
 export type MemberReport = Json<Report>;
-type MemberSample = MemberReport["samples"][number];
 
 /** Returns when an entry was recorded, or `fallback` if there is none. */
 export const timeOf = (entry: { recordedAt: string } | undefined, fallback = Infinity) =>
@@ -28,9 +27,8 @@ export function mergeReports(previous: MemberReport | undefined, next: MemberRep
 
 /** Rates are summed. Percentiles cannot be, so latency is that of the slowest member. */
 export function toSeries(reports: readonly MemberReport[]) {
-  const intervals = new Map<number, MemberSample[]>();
-  for (const sample of reports.flatMap(({ samples }) => samples))
-    intervals.set(timeOf(sample), [...(intervals.get(timeOf(sample)) ?? []), sample]);
+  const allSamples = reports.flatMap(({ samples }) => samples);
+  const intervals = Map.groupBy(allSamples, timeOf);
   const timesMs = [...intervals.keys()].toSorted((a, b) => a - b);
   const rate = (field: "writes" | "reads") =>
     timesMs.map((atMs) => intervals.get(atMs)!.reduce((sum, sample) => sum + (1_000 * sample[field]) / sample.intervalMs, 0));

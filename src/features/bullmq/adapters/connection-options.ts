@@ -25,9 +25,8 @@ export function selectDatabase(client: Client, connection: unknown): Client {
   const inUrl = typeof url === "string" ? /(?:[^/]\/|[?&]db=)(\d+)(?:$|[?&#])/.exec(url)?.[1] : undefined;
   const number = Number(inUrl ?? db ?? database);
   if (!(number > 0)) return client;
-  const namespaces = databases.get(client) ?? new Map<number, Client>();
-  if (!namespaces.has(number)) databases.set(client, namespaces.set(number, client.namespace(`db${number}/`)));
-  return namespaces.get(number)!;
+  const namespaces = databases.getOrInsertComputed(client, () => new Map());
+  return namespaces.getOrInsertComputed(number, () => client.namespace(`db${number}/`));
 }
 
 export function toCallOptions(client: Client, connection: unknown): CallOptions {

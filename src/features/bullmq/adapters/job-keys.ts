@@ -21,7 +21,7 @@ export interface JobKey {
 export function toQueueName(qualifiedName: string): string {
   const isDefault = qualifiedName.lastIndexOf(":") === DEFAULT_PREFIX.length && qualifiedName.startsWith(DEFAULT_PREFIX);
   const name = isDefault ? qualifiedName.slice(DEFAULT_PREFIX.length + 1) : qualifiedName;
-  const escaped = name.replace(/[%/]/g, encodeURIComponent).replace(/\p{Surrogate}/gu, "\ufffd");
+  const escaped = name.replace(/[%/]/g, encodeURIComponent).toWellFormed();
   return escaped.length <= NAME_LENGTH_MAX ? escaped : abbreviate(escaped);
 }
 

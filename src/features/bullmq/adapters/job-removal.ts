@@ -71,8 +71,7 @@ const removalsSent = new WeakMap<QueueClient, Promise<void>>();
 /** Resolves with false if the job or one of the children to be removed is active. */
 export async function removeJob(queue: QueueClient, id: string, removesChildren: boolean, onSent: () => void): Promise<boolean> {
   const earlier = removalsSent.get(queue);
-  let release!: () => void;
-  const sent = new Promise<void>((resolve) => (release = resolve));
+  const { promise: sent, resolve: release } = Promise.withResolvers<void>();
   removalsSent.set(
     queue,
     sent.then(onSent).then(() => earlier),

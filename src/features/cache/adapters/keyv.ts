@@ -233,7 +233,7 @@ class CacheStore implements KeyvStore {
    * another that starts with "#" gets a second one. As on Redis, a lone surrogate becomes a replacement character.
    */
   #keyOf(original: string): string {
-    const key = (String(original) as string & { toWellFormed(): string }).toWellFormed();
+    const key = String(original).toWellFormed();
     const escaped = key[0] === "#" ? `#${key}` : key;
     const whole = this.#prefix + escaped;
     const fits = 3 * whole.length <= CACHE_KEY_BYTES_MAX || Buffer.byteLength(whole) <= CACHE_KEY_BYTES_MAX;
@@ -255,7 +255,7 @@ class CacheStore implements KeyvStore {
 }
 
 function toHashedEntry(key: string, value: unknown): HashedEntry {
-  return value instanceof Uint8Array ? { key, base64: Buffer.from(value).toString("base64") } : { key, value };
+  return value instanceof Uint8Array ? { key, base64: value.toBase64() } : { key, value };
 }
 
 function valueOfHashed(entry: unknown): unknown {

@@ -53,8 +53,7 @@ export class CacheLoads {
     this.#scope = scope;
     this.#calls = calls;
     this.#prefix = prefix;
-    this.#flights = flightsByClient.get(context) ?? new Map();
-    flightsByClient.set(context, this.#flights);
+    this.#flights = flightsByClient.getOrInsertComputed(context, () => new Map());
   }
 
   /** Takes at most two flights, because the second begins after this call has. */

@@ -29,7 +29,7 @@ export function keyOfName(name: string): string {
 /** The bytes are valid only until the next call. Throws INVALID_ARGUMENT. */
 export function encodeCacheValue(value: unknown): CacheValue {
   // Only JSON can represent a lone surrogate.
-  const isText = typeof value === "string" && (value as string & { isWellFormed(): boolean }).isWellFormed();
+  const isText = typeof value === "string" && value.isWellFormed();
   const format = isText ? "text" : types.isUint8Array(value) ? "bytes" : "json";
   const source = format === "json" ? blameArgument("value", () => JSON.stringify(value)) : (value as string | Uint8Array);
   if (source === undefined)

@@ -48,8 +48,7 @@ export class ReadReporter {
     this.#context = context;
     this.#calls = calls;
     this.#prefix = prefix;
-    this.#all = readsByClient.get(context) ?? new Map();
-    readsByClient.set(context, this.#all);
+    this.#all = readsByClient.getOrInsertComputed(context, () => new Map());
   }
 
   /** `foundAtMs` is on the cluster's clock, and undefined for a miss. */

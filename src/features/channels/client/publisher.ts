@@ -82,9 +82,7 @@ const publishers = new WeakMap<InternalCalls, Publisher>();
 
 /** Returns the publisher that a client shares with its namespaces. */
 export function publisherOf(scope: Scope): Publisher {
-  let publisher = publishers.get(scope.internalCalls);
-  if (publisher === undefined) publishers.set(scope.internalCalls, (publisher = new Publisher(scope.root)));
-  return publisher;
+  return publishers.getOrInsertComputed(scope.internalCalls, () => new Publisher(scope.root));
 }
 
 export class Publisher implements ScopedResource {

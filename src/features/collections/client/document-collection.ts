@@ -90,9 +90,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
     const { limit = COLLECTION_PAGE_ITEMS_DEFAULT } = options;
     checkNumber(limit, "limit", { min: 1 });
     const { kvs, cursor, revision } = await this.#client.range(this.#prefix.range({ all: true }), { ...options, limit });
-    const items: Item<Out>[] = [];
-    for await (const item of this.#items(kvs)) items.push(item);
-    return { items, cursor, revision };
+    return { items: await Array.fromAsync(this.#items(kvs)), cursor, revision };
   }
 
   scan(options?: ReadOptions, extra?: unknown): Scan<Item<Out>> {

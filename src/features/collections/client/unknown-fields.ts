@@ -76,11 +76,7 @@ function missingFields(stored: unknown, others: readonly unknown[], path: Path, 
 function omitPaths(document: unknown, paths: readonly Path[]): unknown {
   if (paths.length === 0 || !isPlainContainer(document)) return document;
   const pathsByChild = new Map<string, Path[]>();
-  for (const [step, ...rest] of paths) {
-    const list = pathsByChild.get(String(step)) ?? [];
-    list.push(rest);
-    pathsByChild.set(String(step), list);
-  }
+  for (const [step, ...rest] of paths) pathsByChild.getOrInsert(String(step), []).push(rest);
   const remaining = Object.entries(document)
     .filter(([name]) => pathsByChild.get(name)?.some((rest) => rest.length === 0) !== true)
     .map(([name, value]) => [name, omitPaths(value, pathsByChild.get(name) ?? [])] as const);
@@ -182,7 +178,7 @@ class Merger {
     const isAppend = oldElements.every((old, i) => this.#unchangedForms(old).includes(this.#canonicalize(updated[i])));
     const byContent = new Map<string, Versions[]>();
     for (const old of oldElements.toReversed())
-      for (const form of this.#unchangedForms(old)) (byContent.get(form) ?? byContent.set(form, []).get(form)!).push(old);
+      for (const form of this.#unchangedForms(old)) byContent.getOrInsert(form, []).push(old);
     const ambiguousForms = new Set<string>();
     for (const [form, duplicates] of byContent)
       if (new Set(duplicates.map(({ stored, known }) => stored !== known && this.#canonicalize(stored))).size > 1)

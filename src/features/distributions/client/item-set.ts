@@ -52,8 +52,7 @@ export class ItemSet implements Distribution {
 
   async getStatus(options: CallOptions = {}): Promise<DistributionStatus> {
     checkOptions(options, CALL_OPTIONS, "options");
-    const kvs = [];
-    for await (const kv of this.#scope.client.scan({ prefix: this.prefix }, options)) kvs.push(kv);
+    const kvs = await Array.fromAsync(this.#scope.client.scan({ prefix: this.prefix }, options));
     const state = this.#keys.parse(kvs);
     const owned = itemsByReplica(state);
     return {

@@ -120,10 +120,8 @@ async function isBlockedByOldest({ client, host }: Scope, { token, request }: Ca
  */
 export function waitForTurn(scope: Scope, candidate: Candidate, name: string, onBlocked: () => void): Promise<Revision> {
   candidate.throwIfLost();
-  const followers = followersByScope.get(scope) ?? new Map<string, QueueFollower>();
-  followersByScope.set(scope, followers);
-  const follower = followers.get(name) ?? new QueueFollower(scope, name, () => followers.delete(name));
-  followers.set(name, follower);
+  const followers = followersByScope.getOrInsertComputed(scope, () => new Map());
+  const follower = followers.getOrInsertComputed(name, () => new QueueFollower(scope, name, () => followers.delete(name)));
   return follower.wait(candidate, onBlocked);
 }
 

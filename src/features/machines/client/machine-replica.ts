@@ -240,10 +240,10 @@ function copyQueryResult<T>(result: T): T {
 /** Replaces the parts of the state that a thrown value refers to with copies. An error keeps its class and its stack. */
 function detachError(error: unknown): unknown {
   if (!isObjectValue(error)) return error;
-  if (!types.isNativeError(error)) return bestEffort(() => copyValue(error)) ?? error;
+  if (!Error.isError(error)) return bestEffort(() => copyValue(error)) ?? error;
   for (const key of Object.getOwnPropertyNames(error)) {
     const value: unknown = key === "stack" ? undefined : bestEffort(() => Reflect.get(error, key) as unknown);
-    if (isObjectValue(value) && !types.isNativeError(value)) bestEffort(() => Reflect.set(error, key, copyValue(value)));
+    if (isObjectValue(value) && !Error.isError(value)) bestEffort(() => Reflect.set(error, key, copyValue(value)));
   }
   return error;
 }

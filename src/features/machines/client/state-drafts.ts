@@ -3,7 +3,6 @@ import { describeObject } from "../../../client/validation.ts";
 import { isObjectValue, isOfSubclass, type ValueKind } from "./machine-values.ts";
 
 const DRAFT = Symbol("draft");
-const ITERATOR_PROTOTYPE = Object.getPrototypeOf(Object.getPrototypeOf([].values())) as object;
 const INSPECT = Symbol.for("nodejs.util.inspect.custom");
 
 /** A path is a hash of the keys that lead to a value. */
@@ -321,8 +320,7 @@ abstract class CollectionDraft<Target extends Map<unknown, unknown> | Set<unknow
       const step = keys.next();
       return step.done === true ? step : { done: false, value: select(step.value) };
     };
-    const iterator = Object.create(ITERATOR_PROTOTYPE, { [Symbol.toStringTag]: { value: "Iterator" } }) as Iterable<T>;
-    return Object.assign(iterator, { next });
+    return Object.assign(Object.create(Iterator.prototype) as Iterable<T>, { next });
   }
 
   wrapKey(key: unknown): unknown {
@@ -397,7 +395,7 @@ function defineViewClass(base: object, methods: ReadonlyMap<PropertyKey, Method>
     }
   }
   Reflect.deleteProperty(View.prototype, "constructor");
-  for (const [name, value] of methods) if (name in base) Object.defineProperty(View.prototype, name, { value });
+  for (const [name, value] of methods) Object.defineProperty(View.prototype, name, { value });
   Object.setPrototypeOf(View.prototype, base);
   return View;
 }

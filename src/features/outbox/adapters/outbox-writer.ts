@@ -27,7 +27,7 @@ export async function insertRows(runner: TransactionRunner, table: Target, { que
     FROM ROWS FROM (pg_catalog.json_to_recordset($3::text::json) AS (id uuid, lane text, job text)) WITH ORDINALITY
     WHERE ${XID}::text = $4::text ORDER BY ordinality RETURNING ''::text AS value`;
   for (const page of toPages(rows)) {
-    const encoded = page.map(({ id, lane, job }) => ({ id, lane, job: Buffer.from(job).toString("base64") }));
+    const encoded = page.map(({ id, lane, job }) => ({ id, lane, job: job.toBase64() }));
     const inserted = await runner.select(text, [table.owner, queue, JSON.stringify(encoded), xid]);
     if (inserted.length === 0) throw notOpenError();
   }

@@ -180,8 +180,7 @@ export class QueueCalls {
     options: LookupOptions,
     claim = () => false,
   ): Promise<boolean> {
-    const workers = this.#idleWorkers.get(this.#keyText) ?? new Set();
-    this.#idleWorkers.set(this.#keyText, workers.add(claim));
+    const workers = this.#idleWorkers.getOrInsertComputed(this.#keyText, () => new Set()).add(claim);
     try {
       return (await this.pollClaimable(query, options)).isClaimable;
     } finally {

@@ -47,7 +47,7 @@ function admitName(host: FeatureHost, { named }: QueueTotals, jobName: string): 
   const client = metricsOf(host, createClientTotals)!;
   const { perQueue, total } = QUEUE_METRICS_NAMES_MAX;
   // Names that differ only in a lone surrogate would be duplicate series in UTF-8.
-  const isAdmitted = named.size < perQueue && client.names < total && !/\p{Surrogate}/u.test(jobName);
+  const isAdmitted = named.size < perQueue && client.names < total && jobName.isWellFormed();
   if (isAdmitted) client.names++;
   const label = isAdmitted ? jobName : OTHER_JOB_NAMES;
   const counts = named.get(label) ?? createOutcomeCounts();

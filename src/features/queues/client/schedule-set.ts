@@ -57,13 +57,13 @@ export class ScheduleSet extends Supervisor {
   readonly started: Promise<void>;
   readonly #queue: QueueContext;
   readonly #writers: ReadonlyMap<string, ScheduleWriter>;
-  #starting: { resolve(): void; reject(error: unknown): void } | undefined;
+  #starting: PromiseWithResolvers<void> | undefined = Promise.withResolvers();
 
   constructor(queue: QueueContext, writers: ReadonlyMap<string, ScheduleWriter>, options: BackgroundOptions) {
     super(queue.scope, "scheduleSet", queue.name, options);
     this.#queue = queue;
     this.#writers = writers;
-    this.started = new Promise((resolve, reject) => (this.#starting = { resolve, reject }));
+    this.started = this.#starting!.promise;
     this.start(["scheduleSet", queue.scope.namespace, queue.name]);
     // A framework may hold back background work until the code that awaits this has returned.
     if (queue.scope.heldUntil !== undefined) this.#onStarted();

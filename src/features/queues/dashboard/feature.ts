@@ -265,7 +265,7 @@ function errorPatternOf({ id, errors }: JobInfo): string {
   return describeStoredError(errors.at(-1))
     .replaceAll(/[\w@]+(?:[.:+-][\w@]+)*/g, (word) => (word === id || /[\d@]/.test(word) ? "*" : word))
     .slice(0, DASHBOARD_ERROR_PATTERN_LENGTH_MAX)
-    .replace(/\p{Surrogate}/gu, "\uFFFD");
+    .toWellFormed();
 }
 
 /** An ID can be reused, and a debounced job's payload replaced. */

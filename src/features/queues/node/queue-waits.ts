@@ -119,7 +119,7 @@ export class QueueWaits implements QueueListener, LookupWaits<QueueLookup> {
     }
     if (query.kind === "events") return void queue.eventReaders.add(wait);
     const [waits, subject] = subjectOf(queue, query);
-    waits.set(subject, (waits.get(subject) ?? new Set()).add(wait));
+    waits.getOrInsertComputed(subject, () => new Set()).add(wait);
   }
 
   cancel(call: CallId): void {

@@ -104,9 +104,8 @@ export class ClaimPolls {
     let job = await poll(0);
     if (job !== undefined || options.waitMs === 0) return job;
     const key = mapKey(queue.key);
-    const line = this.#lines.get(key) ?? new Set();
     const turn = new Cancellation();
-    this.#lines.set(key, line.add(turn));
+    const line = this.#lines.getOrInsertComputed(key, () => new Set()).add(turn);
     try {
       turn.cancelWith(stop);
       if (line.size > 1) await turn.sleep(clock, Math.max(0, deadline - clock.now()));

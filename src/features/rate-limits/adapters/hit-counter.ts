@@ -58,10 +58,7 @@ class LimitNumbers {
 const unnamedLimits = new WeakMap<Client, Map<string, LimitNumbers>>();
 
 function numbersOfUnnamed(client: Client, library: string): LimitNumbers {
-  const byLibrary = unnamedLimits.get(client) ?? new Map<string, LimitNumbers>();
-  unnamedLimits.set(client, byLibrary);
-  if (!byLibrary.has(library)) byLibrary.set(library, new LimitNumbers());
-  return byLibrary.get(library)!;
+  return unnamedLimits.getOrInsertComputed(client, () => new Map()).getOrInsertComputed(library, () => new LimitNumbers());
 }
 
 interface Counting {

@@ -67,10 +67,7 @@ export class TaskBalancer {
 
   /** Namespaces share their client's balancers. */
   static of(host: FeatureHost, kind: "singleton" | "schedule"): TaskBalancer {
-    const balancers = balancersByHost.get(host) ?? new Map<string, TaskBalancer>();
-    const balancer = balancers.get(kind) ?? new TaskBalancer(host);
-    balancersByHost.set(host, balancers.set(kind, balancer));
-    return balancer;
+    return balancersByHost.getOrInsertComputed(host, () => new Map()).getOrInsertComputed(kind, () => new TaskBalancer(host));
   }
 
   private constructor(host: FeatureHost) {

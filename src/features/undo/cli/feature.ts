@@ -118,13 +118,9 @@ async function withSnapshot<T>(
   const dataDir = await mkdtemp(join(tmpdir(), "d-engine-revert-"));
   try {
     await withBackupFile(file, (from) => Engine.restore({ from, dataDir, bumpRevision: 0, signal }));
-    const engine = await Engine.open({ env: false, dataDir, history: "forever" });
+    await using engine = await Engine.open({ env: false, dataDir, history: "forever" });
     const namespace = line.text("namespace");
-    try {
-      return await use(namespace === undefined ? engine : engine.namespace(namespace));
-    } finally {
-      await engine.close();
-    }
+    return await use(namespace === undefined ? engine : engine.namespace(namespace));
   } finally {
     await rm(dataDir, { recursive: true, force: true });
   }

@@ -24,7 +24,6 @@ const SPACE = 32;
 const QUOTE = 34;
 const BACKSLASH = 92;
 const ELEMENT_STARTS = encodeText("[{,");
-const LONE_SURROGATE = /\p{Surrogate}/u;
 
 type Chunks = AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>;
 
@@ -112,7 +111,7 @@ async function* encodeChunks(chunks: Chunks): AsyncGenerator<Uint8Array> {
       const text = half + chunk;
       half = /[\uD800-\uDBFF]/.test(text.slice(-1)) ? text.slice(-1) : "";
       const whole = text.slice(0, text.length - half.length);
-      if (LONE_SURROGATE.test(whole)) throw invalidArgument("lines", "must not contain a lone surrogate");
+      if (!whole.isWellFormed()) throw invalidArgument("lines", "must not contain a lone surrogate");
       yield encodeText(whole);
     } else if (chunk instanceof Uint8Array && half === "") yield chunk;
     else throw invalidArgument("lines", "must yield either strings or bytes");
@@ -148,12 +147,12 @@ function lineError(number: number, reason: string): Error {
 }
 
 function encodeField(bytes: Uint8Array): unknown {
-  return decodeText(bytes) ?? { base64: Buffer.from(bytes).toString("base64") };
+  return decodeText(bytes) ?? { base64: bytes.toBase64() };
 }
 
 function decodeField(field: unknown): Uint8Array | undefined {
   // Encoding would silently replace a lone surrogate.
-  if (typeof field === "string") return LONE_SURROGATE.test(field) ? undefined : encodeText(field);
+  if (typeof field === "string") return field.isWellFormed() ? encodeText(field) : undefined;
   const base64: unknown = Reflect.get(Object(field), "base64");
   const bytes = typeof base64 === "string" ? Buffer.from(base64, "base64") : undefined;
   // Buffer.from() skips invalid characters.

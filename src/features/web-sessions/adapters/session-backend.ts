@@ -186,9 +186,7 @@ export class SessionBackend extends WebSessionStore {
 
   async listByUser(user: string | number): Promise<(WebSession & { readonly id: string })[]> {
     this.#checkUserOf();
-    const sessions = [];
-    for await (const session of this.list(user ?? "")) sessions.push(session);
-    return sessions;
+    return await Array.fromAsync(this.list(user ?? ""));
   }
 
   async logOut(user: string | number, options?: { readonly except?: string | undefined }): Promise<number> {
