@@ -168,13 +168,13 @@ test(
   },
 );
 
-test("a runtime without node:sqlite names the version to use", TIMEOUT, async () => {
+test("a runtime without node:sqlite says so", TIMEOUT, async () => {
   const dataDir = await createDirectory("sqlite");
   const script = `const { Engine } = await import("d-engine");
     for (const recordStore of ["sqlite", undefined])
       await Engine.open({ dataDir: process.argv[1], recordStore, thread: "inline" }).catch((error) => console.log(error.code, error.message));`;
   const output = runNode(ROOT, "--no-experimental-sqlite", "--input-type=module", "-e", script, dataDir);
-  assert.match(output, /^INVALID_ARGUMENT .*use Node.js 22.13 or later\nINCOMPATIBLE .*use Node.js 22.13 or later\n/);
+  assert.match(output, /^INVALID_ARGUMENT .*disabled in this runtime\nINCOMPATIBLE .*disabled in this runtime\n/);
 });
 
 test("a value that has changed in a SQLite file is CORRUPT, although SQLite does not notice", TIMEOUT, async () => {

@@ -39,7 +39,7 @@ async function open(t: TestContext, dataDir: string): Promise<Engine> {
 const isData = (file: string): boolean => !/^(?:lock|processes)/.test(path.basename(file));
 const copyData = (from: string, to: string): void => cpSync(from, to, { recursive: true, filter: isData });
 
-/** On Node.js 24, rmSync() returns early and without an error if a closing host deletes one of the entries first. */
+/** rmSync() returns early and without an error if a closing host deletes one of the entries first. */
 function remove(file: string): void {
   do rmSync(file, { recursive: true, force: true, maxRetries: 20 });
   while (existsSync(file));

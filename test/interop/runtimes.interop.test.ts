@@ -14,7 +14,7 @@ const DENO = `@deno/linux-${process.arch}-glibc`;
 const CLI = "node_modules/d-engine/dist/cli/main.js";
 const DENO_PERMISSIONS = ["--allow-env", "--allow-net", "--allow-read", "--allow-sys", "--allow-write"];
 
-const directory = process.platform === "linux" ? install([`${BUN}@1.5.0`, `${DENO}@2.9.6`]) : undefined;
+const directory = process.platform === "linux" ? install([`${BUN}@1.5.0`, `${DENO}@2.9.10`]) : undefined;
 const options = { skip: directory === undefined && "requires Linux and npm's registry", timeout: 300_000 };
 const file = (name: string): string => path.join(directory ?? "", name);
 

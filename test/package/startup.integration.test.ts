@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync, readdirSync } from "node:fs";
-import module from "node:module";
 import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -96,13 +95,10 @@ test("a restore from a stream that fails while the code is loading rejects inste
   assert.match(output, /unreadable backup/);
 });
 
-test(
-  "the engine's threads use the application's compile cache, even if the process is killed",
-  { skip: "flushCompileCache" in module ? false : "requires Node.js 22.10" },
-  () => {
-    const directory = temporaryDirectory();
-    const cache = path.join(directory, "cache");
-    const source = `
+test("the engine's threads use the application's compile cache, even if the process is killed", () => {
+  const directory = temporaryDirectory();
+  const cache = path.join(directory, "cache");
+  const source = `
       import module from "node:module";
       import { Engine } from "d-engine";
       // This thread loads its own code first, which would otherwise be cached too.
@@ -110,9 +106,8 @@ test(
       module.enableCompileCache(${JSON.stringify(cache)});
       await Engine.open({ dataDir: ${JSON.stringify(path.join(directory, "data"))} });
       process.kill(process.pid, "SIGKILL");`;
-    assert.throws(() => runModule(source), { signal: "SIGKILL" });
-    assert.ok(existsSync(cache));
-    const files = readdirSync(cache, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
-    assert.equal(files.length, 3, "one file for each worker, and one for the launcher");
-  },
-);
+  assert.throws(() => runModule(source), { signal: "SIGKILL" });
+  assert.ok(existsSync(cache));
+  const files = readdirSync(cache, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
+  assert.equal(files.length, 3, "one file for each worker, and one for the launcher");
+});

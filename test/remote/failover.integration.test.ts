@@ -31,11 +31,10 @@ test("a lease is renewed while its application is blocked, but not inline, and n
 
 test("d-engine/client loads no node or server, starts a thread only for a lease, and lets the process exit", async (context) => {
   const { addresses } = await Servers.start(context, "ours", 1);
-  const hook =
-    'import { writeSync } from "node:fs"; ' +
-    'export const load = (url, context, next) => (writeSync(1, url + "\\n"), next(url, context));';
+  const prelude = `(await import("node:module")).registerHooks({
+    load: (url, context, next) => (console.log(url), next(url, context)),
+  });`;
   const run = (program: string): string => {
-    const prelude = `(await import("node:module")).register(${JSON.stringify(`data:text/javascript,${encodeURIComponent(hook)}`)});`;
     const args = ["--input-type=module", "-e", prelude + program];
     const output = execFileSync(process.execPath, args, { encoding: "utf8", timeout: 30_000 });
     // Replace each loaded chunk with its name and the modules that it contains.
@@ -43,8 +42,6 @@ test("d-engine/client loads no node or server, starts a thread only for a lease,
   };
   const output = run(`
     const { connect } = await import("d-engine/client");
-    // Node.js 24 reports the thread of the hook, too.
-    await new Promise(setImmediate);
     let threads = 0;
     process.on("worker", () => threads++);
     const client = await connect({ endpoints: ["${addresses[0]}"], connectTimeoutMs: 10000, timeoutMs: 60000 });

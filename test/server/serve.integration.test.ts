@@ -165,10 +165,8 @@ void test("a server can serve both plaintext and TLS, and with TLS accepts any H
   );
 });
 
-// Node.js 25 added this flag. Before that these are not declared, because a skipped test fails the merge check.
-if (process.allowedNodeEnvironmentFlags.has("--allow-net")) {
-  void test("if Node.js denies network access, serve() rejects and the process keeps running", () => {
-    const application = `
+test("if Node.js denies network access, serve() rejects and the process keeps running", () => {
+  const application = `
     import { Engine } from ${JSON.stringify(repoUrl("src/index.ts").href)};
     import { serve } from ${JSON.stringify(repoUrl("src/server/serve.ts").href)};
     const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
@@ -176,27 +174,26 @@ if (process.allowedNodeEnvironmentFlags.has("--allow-net")) {
       console.log(await serve(engine, { listen, insecure: true }).catch(({ code }) => code));
     await engine.close();
   `;
-    const args = ["--permission", "--allow-fs-read=*", "--input-type=module", "-e", application];
-    const { stdout, stderr, status: code } = spawnSync(process.execPath, args, { encoding: "utf8" });
-    assert.deepEqual([stdout, code], ["INVALID_ARGUMENT\n".repeat(4), 0], stderr);
-  });
+  const args = ["--permission", "--allow-fs-read=*", "--input-type=module", "-e", application];
+  const { stdout, stderr, status: code } = spawnSync(process.execPath, args, { encoding: "utf8" });
+  assert.deepEqual([stdout, code], ["INVALID_ARGUMENT\n".repeat(4), 0], stderr);
+});
 
-  void test("The error about a forbidden network names --allow-net, which lets serve() listen", () => {
-    const application = `
+test("the error about a forbidden network names --allow-net, which lets serve() listen", () => {
+  const application = `
     import { Engine } from ${JSON.stringify(repoUrl("src/index.ts").href)};
     import { serve } from ${JSON.stringify(repoUrl("src/server/serve.ts").href)};
     const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
     console.log(await serve(engine, { listen: "127.0.0.1:0" }).then((server) => server.close().then(() => "served"), String));
     await engine.close();
   `;
-    const outputWith = (...flags: string[]): string =>
-      spawnSync(process.execPath, ["--permission", "--allow-fs-read=*", ...flags, "--input-type=module", "-e", application], {
-        encoding: "utf8",
-      }).stdout;
-    assert.match(outputWith(), /start Node.js with --allow-net/);
-    assert.equal(outputWith("--allow-net"), "served\n");
-  });
-}
+  const outputWith = (...flags: string[]): string =>
+    spawnSync(process.execPath, ["--permission", "--allow-fs-read=*", ...flags, "--input-type=module", "-e", application], {
+      encoding: "utf8",
+    }).stdout;
+  assert.match(outputWith(), /start Node.js with --allow-net/);
+  assert.equal(outputWith("--allow-net"), "served\n");
+});
 
 const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "openssl is not installed";
 

@@ -38,12 +38,8 @@ test("any thrown value gets a message, within a bounded size", () => {
   cyclic.cause = cyclic;
   const { proxy, revoke } = Proxy.revocable({}, {});
   revoke();
-  // What `await using` throws if disposal fails too. Node.js 20 lacks the class.
-  const suppressed = Object.defineProperties(new Error("SuppressedError"), {
-    name: { value: "SuppressedError" },
-    error: { value: new RangeError("close failed") },
-    suppressed: { value: new Error("query failed") },
-  });
+  // What `await using` throws if disposal fails too.
+  const suppressed = new SuppressedError(new RangeError("close failed"), new Error("query failed"), "SuppressedError");
   for (const [thrown, description] of [
     ["plain text", "plain text"],
     [undefined, "undefined"],

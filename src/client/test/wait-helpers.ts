@@ -18,7 +18,6 @@ export function countQueueKeys(client: Client, name: string): Promise<number> {
 
 /** Returns a promise and the function that resolves it. */
 export function createLatch(): { readonly opened: Promise<void>; readonly open: () => void } {
-  let open!: () => void;
-  const opened = new Promise<void>((resolve) => (open = resolve));
+  const { promise: opened, resolve: open } = Promise.withResolvers<void>();
   return { opened, open };
 }

@@ -120,8 +120,7 @@ function awaitLogRecord(matches: (record: LogRecord) => boolean): {
   readonly log: (record: LogRecord) => void;
   readonly matched: Promise<LogRecord>;
 } {
-  let resolve!: (record: LogRecord) => void;
-  const matched = new Promise<LogRecord>((fulfil) => (resolve = fulfil));
+  const { promise: matched, resolve } = Promise.withResolvers<LogRecord>();
   return {
     log: (record) => {
       if (matches(record)) resolve(record);

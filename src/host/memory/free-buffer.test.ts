@@ -9,5 +9,5 @@ test("a large buffer is freed, unless it is the start of a pool that the applica
   const [pooled, own] = [Buffer.allocUnsafe(100 << 10), Buffer.allocUnsafe(200 << 10)];
   freeBuffer(pooled);
   freeBuffer(own);
-  assert.deepEqual([pooled.length, own.length], [100 << 10, "transfer" in ArrayBuffer.prototype ? 0 : 200 << 10]);
+  assert.deepEqual([pooled.length, own.length], [100 << 10, 0]);
 });

@@ -43,18 +43,16 @@ async function requestLargeJson(context: TestContext) {
   return { text, json, response, closed };
 }
 
-const CAN_FREE_BUFFERS = "transfer" in ArrayBuffer.prototype;
-
 test("a large JSON response is freed once its client has read it", async (context) => {
   const { text, json, response, closed } = await requestLargeJson(context);
   assert.ok((await response.json()) === text);
   await closed;
-  assert.equal(json.length === 0, CAN_FREE_BUFFERS);
+  assert.equal(json.length, 0);
 });
 
 test("a large JSON response is freed once its client has disconnected", async (context) => {
   const { json, response, closed } = await requestLargeJson(context);
   await response.body!.cancel();
   await closed;
-  assert.equal(json.length === 0, CAN_FREE_BUFFERS);
+  assert.equal(json.length, 0);
 });

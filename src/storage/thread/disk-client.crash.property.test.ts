@@ -197,8 +197,7 @@ async function run(
   backends: readonly BackendSetting[] = ["segments"],
 ): Promise<Model> {
   const model = new Model();
-  let rejectWithCrash!: (crash: SimulatedCrash) => void;
-  const crash = new Promise<never>((_, reject) => (rejectWithCrash = reject));
+  const { promise: crash, reject: rejectWithCrash } = Promise.withResolvers<never>();
   let previousPort: DirectPort | undefined;
   let openCount = 0;
   const reopen = async (): Promise<Storage> => {

@@ -63,21 +63,18 @@ function beforeSync(faultFile: string): void {
 }
 
 function installSqliteFaults(faultFile: string): void {
-  type Database = { prepare: (this: unknown, sql: string) => { run(): unknown } };
-  const sqlite = process.getBuiltinModule("node:sqlite") as { DatabaseSync: { prototype: Database } } | undefined;
-  if (sqlite === undefined) return;
-  const { prototype } = sqlite.DatabaseSync;
+  const { prototype } = process.getBuiltinModule("node:sqlite").DatabaseSync;
   const { prepare } = prototype;
   prototype.prepare = function (sql) {
     const statement = prepare.call(this, sql);
     if (sql !== "COMMIT") return statement;
-    return {
-      run: () => {
-        if (readFault(faultFile)[0] === "full") throw Object.assign(injectedError("ERR_SQLITE_ERROR"), { errcode: SQLITE_FULL });
-        beforeSync(faultFile);
-        return statement.run();
-      },
+    const run = statement.run.bind(statement);
+    statement.run = () => {
+      if (readFault(faultFile)[0] === "full") throw Object.assign(injectedError("ERR_SQLITE_ERROR"), { errcode: SQLITE_FULL });
+      beforeSync(faultFile);
+      return run();
     };
+    return statement;
   };
 }
 

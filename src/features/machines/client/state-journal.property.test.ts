@@ -54,6 +54,14 @@ const OPERATIONS: readonly ((state: State, a: number, b: number) => unknown)[] =
   },
   (s, a, b) => s.map.set(key(a), item(s, b)).size,
   (s, a) => s.map.set(item(s, a), { n: a }).size,
+  (s, a, b) => s.map.getOrInsert(key(a), item(s, b)).n++,
+  (s, a, b) => s.map.getOrInsertComputed(key(a), () => item(s, b)).n++,
+  (s, a) =>
+    s.map
+      .values()
+      .drop(a % 2)
+      .map(({ n }) => n)
+      .toArray(),
   (s, a) => s.map.delete(key(a)),
   (s, a) => [s.map.delete(item(s, a)), s.map.has(key(a)), s.map.get(key(a)), s.map.size],
   (s) => s.map.clear(),
@@ -62,6 +70,7 @@ const OPERATIONS: readonly ((state: State, a: number, b: number) => unknown)[] =
   (s, a) => s.set.add(a % 2 === 0 ? key(a) : item(s, a)).size,
   (s, a) => [s.set.delete(key(a)), s.set.has(item(s, a)), [...s.set.entries()]],
   (s) => (s.set = new Set(s.list)),
+  (s) => (s.set = s.set.symmetricDifference(s.map)),
   (s, a, b) => (s.record[key(a)] = item(s, b)),
   (s, a) => Reflect.deleteProperty(s.record, key(a)),
   (s, a) => [
