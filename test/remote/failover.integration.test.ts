@@ -51,7 +51,7 @@ test("d-engine/client loads no node or server, starts a thread only for a lease,
     await client.lock("b");
     await client.close();
     console.log("threads", before, threads);`);
-  assert.match(output, /remote\/routing\/router\.js[^]*threads 0 1/);
-  assert.doesNotMatch(output, /src\/(server\/|engine\/|node\/|rpc\/grpc\/server|core\/raft\/raft\.js)|dist\/.*worker/);
-  assert.doesNotMatch(run(`await import("d-engine");`), /src\/(rpc|wire|server|remote\/(?!connect\.js))/);
+  assert.match(output, /remote\/routing\/router\.ts[^]*threads 0 1/);
+  assert.doesNotMatch(output, /src\/(server\/|engine\/|node\/|rpc\/grpc\/server|core\/raft\/raft\.ts)|dist\/.*worker/);
+  assert.doesNotMatch(run(`await import("d-engine");`), /src\/(rpc|wire|server|remote\/(?!connect\.ts))/);
 });
