@@ -25,7 +25,7 @@ const RUNTIMES = {
 };
 
 if (directory !== undefined) {
-  cpSync(new URL("runtimes-process.ts", import.meta.url), file("application.mjs"));
+  cpSync(new URL("runtimes-process.ts", import.meta.url), file("application.mts"));
   runNode(directory, CLI, "cert", "create", "foreign=127.0.0.1");
   cpSync(file("certs/foreign"), file("foreign"), { recursive: true });
   rmSync(file("certs"), { recursive: true });
@@ -66,7 +66,7 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
       for (const name of [".d-engine-data", "bucket", "from-snapshot", "from-bucket"])
         rmSync(file(name), { recursive: true, force: true });
       const addresses = Object.values(await freeAddresses(["a", "b", "c"]));
-      const application = start(context, command, "application.mjs", scenario, ...addresses);
+      const application = start(context, command, "application.mts", scenario, ...addresses);
       // Unlike the test's timeout, this one reports the output, and tells a stalled scenario from a process that does not exit.
       await application.waitForOutput(/^passed$/m, options.timeout - 30_000);
       assert.equal(await application.exited, 0, application.stderr);
@@ -85,7 +85,7 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
     async (context) => {
       // Deno needs this to read /proc, and thus to release the dead owner's lock before its TTL.
       const permitted = runtime === "Deno" ? [...command.slice(0, 2), "--allow-all"] : command;
-      const startReplica = (): CliProcess => start(context, permitted, "application.mjs", "replica", `shared-${runtime}`);
+      const startReplica = (): CliProcess => start(context, permitted, "application.mts", "replica", `shared-${runtime}`);
       const owner = startReplica();
       await owner.waitForOutput(/locked 2/);
       const attached = startReplica();
@@ -101,7 +101,7 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
     // The signal aborts for the sake of child processes, and only Node.js reveals that there are none.
     const output = runtime === "Node.js" ? "" : "aborted\n";
     for (let run = 0; run < 2; run++) {
-      const application = start(context, command, "application.mjs", "exit", `exited-${runtime}`);
+      const application = start(context, command, "application.mts", "exit", `exited-${runtime}`);
       assert.deepEqual([await application.exited, application.stdout, application.stderr], [7, output, ""]);
     }
   });
@@ -125,7 +125,7 @@ for (const [runtime, command] of Object.entries(RUNTIMES)) {
 
 test("a state machine's snapshot is the same on each runtime, and each continues that of another", options, async (context) => {
   const addVisits = async (command: readonly string[], dataDir: string): Promise<string> => {
-    const application = start(context, command, "application.mjs", "machine", dataDir);
+    const application = start(context, command, "application.mts", "machine", dataDir);
     assert.equal(await application.exited, 0, application.stderr);
     return application.stdout;
   };
@@ -134,13 +134,13 @@ test("a state machine's snapshot is the same on each runtime, and each continues
 });
 
 test("on Deno, a process that cannot read /proc warns that its locks keep their TTL", options, async (context) => {
-  await start(context, RUNTIMES.Deno, "application.mjs", "replica", "limited").waitForOutput(/keep their TTL.*--allow-all/);
+  await start(context, RUNTIMES.Deno, "application.mts", "replica", "limited").waitForOutput(/keep their TTL.*--allow-all/);
 });
 
 test("on Deno, a missing permission is reported with its flag", options, async (context) => {
   for (const missing of DENO_PERMISSIONS) {
     const command = RUNTIMES.Deno.filter((flag) => flag !== missing);
-    const application = start(context, command, "application.mjs", "single");
+    const application = start(context, command, "application.mts", "single");
     assert.equal(await application.exited, 1);
     assert.match(application.stderr, new RegExp(`EngineError: .*run Deno with ${missing}\\b`));
   }
@@ -153,8 +153,8 @@ for (const runtime of ["Bun", "Deno"] as const) {
       [runtime, "Node.js", "or runs on Bun or Deno"],
     ] as const) {
       const { first, second } = await freeAddresses(["first", "second"]);
-      await start(context, RUNTIMES[seed], "application.mjs", "seed", first!).waitForOutput(/listening/);
-      const application = start(context, RUNTIMES[joiner], "application.mjs", "joiner", second!, first!);
+      await start(context, RUNTIMES[seed], "application.mts", "seed", first!).waitForOutput(/listening/);
+      const application = start(context, RUNTIMES[joiner], "application.mts", "joiner", second!, first!);
       assert.equal(await application.exited, 0, application.stderr);
       for (const source of ["health", "TIMEOUT"])
         assert.match(application.stdout, new RegExp(`^${source} .*${cause}; members on Node.js cannot share a join key`, "m"));
