@@ -137,10 +137,13 @@ async function compareTtls(comparison: Comparison, engine: Engine, redis: Redis)
   const rejected = EXEMPT["TTLs that Redis rejects"].underKeyv5;
   for (const ttl of comparison.version === 5 ? TTLS : [...TTLS, ...rejected]) {
     await comparison.run(["set", "a", 1, ttl], ["get", "a"]);
-    const theirsMs = await redis.pttl((await redis.keys("*"))[0]!);
+    const [keys, { entries }] = [await redis.keys("*"), await engine.cache("keyv").list()];
+    assert.equal(entries.length, keys.length, String(ttl));
+    // Keyv 6 deletes the key if its TTL is zero or negative.
+    if (comparison.version === 6 && typeof ttl === "number" && ttl <= 0) continue;
+    const theirsMs = await redis.pttl(keys[0]!);
     const expectedMs = theirsMs < 0 || theirsMs > EXEMPT["Very long TTLs"].maxMs ? Infinity : theirsMs;
-    const { remainingMs } = (await engine.cache("keyv").list()).entries[0]!;
-    assert.equal(Math.round(remainingMs / HOUR_MS), Math.round(expectedMs / HOUR_MS), String(ttl));
+    assert.equal(Math.round(entries[0]!.remainingMs / HOUR_MS), Math.round(expectedMs / HOUR_MS), String(ttl));
   }
   for (const ttl of comparison.version === 5 ? rejected : []) {
     await comparison.run(["set", "a", "old"]);

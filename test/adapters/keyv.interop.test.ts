@@ -159,8 +159,8 @@ test("cacheable serves no invalidated page after the cache has overflowed", { sk
     set(key: string, value: string, options?: object): Promise<unknown>;
     readonly tags: { invalidateTag(tag: string): Promise<unknown> };
   }
-  const { Cacheable } = load("cacheable") as { readonly Cacheable: new (options: object) => Tagged };
-  const cache = new Cacheable({ primary: openKeyv("keyv", { store: createKeyvStore(cluster.engine("n1")) }), tags: true });
+  const { Cacheable } = load("./6/node_modules/cacheable") as { readonly Cacheable: new (options: object) => Tagged };
+  const cache = new Cacheable({ primary: openKeyv(PACKAGES[6], { store: createKeyvStore(cluster.engine("n1")) }), tags: true });
   await cache.set("page", "old", { tags: ["news"] });
   assert.equal(await cache.get("page"), "old");
   await cache.tags.invalidateTag("news");

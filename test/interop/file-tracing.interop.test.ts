@@ -87,7 +87,7 @@ test(
   },
 );
 
-for (const nitro of ["nitropack@2.14.0", "nitro@3.0.0"]) {
+for (const nitro of ["nitropack@2.14.0", "nitro@3.0.26123000"]) {
   test(`the output of ${nitro} has every file that the engine loads`, { timeout: 600_000 }, async (t) => {
     const directory = install([nitro, ...LAZY_FEATURE_PEERS]);
     if (directory === undefined) return t.skip("Nitro cannot be installed from npm here");

@@ -14,9 +14,10 @@ const RESTART_MS_MAX = 2_000;
 /** Long enough for a watcher to settle, or to restart once more. */
 const QUIET_MS = 1_500;
 const EDITS = 3;
+// Nest's CLI needs the compiler's JavaScript API, and so TypeScript 6.
 const TOOLS = install([
-  ...["nodemon@3.1.15", "pm2@7.0.4", "tsx@4.23.18", "typescript@6.0.3", "@types/node@26.6.12", "@nestjs/cli@12.0.15"],
-  ...["@nestjs/common@12.7.2", "@nestjs/core@12.7.0", "@nestjs/platform-express@12.6.3", "reflect-metadata@0.2.2", "rxjs@7.8.2"],
+  ...["nodemon@3.1.15", "pm2@7.1.5", "tsx@4.23.18", "typescript@6.0.3", "@types/node@26.6.13", "@nestjs/cli@12.1.0"],
+  ...["@nestjs/common@12.9.0", "@nestjs/core@12.9.0", "@nestjs/platform-express@12.9.0", "reflect-metadata@0.2.2", "rxjs@7.8.2"],
 ]);
 const OPTIONS = { skip: TOOLS === undefined && "the tools cannot be installed from npm here", timeout: 300_000 };
 
@@ -64,7 +65,7 @@ const NEST_FILES = {
   "nest-cli.json": JSON.stringify({ sourceRoot: "src", compilerOptions: { deleteOutDir: true } }),
   "tsconfig.json": JSON.stringify({
     compilerOptions: {
-      ...{ module: "nodenext", target: "es2023", rootDir: "src", outDir: "dist", types: ["node"], skipLibCheck: true },
+      ...{ module: "nodenext", target: "esnext", rootDir: "src", outDir: "dist", types: ["node"], skipLibCheck: true },
       ...{ experimentalDecorators: true, emitDecoratorMetadata: true },
     },
   }),

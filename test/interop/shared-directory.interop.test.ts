@@ -113,7 +113,7 @@ test("Next.js builds without running jobs or joining a cluster, and reloads a jo
 });
 
 test("Vite's SSR reload replaces a job and keeps the data", TIMEOUT, async (t) => {
-  const directory = install(["vite@8.4.5"]);
+  const directory = install(["vite@8.4.6"]);
   if (directory === undefined) return t.skip("Vite cannot be installed from npm here");
   write(directory, {
     "engine.js": engineModule(1),
@@ -167,7 +167,7 @@ const NEXT_RELEASE: readonly BundleEdit[] = [
 ];
 
 test("pm2 reload loses no call, also when it changes the version of the package", TIMEOUT, async (t) => {
-  const directory = install(["pm2@7.0.4"]);
+  const directory = install(["pm2@7.1.5"]);
   if (directory === undefined) return t.skip("pm2 cannot be installed from npm here");
   const state = temporaryDirectory();
   const [dataDir, report] = [path.join(state, "data"), path.join(state, "report")];

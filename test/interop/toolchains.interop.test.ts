@@ -7,7 +7,7 @@ import { readText } from "../support/paths.ts";
 /** The directory where the tools are installed. */
 let installed: string | undefined;
 before(() => {
-  installed = install(["jest@30.5.2", "vitest@4.1.12", "typescript@5.7.2", "@types/node@20.19.43"]);
+  installed = install(["jest@30.5.2", "vitest@5.1.2", "typescript@5.7.2", "@types/node@26.6.13"]);
 });
 
 function toolsOrSkip(t: TestContext): string | undefined {

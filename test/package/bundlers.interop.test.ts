@@ -18,7 +18,7 @@ function copyWorkerFiles(directory: string, destination: string): void {
 }
 
 test("applications built by webpack and by Vite start the engine's threads", { timeout: 600_000 }, (t) => {
-  const directory = install([WEBPACK, "vite@8.4.5"]);
+  const directory = install([WEBPACK, "vite@8.4.6"]);
   if (directory === undefined) return t.skip("webpack and Vite cannot be installed from npm here");
   write(directory, {
     "application.js": APPLICATION,

@@ -32,11 +32,9 @@ main().catch((error) => {
 });
 `;
 
-const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-const supportsServerThreads = process.platform === "linux" && (major > 22 || (major === 22 && minor >= 12));
-export const EXPECTED_OUTPUT: string = `served by ${supportsServerThreads ? 2 : 1}\n`;
+export const EXPECTED_OUTPUT: string = `served by ${process.platform === "linux" ? 2 : 1}\n`;
 /** If the package itself is in the bundle, it has one server thread. */
 export const BUNDLED_OUTPUT = "served by 1\n";
 
 /** The minifier in webpack 5.114.1 can drop a function's code, as docs/production.md warns. */
-export const WEBPACK = "webpack@5.114.3";
+export const WEBPACK = "webpack@5.114.6";

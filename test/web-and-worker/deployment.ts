@@ -62,7 +62,7 @@ export class Deployment {
     mkdirSync(modules);
     symlinkSync(ROOT, path.join(modules, "d-engine"));
     for (const name of ["bullmq", "express"]) symlinkSync(repoPath(`node_modules/${name}`), path.join(modules, name));
-    for (const name of ["keyv", "@keyv"]) symlinkSync(path.join(KEYV!, "node_modules", name), path.join(modules, name));
+    for (const name of ["keyv", "@keyv"]) symlinkSync(path.join(KEYV!, "6/node_modules", name), path.join(modules, name));
   }
 
   async #useRedis(): Promise<void> {
