@@ -24,18 +24,13 @@ import (
 
 const startTimeout = 60 * time.Second
 
-// NewTestConfig returns a server configuration, which a test may modify before starting the server.
-// RunEtcd honors only the fields that the storage tests set.
-func NewTestConfig(testing.TB) *embed.Config {
-	return embed.NewConfig()
-}
-
 // RunEtcd starts a server for one test, and returns a client that counts its requests, as the tests
-// expect. Both are closed when the test ends.
-func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
+// expect. Both are closed when the test ends. It honors only the settings that the storage tests change.
+func RunEtcd(t testing.TB, changes ...func(*embed.Config)) *kubernetes.Client {
 	t.Helper()
-	if config == nil {
-		config = NewTestConfig(t)
+	config := embed.NewConfig()
+	for _, change := range changes {
+		change(config)
 	}
 	endpoint, peer := freeURL(t), freeURL(t)
 	command := strings.Split(os.Getenv("STORAGE_SERVER"), "\n")
