@@ -501,7 +501,7 @@ them with fresh seeds. When a tier runs again, it reuses the result of each file
     name: "platforms",
     title: "Platforms",
     description: `[The platforms page](platforms.md) says what each emulation covers, and what it cannot. The figures count the tests that passed, and leave out
-those that do not apply to a platform. Windows, musl and ARM64 use Node.js 24; the version below is the host's.`,
+those that do not apply to a platform. The version of Node.js below is the host's.`,
     units: "runs",
     size: { short: 3, full: PLATFORM_RUNS.length }[profile],
     shortSeconds: 650,
