@@ -189,10 +189,10 @@ test("Bull Board shows queues and jobs, and retries and removes them", { skip: s
     page.getByRole("link", { name: new RegExp(`^${state}\\s*${count}$`, "i") });
   // The buttons have no names. The first retries a failed job, and the last removes any.
   const buttons = page.locator('[class^="jobActions"] button');
-  const confirm = async (button: Locator, question: string): Promise<void> => {
+  const confirm = async (button: Locator, question: string, label: string): Promise<void> => {
     await button.click();
     await page.getByText(question).waitFor();
-    await page.getByRole("button", { name: "Confirm" }).click();
+    await page.getByRole("alertdialog").getByRole("button", { name: label }).click();
   };
 
   await page.goto(origin);
@@ -209,11 +209,11 @@ test("Bull Board shows queues and jobs, and retries and removes them", { skip: s
   await page.getByText("invoice@example.com").waitFor();
   await page.getByText("Logs", { exact: true }).click();
   await page.getByText("connecting to the mail server").waitFor();
-  await confirm(buttons.first(), "retry this job?");
+  await confirm(buttons.first(), "retry this job?", "Confirm");
   await waitUntil("the failed job is waiting", () => invoice.isWaiting());
 
   await page.goto(`${origin}/queue/reports/${monthly.id}`);
-  await confirm(buttons.last(), "clean this job?");
+  await confirm(buttons.last(), "clean this job?", "Clean");
   await waitUntil("the delayed job is removed", async () => (await monthly.getState()) === "unknown");
   await page.goto(`${origin}/queue/emails`);
   await tab("waiting", 2).waitFor();

@@ -87,13 +87,13 @@ test(
   },
 );
 
-for (const nitro of ["nitropack@2.14.0", "nitro@3.0.26123000"]) {
+for (const [nitro, settings] of Object.entries({ "nitropack@2.14.0": {}, "nitro@3.0.26123000": { traceDeps: ["d-engine"] } })) {
   test(`the output of ${nitro} has every file that the engine loads`, { timeout: 600_000 }, async (t) => {
     const directory = install([nitro, ...LAZY_FEATURE_PEERS]);
     if (directory === undefined) return t.skip("Nitro cannot be installed from npm here");
+    const config = { compatibilityDate: "latest", handlers: [{ route: "/api/value", handler: "./value.mjs" }], ...settings };
     write(directory, {
-      "nitro.config.mjs":
-        'export default { compatibilityDate: "latest", handlers: [{ route: "/api/value", handler: "./value.mjs" }] };',
+      "nitro.config.mjs": `export default ${JSON.stringify(config)};`,
       "features.mjs": LAZY_FEATURES,
       "value.mjs": 'import { useLazyFeatures } from "./features.mjs"; export default () => useLazyFeatures(process.env.DATA);',
     });

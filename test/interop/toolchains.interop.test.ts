@@ -55,8 +55,8 @@ test("the oldest supported TypeScript resolves the types from CommonJS and ES mo
 test("an application can export what a call returns, without naming its type", { timeout: 600_000 }, (t) => {
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;
-  const bodies = readText("test/package/api-report.txt").match(/^interface (?:Engine|Primitives|Features)\b[^]*?^}/gm)!;
-  const methods = new Set(bodies.join("\n").match(/(?<=^ +)\w+(?=[(<])/gm));
+  const bodies = readText("test/package/api-report.txt").match(/^interface (?:Engine|Primitives|Features)\b.*{$[^]*?^}/gm)!;
+  const methods = new Set(bodies.join("\n").match(/(?<=^\t)\w+(?=[(<])/gm));
   assert.ok(methods.has("queue") && methods.has("health"));
   const calls = [
     ...["Engine.open", "connect", "serve", "createTestCluster", "createKeyvStore"],

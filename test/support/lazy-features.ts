@@ -1,7 +1,7 @@
 /** Application code that uses everything that the package loads at run time. */
 
-/** The optional peers that it needs. */
-export const LAZY_FEATURE_PEERS: readonly string[] = ["@aws-sdk/credential-provider-node@3.973.8", "@opentelemetry/api@1.10.0"];
+/** The optional peers that it needs. They are ranges, because Yarn does not install a release that is only days old. */
+export const LAZY_FEATURE_PEERS: readonly string[] = ["@aws-sdk/credential-provider-node@^3", "@opentelemetry/api@^1"];
 
 /** A module whose useLazyFeatures(directory) resolves with "served". */
 export const LAZY_FEATURES = `
