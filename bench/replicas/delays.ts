@@ -14,7 +14,7 @@ export interface Delays {
 export function buildDelays(directoryPrefix: string): Delays | undefined {
   const directory = mkdtempSync(directoryPrefix);
   const [library, file] = [path.join(directory, "delays.so"), path.join(directory, "delays")];
-  const flags = ["-O2", "-shared", "-fPIC", "-pthread", "-o", library, repoPath("bench/replicas/delays.c")];
+  const flags = ["-std=c23", "-O2", "-shared", "-fPIC", "-pthread", "-o", library, repoPath("bench/replicas/delays.c")];
   if (process.platform !== "linux" || spawnSync("cc", flags, { stdio: "inherit" }).status !== 0) return undefined;
   writeFileSync(file, new Uint32Array(2));
   return {
