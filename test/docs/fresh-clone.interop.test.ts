@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
-import { cpSync, existsSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { createServer } from "node:net";
 import path from "node:path";
 import { test } from "node:test";
@@ -14,16 +14,10 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { isPortFree } from "../../src/host/network/node-free-ports.ts";
 import { followClusterTutorial } from "./cluster-tutorial.ts";
 import { COMMANDS, RedisTutorial } from "./walkthrough.ts";
+import { cloneInto } from "../support/clone.ts";
 import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { NO_POSIX_SHELL } from "../support/platform.ts";
-
-/** Copies the files that a clone would have if the working tree were committed. */
-function cloneInto(directory: string): void {
-  const files = execFileSync("git", ["ls-files", "-z", "--cached", "--others", "--exclude-standard"], { cwd: ROOT });
-  for (const file of String(files).split("\0"))
-    if (file !== "" && existsSync(path.join(ROOT, file))) cpSync(path.join(ROOT, file), path.join(directory, file));
-}
 
 const PATH = [process.env["PATH"], path.join(ROOT, ".peers/etcd-3.4/usr/bin")].join(path.delimiter);
 const NO_ETCDCTL =
