@@ -14,6 +14,12 @@ export const LOCK_STATE_SEGMENT = ".__d-engine-lock/";
 /** Follows the name of a task in the key of its run log. */
 export const RUN_LOG_SUFFIX: string = `${LOCK_STATE_SEGMENT}runs`;
 
+/** The same in data of 1.0.0-rc.4, which kept a task's state under `NAME/`. */
+export const RC4_RUN_LOG_SUFFIX: string = `/${RESERVED_SEGMENT}runs`;
+
+/** In data of 1.0.0-rc.4, follows the key of a candidate in that of its stamp. */
+export const RC4_STAMP_SUFFIX = ".held";
+
 /** Follows the name of a state machine in the key of its manifest. */
 export const MACHINE_MANIFEST_SUFFIX = "/control/machine-manifest";
 

@@ -13,3 +13,7 @@ export const SCHEDULE_CLOCK_POLL_MS = 1_000;
 // ui/feature.tsx
 /** Pause between polls of the failing schedules on the cluster screen, which take several reads each. */
 export const TASKS_POLL_MS = 30_000;
+
+// client/schedule-inspection.ts, client/task-migration.ts
+/** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
+export const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;

@@ -5,7 +5,7 @@
  * prefix.
  */
 import type { LeaseTable } from "../../core/kv/state/lease-table.ts";
-import { RUN_LOG_SUFFIX } from "../../core/feature-keys.ts";
+import { RC4_RUN_LOG_SUFFIX, RUN_LOG_SUFFIX } from "../../core/feature-keys.ts";
 import type { RecordRef } from "../../core/kv/table/table.ts";
 import type { ListingQuery, ListedLease } from "../../core/listings.ts";
 import { SEEK_COST } from "./key-listings.ts";
@@ -59,7 +59,8 @@ export function* listRunLogs({ keys, machine }: ListingContext, query: ListingQu
   const { runLogs } = machine.data;
   const positions = new SmallestStrings(query);
   for (const key of runLogs.values()) {
-    if (keys.walk(key, `${key}\0`).next() > 0) positions.add(`${key.slice(0, -RUN_LOG_SUFFIX.length)}/`);
+    const suffix = key.endsWith(RUN_LOG_SUFFIX) ? RUN_LOG_SUFFIX : RC4_RUN_LOG_SUFFIX;
+    if (keys.walk(key, `${key}\0`).next() > 0) positions.add(`${key.slice(0, -suffix.length)}/`);
     yield SEEK_COST;
   }
   const page = new ListingPage<string>(query.limit);

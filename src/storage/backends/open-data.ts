@@ -11,7 +11,8 @@ import { moveData } from "./backend-move.ts";
 import { BUILT_IN_BACKEND, isSameBackend, optionsOf, unavailableBackendError, type StorageBackend } from "./storage-backend.ts";
 import type { BackendSetting } from "../storage.ts";
 import { closeOnError } from "../records/checked-store.ts";
-import { emptyData, recordOf, recoverData, removeUnusedFiles, type MemberData } from "./member-data.ts";
+import { closeData, emptyData, recordOf, recoverData, removeUnusedFiles, type MemberData } from "./member-data.ts";
+import { hasRc4ModuleStore, withRc4ModuleStore } from "./rc4-module-store.ts";
 import type { RecordLogOptions } from "./record-log.ts";
 
 export interface BackendChoice {
@@ -42,6 +43,7 @@ export function openData(options: OpenDataOptions, maxTailBytes: number): Eventu
   const { configured, keepsBackend = false } = options.backends ?? {};
   const recovered = record === undefined ? openBuiltIn(options, maxTailBytes) : openRecorded(options, record, maxTailBytes);
   return andThen(recovered, (data) => {
+    if (hasRc4ModuleStore(data)) return migrate(options, data, configured, maxTailBytes);
     if (configured === undefined || isSameBackend(data.backend, configured)) return data;
     if (data.log === undefined) return emptyData(options, configured);
     return keepsBackend ? data : move(options, { ...data, log: data.log }, configured, maxTailBytes);
@@ -95,6 +97,18 @@ function removeUnusedStores(options: OpenDataOptions, data: MemberData): MemberD
   if (store === null || options.fileSystem.exists(`${options.directory}/${store}`))
     removeUnusedFiles(options, recordOf(log), store);
   return data;
+}
+
+async function migrate(
+  options: OpenDataOptions,
+  data: MemberData,
+  module: StorageBackend | undefined,
+  maxTailBytes: number,
+): Promise<MemberData> {
+  const source = await closeOnError({ close: () => closeData(data) }, async () =>
+    withRc4ModuleStore(options, { ...data, log: data.log! }, module),
+  );
+  return await move(options, source, module!, maxTailBytes);
 }
 
 async function move(

@@ -118,7 +118,7 @@ function toSize(value: number): number {
 }
 
 /** Copies the records into one buffer, because allocating one for each would cost more than the backend's work. */
-function withChecksums(puts: RecordBatch["puts"]): RecordBatch["puts"] {
+export function withChecksums(puts: RecordBatch["puts"]): RecordBatch["puts"] {
   const bytes = new Uint8Array(puts.reduce((sum, [key, value]) => sum + key.length + value.length + CHECKSUM_BYTES, 0));
   const view = new DataView(bytes.buffer);
   let offset = 0;

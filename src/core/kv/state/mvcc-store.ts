@@ -17,7 +17,7 @@ import { LeaseWriterCache } from "../auth/lease-writer-cache.ts";
 import type { LimitExcess } from "../rejections.ts";
 import { findLimitExcess, limitAppliesTo, UsageCounters, type StorageUsage } from "./usage-counters.ts";
 import { SuffixIndex } from "./suffix-index.ts";
-import { MACHINE_MANIFEST_SUFFIX, RUN_LOG_SUFFIX } from "../../feature-keys.ts";
+import { MACHINE_MANIFEST_SUFFIX, RC4_RUN_LOG_SUFFIX, RUN_LOG_SUFFIX } from "../../feature-keys.ts";
 import { SpaceBudget } from "../unversioned/space-budget.ts";
 import { UnversionedStore } from "../unversioned/unversioned-store.ts";
 
@@ -57,8 +57,8 @@ export class MvccStore {
     this.unversioned = new UnversionedStore({ hashSeed, isTemporary }, this.usageCounters);
     this.evictable = new UnversionedStore({ hashSeed, isTemporary });
     this.budget = new SpaceBudget(this.unversioned, this);
-    this.runLogs = new SuffixIndex(table, RUN_LOG_SUFFIX);
-    this.machineManifests = new SuffixIndex(table, MACHINE_MANIFEST_SUFFIX);
+    this.runLogs = new SuffixIndex(table, [RUN_LOG_SUFFIX, RC4_RUN_LOG_SUFFIX]);
+    this.machineManifests = new SuffixIndex(table, [MACHINE_MANIFEST_SUFFIX]);
     this.history = new HistoryTracker(limits, compactRevision);
   }
 

@@ -1,6 +1,6 @@
 /**
- * The keys that end with a suffix, such as the run logs of tasks. Names and namespaces put them anywhere in the key space,
- * so without this index, listing them would visit every key. It is derived from the keys, is not replicated, and may
+ * The keys that end with one of a few suffixes, such as the run logs of tasks. Names and namespaces put them anywhere in the
+ * key space, so without this index, listing them would visit every key. It is derived from the keys, is not replicated, and may
  * contain keys that no longer exist.
  */
 import { mapKey, mapKeyToBytes, singleKeyInterval } from "../../bytes.ts";
@@ -14,13 +14,13 @@ export class SuffixIndex {
   /** Set once a key had to be left out because the index was full. */
   isIncomplete = false;
   readonly #table: Table;
-  readonly #suffix: string;
+  readonly #suffixes: readonly string[];
   /** One character per byte. */
   readonly #keys = new Set<string>();
   #sweep: Iterator<string, undefined> | undefined;
 
-  constructor(table: Table, suffix: string) {
-    this.#suffix = suffix;
+  constructor(table: Table, suffixes: readonly string[]) {
+    this.#suffixes = suffixes;
     this.#table = table;
   }
 
@@ -30,7 +30,8 @@ export class SuffixIndex {
   }
 
   onKeyCreated(key: Uint8Array): void {
-    if (key.length <= INDEXED_KEY_BYTES_MAX && hasSuffix(key, this.#suffix)) this.#add(mapKey(key));
+    if (key.length > INDEXED_KEY_BYTES_MAX) return;
+    for (const suffix of this.#suffixes) if (hasSuffix(key, suffix)) this.#add(mapKey(key));
   }
 
   #add(key: string): void {

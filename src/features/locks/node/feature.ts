@@ -3,7 +3,7 @@ import { mapKey } from "../../../core/bytes.ts";
 import { prefixSpan } from "../../../core/key-spans.ts";
 import type { RecordRef } from "../../../core/kv/table/table.ts";
 import type { ListingQuery } from "../../../core/listings.ts";
-import { isNamedAfterLease, stampKeyOf } from "../../../core/feature-keys.ts";
+import { isNamedAfterLease, stampKeyOf, RC4_STAMP_SUFFIX } from "../../../core/feature-keys.ts";
 import { isLockPrefix, type ListedCandidate, type LocksQuery, type ListedLock } from "../commands/lock-listing.ts";
 import type { NodeFeature } from "../../../node/feature-hooks.ts";
 import { firstRefs, LISTING_LEASE_KEYS_MAX } from "../../../node/listings/coordination-listings.ts";
@@ -70,13 +70,13 @@ function* readQueue({ keys, leases, machine }: ListingContext, prefix: string): 
   }
   keepOldest();
   const textOf = (ref: RecordRef): string => mapKey(table.value(ref).subarray(0, LISTING_LOCK_VALUE_BYTES_MAX));
+  const find = (key: string): RecordRef => Math.max(0, keys.walk(key, `${key}\0`).next());
   const candidates: ListedCandidate[] = [];
   for (const ref of refs) {
     const key = keys.keyOf(ref);
     const lease = table.lease(ref)!;
     const token = table.createRevision(ref);
-    const stampKey = stampKeyOf(key);
-    const stamp = keys.walk(stampKey, `${stampKey}\0`).next();
+    const stamp = find(stampKeyOf(key)) || find(key + RC4_STAMP_SUFFIX);
     candidates.push({
       suffix: key.slice(prefix.length),
       lease,
@@ -86,7 +86,7 @@ function* readQueue({ keys, leases, machine }: ListingContext, prefix: string): 
       stamp: stamp > 0 && table.createRevision(stamp) > token ? textOf(stamp) : undefined,
       isDraining: leases.isDraining(lease),
     });
-    yield 2 * SEEK_COST;
+    yield 3 * SEEK_COST;
   }
   return { prefix, candidates, count };
 }

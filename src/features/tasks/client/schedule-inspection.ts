@@ -5,6 +5,8 @@ import { EngineError } from "../../../errors.ts";
 import { dateOf } from "../../../host/time/clock.ts";
 import { parseRunLog, withLostRuns, type RunLogState, type LoggedRun } from "./run-log-state.ts";
 import { pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
+import { migrateTask, rc4PausedKey, rc4RunLogKey } from "./task-migration.ts";
+import { SCHEDULE_RUN_REQUEST_TTL_MS } from "../limits.ts";
 import { parseTimetableOrEmpty } from "../../../host/time/timetable.ts";
 import { readLock, type TaskPage } from "../../locks/client/lock-inspection.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
@@ -14,9 +16,6 @@ import type { ScheduleInfo } from "../api.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import { rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
 import type { ListingResult } from "../../../core/listings.ts";
-
-/** How long a request to run a schedule waits for a replica, so that it does not take effect much later. */
-const SCHEDULE_RUN_REQUEST_TTL_MS = 60_000;
 
 export async function readSchedules(
   lister: Lister,
@@ -32,8 +31,9 @@ export function describeSchedules(
   read: ListRequest["read"],
 ): Promise<ScheduleInfo[]> {
   const schedules = logs.filter(({ log }) => log.kind === "schedule");
-  return mapInBatches(schedules, INSPECT_CONCURRENT_READS, async ({ name, log }) => {
-    const [lock, paused] = await Promise.all([readLock(lister, name, read), getIfReadable(lister, pausedKey(name), read)]);
+  return mapInBatches(schedules, INSPECT_CONCURRENT_READS, async ({ name, log, isMigrated }) => {
+    const pause = isMigrated ? pausedKey(name) : rc4PausedKey(name);
+    const [lock, paused] = await Promise.all([readLock(lister, name, read), getIfReadable(lister, pause, read)]);
     // The log was read before the lock, so a run that it shows as unfinished may have ended with its tenure since.
     const isStale = log.token !== lock?.holders[0]?.token && log.runs.some(({ outcome }) => outcome === "running");
     const latest = isStale ? parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value) : undefined;
@@ -43,7 +43,7 @@ export function describeSchedules(
 }
 
 function describeSchedule(
-  { name, log: stored }: NamedRunLog,
+  { name, log: stored }: Pick<NamedRunLog, "name" | "log">,
   lock: LockInfo | undefined,
   isPaused: boolean,
   now: number,
@@ -88,13 +88,20 @@ export async function setPaused(lister: Lister, name: string, isPaused: boolean,
 async function requireSchedule({ scope }: Lister, name: string, options: CallOptions): Promise<void> {
   checkNonEmptyString(name, "name");
   checkOptions(options, CALL_OPTIONS, "options");
-  if (parseRunLog((await scope.client.get(runLogKey(name), options))?.value)?.kind !== "schedule")
+  const isSchedule = async (key: string): Promise<boolean> =>
+    parseRunLog((await scope.client.get(key, options))?.value)?.kind === "schedule";
+  if (await isSchedule(runLogKey(name))) return;
+  if (await isSchedule(rc4RunLogKey(name))) return await migrateTask(scope.client, name, options);
+  // Another client may have migrated it between those reads.
+  if (!(await isSchedule(runLogKey(name))))
     throw new EngineError("NOT_FOUND", `schedule ${name} not found`, { resource: "schedule", id: name });
 }
 
 export interface NamedRunLog {
   readonly name: string;
   readonly log: RunLogState;
+  /** False while its state is where 1.0.0-rc.4 put it (task-migration.ts). */
+  readonly isMigrated: boolean;
 }
 
 export interface RunLogPage {
@@ -112,8 +119,9 @@ export async function readRunLogs(lister: Lister, { prefix, from, limit, read }:
     return key?.endsWith(suffix) === true && key.length - suffix.length >= prefix.length ? [key.slice(0, -suffix.length)] : [];
   });
   const logs = await mapInBatches(names, INSPECT_CONCURRENT_READS, async (name) => {
-    const log = parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value);
-    return log === undefined ? [] : [{ name, log }];
+    const current = await getIfReadable(lister, runLogKey(name), read);
+    const log = parseRunLog((current ?? (await getIfReadable(lister, rc4RunLogKey(name), read)))?.value);
+    return log === undefined ? [] : [{ name, log, isMigrated: current !== undefined }];
   });
   return { logs: logs.flat(), next, isIncomplete };
 }

@@ -16,6 +16,7 @@ import type { Timetable } from "../../../host/time/timetable.ts";
 import { RunLog } from "./run-log.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import { lastRunKey, pausedKey } from "./task-keys.ts";
+import { migrateTask, rc4RunLogKey } from "./task-migration.ts";
 
 /** Both are timestamps, and confirmed <= claimed. */
 export interface ScheduleMarks {
@@ -118,13 +119,23 @@ export class ScheduleRecord {
       ancestor: this.#host.ancestorId(),
     });
     const logWrite = this.#isLogLoaded ? this.runLog.pendingWrite() : undefined;
-    const reads = [{ get: pausedKey(holder.request.name) }, ...(this.#isLogLoaded ? [] : [{ get: this.runLog.key }])];
+    const { name } = holder.request;
+    // The first write also reads the run log, and requires that nothing is left to migrate.
+    const logKeys = this.#isLogLoaded ? [] : [this.runLog.key, rc4RunLogKey(name)];
+    const reads = [pausedKey(name), ...logKeys].map((each) => ({ get: each }));
     const result = await holder.txn({
-      compare: [{ key, modRevision: this.#modRevision }],
+      compare: [
+        { key, modRevision: this.#modRevision },
+        ...(this.#isLogLoaded ? [] : [{ key: rc4RunLogKey(name), exists: false }]),
+      ],
       success: [...reads, { put: key, value }, ...(logWrite === undefined ? [] : [logWrite.put])],
       failure: [...reads, { get: key }],
     });
     const kvs = result.results as readonly (KeyValue | undefined)[];
+    if (!this.#isLogLoaded && kvs[2] !== undefined) {
+      await migrateTask(holder, name);
+      return await this.#tryWrite(marks);
+    }
     this.isPaused = kvs[0] !== undefined;
     if (!this.#isLogLoaded) this.runLog.load(kvs[1]?.value);
     this.#isLogLoaded = true;
