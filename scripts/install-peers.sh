@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the third-party programs and the earlier release that the tests run on or against, into .peers/.
+# Installs the third-party programs and the earlier releases that the tests run on or against, into .peers/.
 #
 #   scripts/install-peers.sh [PEER...]    default: every peer
 #
@@ -21,6 +21,8 @@ export GOPATH=$cache/.go GOCACHE=$cache/.go/build CARGO_HOME=$cache/.cargo
 
 # Each line has a peer, the program that it needs, and the directory of its sources, if any.
 peers="
+rc.4        git
+rc.5        git
 tools       apt-get
 etcd-3.4    apt-get
 etcd-3.7    go      $peer_sources/etcd
@@ -82,6 +84,24 @@ apt_install() {
 copy_module() {
   cp -r "$(go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p')" module
   chmod -R u+w module
+}
+
+# Builds a release from its commit, which a shallow clone lacks.
+build_release() {
+  git -C "$root" archive "$1" | tar --extract
+  node scripts/run.mjs build package
+  npm prune --omit=dev --ignore-scripts
+  rm -rf build src test
+}
+
+install_rc.4() {
+  build_release 73300be4
+  provide "RELEASE_RC4=$PWD"
+}
+
+install_rc.5() {
+  build_release 3d931fe3f
+  provide "RELEASE_RC5=$PWD"
 }
 
 install_tools() { apt_install h2load=nghttp2-client ip=iproute2 zsh=zsh fish=fish; }

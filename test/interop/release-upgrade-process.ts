@@ -1,7 +1,7 @@
 /**
  * A replica of release-upgrade.interop.test.ts: one application, which runs unchanged on either version of the package.
  *
- *   node release-upgrade-process.js DIST-DIRECTORY ENGINE-OPTIONS
+ *   node release-upgrade-process.ts DIST-DIRECTORY ENGINE-OPTIONS
  */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
@@ -24,20 +24,26 @@ export interface ReplicaCommand {
     | "mark"
     | "featureLevels"
     | "finishUpgrade"
+    | "hash"
     | "read";
+  /** For "hash". */
+  readonly revision?: number;
 }
 
 /** Reported once a call has been acknowledged, or has failed. */
 export type LoadEvent =
-  | { readonly kind: "write" | "job" | "parkedJob" | "login" | "logout"; readonly id: string }
+  | { readonly kind: "write" | "job" | "parkedJob" | "login" | "logout" | "command"; readonly id: string }
+  | { readonly kind: "lease" }
+  /** A schedule has started this occurrence. */
+  | { readonly kind: "run"; readonly scheduledAtMs: number }
   | { readonly kind: "hit"; readonly used: number }
   | ({ readonly kind: "hold" } & Hold)
   | { readonly kind: "failure"; readonly text: string };
 
 /** The reply to "read". */
 export interface StoredState {
-  /** The IDs of the keys, of the jobs that have completed, of those that no worker takes, and of the sessions. */
-  readonly ids: Readonly<Record<"write" | "job" | "parkedJob" | "login", readonly string[]>>;
+  /** The IDs of the keys, the completed jobs, those that no worker takes, the sessions, and the machine's commands. */
+  readonly ids: Readonly<Record<"write" | "job" | "parkedJob" | "login" | "command", readonly string[]>>;
   /** The jobs whose completion was committed more than once. */
   readonly repeatedJobs: readonly string[];
   readonly hits: number;
@@ -47,10 +53,12 @@ export interface StoredState {
 
 const HOUR_MS = 3_600_000;
 const PAUSE_MS = 100;
+/** What a killed replica holds is blocked for this long. */
+const HELD = { leaseTtlMs: 10_000 };
 
 const [dist = "", options = ""] = process.argv.slice(2);
 const load = (file: string): Promise<unknown> => import(pathToFileURL(path.join(dist, file)).href);
-const { Engine } = (await load("index.js")) as typeof Package;
+const { Engine, defineMachine } = (await load("index.js")) as typeof Package;
 const { createExpressSessionStore } = (await load("express-session.js")) as typeof SessionPackage;
 
 const report = (event: LoadEvent): void => tell(event);
@@ -64,6 +72,22 @@ const engine = await serveCommands(
 const [jobs, parked] = [engine.queue<string>("jobs"), engine.queue<string>("parked")];
 const limiter = engine.rateLimiter("hits", { max: 1_000_000, windowMs: HOUR_MS });
 const sessions = createExpressSessionStore(engine);
+const JOURNAL = defineMachine({
+  name: "journal",
+  initial: { ids: [] as string[] },
+  commands: { append: ({ ids }, id: string) => ids.push(id) },
+});
+let journal: Promise<Package.Machine<typeof JOURNAL>> | undefined;
+const openJournal = (): NonNullable<typeof journal> => (journal ??= engine.machine(JOURNAL));
+
+async function useLease(id: string): Promise<void> {
+  const lease = await engine.lease({ ttlMs: 60_000 });
+  await engine.put(`leased/${id}`, id, { lease });
+  await lease.renew();
+  if ((await engine.get(`leased/${id}`))?.lease !== lease.id) throw new Error("a key has lost its lease");
+  await lease.revoke();
+  if ((await engine.get(`leased/${id}`)) !== undefined) throw new Error("a key has outlived its lease");
+}
 
 async function logIn(id: string): Promise<void> {
   const cookie = { originalMaxAge: HOUR_MS, expires: new Date(Date.now() + HOUR_MS) };
@@ -82,8 +106,10 @@ const CALLS: readonly ((id: string, count: number) => Promise<LoadEvent>)[] = [
     await promisify(sessions.destroy.bind(sessions))(id);
     return { kind: "logout", id };
   },
+  (id) => useLease(id).then(() => ({ kind: "lease" })),
+  async (id) => (await openJournal()).execute("append", id).then(() => ({ kind: "command", id })),
   () =>
-    engine.withLock("lock", { leaseTtlMs: 60_000 }, async ({ token }) => {
+    engine.withLock("lock", HELD, async ({ token }) => {
       const fromMs = now();
       await sleep(1);
       return { kind: "hold", name: "lock", token, fromMs, toMs: now() };
@@ -101,7 +127,8 @@ async function repeat(call: (typeof CALLS)[number]): Promise<void> {
 }
 
 async function read(): Promise<StoredState> {
-  const ids: Record<keyof StoredState["ids"], string[]> = { write: [], job: [], parkedJob: [], login: [] };
+  const ids: Record<keyof StoredState["ids"], string[]> = { write: [], job: [], parkedJob: [], login: [], command: [] };
+  ids.command = await (await openJournal()).query((state) => [...state.ids]);
   const repeatedJobs: string[] = [];
   for await (const kv of engine.scan({ prefix: "written/" })) ids.write.push(kv.text());
   for await (const kv of engine.scan({ prefix: "completed/" })) {
@@ -120,11 +147,14 @@ async function read(): Promise<StoredState> {
   return { ids, repeatedJobs, hits: (await limiter.get("key"))?.used ?? 0, token };
 }
 
-async function execute({ kind }: ReplicaCommand | CommonCommand): Promise<unknown> {
-  switch (kind) {
+async function execute(command: ReplicaCommand | CommonCommand): Promise<unknown> {
+  switch (command.kind) {
     case "startLoad":
       isLoaded = true;
-      jobs.work({ concurrency: 5 }, ({ id }, { stage }) => stage({ success: [{ put: `completed/${id}`, value: id }] }));
+      jobs.work({ ...HELD, concurrency: 5 }, ({ id }, { stage }) => stage({ success: [{ put: `completed/${id}`, value: id }] }));
+      engine.schedule("ticks", { everyMs: 200 }, { ...HELD, onSkipped: () => {} }, ({ scheduledAt }) =>
+        report({ kind: "run", scheduledAtMs: Number(scheduledAt) }),
+      );
       callers = CALLS.map(repeat);
       return undefined;
     case "stopLoad":
@@ -146,6 +176,8 @@ async function execute({ kind }: ReplicaCommand | CommonCommand): Promise<unknow
       return (await engine.maintenance.status()).featureLevels;
     case "finishUpgrade":
       return await engine.cluster.finishUpgrade();
+    case "hash":
+      return (await engine.maintenance.hash({ revision: command.revision })).hash;
     case "read":
       return await read();
     case "close":

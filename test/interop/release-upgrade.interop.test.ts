@@ -1,39 +1,27 @@
 /**
- * Upgrades real processes of this build to an imitation of the next release, which has one more feature level. Meanwhile they
- * write, lock, run jobs, log users in and out, and count hits.
+ * Upgrades real processes of the previous release, built from its commit, to this build. Meanwhile they write, lock, use leases,
+ * run a schedule and jobs, execute a machine's commands, log users in and out, and count hits.
  */
 import assert from "node:assert/strict";
-import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { pathToFileURL } from "node:url";
-import type * as Package from "d-engine";
-import type { EngineOptions, FeatureLevelState } from "d-engine";
+import { Engine, EngineError, type EngineOptions, type FeatureLevelState } from "d-engine";
 import { FEATURE_LEVEL } from "../../src/core/feature-levels.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 import { until } from "../../src/host/test/until.ts";
 import { checkHolds } from "../chaos/soak/soak-checks.ts";
-import { NEXT_LEVEL, NEXT_VERSION } from "../simulation/mutants/next-version.ts";
-import { copyPackage } from "../support/edited-package.ts";
+import { IS_SHORT } from "../support/depth.ts";
 import { S3_ENVIRONMENT, startMemoryS3, type MemoryS3 } from "../support/memory-s3.ts";
-import { repoPath } from "../support/paths.ts";
 import { NodeProcess, type Leadership } from "../support/process-cluster.ts";
+import { CURRENT, PREVIOUS, WITHOUT_RELEASES, type Release } from "../support/releases.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { LoadEvent, ReplicaCommand, StoredState } from "./release-upgrade-process.ts";
 
 type Replica = NodeProcess<ReplicaCommand>;
 
-const PREVIOUS = repoPath("dist");
-const NEXT = path.join(temporaryDirectory(), "dist");
-copyPackage(path.dirname(NEXT), [
-  ['{ since: "1.0.0" }', `{ since: "1.0.0" }, { since: "${NEXT_VERSION}" }`],
-  // The bundles of some threads have only the number.
-  [`const FEATURE_LEVEL = ${FEATURE_LEVEL};`, `const FEATURE_LEVEL = ${NEXT_LEVEL};`],
-]);
-const { Engine, EngineError } = (await import(pathToFileURL(path.join(NEXT, "index.js")).href)) as typeof Package;
-const OPTIONS = { timeout: 600_000 };
+const OPTIONS = { timeout: 600_000, skip: WITHOUT_RELEASES };
 const SECRET = "a-key-of-a-test-which-protects-nothing";
-const CALL_KINDS = ["write", "job", "parkedJob", "hit", "login", "logout", "hold"] as const;
+const CALL_KINDS = ["write", "job", "parkedJob", "hit", "login", "logout", "lease", "command", "hold"] as const;
 /** After each step, every replica completes this many calls of each kind. */
 const CALLS_PER_STEP = 5;
 const WAIT_MS_MAX = 120_000;
@@ -42,13 +30,21 @@ const POLL_MS = 100;
 const waitUntil = (condition: () => boolean | Promise<boolean>): Promise<void> =>
   until(async () => (await condition()) || sleep(POLL_MS, false), WAIT_MS_MAX);
 
-/** A backup may have more than was acknowledged when it was copied. It may also have jobs that have yet to run. */
-function assertContains(state: StoredState, events: readonly LoadEvent[], { isExact }: { readonly isExact: boolean }): void {
+/**
+ * A backup may have more than was acknowledged when it was copied, and so may a cluster after a kill. A backup may also have jobs
+ * that have yet to run.
+ */
+function assertContains(
+  state: StoredState,
+  events: readonly LoadEvent[],
+  { isExact, isDrained }: Record<"isExact" | "isDrained", boolean>,
+): void {
   const idsOf = (kind: string): string[] => events.flatMap((event) => (event.kind === kind && "id" in event ? [event.id] : []));
   for (const [kind, ids] of Object.entries(state.ids)) {
     const [stored, acknowledged] = [new Set(ids), idsOf(kind)];
     const lost = acknowledged.filter((id) => !stored.has(id));
-    if (isExact || kind !== "job") assert.deepEqual(lost, [], `an acknowledged ${kind} was lost`);
+    if (isDrained || kind !== "job") assert.deepEqual(lost, [], `an acknowledged ${kind} was lost`);
+    assert.equal(stored.size, ids.length, `a ${kind} was applied twice`);
     if (isExact) assert.equal(ids.length, acknowledged.length, `a ${kind} was not acknowledged`);
   }
   const revived = idsOf("logout").filter((id) => state.ids.login.includes(id));
@@ -57,6 +53,8 @@ function assertContains(state: StoredState, events: readonly LoadEvent[], { isEx
   const hits = events.flatMap((event) => (event.kind === "hit" ? [event.used] : []));
   assert.equal(new Set(hits).size, hits.length, "a hit was forgotten");
   assert.ok(isExact ? state.hits === hits.length : state.hits >= hits.length, `${state.hits} of ${hits.length} hits are stored`);
+  const runs = events.flatMap((event) => (event.kind === "run" ? [event.scheduledAtMs] : []));
+  assert.ok(runs.length > 0 && new Set(runs).size === runs.length, "each occurrence of the schedule starts at most once");
   const holds = events.filter((event) => event.kind === "hold");
   assert.deepEqual([...checkHolds(holds)], []);
   assert.ok(holds.every(({ token }) => token < state.token));
@@ -69,6 +67,7 @@ class Deployment {
   readonly #s3: MemoryS3;
   readonly #events: (LoadEvent & { readonly replica: string })[] = [];
   #starts = 0;
+  #hasKilled = false;
 
   constructor(context: TestContext, s3: MemoryS3) {
     this.#context = context;
@@ -87,9 +86,9 @@ class Deployment {
   }
 
   /** Resolves once all replicas are ready, and have made progress. */
-  async start(dist: string, ...added: readonly EngineOptions[]): Promise<void> {
+  async start(release: Release, ...added: readonly EngineOptions[]): Promise<void> {
     const startOne = async (options: EngineOptions): Promise<void> => {
-      const replica = await this.#open(dist, options);
+      const replica = await this.#open(release, options);
       await waitUntil(() => replica.request({ kind: "isReady" }));
       await replica.request({ kind: "startLoad" });
       this.replicas.set(replica, options);
@@ -117,19 +116,47 @@ class Deployment {
     }
   }
 
-  /** Each version leads the other. A replica that has just returned may not be eligible yet. */
-  async rotateLeader(): Promise<void> {
-    for (const replica of this.replicas.keys()) {
-      await waitUntil(async () => {
-        await replica.request({ kind: "lead" }).catch(() => {});
-        return (await replica.request<Leadership>({ kind: "leader" })).isLeader;
-      });
-      await this.expectProgress();
+  /** Ends a member's process, and starts the release on its directory. */
+  async replace(options: EngineOptions, ending: "close" | "kill", release: Release): Promise<void> {
+    const replica = this.#replicaWith(options);
+    if (ending === "close") await this.stop(replica);
+    else {
+      this.replicas.delete(replica);
+      this.#hasKilled = true;
+      await replica.kill();
     }
+    await this.start(release, options);
   }
 
-  /** Restores a copy of the bucket with the next release, once it covers all that has been acknowledged so far. */
-  async checkBackup({ isExact }: { readonly isExact: boolean }): Promise<void> {
+  /** A replica that has just returned may not be eligible yet. */
+  async lead(options: EngineOptions): Promise<void> {
+    const replica = this.#replicaWith(options);
+    await waitUntil(async () => {
+      await replica.request({ kind: "lead" }).catch(() => {});
+      return (await replica.request<Leadership>({ kind: "leader" })).isLeader;
+    });
+    await this.expectProgress();
+  }
+
+  /** Each version leads the other. */
+  async rotateLeader(): Promise<void> {
+    for (const options of this.replicas.values()) await this.lead(options);
+    await this.compareHashes();
+  }
+
+  async compareHashes(): Promise<void> {
+    const revision = await this.#anyReplica().request<number>({ kind: "mark" });
+    const hashes = new Set<unknown>();
+    for (const replica of this.replicas.keys()) {
+      // Its own write shows that it has applied that revision.
+      await replica.request({ kind: "mark" });
+      hashes.add(await replica.request({ kind: "hash", revision }));
+    }
+    assert.equal(hashes.size, 1, "the members have diverged");
+  }
+
+  /** Restores a copy of the bucket with this build, once it covers all that has been acknowledged so far. */
+  async checkBackup({ isDrained }: { readonly isDrained: boolean }): Promise<void> {
     const events = [...this.#events];
     const revision = await this.#anyReplica().request<number>({ kind: "mark" });
     const copy = await startMemoryS3();
@@ -148,8 +175,8 @@ class Deployment {
       return result !== undefined && result.source.revision >= revision;
     });
     await Engine.restore(restore);
-    const restored = await this.#open(NEXT, { dataDir: restore.dataDir });
-    assertContains(await restored.request({ kind: "read" }), events, { isExact });
+    const restored = await this.#open(CURRENT, { dataDir: restore.dataDir });
+    assertContains(await restored.request({ kind: "read" }), events, { isExact: isDrained && !this.#hasKilled, isDrained });
     await restored.close();
   }
 
@@ -158,16 +185,16 @@ class Deployment {
     const first = this.#anyReplica();
     const levels = (): Promise<FeatureLevelState> => first.request({ kind: "featureLevels" });
     await waitUntil(async () => (await levels()).heldBackBy.length === 0);
-    assert.equal((await levels()).cluster, FEATURE_LEVEL);
-    assert.equal(await first.request({ kind: "finishUpgrade" }), NEXT_LEVEL);
+    assert.equal(await first.request({ kind: "finishUpgrade" }), FEATURE_LEVEL);
     await this.expectProgress();
 
     for (const replica of this.replicas.keys()) await replica.request({ kind: "stopLoad" });
     await waitUntil(() => first.request({ kind: "isDrained" }));
     this.#assertNoFailure();
     for (const replica of this.replicas.keys())
-      assertContains(await replica.request({ kind: "read" }), this.#events, { isExact: true });
-    await this.checkBackup({ isExact: true });
+      assertContains(await replica.request({ kind: "read" }), this.#events, { isExact: !this.#hasKilled, isDrained: true });
+    await this.compareHashes();
+    await this.checkBackup({ isDrained: true });
     this.#context.diagnostic(JSON.stringify({ counts: { "calls acknowledged in upgrades": this.#events.length } }));
   }
 
@@ -179,15 +206,19 @@ class Deployment {
     return [...this.replicas.keys()][0]!;
   }
 
+  #replicaWith(options: EngineOptions): Replica {
+    return [...this.replicas].find(([, own]) => own === options)![0];
+  }
+
   #assertNoFailure(): void {
     const failures = this.#events.filter(({ kind }) => kind === "failure");
     assert.deepEqual(failures, []);
   }
 
-  async #open(dist: string, options: EngineOptions): Promise<Replica> {
-    const replica = new NodeProcess<ReplicaCommand>(`${dist === NEXT ? "new" : "old"} replica ${++this.#starts}`, {
+  async #open(release: Release, options: EngineOptions): Promise<Replica> {
+    const replica = new NodeProcess<ReplicaCommand>(`replica ${++this.#starts}, on ${release.name}`, {
       program: new URL("release-upgrade-process.ts", import.meta.url),
-      args: [dist, JSON.stringify(options)],
+      args: [release.dist, JSON.stringify(options)],
       env: S3_ENVIRONMENT,
       onNotification: (name, event) => this.#events.push({ ...(event as LoadEvent), replica: name }),
     });
@@ -197,41 +228,52 @@ class Deployment {
   }
 }
 
-async function replaceInPlace(deployment: Deployment, options: readonly EngineOptions[]): Promise<void> {
+test("three members upgrade under load, through kills and a rollback, and their backup is restored", OPTIONS, async (context) => {
+  const deployment = new Deployment(context, await startMemoryS3());
+  const options = await deployment.fixedOptions();
+  const [first, second] = options as readonly [EngineOptions, EngineOptions];
   await deployment.start(PREVIOUS, ...options);
-  await deployment.checkBackup({ isExact: false });
-  for (const [at, [replica, own]] of [...deployment.replicas].entries()) {
-    await deployment.stop(replica);
-    await deployment.start(NEXT, own);
-    if (at === 0) await deployment.rotateLeader();
-  }
-  await deployment.finish();
-}
-
-test("three members upgrade one at a time under load, and their backup is restored", OPTIONS, async (context) => {
-  const deployment = new Deployment(context, await startMemoryS3());
-  await replaceInPlace(deployment, await deployment.fixedOptions());
-});
-
-test("a pair upgrades one replica at a time under load, and its backup is restored", OPTIONS, async (context) => {
-  const deployment = new Deployment(context, await startMemoryS3());
-  await replaceInPlace(deployment, await deployment.discoveryOptions(2));
-});
-
-test("a pair is replaced by empty replicas, each starting before an old one stops", OPTIONS, async (context) => {
-  const deployment = new Deployment(context, await startMemoryS3());
-  await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));
-  for (const replica of new Set(deployment.replicas.keys())) {
-    await deployment.start(NEXT, ...(await deployment.discoveryOptions(1)));
-    await deployment.stop(replica);
-  }
+  await deployment.replace(first, "close", CURRENT);
+  await deployment.rotateLeader();
+  await deployment.replace(second, "kill", CURRENT);
+  // The previous release then replays a log that this build has written, and applied as the leader.
+  await deployment.lead(first);
+  await deployment.replace(first, "kill", PREVIOUS);
+  await deployment.replace(second, "close", PREVIOUS);
+  await deployment.compareHashes();
+  for (const member of options) await deployment.replace(member, "close", CURRENT);
   await deployment.finish();
 });
 
-test("empty replicas continue from the backup that a pair has sealed", OPTIONS, async (context) => {
-  const deployment = new Deployment(context, await startMemoryS3());
-  await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));
-  for (const replica of new Set(deployment.replicas.keys())) await deployment.stop(replica);
-  await deployment.start(NEXT, ...(await deployment.discoveryOptions(2)));
-  await deployment.finish();
-});
+if (!IS_SHORT)
+  test("a pair upgrades one replica at a time under load, and its backup is restored", OPTIONS, async (context) => {
+    const deployment = new Deployment(context, await startMemoryS3());
+    const options = await deployment.discoveryOptions(2);
+    await deployment.start(PREVIOUS, ...options);
+    await deployment.checkBackup({ isDrained: false });
+    for (const replica of options) {
+      await deployment.replace(replica, "close", CURRENT);
+      await deployment.rotateLeader();
+    }
+    await deployment.finish();
+  });
+
+if (!IS_SHORT)
+  test("a pair is replaced by empty replicas, each starting before an old one stops", OPTIONS, async (context) => {
+    const deployment = new Deployment(context, await startMemoryS3());
+    await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));
+    for (const replica of new Set(deployment.replicas.keys())) {
+      await deployment.start(CURRENT, ...(await deployment.discoveryOptions(1)));
+      await deployment.stop(replica);
+    }
+    await deployment.finish();
+  });
+
+if (!IS_SHORT)
+  test("empty replicas continue from the backup that a pair has sealed", OPTIONS, async (context) => {
+    const deployment = new Deployment(context, await startMemoryS3());
+    await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));
+    for (const replica of new Set(deployment.replicas.keys())) await deployment.stop(replica);
+    await deployment.start(CURRENT, ...(await deployment.discoveryOptions(2)));
+    await deployment.finish();
+  });
