@@ -48,6 +48,8 @@ import type { EnginePort } from "../member/engine-port.ts";
 import { leaveCluster } from "../member/running-node.ts";
 import { receiveSharedMemory } from "../member/shared-memory.ts";
 
+// oxlint-disable typescript/no-unsafe-declaration-merging
+
 const ENGINE_CLOSE_OPTIONS: ReadonlySet<string> = new Set([...CLOSE_OPTIONS, "leave"]);
 
 /** Waits for the node to open. Rejects like Engine.open. */
@@ -60,10 +62,10 @@ export function openEmbeddedEngine(
   return openNodeClient(port, (opened) => new EmbeddedEngine(port, clock, settings, random, opened), settings.log);
 }
 
+// The constructor defines these methods.
 export interface EmbeddedEngine extends Operations, Features, MemberFeatures {}
 
 /** See the Engine interface for method documentation. */
-// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor defines these methods
 export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #core: ClientCore;
   readonly #authCache: AuthCache;

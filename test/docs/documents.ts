@@ -118,7 +118,7 @@ export function assertCompiles(
     path.join(directory, "tsconfig.json"),
     JSON.stringify({
       compilerOptions: {
-        target: "es2023",
+        target: "esnext",
         module: "nodenext",
         strict: true,
         strictNullChecks,
@@ -128,7 +128,7 @@ export function assertCompiles(
         noEmit: true,
         skipLibCheck: true,
         types: ["node"],
-        lib: ["es2023", "esnext.disposable"],
+        lib: ["es2026", "esnext.disposable"],
       },
     }),
   );

@@ -45,6 +45,9 @@ import type { Primitives } from "../primitives.ts";
 import { AuthCalls } from "../auth/auth-calls.ts";
 import { ClusterCalls } from "../cluster/cluster-calls.ts";
 
+// oxlint-disable typescript/no-unsafe-declaration-merging
+
+// The constructor defines these methods.
 export interface Namespace extends Features {}
 
 function deniedError(): EngineError {
@@ -70,7 +73,6 @@ const NO_MAINTENANCE: Maintenance = {
   snapshot: () => ({ [Symbol.asyncIterator]: () => ({ next: deny }) }),
 };
 
-// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addFeatures()
 export class Namespace implements Client {
   readonly cluster: Cluster = NO_CLUSTER;
   readonly maintenance: Maintenance = NO_MAINTENANCE;
