@@ -21,6 +21,9 @@ jobs:
     timeout-minutes: 70
     steps:
       - uses: actions/checkout@v7
+        with:
+          # The upgrade tests build the earlier releases from the history.
+          fetch-depth: 0
       - uses: actions/setup-node@v7
         with:
           node-version: 26
