@@ -72,7 +72,7 @@ test("an invalid command line is rejected with a suggestion of a similar option"
   assertRejected(["a", "--limit", "99999999999999999999"], /too large/);
   assertRejected(["a", "--order", "left"], /--order.*'left'.* up, down/);
   assertRejected([], /missing required argument 'key'/);
-  assertRejected(["a", "b", "c"], /too many arguments/);
+  assertRejected(["a", "b", "secret\nvalue"], /too many arguments\. Expected \d arguments? but got 3\.$/);
   assertRejected(["a\uFFFD"], /is not valid UTF-8/);
 });
 

@@ -142,7 +142,9 @@ export class ParseError extends ExitError {
   readonly showsHelp: boolean;
 
   constructor(origin: CliCommand, { code, exitCode, message }: CommanderError) {
-    super(exitCode === 0 ? EXIT.ok : EXIT.usage, message.replace(/^error: /, "").replace("\n(", " ("));
+    // Commander lists excess arguments, which may be a password or a secret value.
+    const safeMessage = code === "commander.excessArguments" ? message.replace(/(?<=but got \d+): .*/s, ".") : message;
+    super(exitCode === 0 ? EXIT.ok : EXIT.usage, safeMessage.replace(/^error: /, "").replace("\n(", " ("));
     this.command = origin;
     this.showsHelp = code.startsWith("commander.help");
   }
