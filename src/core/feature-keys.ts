@@ -1,4 +1,5 @@
 /** How features name their keys, as far as the node must know in order to find them (node/listings). */
+import { parseAsciiJson, parsedFields } from "./ascii-json.ts";
 import { mapKey } from "./bytes.ts";
 
 /** Features keep their state under this segment, which may follow a namespace. */
@@ -38,6 +39,13 @@ export function stampKeyOf(candidateKey: string): string {
 /** Returns whether a key is the state of a feature, and not the application's data. */
 export function isFeatureKey(key: string): boolean {
   return key.includes(RESERVED_SEGMENT) || key.includes(LOCK_STATE_SEGMENT);
+}
+
+/** Returns whether this is a schedule's record of 1.0.0-rc.4. That key is not reserved, so it may be the application's own. */
+export function isRc4ScheduleRecord(key: Uint8Array, value: Uint8Array): boolean {
+  if (!mapKey(key).endsWith("/last-run")) return false;
+  const { claimed, confirmed, token } = parsedFields(parseAsciiJson(value));
+  return [claimed, confirmed, token].every(Number.isSafeInteger);
 }
 
 /** Returns whether the last segment of a key is the ID of this lease, as some lock client formats it. */

@@ -9,22 +9,18 @@
 import type { Client } from "../../../client/client.ts";
 import type { CallOptions, KeyValue } from "../../../client/kv.ts";
 import type { Op } from "../../../client/transaction.ts";
-import { RC4_RUN_LOG_SUFFIX, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { decodeJson } from "../../../host/text.ts";
+import { isRc4ScheduleRecord, RC4_RUN_LOG_SUFFIX, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { SCHEDULE_RUN_REQUEST_TTL_MS } from "../limits.ts";
 import { lastRunKey, pausedKey, runLogKey, runRequestKey } from "./task-keys.ts";
 
 export const rc4RunLogKey = (task: string): string => task + RC4_RUN_LOG_SUFFIX;
 export const rc4PausedKey = (task: string): string => `${task}/${RESERVED_SEGMENT}paused`;
 
-/** `NAME/last-run` is not reserved, so it may be the application's own key. */
-const isScheduleRecord = ({ value }: KeyValue): boolean => "claimed" in (decodeJson(value) ?? {});
-
 /** Does nothing if the task has no such state. */
 export async function migrateTask(store: Pick<Client, "txn">, task: string, options?: CallOptions): Promise<void> {
   const moves = [
     { from: rc4RunLogKey(task), to: runLogKey(task) },
-    { from: `${task}/last-run`, to: lastRunKey(task), isOurs: isScheduleRecord },
+    { from: `${task}/last-run`, to: lastRunKey(task), isOurs: isRc4ScheduleRecord },
     { from: rc4PausedKey(task), to: pausedKey(task) },
     { from: `${task}/${RESERVED_SEGMENT}trigger`, to: runRequestKey(task), ttlMs: SCHEDULE_RUN_REQUEST_TTL_MS },
   ];
@@ -37,7 +33,7 @@ export async function migrateTask(store: Pick<Client, "txn">, task: string, opti
     const isSuperseded = kvs.at(-1) !== undefined;
     const success = moves.flatMap(({ from, to, isOurs, ttlMs }, at): Op[] => {
       const kv = kvs[at];
-      if (kv === undefined || isOurs?.(kv) === false) return [];
+      if (kv === undefined || isOurs?.(kv.keyBytes, kv.value) === false) return [];
       return isSuperseded ? [{ delete: from }] : [{ delete: from }, { put: to, value: kv.value, ttlMs }];
     });
     const compare = keys.map((key, at) => ({ key, modRevision: kvs[at]?.modRevision ?? 0 }));

@@ -3,7 +3,7 @@ import type { CallOptions, Key, Revision } from "../../../client/kv.ts";
 import type { SourceKeyValue } from "../api.ts";
 import { describeValue } from "../../../client/validation.ts";
 import { mapKey } from "../../../core/bytes.ts";
-import { isFeatureKey } from "../../../core/feature-keys.ts";
+import { isFeatureKey, isRc4ScheduleRecord } from "../../../core/feature-keys.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
@@ -25,7 +25,8 @@ export function findSkipReason(
   ...versions: readonly (Omit<SourceKeyValue, "key"> | undefined)[]
 ): "leased" | "reserved" | undefined {
   if (versions.some((version) => version?.lease !== undefined)) return "leased";
-  return isFeatureKey(mapKey(key)) ? "reserved" : undefined;
+  const isSchedule = versions.some((version) => version !== undefined && isRc4ScheduleRecord(key, version.value));
+  return isSchedule || isFeatureKey(mapKey(key)) ? "reserved" : undefined;
 }
 
 /** Our own limits are reported under the argument that exceeds them. Only their texts identify those of etcd and gRPC. */
