@@ -1,5 +1,6 @@
 // The commands of the npm scripts. They work in a fresh clone: each first installs from package-lock.json and builds,
 // logging each step to stderr. So this file imports no dependency statically.
+import { existsSync } from "node:fs";
 import path from "node:path";
 import { build, install, root, runNode } from "./prepare.ts";
 import { TIERS, type Tier } from "./tiers.ts";
@@ -15,6 +16,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
       executable          the CLI and this Node.js as one file, in release/
       site                the documentation site, in site/dist
       fixtures            this version's data directory, snapshot file and backup, in test/fixtures
+  prepare               builds dist/ for npm pack and for an installation from a git URL
   site [OPTIONS]        builds the documentation site and serves it: --port N
   test [WORD...]        the quick tests, or those that the first option selects:
       --tier TIER         ${Object.keys(TIERS).join(", ")}, a comma-separated list, or all
@@ -54,6 +56,7 @@ const cliCommands: Readonly<Record<string, readonly string[]>> = { start: ["serv
 
 /** The other commands. Each resolves to its exit status. */
 const actions: Readonly<Record<string, (args: string[]) => number | Promise<number>>> = {
+  prepare: () => 0,
   build: (args) => (args.length === 0 ? 0 : printUsage()),
   "build api": async () => {
     (await import("./api-report.ts")).writeApiReport(root);
@@ -86,11 +89,18 @@ async function test(list: string, args: string[], preloads: readonly string[] = 
   return 2;
 }
 
+/** npm also runs `prepare` after `npm ci --omit=dev`, which a build would undo by installing the development dependencies. */
+function isProductionInstall(): boolean {
+  const isInstalling = ["ci", "install"].includes(process.env["npm_command"] ?? "");
+  return isInstalling && existsSync(path.join(root, "node_modules")) && !existsSync(path.join(root, "node_modules/rolldown"));
+}
+
 async function main(words: readonly string[]): Promise<number> {
   const isKnown = (name: string): boolean => Object.hasOwn(actions, name) || Object.hasOwn(programs, name);
   const command = [2, 1].map((count) => words.slice(0, count).join(" ")).find(isKnown);
   if (command === undefined) return printUsage();
   const args = words.slice(command.split(" ").length);
+  if (command === "prepare" && isProductionInstall()) return 0;
   await install();
   if (!(await build())) return 1;
   return await (actions[command]?.(args) ??

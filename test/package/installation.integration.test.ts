@@ -1,6 +1,6 @@
 /** Installs the package into a new project outside the checkout, in each way that the documentation shows. */
 import assert from "node:assert/strict";
-import { readdirSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
@@ -41,3 +41,13 @@ for (const [name, createSource] of Object.entries({ "a git URL": createGitUrl, "
     assert.ok(succeed(project, "npx", "--no", "--", "d-engine", "version").includes(VERSION));
   });
 }
+
+test("npm ci --omit=dev in a clone installs no development dependency", { timeout: 600_000 }, () => {
+  const clone = temporaryDirectory();
+  cloneInto(clone);
+  succeed(clone, "npm", "ci", "--omit=dev", "--prefer-offline");
+  assert.deepEqual(
+    ["commander", "rolldown"].map((name) => existsSync(path.join(clone, "node_modules", name))),
+    [true, false],
+  );
+});
