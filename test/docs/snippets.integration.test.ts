@@ -58,7 +58,7 @@ test("every example in the package's doc comments compiles", () => {
     return [...text.matchAll(/@example\n([^]*?)\*\//g)].map(({ 1: code = "", index }) => ({
       document,
       line: text.slice(0, index).split("\n").length,
-      code: `${PRELUDE}${document.includes("fastify") ? FASTIFY : EXPRESS}\n{\n${code.replaceAll(/^ *\*/gm, "")}}`,
+      code: `${PRELUDE}${document.includes("fastify") ? FASTIFY : EXPRESS}\n{\n${code.replaceAll(/^[\t ]*\*/gm, "")}}`,
     }));
   });
   assert.ok(examples.length > 20);
