@@ -29,7 +29,7 @@ import type { Routes } from "./routes.ts";
 import type { UnauthenticatedConnections } from "../unauthenticated-connections.ts";
 import { ResponseBacklogBudget } from "./response-backlog.ts";
 import type { ResolvedServeOptions } from "../serve-options.ts";
-import { declineUpgrade, acceptWebSocket, WebSocketCall } from "./web-socket.ts";
+import { acceptWebSocket, WebSocketCall } from "./web-socket.ts";
 import { withFaultBarrier } from "./fault-barrier.ts";
 import { JSON_EXPANSION_FACTOR } from "../limits.ts";
 import type { RequestHeaders } from "../../rpc/grpc/admission.ts";
@@ -178,7 +178,6 @@ export class HttpDispatcher {
 
   /** node:http has already released the connection. */
   #onUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    if (request.headers.upgrade?.toLowerCase() !== "websocket") return declineUpgrade(this.http1!, request, socket, head);
     const upgrade = new Http1Head(request);
     const method = this.#gateway?.methodAt(upgrade.path);
     const rejection = checkRequestOrigin(upgrade, this.#originGuardOptions);

@@ -2,7 +2,7 @@
  * The HTTP/1.1 server on the gRPC port: a node:http server that is handed connections instead of
  * listening. Each connection has a deadline for sending its request.
  */
-import type { RequestListener, Server } from "node:http";
+import type { IncomingMessage, RequestListener, Server } from "node:http";
 import { nodeHttp } from "../../host/network/node-http.ts";
 import type { Duplex } from "node:stream";
 import { allowHalfClose } from "../node-internals.ts";
@@ -34,6 +34,7 @@ export function createHttp1Server(
       connectionsCheckingInterval: timeouts.checkIntervalMs,
       keepAliveTimeout: HTTP1_IDLE_TIMEOUT_MS,
       maxHeaderSize: HTTP1_HEADER_BYTES_MAX,
+      shouldUpgradeCallback: isWebSocketHandshake,
     },
     listener,
   );
@@ -62,4 +63,13 @@ export function rejectWithStatus(status: number, socket: Duplex): void {
   const body = formatHttpRejection(status, reason);
   const headers = `connection: close\r\ncontent-type: application/json\r\ncontent-length: ${body.length}`;
   socket.end(`HTTP/1.1 ${status} ${reason}\r\n${headers}\r\n\r\n${body}`);
+}
+
+/**
+ * Any other offer of an upgrade is ignored, such as that of HTTP/2 by Java's client. A handshake has no body, with which
+ * Node.js would also pass a wrapper instead of the socket.
+ */
+function isWebSocketHandshake({ headers }: IncomingMessage): boolean {
+  const hasBody = headers["transfer-encoding"] !== undefined || Number(headers["content-length"] ?? 0) > 0;
+  return headers.upgrade?.toLowerCase() === "websocket" && !hasBody;
 }

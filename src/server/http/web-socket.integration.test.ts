@@ -121,12 +121,14 @@ void test("an invalid frame during a graceful close does not keep the server fro
 void test("a request that offers an HTTP/2 upgrade is served over HTTP/1.1, with its body", async (context) => {
   const { address } = await startServed(context);
   const [host, port] = address.split(":");
-  const headers = { connection: "Upgrade, HTTP2-Settings", upgrade: "h2c", "http2-settings": "AAMAAABkAAQAoAAAAAIAAAAA" };
-  const request = httpRequest({ host, port, path: "/v3/kv/put", method: "POST", headers });
-  request.write('{"key":"YQ==",');
-  setTimeout(() => request.end('"value":"MQ=="}'), 20);
-  const [response] = (await once(request, "response")) as [AsyncIterable<Buffer> & { readonly statusCode: number }];
-  let body = "";
-  for await (const chunk of response) body += String(chunk);
-  assert.deepEqual([response.statusCode, JSON.parse(body).header.revision], [200, "2"]);
+  for (const [upgrade, revision] of Object.entries({ h2c: "2", websocket: "3" })) {
+    const headers = { connection: "Upgrade, HTTP2-Settings", upgrade, "http2-settings": "AAMAAABkAAQAoAAAAAIAAAAA" };
+    const request = httpRequest({ host, port, path: "/v3/kv/put", method: "POST", headers });
+    request.write('{"key":"YQ==",');
+    setTimeout(() => request.end('"value":"MQ=="}'), 20);
+    const [response] = (await once(request, "response")) as [AsyncIterable<Buffer> & { readonly statusCode: number }];
+    let body = "";
+    for await (const chunk of response) body += String(chunk);
+    assert.deepEqual([response.statusCode, JSON.parse(body).header.revision], [200, revision]);
+  }
 });

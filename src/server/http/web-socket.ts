@@ -3,7 +3,7 @@
  * server message is one line of the response. This lets an HTTP-only client multiplex watches on
  * one connection, request their progress and cancel them.
  */
-import type { IncomingMessage, Server } from "node:http";
+import type { IncomingMessage } from "node:http";
 import type { Duplex } from "node:stream";
 import type { WebSocket, WebSocketServer } from "ws";
 import { TICKET_ITEM_BYTES, type Ticket } from "../../rpc/index.ts";
@@ -24,8 +24,6 @@ const WEB_SOCKET_SEND_BYTES_HIGH = 65_536;
  */
 const WEB_SOCKET_MESSAGE_BYTES_MAX = 32_768;
 const CLOSE_NORMAL = 1_000;
-/** Headers stripped when an upgrade is declined and the request is served over HTTP/1.1. */
-const UPGRADE_HEADERS: ReadonlySet<string> = new Set(["upgrade", "connection", "http2-settings"]);
 
 const NEWLINE = 10;
 
@@ -54,21 +52,6 @@ export function acceptWebSocket(
     if (ticket !== undefined) limitFrames(webSocket, socket, ticket);
     onOpen(webSocket);
   });
-}
-
-/**
- * Serves a request that offers an upgrade to HTTP/2, as Java's client does, over HTTP/1.1. Node.js
- * has already released the connection without reading the body, so it is handed back to the server
- * with the request replayed minus the offer.
- */
-export function declineUpgrade(server: Server, request: IncomingMessage, socket: Duplex, head: Buffer): void {
-  let text = `${request.method} ${request.url} HTTP/${request.httpVersion}\r\n`;
-  const { rawHeaders } = request;
-  for (let i = 0; i < rawHeaders.length; i += 2) {
-    if (!UPGRADE_HEADERS.has(rawHeaders[i]!.toLowerCase())) text += `${rawHeaders[i]}: ${rawHeaders[i + 1]}\r\n`;
-  }
-  socket.unshift(Buffer.concat([Buffer.from(`${text}\r\n`, "latin1"), head]));
-  server.emit("connection", socket);
 }
 
 /** Charges an unauthenticated client for every byte and ping, because `ws` buffers fragments and pongs on its own. */
