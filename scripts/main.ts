@@ -16,7 +16,6 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
       executable          the CLI and this Node.js as one file, in release/
       site                the documentation site, in site/dist
       fixtures            this version's data directory, snapshot file and backup, in test/fixtures
-  prepare               builds dist/ for npm pack and for an installation from a git URL
   site [OPTIONS]        builds the documentation site and serves it: --port N
   test [WORD...]        the quick tests, or those that the first option selects:
       --tier TIER         ${Object.keys(TIERS).join(", ")}, a comma-separated list, or all
@@ -56,7 +55,6 @@ const cliCommands: Readonly<Record<string, readonly string[]>> = { start: ["serv
 
 /** The other commands. Each resolves to its exit status. */
 const actions: Readonly<Record<string, (args: string[]) => number | Promise<number>>> = {
-  prepare: () => 0,
   build: (args) => (args.length === 0 ? 0 : printUsage()),
   "build api": async () => {
     (await import("./api-report.ts")).writeApiReport(root);
@@ -89,18 +87,21 @@ async function test(list: string, args: string[], preloads: readonly string[] = 
   return 2;
 }
 
-/** npm also runs `prepare` after `npm ci --omit=dev`, which a build would undo by installing the development dependencies. */
-function isProductionInstall(): boolean {
-  const isInstalling = ["ci", "install"].includes(process.env["npm_command"] ?? "");
-  return isInstalling && existsSync(path.join(root, "node_modules")) && !existsSync(path.join(root, "node_modules/rolldown"));
+/**
+ * npm runs the script `dependencies` after it has changed node_modules, which it also does in the clone of a git dependency.
+ * `prepare` would build there too, but counts as an install script, about which npm would warn every user of the tarball.
+ */
+async function buildAfterInstall(): Promise<number> {
+  const hasDevDependencies = existsSync(path.join(root, "node_modules/rolldown"));
+  return !hasDevDependencies || (await build()) ? 0 : 1;
 }
 
 async function main(words: readonly string[]): Promise<number> {
+  if (words[0] === "dependencies") return await buildAfterInstall();
   const isKnown = (name: string): boolean => Object.hasOwn(actions, name) || Object.hasOwn(programs, name);
   const command = [2, 1].map((count) => words.slice(0, count).join(" ")).find(isKnown);
   if (command === undefined) return printUsage();
   const args = words.slice(command.split(" ").length);
-  if (command === "prepare" && isProductionInstall()) return 0;
   await install();
   if (!(await build())) return 1;
   return await (actions[command]?.(args) ??

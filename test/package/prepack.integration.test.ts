@@ -31,8 +31,8 @@ test("npm pack ships the same code from the image's build context as from a whol
   for (const name of readText(".dockerignore").match(/(?<=^!).+/gm)!)
     cpSync(repoPath(name), path.join(clone, name), { recursive: true, filter });
   symlinkSync(repoPath("node_modules"), path.join(clone, "node_modules"), "junction");
-  const { scripts } = JSON.parse(readText("package.json")) as { readonly scripts: { readonly prepare: string } };
-  execFileSync(process.execPath, scripts.prepare.split(" ").slice(1), { cwd: clone, stdio: "pipe" });
+  const { scripts } = JSON.parse(readText("package.json")) as { readonly scripts: { readonly prepack: string } };
+  execFileSync(process.execPath, scripts.prepack.split(" ").slice(1), { cwd: clone, stdio: "pipe" });
   const [packed, built] = [readPackage(clone), readPackage(ROOT)];
   assert.deepEqual(
     [...built].filter((file) => !packed.has(file)).map((file) => file.split("\n", 1)[0]),
