@@ -1,7 +1,7 @@
 /**
  * A member process. The leader's process also hosts the benchmark's callers.
  *
- *   node member.js OPTIONS        the options of Engine.open, as JSON
+ *   node member.ts OPTIONS        the options of Engine.open, as JSON
  */
 import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";

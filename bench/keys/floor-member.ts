@@ -6,8 +6,8 @@
  * of the three. Linearizable reads are batched the same way and served after one quorum round trip,
  * without disk I/O. There are no terms, elections, threads, history or recovery.
  *
- *   node floor-member.js DIRECTORY follower
- *   node floor-member.js DIRECTORY leader PORT PORT
+ *   node floor-member.ts DIRECTORY follower
+ *   node floor-member.ts DIRECTORY leader PORT PORT
  */
 import { once } from "node:events";
 import fs from "node:fs";

@@ -1,7 +1,7 @@
 /**
  * A member process that acquires locks.
  *
- *   node lock-member.js OPTIONS        the options of Engine.open, as JSON
+ *   node lock-member.ts OPTIONS        the options of Engine.open, as JSON
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { serveCommands, type CommonCommand } from "../../test/support/process-cluster.ts";

@@ -1,5 +1,5 @@
 /**
- * One measurement of fixed-costs.ts, in a fresh process: `node fixed-cost-process.js NAME DIRECTORY`. Prints its result as JSON.
+ * One measurement of fixed-costs.ts, in a fresh process: `node fixed-cost-process.ts NAME DIRECTORY`. Prints its result as JSON.
  */
 import type { Engine, EngineOptions } from "d-engine";
 

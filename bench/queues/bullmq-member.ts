@@ -1,7 +1,7 @@
 /**
  * One side of bullmq.ts: a BullMQ producer and its worker in one process.
  *
- *   BULLMQ_BACKEND=BACKEND [BULLMQ_CONNECTION=JSON] node bullmq-member.js ENGINE_OPTIONS
+ *   BULLMQ_BACKEND=BACKEND [BULLMQ_CONNECTION=JSON] node bullmq-member.ts ENGINE_OPTIONS
  */
 import { createPostgresBackend, Queue, setDefaultBackendFactory, Worker, type BackendFactory } from "bullmq";
 import { Engine, type EngineOptions } from "d-engine";

@@ -1,7 +1,7 @@
 /**
  * One side of outbox.ts: a producer and a worker in one process.
  *
- *   DATABASE_URL=URL OUTBOX_LIBRARIES=DIRECTORY OUTBOX_SIDE=SIDE node outbox-member.js [ENGINE_OPTIONS]
+ *   DATABASE_URL=URL OUTBOX_LIBRARIES=DIRECTORY OUTBOX_SIDE=SIDE node outbox-member.ts [ENGINE_OPTIONS]
  */
 import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -2,7 +2,7 @@
  * Measures sequential embedded writes for the `npm run bench -- etcd` table, alternating between this
  * build and an earlier one in short slices. Prints the rows as JSON.
  *
- *   node sequential-writes.js '{ "directory": "/tmp", "quick": true, "against": "../before" }'
+ *   node sequential-writes.ts '{ "directory": "/tmp", "quick": true, "against": "../before" }'
  */
 import path from "node:path";
 import { createCheckoutHome } from "../harness/compare-builds.ts";

@@ -1,7 +1,7 @@
 /**
  * A replica that broadcasts through its engine or through Redis, with the same application code for both.
  *
- *   node channel-member.js OPTIONS        the options of Engine.open, as JSON
+ *   node channel-member.ts OPTIONS        the options of Engine.open, as JSON
  */
 import { once } from "node:events";
 import { createServer } from "node:http";

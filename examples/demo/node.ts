@@ -2,7 +2,7 @@
  * One node of the demo. It is an ordinary application with an embedded engine, except that it
  * receives its requests from the main process over IPC.
  *
- *   node node.js OPTIONS        the options of Engine.open, as JSON
+ *   node node.ts OPTIONS        the options of Engine.open, as JSON
  */
 import { Engine, EngineError, type EngineOptions, type KeyValue } from "d-engine";
 import type { Responses, DemoRequest, NodeMessage, PlainKeyValue } from "./protocol.ts";

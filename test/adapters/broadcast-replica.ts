@@ -1,7 +1,7 @@
 /**
  * A replica of a chat application, with Socket.IO and a local cache that a channel invalidates. Its database is a file.
  *
- *   node broadcast-replica.js OPTIONS        the options of Engine.open, as JSON
+ *   node broadcast-replica.ts OPTIONS        the options of Engine.open, as JSON
  */
 import { once } from "node:events";
 import { readFile, writeFile } from "node:fs/promises";

@@ -1,7 +1,7 @@
 /**
  * A Socket.IO server and an emitter, on d-engine or on Redis.
  *
- *   node socket-io-replica.js OPTIONS        the options of Engine.open or connect(), or { redisPort }, as JSON
+ *   node socket-io-replica.ts OPTIONS        the options of Engine.open or connect(), or { redisPort }, as JSON
  */
 import { createRequire } from "node:module";
 import { createAdapter as createRedisAdapter } from "@socket.io/redis-adapter";

@@ -1,7 +1,7 @@
 /**
  * A BullMQ application with its engine: a producer, and a worker for each of two queues.
  *
- *   node application-process.js APPLICATION-OPTIONS
+ *   node application-process.ts APPLICATION-OPTIONS
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { FlowProducer, Queue, setDefaultBackendFactory, Worker, type FlowJob, type Job, type WorkerOptions } from "bullmq";

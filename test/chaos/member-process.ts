@@ -1,7 +1,7 @@
 /**
  * A member of a chaos cluster: an engine with an etcd client port, in its own process.
  *
- *   node member-process.js OPTIONS      MemberOptions as JSON
+ *   node member-process.ts OPTIONS      MemberOptions as JSON
  */
 import { appendFileSync } from "node:fs";
 import { setEnvironmentData } from "node:worker_threads";

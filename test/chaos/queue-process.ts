@@ -1,7 +1,7 @@
 /**
  * Runs the load of queue-load.ts through connect().
  *
- *   node queue-process.js ENDPOINT...
+ *   node queue-process.ts ENDPOINT...
  */
 import { connect } from "d-engine";
 import { serveCommands } from "../support/process-cluster.ts";

@@ -2,7 +2,7 @@
  * Runs a node for upgrade.interop.test.ts. The engine is imported by path so that the test can
  * build it from the sources of the next version.
  *
- *   node upgrade-process.js OPTIONS
+ *   node upgrade-process.ts OPTIONS
  *
  * OPTIONS are the options of Engine.open, as JSON.
  */

@@ -3,7 +3,7 @@
  * request it calls its engine, or blocks its main thread or the thread pool like a misbehaving
  * application.
  *
- *   node node-process.js OPTIONS
+ *   node node-process.ts OPTIONS
  *
  * OPTIONS are the options of Engine.open, as JSON.
  */

@@ -1,7 +1,7 @@
 /**
  * A replica that commits orders with their jobs, relays them, and counts each job's completion in the key `runs/ORDER`.
  *
- *   DATABASE_URL=URL node outbox-process.js ENGINE_OPTIONS
+ *   DATABASE_URL=URL node outbox-process.ts ENGINE_OPTIONS
  */
 import { Engine, type EngineOptions } from "d-engine";
 import { openOutbox } from "d-engine/postgres";

@@ -2,7 +2,7 @@
  * One of several processes on the same data directory. Under load it checks its own guarantees: each
  * increment is applied exactly once, its watch misses none, and it keeps its lock.
  *
- *   node sharing-process.js OPTIONS
+ *   node sharing-process.ts OPTIONS
  */
 import { once } from "node:events";
 import { Engine, type EngineOptions, type Lock } from "d-engine";

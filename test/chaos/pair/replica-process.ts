@@ -1,7 +1,7 @@
 /**
  * A replica of the pair: an engine with default settings, in its own process.
  *
- *   node replica-process.js ENGINE-OPTIONS
+ *   node replica-process.ts ENGINE-OPTIONS
  */
 import { Engine, type EngineOptions, type Lock } from "d-engine";
 import type { OperationBody } from "../../simulation/checkers/history.ts";

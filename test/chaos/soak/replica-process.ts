@@ -2,7 +2,7 @@
  * A replica of the soak: an application with default settings, which adds and runs jobs, takes locks, limits
  * requests, broadcasts and runs a state machine. It also uses BullMQ, and Keyv from the directory in KEYV_LIBRARIES.
  *
- *   node replica-process.js ENGINE-OPTIONS
+ *   node replica-process.ts ENGINE-OPTIONS
  */
 import { createHash, randomBytes, randomInt } from "node:crypto";
 import { createRequire } from "node:module";

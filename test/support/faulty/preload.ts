@@ -1,7 +1,7 @@
 /**
  * Injects network and disk faults into a program that has no `workerUrl` option, such as the CLI:
  *
- *   node --import 'preload.js?setup=JSON' PROGRAM      the JSON is a PreloadSetup
+ *   node --import 'preload.ts?setup=JSON' PROGRAM      the JSON is a PreloadSetup
  *
  * The engine's threads inherit neither flags nor environment variables, so this module adds itself to each new thread.
  */
