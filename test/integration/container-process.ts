@@ -12,7 +12,7 @@ export interface Shape {
 }
 export type Step = keyof typeof steps;
 
-const { options, shape } = JSON.parse(process.argv[2]!) as { options: EngineOptions; shape: Shape };
+const { options, shape } = JSON.parse(process.argv[1]!) as { options: EngineOptions; shape: Shape };
 const DAY_MS = 86_400_000;
 /** A backup needs the most memory for data that it cannot compress. */
 const FILLER = randomBytes(256 << 10);
