@@ -6,7 +6,6 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readdirSync } from "node:fs";
-import { stripTypeScriptTypes } from "node:module";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { EngineOptions } from "d-engine";
@@ -15,10 +14,9 @@ import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { Shape, Step } from "./container-process.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 import { DEPTH } from "../support/depth.ts";
-import { readText, ROOT } from "../support/paths.ts";
+import { ROOT } from "../support/paths.ts";
+import { strippedProgram } from "../support/stripped-program.ts";
 
-/** Stripped here, because the stripper would take tens of MiB of the container. */
-const PROGRAM = stripTypeScriptTypes(readText("test/integration/container-process.ts"));
 const SIZES_MIB = [256, 512, 1_024, 2_048].slice(0, DEPTH);
 const SHAPES: Readonly<Record<string, Shape>> = {
   "small values": { valueBytes: 8 },
@@ -29,7 +27,11 @@ const SHAPES: Readonly<Record<string, Shape>> = {
 async function startContainer(t: TestContext, mib: number, shape: Shape, options: EngineOptions) {
   const group = new MemoryCgroup(mib);
   const [shell, ...launcherArgs] = group.launcher;
-  const command = [process.execPath, "--input-type=module", "--eval", PROGRAM, JSON.stringify({ options, shape })];
+  const command = [
+    process.execPath,
+    ...strippedProgram("test/integration/container-process.ts"),
+    JSON.stringify({ options, shape }),
+  ];
   const child = spawn(shell, [...launcherArgs, ...command], {
     cwd: ROOT,
     stdio: ["ignore", "inherit", "inherit", "ipc"],

@@ -5,7 +5,7 @@
 import { Engine } from "d-engine";
 import { serve } from "d-engine/server";
 
-const engine = await Engine.open({ dataDir: process.argv[2]! });
+const engine = await Engine.open({ dataDir: process.argv[1]! });
 const value = new Uint8Array(100_000);
 for (let i = 0; i < 200; i++) await engine.put(`k${i}`, value);
 const server = await serve(engine, { listen: "127.0.0.1:0", serverThreads: 1 });

@@ -19,7 +19,8 @@ import { BATCH_PREFIX_BYTES } from "../../src/core/batch.ts";
 import { CommandBatch } from "../../src/core/kv/commands/command.ts";
 import { packTxn } from "../../src/core/kv/commands/txn-codec.ts";
 import { firstIfShort, IS_SHORT } from "../support/depth.ts";
-import { repoPath } from "../support/paths.ts";
+import { ROOT } from "../support/paths.ts";
+import { strippedProgram } from "../support/stripped-program.ts";
 
 const LIMIT_MB = 300;
 const CONNECTIONS = 30;
@@ -32,7 +33,8 @@ const skip = process.platform === "linux" ? false : "peak memory usage is only a
 async function start(context: TestContext, dataDir = "memory:"): Promise<{ readonly address: string; peakMb(): number }> {
   // The young generation takes 48 MB.
   const limit = `--max-old-space-size=${LIMIT_MB - 48}`;
-  const child = spawn(process.execPath, [limit, repoPath("test/server/low-memory-process.ts"), dataDir], {
+  const child = spawn(process.execPath, [limit, ...strippedProgram("test/server/low-memory-process.ts"), dataDir], {
+    cwd: ROOT,
     stdio: ["ignore", "pipe", "inherit"],
   });
   const closed = once(child, "close");
