@@ -31,9 +31,9 @@ const skip = process.platform === "linux" ? false : "peak memory usage is only a
 
 /** Starts the application and stops it when the test ends. */
 async function start(context: TestContext, dataDir = "memory:"): Promise<{ readonly address: string; peakMb(): number }> {
-  // The young generation takes 48 MB.
-  const limit = `--max-old-space-size=${LIMIT_MB - 48}`;
-  const child = spawn(process.execPath, [limit, ...strippedProgram("test/server/low-memory-process.ts"), dataDir], {
+  // The young generation takes three semispaces. By default, their size follows the machine's memory, and not this limit.
+  const limits = [`--max-old-space-size=${LIMIT_MB - 48}`, "--max-semi-space-size=16"];
+  const child = spawn(process.execPath, [...limits, ...strippedProgram("test/server/low-memory-process.ts"), dataDir], {
     cwd: ROOT,
     stdio: ["ignore", "pipe", "inherit"],
   });
