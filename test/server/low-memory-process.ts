@@ -1,6 +1,6 @@
 /**
  * A low-memory application that prints its server's address and serves its engine until killed. Its
- * argument is the engine's `dataDir`. It uses the package, because the compiler's hundreds of modules take more memory.
+ * argument is the engine's `dataDir`. It uses the package, because the hundreds of source modules take more memory.
  */
 import { Engine } from "d-engine";
 import { serve } from "d-engine/server";
