@@ -36,13 +36,8 @@ export interface DashboardGrant {
 }
 
 export interface DashboardOptions<Request = IncomingMessage> {
-  /**
-   * Called for every request. Returning false or undefined denies it with status 403. Without this callback,
-   * everyone who reaches the handler can read everything and change nothing.
-   */
-  readonly authorize?:
-    | ((request: Request) => DashboardGrant | false | undefined | Promise<DashboardGrant | false | undefined>)
-    | undefined;
+  /** Called for every request. Returning false or undefined denies it with status 403. */
+  readonly authorize: (request: Request) => DashboardGrant | false | undefined | Promise<DashboardGrant | false | undefined>;
   /**
    * Host names at which the dashboard is opened without TLS, besides IP addresses and private names such as
    * `localhost` and `app.internal`. Other names are rejected to prevent DNS rebinding. "*" allows all.
@@ -54,15 +49,16 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["authorize", "allowedHosts"]
 const GRANT_FIELDS: ReadonlySet<string> = new Set(["user", "access", "roles"]);
 
 /**
- * Returns a handler for Express or `node:http`. It ignores the path, so it can be mounted anywhere. Put it behind
- * your application's login. Throws INVALID_ARGUMENT unless `engine` was opened by Engine.open. Requests wait for a promised
- * engine, and get status 503 if it fails to open.
+ * Returns a handler for Express or `node:http`. It ignores the path, so it can be mounted anywhere. Throws INVALID_ARGUMENT without
+ * `authorize`, or unless `engine` was opened by Engine.open. Requests wait for a promised engine, and get status 503 if it
+ * fails to open.
  *
- *   app.use("/admin", requireLogin, createDashboardHandler(engine));
+ *   const authorize = ({ user }) => user?.isAdmin && { user: user.email, access: "write" };
+ *   app.use("/admin", createDashboardHandler(engine, { authorize }));
  */
 export function createDashboardHandler<Request extends IncomingMessage = IncomingMessage>(
   engine: Client | PromiseLike<Client>,
-  options: DashboardOptions<Request> = {},
+  options: DashboardOptions<Request>,
 ): (request: Request, response: ServerResponse) => void {
   const handle = mountWhenOpen(engine, options);
   return (request, response) => void handle(request, request, response);
@@ -77,11 +73,11 @@ interface FastifyScope<Request> {
 /**
  * Returns the dashboard as a Fastify plugin. The application's hooks run first, and `authorize` receives Fastify's request.
  *
- *   await app.register(createDashboardPlugin(engine), { prefix: "/admin" });
+ *   await app.register(createDashboardPlugin(engine, { authorize }), { prefix: "/admin" });
  */
 export function createDashboardPlugin<
   Request extends { readonly raw: IncomingMessage; readonly headers: IncomingMessage["headers"] },
->(engine: Client | PromiseLike<Client>, options: DashboardOptions<Request> = {}): (app: object) => Promise<void> {
+>(engine: Client | PromiseLike<Client>, options: DashboardOptions<Request>): (app: object) => Promise<void> {
   const handle = mountWhenOpen(engine, options);
   return async (app) => {
     const scope = app as FastifyScope<Request>;
@@ -99,9 +95,11 @@ type Exchange = DashboardExchange & Pick<HttpCall, "host" | "isSecure" | "end">;
 /** Requests wait for a promised engine, and fail if it could not be opened. */
 function mountWhenOpen<Request>(engine: Client | PromiseLike<Client>, options: DashboardOptions<Request>) {
   checkOptions(options, KNOWN_OPTIONS, "options");
-  const { authorize, allowedHosts = [] } = options;
-  if (authorize !== undefined && typeof authorize !== "function")
-    throw invalidArgument("authorize", `must be a function, got ${describeValue(authorize)}`);
+  const { authorize, allowedHosts = [] }: Partial<typeof options> = options ?? {};
+  if (typeof authorize !== "function") {
+    const expected = "a function that returns { user, access } for a request that may use the dashboard, and otherwise false";
+    throw invalidArgument("authorize", `must be ${expected}, got ${describeValue(authorize)}`);
+  }
   if (!Array.isArray(allowedHosts) || allowedHosts.some((host) => typeof host !== "string"))
     throw invalidArgument("allowedHosts", "must be an array of host names");
   const mounted = whenOpen(engine, (opened) => mount(opened as Engine, options));
@@ -122,8 +120,7 @@ function mount<Request>(engine: Engine, options: DashboardOptions<Request>) {
   const logLimiter = new LogRateLimiter();
 
   const identify = async (request: Request, address = "local"): Promise<Viewer> => {
-    const grant = authorize === undefined ? { user: "", access: "read" as const } : checkGrant(await authorize(request));
-    const { user, access, roles }: DashboardGrant = grant;
+    const { user, access, roles } = checkGrant(await authorize(request));
     const caller = { ...createCaller({ user, roles: roles ?? [ROOT], alwaysAuthorize: roles !== undefined }), address };
     return { caller, client: createUserClient(engine, caller), isReadOnly: access !== "write" };
   };

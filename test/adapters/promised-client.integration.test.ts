@@ -73,7 +73,9 @@ test("if that promise rejects, the process warns, and every call fails with its 
 
 test("the dashboard waits for a promised engine, and responds with 503 if there is none", async () => {
   const statusWith = async (opening: Promise<Engine>): Promise<number> => {
-    await using server = createServer(createDashboardHandler(opening)).listen(0, "127.0.0.1");
+    await using server = createServer(
+      createDashboardHandler(opening, { authorize: () => ({ user: "ann", access: "read" }) }),
+    ).listen(0, "127.0.0.1");
     await once(server, "listening");
     return (await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}/`, { method: "HEAD" })).status;
   };

@@ -7,7 +7,7 @@ import path from "node:path";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { createDashboardHandler, type DashboardGrant } from "d-engine/dashboard";
+import { createDashboardHandler, createDashboardPlugin, type DashboardGrant } from "d-engine/dashboard";
 import { createExpressSessionStore } from "d-engine/express-session";
 import { DASHBOARD_PAGE_ROWS } from "../../src/dashboard/limits.ts";
 import { CALL_CONTENT_TYPE } from "../../src/dashboard/protocol.ts";
@@ -113,6 +113,7 @@ const WRITES: ParamsOf<DashboardWrites> = {
   changeJobs: { ...QUEUE, state: "waiting", action: "remove", selection: "AAAA" },
 };
 const ANN: DashboardGrant = { user: "ann", access: "write" };
+const READ_ONLY = { authorize: (): DashboardGrant => ({ user: "viewer", access: "read" }) };
 
 test("no call reveals or changes what its user may not access", async (context) => {
   const { address, engine } = await startWithUsers(context);
@@ -214,7 +215,7 @@ for (const [name, start] of Object.entries(APPLICATIONS)) {
   test(`in ${name}, the dashboard is read-only unless authorize allows writes, which are audited`, async (context) => {
     const to = path.join(temporaryDirectory(), "audit.log");
     const engine = await openMemoryEngine(context, { audit: { to } });
-    const readOnly = await start(context, engine, {});
+    const readOnly = await start(context, engine, READ_ONLY);
     for (const [read, params] of Object.entries(READS)) assert.equal((await post(readOnly, read, params)).status, 200, read);
     for (const [write, params] of Object.entries(WRITES)) assert.match((await post(readOnly, write, params)).body, /read-only/);
     await until(() => /"operation":"Dashboard".*"outcome":"denied"/.test(readFileSync(to, "utf8")));
@@ -255,7 +256,13 @@ test("authorize fails closed, and can limit a user to roles", async (context) =>
     assert.equal((await post(url, "put", WRITES.put)).status, status, JSON.stringify(grant));
   }
   assert.ok(logged.includes("dashboard request failed"));
-  assert.throws(() => createDashboardHandler(engine.namespace("app/")), /await Engine.open/);
+  assert.throws(() => createDashboardHandler(engine.namespace("app/"), READ_ONLY), /await Engine.open/);
+  for (const create of [createDashboardHandler, createDashboardPlugin])
+    for (const options of [undefined, {}, { authorize: true }])
+      assert.throws(() => create(engine, options as never), {
+        code: "INVALID_ARGUMENT",
+        message: /authorize.* must be a function/,
+      });
 });
 
 test("malformed parameters get a typed error, and stalled calls do not lock other users out", async (context) => {
@@ -286,7 +293,7 @@ test("bulk calls beyond the limit wait for their turn, and do not delay other ca
   const openMember = (name: keyof typeof bootstrap): ReturnType<typeof openMemoryEngine> =>
     openMemoryEngine(context, { name, peer: { listen: bootstrap[name] }, bootstrap, timeoutMs: 60_000 });
   // Until the second member starts, only a call with invalid parameters can finish.
-  const handler = createDashboardHandler(await openMember("n1"));
+  const handler = createDashboardHandler(await openMember("n1"), READ_ONLY);
   let received = 0;
   const url = await listen(context, (incoming, response) => {
     incoming.on("end", () => received++);
@@ -313,7 +320,7 @@ test("a body that the application has stopped reading gets a typed error", async
   const urls = [
     await listen(
       context,
-      (incoming, response) => void peek(incoming).then(() => createDashboardHandler(engine)(incoming, response)),
+      (incoming, response) => void peek(incoming).then(() => createDashboardHandler(engine, READ_ONLY)(incoming, response)),
     ),
     await listen(context, createDashboardHandler(engine, { authorize: peek })),
   ];
@@ -322,7 +329,7 @@ test("a body that the application has stopped reading gets a typed error", async
 
 test("history and the live feed are bounded, and say what they omit", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, createDashboardHandler(engine));
+  const url = await listen(context, createDashboardHandler(engine, READ_ONLY));
   await engine.put("cold", "1");
   await Promise.all(Array.from({ length: 1_500 }, (_, at) => engine.put("hot", String(at))));
   const { versions, more } = await call(url, "history", { key: "hot" });
@@ -343,7 +350,7 @@ test("history and the live feed are bounded, and say what they omit", async (con
 
 test("the live feed hides internal keys unless asked, and they do not displace others", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, createDashboardHandler(engine));
+  const url = await listen(context, createDashboardHandler(engine, READ_ONLY));
   await Promise.all(Array.from({ length: DASHBOARD_PAGE_ROWS }, (_, at) => engine.put(`team/__d-engine/${at}`, "")));
   for (const key of ["locks/a.__d-engine-lock/held-1f", "mine/last-run"]) await engine.put(key, "");
   const { changes, hidden, isPartial } = await call(url, "changes", { prefix: "", after: 1, internal: false });
@@ -405,7 +412,7 @@ test("failures are grouped by error, and an action on jobs applies only to what 
 
 test("the live feed marks the gap that a concurrent compaction leaves", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, createDashboardHandler(engine));
+  const url = await listen(context, createDashboardHandler(engine, READ_ONLY));
   for (let round = 0; round < 36; round++) {
     const { revision: after } = await engine.put("key", "");
     for (const value of ["1", "2", "3"]) await engine.put("key", value);
@@ -420,7 +427,7 @@ test("the live feed marks the gap that a concurrent compaction leaves", async (c
 
 test("a lock is listed even if the data under its name exceeds the maximum response size", async (context) => {
   const engine = await openMemoryEngine(context);
-  const url = await listen(context, createDashboardHandler(engine));
+  const url = await listen(context, createDashboardHandler(engine, READ_ONLY));
   for (let at = 0; at < 66; at++) await engine.put(`files/data/${at}`, new Uint8Array(1 << 20));
   for (const owner of ["a", "b"]) {
     const lease = await engine.lease({ ttlMs: 60_000 });

@@ -366,7 +366,10 @@ for (const [name, start] of Object.entries(APPLICATIONS)) {
   test(`the dashboard works under a path in ${name}`, { skip }, async (context) => {
     const engine = await openMemoryEngine(context);
     await engine.put("greeting", "hello");
-    const readOnly = await DashboardPage.open(context, `${await start(context, engine, {})}/`);
+    const readOnly = await DashboardPage.open(
+      context,
+      `${await start(context, engine, { authorize: () => ({ user: "ann", access: "read" }) })}/`,
+    );
     await readOnly.go("keys?key=greeting");
     for (const text of ["hello", "read-only"]) await readOnly.sees(text);
     assert.equal(await readOnly.page.getByRole("button", { name: /Edit|Delete|Import|New key/ }).count(), 0);

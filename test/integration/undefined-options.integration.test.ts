@@ -342,8 +342,8 @@ test("an engine and its calls ignore undefined options", async () => {
   await Promise.all([engine.inspect.listLocks(listing), engine.admin.forceRelease("none", forceRelease)]);
   const keyHistory: Undefined<KeyHistoryOptions> = { ...call, fromRevision: undefined };
   for await (const { key } of engine.scanHistory("b", keyHistory)) assert.equal(key, "b");
-  const mounted: Undefined<DashboardOptions> = { authorize: undefined, allowedHosts: undefined };
-  createDashboardHandler(engine, mounted);
+  const mounted: Undefined<DashboardOptions> = { allowedHosts: undefined };
+  createDashboardHandler(engine, { ...mounted, authorize: () => false });
   const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
   await engine.planRevert({ all: true }, { ...revert, to: "now" });
   const stream = engine.watch("b", watch);
