@@ -26,7 +26,9 @@ export const FEATURE_LEVEL_MIN = 1;
 /** The first item is FEATURE_LEVEL_MIN. Released levels never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // The baseline: everything that docs/formats.md does not mark with a level.
-  { since: "1.0.0" },
+  { since: "1.0.0-rc.5" },
+  // No member runs 1.0.0-rc.5 or older, so clients and members may store what docs/formats.md marks with level 2.
+  { since: "1.0.0-rc.6" },
 ];
 
 /** The highest level that this build supports. */
