@@ -257,7 +257,7 @@ test("authorize fails closed, and can limit a user to roles", async (context) =>
   }
   assert.ok(logged.includes("dashboard request failed"));
   assert.throws(() => createDashboardHandler(engine.namespace("app/"), READ_ONLY), /await Engine.open/);
-  for (const create of [createDashboardHandler, createDashboardPlugin])
+  for (const create of [createDashboardHandler, createDashboardPlugin] as ((engine: unknown, options: never) => unknown)[])
     for (const options of [undefined, {}, { authorize: true }])
       assert.throws(() => create(engine, options as never), {
         code: "INVALID_ARGUMENT",
