@@ -53,11 +53,6 @@ const TREE = new Map([
   ["bench/main.ts", ""],
 ]);
 
-test("the page shows exactly the recorded results", () => {
-  const expected = renderPage(JSON.parse(readText("test/evidence/evidence.json")) as Results);
-  assert.ok(readText("docs/evidence.md") === expected, "docs/evidence.md is out of date: run npm run evidence -- --minutes 0");
-});
-
 test("every regression test in the track record exists", () => {
   assert.deepEqual(
     TRACK_RECORD.filter((bug) => !readText(bug.file).includes(bug.test)),

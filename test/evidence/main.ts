@@ -17,19 +17,21 @@ import { forgetPassedFiles } from "./tier-batch.ts";
 
 /** The test runner has this many port ranges. */
 const JOBS_MAX = 8;
+const RESULTS_FILE = "results.json";
+const REPORT_FILE = "report.md";
 
 const USAGE = `usage: npm run evidence -- [OPTIONS]
 
-Continues the campaign that is recorded in test/evidence/evidence.json, and writes docs/evidence.md.
+Continues the campaign that is recorded in evidence/results.json, and writes evidence/report.md. Git ignores both.
 It runs what is missing, and starts a part over if the code that it runs has changed.
 
   --profile NAME       short (the default) takes under two hours on two cores, and full about a day
   --only PART[=N],...  runs only these parts, in this order, each up to a total of N units
-  --minutes M          stops after this time; unfinished batches are lost, and 0 only rewrites the page
+  --minutes M          stops after this time; unfinished batches are lost, and 0 only rewrites the report
   --jobs N             concurrent batches (default: one per core, at most ${JOBS_MAX})
-  --retry              repeats the batches that failed; the page still lists their failures
+  --retry              repeats the batches that failed; the report still lists their failures
   --reset              discards the selected parts' results for this code and profile
-  --output DIRECTORY   keeps the record and the page there instead
+  --output DIRECTORY   keeps the results and the report there instead
   --no-install         uses only the peers that are already installed
 
 Parts, with their short and full sizes:
@@ -72,10 +74,7 @@ function parseOptions() {
     ...values,
     profile,
     sizes,
-    output: {
-      record: path.join(values.output ?? repoPath("test/evidence"), "evidence.json"),
-      pages: values.output ?? repoPath("docs"),
-    },
+    output: values.output ?? repoPath("evidence"),
     jobs:
       values.jobs === undefined ? Math.min(JOBS_MAX, availableParallelism()) : parseNumber(values.jobs, "--jobs", 1, JOBS_MAX),
     deadlineMs:
@@ -94,11 +93,12 @@ function load(file: string, tree: SourceTree): Record<string, readonly Run[]> {
   );
 }
 
-function save({ record: file, pages: directory }: { readonly record: string; readonly pages: string }, results: Results): void {
+function save(directory: string, results: Results): void {
+  const file = path.join(directory, RESULTS_FILE);
   mkdirSync(path.join(directory, "charts"), { recursive: true });
   writeFileSync(`${file}.tmp`, `${JSON.stringify(results, undefined, 2)}\n`);
   renameSync(`${file}.tmp`, file);
-  writeFileSync(path.join(directory, "evidence.md"), renderPage(results));
+  writeFileSync(path.join(directory, REPORT_FILE), renderPage(results));
   const samples = findChartedSoak(results.parts["soak"] ?? [])?.samples;
   for (const [name, svg] of Object.entries(samples === undefined ? {} : renderSoakCharts(samples)))
     writeFileSync(path.join(directory, "charts", `soak-${name}.svg`), svg);
@@ -107,12 +107,11 @@ function save({ record: file, pages: directory }: { readonly record: string; rea
 async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
   const { profile, sizes, output, deadlineMs } = options;
   const head = git("rev-parse", "--short=10", "HEAD");
-  const ownFiles = [":!test/evidence/evidence.json*", ":!docs/evidence.md", ":!docs/charts"];
-  const isCommitted = git("status", "--porcelain", "--", ".", ...ownFiles) === "";
+  const isCommitted = git("status", "--porcelain") === "";
   const commit = isCommitted ? head : `${head} with uncommitted changes`;
   const tree = readSourceTree();
   if (options.reset && [...sizes.keys()].some(({ name }) => name === "tiers")) forgetPassedFiles();
-  const parts = load(output.record, tree);
+  const parts = load(path.join(output, RESULTS_FILE), tree);
   const runs = new Map<Part, Run>();
   const queue = [...sizes].flatMap(([part, limit]) => {
     const { name, size, units, batchSize = 1 } = part;
@@ -160,7 +159,7 @@ async function run(options: ReturnType<typeof parseOptions>): Promise<number> {
   await Promise.all(Array.from({ length: options.jobs }, (_, slot) => drain(slot, false)));
   await drain(0, true);
 
-  process.stdout.write(`\nWrote ${path.join(output.pages, "evidence.md")}\n`);
+  process.stdout.write(`\nWrote ${path.join(output, REPORT_FILE)}\n`);
   for (const [{ name }, each] of runs) process.stdout.write(`  ${name.padEnd(15)}${describeStatus(each).replaceAll("*", "")}\n`);
   const rows = [...runs.values()].flatMap((each) => each.rows);
   return rows.every((row) => row.isSuperseded === true || isClean(row)) ? 0 : 1;

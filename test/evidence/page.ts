@@ -1,4 +1,4 @@
-/** Renders docs/evidence.md from the recorded results. */
+/** Renders the campaign's report from the recorded results. */
 import { measureGrowth, type Sample } from "../chaos/soak/soak-checks.ts";
 import { PARTS, type Part } from "./parts.ts";
 import { countDone, sumCounts, type Counts, type Results, type Row, type Run } from "./results.ts";
@@ -127,7 +127,7 @@ export function renderPage({ version, commit, parts: results }: Results): string
 This table describes ${version} at commit ${code(commit)}. Each result names the commit that it ran on. It counts for this code
 if nothing that its part runs has changed since, and is *older* otherwise.
 A count of passed tests includes no skipped test or known failure. Those are counted beside it, and a result that mentions neither had none.
-We ran these tests of the [guarantees](guarantees.md) ourselves; no third party has audited d-engine. What earlier versions got wrong is in
+We ran these tests of the guarantees (docs/guarantees.md) ourselves; no third party has audited d-engine. What earlier versions got wrong is in
 [our track record](#our-own-track-record).
 
 ${table(["Part", "This code: commit and size", "Totals", "Older code"], summary)}

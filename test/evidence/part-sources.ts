@@ -17,8 +17,8 @@ const TYPE_IMPORT = /^(?:import|export) type [^;]*;/gm;
 /** A test that imports the package or starts a process may run any of the shipped code. */
 const PACKAGE_IMPORT = /from "(?:d-engine["/]|node:child_process)/;
 
-/** Documents, the campaign's own record, and the settings of git, CI and the linters. */
-const isIgnored = (file: string): boolean => /\.md$|^docs\/|^test\/evidence\/evidence\.json|^\./.test(file);
+/** Documents, and the settings of git, CI and the linters. */
+const isIgnored = (file: string): boolean => /\.md$|^docs\/|^\./.test(file);
 const isTest = (file: string): boolean => file.endsWith(".test.ts") || file.includes("/test/");
 
 /** Includes uncommitted files, and those that the build generates. */

@@ -157,7 +157,7 @@ disk or the bucket stalled, or that other processes took the CPUs, for at least 
   {
     name: "simulator",
     title: "Fresh simulator seeds",
-    description: `The [simulator](guides/testing.md) runs the shipped code in virtual time, so a seed reproduces a run exactly on the same commit. The first
+    description: `The simulator runs the shipped code in virtual time, so a seed reproduces a run exactly on the same commit. The first
 seed is drawn at random. Every history is checked for linearizability by its revisions. A second check searches for a valid order on each key,
 and is inconclusive if it reaches its step limit.`,
     units: "seeds",
@@ -361,7 +361,7 @@ ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("
     name: "etcd-tests",
     title: "etcd's end-to-end tests",
     description: `etcd's \`tests/e2e\` and \`tests/common\` start d-engine in place of etcd. The known failures are not run;
-[the compatibility page](compatibility.md#etcds-end-to-end-tests) gives the reason for each.`,
+docs/reference/etcd-calls.md gives the reason for each.`,
     units: "sixteenths of the suite",
     size: { short: 2, full: ETCD_SHARDS }[profile],
     shortSeconds: 210,
@@ -386,7 +386,7 @@ ${SCENARIOS.map(({ issue, name }) => `| ${issueLink(issue)} | ${name} |`).join("
     title: "Kubernetes' storage tests",
     description: `The API server's storage tests start d-engine in place of etcd. Two known failures are not run. \`TestCompact\` expects a new server's
 first write within 100 ms, which a busy machine can miss. \`TestWatch/WatchFromZero\` expects an error from a watch that
-[d-engine can serve](compatibility.md#history-and-watches).`,
+d-engine can serve.`,
     peers: ["kubernetes"],
     versions: () => [`k8s.io/apiserver ${pinned("scripts/install-peers.sh", "k8s.io/apiserver@")}`],
     shortSeconds: 180,
@@ -396,7 +396,7 @@ first write within 100 ms, which a busy machine can miss. \`TestWatch/WatchFromZ
     name: "libraries",
     title: "Client libraries' own tests",
     description: `The integration tests of three Python libraries run against three members: aetcd and etcd3 over gRPC, and etcd3gw over the JSON gateway.
-[The compatibility page](compatibility.md#client-libraries-own-tests) gives the reason for each failure, and any other failure fails the run.`,
+docs/reference/etcd-calls.md gives the reason for each failure, and any other failure fails the run.`,
     peers: ["etcd-3.4", "py-suites"],
     versions: () => ["aetcd", "etcd3", "etcd3gw"].map((name) => `${name} ${pinned("scripts/install-peers.sh", `${name}==`)}`),
     shortSeconds: 210,
@@ -500,7 +500,7 @@ them with fresh seeds. When a tier runs again, it reuses the result of each file
   {
     name: "platforms",
     title: "Platforms",
-    description: `[The platforms page](platforms.md) says what each emulation covers, and what it cannot. The figures count the tests that passed, and leave out
+    description: `CONTRIBUTING.md says what each emulation covers, and what it cannot. The figures count the tests that passed, and leave out
 those that do not apply to a platform. The version of Node.js below is the host's.`,
     units: "runs",
     size: { short: 3, full: PLATFORM_RUNS.length }[profile],

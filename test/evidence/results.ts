@@ -1,4 +1,4 @@
-/** The contents of test/evidence/evidence.json, in which a campaign accumulates over several runs. */
+/** The contents of evidence/results.json, in which a campaign accumulates over several runs. */
 import type { Sample } from "../chaos/soak/soak-checks.ts";
 import type { Incident } from "../chaos/soak/soak-incidents.ts";
 

@@ -1,4 +1,4 @@
-/** The serious bugs that d-engine has had. After adding one, run `npm run evidence -- --minutes 0`. */
+/** The serious bugs that d-engine has had. The campaign's report lists them. */
 
 export const AREAS = [
   "Storage and replication",
