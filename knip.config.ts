@@ -13,6 +13,7 @@ const config: KnipConfig = {
     "test/{chaos,evidence,fixtures,chaos/soak}/main.ts",
     "scripts/{bundle,check-layers,check-mutants,check-width,codecs,coverage-hook,decorators,kubernetes-schema,schema,test-group}.ts",
     "scripts/executable/{build,main,thread-files}.ts",
+    "scripts/reference/main.ts",
     "examples/*.ts",
     "examples/{bundle,coordination}/*.ts",
     "examples/service/{main,replica}.ts",

@@ -54,6 +54,7 @@ const checks: Readonly<Record<string, () => CheckResult>> = {
   // Git ignores the generated sources, which are the only users of some exports.
   "dead code": () => run([...tool("knip/bin/knip.js"), "--no-gitignore"]),
   api: () => checkApiReport(root),
+  reference: () => run([process.execPath, path.join(root, "scripts/reference/main.ts"), "--check"]),
   package: checkPackage,
 };
 

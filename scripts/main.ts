@@ -13,6 +13,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   service               runs an example web application on three replicas
   build [PRODUCT]       bundles the package into dist/, and then creates one of:
       api                 the report of the public API
+      reference           the generated pages, in docs/reference
       executable          the CLI and this Node.js as one file, in release/
       site                the documentation site, in site/dist
       fixtures            this version's data directory, snapshot file and backup, in test/fixtures
@@ -21,11 +22,11 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
       --tier TIER         ${Object.keys(TIERS).join(", ")}, a comma-separated list, or all
       --coverage          all tiers, and a list of the code that they do not reach
       --platforms         emulated macOS, Windows, musl and ARM64: see --help
-  check [NAME...]       static checks: types, lint, layers, format, dead code, api, package
+  check [NAME...]       static checks: types, lint, layers, format, dead code, api, reference, package
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
   soak [ARGUMENTS]      three replicas in 512 MiB each, under load and killed every three minutes: --minutes N
-  evidence [ARGUMENTS]  the correctness campaign, which writes docs/evidence.md: --profile full, --only PARTS, --minutes N
+  evidence [ARGUMENTS]  the correctness campaign, which writes evidence/report.md: --profile full, --only PARTS, --minutes N
   bench [ARGUMENTS]     the benchmark (--quick, --json FILE, ...), or one of:
       rpc [N] [S]         the gRPC layer compared with grpc-js and node:http2: N rounds of S seconds
       etcd                the server compared with a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
@@ -40,6 +41,7 @@ const programs: Readonly<Record<string, string>> = {
   demo: "examples/demo/main.ts",
   service: "examples/service/main.ts",
   "build executable": "scripts/executable/build.ts",
+  "build reference": "scripts/reference/main.ts",
   "build fixtures": "test/fixtures/main.ts",
   sim: "test/simulation/cli.ts",
   chaos: "test/chaos/main.ts",

@@ -1,25 +1,137 @@
 /**
  * The single error class and its codes. Every error reports whether the write may have been
- * applied. Errors cross threads as plain objects (`toWire`) and are rebuilt on arrival. See
- * docs/errors.md for causes and remedies.
+ * applied. Errors cross threads as plain objects (`toWire`) and are rebuilt on arrival.
  */
 
-/** Maps each code to the type of its `details`. */
+/** Maps each code to the type of its `details`. Each code's comment gives its causes and their remedies. */
 export interface ErrorDetails {
-  /** The call can never succeed as written. */
+  /**
+   * The call can never succeed as it is written, for example because of an empty key or prefix, an oversized
+   * value or an unknown option.
+   *
+   * `Engine.open` also rejects with this error if the port for other members is unprotected, or if its listen
+   * address is not this machine's or is missing from `bootstrap`.
+   *
+   * A key-value's `key` and `text()` also throw this error if the bytes are not valid UTF-8. Use `keyBytes` and
+   * `value` instead.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: fix the argument that `argument` names. `reason` says what is wrong with it.
+   */
   INVALID_ARGUMENT: { readonly argument: string; readonly reason: string };
+  /**
+   * The cluster cannot currently serve the call. Most calls need a leader and a quorum. `reason` says what is missing:
+   *
+   * - `noQuorum`: This member has been without a quorum for longer than the call's `timeoutMs`. The call fails
+   *   immediately and changes nothing.
+   * - `noEndpoint`: `connect()` cannot reach any server, or has not reached one for longer than the call's
+   *   `timeoutMs`. The message lists each address. Or the connection was lost during a write that cannot be
+   *   retried, such as one to etcd.
+   * - `noLeader`: The leader was lost while the call was in flight.
+   * - `starting`: This member has not started yet, or is reopening
+   *   (docs/guides/your-process.md#when-the-member-fails).
+   * - `failed`: This member has stopped, and cannot reopen by itself, for example because of a corrupt file. See
+   *   `state`.
+   * - `removed`: This member was removed from the cluster.
+   * - `corrupt`: This member's data has diverged from the majority.
+   * - `unsealed`: From `close()`: the last member has closed, but failed to seal the backup
+   *   (docs/guides/discovery.md#scaling-to-zero), that is, to mark it as complete. Start a member with its data
+   *   directory. `mayHaveApplied` is set, because a late request may still complete the seal.
+   *
+   * A state machine (docs/guides/state-machines.md#when-copies-diverge) that has diverged in this process
+   * rejects its calls with the reason `corrupt`, until it has reloaded.
+   *
+   * `mayHaveApplied` is true if the leader was lost after the write was submitted.
+   *
+   * What to do:
+   *
+   * - For `noLeader` and `starting`, wait a moment, and retry if `isRetryable` is set.
+   * - For `noEndpoint`, check the addresses in the message, and that the servers are running.
+   * - For `noQuorum`, make a majority of the members reachable, and retry. Meanwhile, reads with `consistency:
+   *   "eventual"` still work. On a member that has restarted during the outage, they also need `maxStalenessMs:
+   *   Infinity`.
+   * - For `failed`, see DISK_FAILED and CORRUPT, and then close and reopen the engine.
+   * - For `removed`, add the member again (docs/operations/membership.md#add-a-node). With discovery, it
+   *   rejoins by itself.
+   * - For `corrupt`, use another member, and repair (docs/operations/recovery.md#repair-a-diverged-member) this
+   *   one.
+   */
   UNAVAILABLE: {
     readonly reason: "noLeader" | "noQuorum" | "noEndpoint" | "starting" | "failed" | "removed" | "corrupt" | "unsealed";
     readonly leader?: string;
   };
+  /**
+   * The call did not complete within its `timeoutMs`, which is five seconds by default. `waitedFor` says what
+   * held it up:
+   *
+   * - `leader`, `quorum`: Other members, or the bucket of a member that is alone
+   *   (docs/guides/discovery.md#a-replica-that-is-alone). The message says which are unreachable, and why.
+   * - `queue`: Its turn behind other calls. This has nothing to do with job queues.
+   * - `connection`: A server.
+   * - `lock`: A lock or an election that another client held. `holder` is that client's `owner`.
+   * - `function`: One of your functions, which was still running after the grace period of `close()`.
+   * - `job`: A job, or one attempt at it.
+   * - `rateLimit`: A rate limiter. If the turn is too far away, `wait()` rejects at once.
+   *
+   * Once a member has known of an outage for longer than `timeoutMs`, calls fail at once with UNAVAILABLE
+   * instead. Calls to a member that has no cluster yet wait for their whole timeout. `waitReady()`,
+   * `register()`, `view()` and `lease()` have no default timeout
+   * (docs/guides/membership.md#starting-in-any-order).
+   *
+   * `mayHaveApplied` is true once the write has been sent.
+   *
+   * What to do: for a leader or quorum, proceed as for UNAVAILABLE. If calls frequently time out in the queue,
+   * the member is overloaded: reduce the request rate, or find out what is saturating the disk or CPU. For a
+   * lock or a job, pass a longer `timeoutMs`. Make a function return when its `signal` aborts.
+   */
   TIMEOUT: {
     readonly timeoutMs: number;
     readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "job" | "rateLimit" | "function" | "connection";
     readonly holder?: string;
   };
+  /**
+   * The `signal` that you passed was aborted. This cancels the wait, not the write.
+   *
+   * `mayHaveApplied` is true for a write that was in flight.
+   *
+   * What to do: nothing, if the abort was intentional.
+   */
   ABORTED: { readonly reason: unknown };
+  /**
+   * The engine is closed or closing. Any loop that is still iterating over a watch fails with this error.
+   *
+   * `mayHaveApplied` is true for a write that was in flight.
+   *
+   * What to do: if this happens while the process stops, close your servers and workers before the engine
+   * (docs/guides/stopping.md). Otherwise, open a new engine.
+   */
   CLOSED: Record<never, never>;
-  /** The call was rejected immediately and had no effect. */
+  /**
+   * The call was rejected at once, so that work does not pile up without bound. `limit` names the limit that it
+   * reached, such as that on pending calls or watches, and `max` is the limit's value.
+   *
+   * When you add a job, `maxBacklog` and `queueBytes` mean that the queue is full (docs/queues.md#space), and
+   * `storeBytes` means that other data has left it no space. Check that its workers keep up.
+   *
+   * A backup fails with this error if it is read so slowly that the member would have to keep too many old
+   * values for it.
+   *
+   * If the details include `user` or `prefix`, the call exceeded a user or prefix limit
+   * (docs/auth.md#limits-for-users-and-prefixes), and `limit` is `maxOperationsPerSecond` or `maxWatches`.
+   * `user.maxLeases` and `user.maxScans` are the caller's limits.
+   *
+   * A write can return values, as a transaction with reads does. `limit: "responseBytes"` means that those
+   * values exceed the limit on a response, which is between 8 and 64 MiB, or were compacted before a retry.
+   * Unless `mayHaveApplied` is false, the write was applied, so do not retry it. The message has its revision,
+   * and you can read the values at the preceding one.
+   *
+   * `mayHaveApplied` is true if a write was applied but its response could not be returned (`limit:
+   * "responseBytes"`), and otherwise false.
+   *
+   * What to do: wait for `retryAfterMs`, then retry with lower concurrency. If `retryAfterMs` is 0, waiting is
+   * unlikely to help; request less data by using `limit` or `scan()`.
+   */
   OVERLOADED: {
     readonly limit: string;
     readonly max: number;
@@ -27,7 +139,41 @@ export interface ErrorDetails {
     readonly user?: string;
     readonly prefix?: string;
   };
-  /** For both codes, `user` or `prefix` is set if the call hit a per-user or per-prefix limit. */
+  /**
+   * The member is out of space. It is in the `full` state, and rejects everything that grows the data: puts,
+   * compare-and-swaps, new locks and tasks, and transactions that can put. Deletes, compaction, leases and reads
+   * still work, so it stays ready. `resource` says what has run out.
+   *
+   * **`quota`** means that the data and its history have reached `limits.maxDataBytes`
+   * (docs/operations/capacity.md), and **`keys`** that the number of keys has reached `limits.maxKeys`. Both the
+   * leader's limits and this member's apply. d-engine discards old history early to avoid this. Writes resume by
+   * themselves once the usage is below 95%.
+   *
+   * **`disk`** means that the disk is full on the member that received the call, on the leader, or on a majority
+   * of the members. d-engine then keeps as much working as it can:
+   *
+   * - Elections, deletes, compaction and leases use disk space that was reserved for them. Once that is used up,
+   *   they wait.
+   * - A leader with a full disk transfers the leadership to a member that has space.
+   * - The member checks for space every second, and meanwhile shrinks its own files. If keys filled the disk,
+   *   deleting them is therefore enough.
+   * - If history takes more than 1/64 of the member's files, all members discard it, including the current
+   *   revision's events. With `history: "forever"`, you must compact it yourself.
+   *
+   * In these cases, the store as a whole is not full:
+   *
+   * - If the details have `user` or `prefix`, only the limit of that user or prefix
+   *   (docs/auth.md#limits-for-users-and-prefixes) was reached. Delete some of its keys, or raise that limit.
+   * - From `Engine.open`, `disk` can mean that a swap of the storage backend
+   *   (docs/guides/storage.md#swap-the-backend) had no space for its copy. The data is intact.
+   * - From `Engine.open`, `quota` means that the process has too little memory for the data
+   *   (docs/guides/processes.md#processes-with-different-amounts-of-memory).
+   *
+   * `mayHaveApplied` is false for a write that was rejected with this error.
+   *
+   * What to do: for `quota` and `keys`, delete data that you no longer need, or raise the limit on all members.
+   * For `disk`, free up space or delete keys.
+   */
   NO_SPACE: {
     readonly resource: "quota" | "disk" | "keys";
     readonly used: number;
@@ -35,39 +181,240 @@ export interface ErrorDetails {
     readonly user?: string;
     readonly prefix?: string;
   };
+  /**
+   * A file operation, such as a sync, failed, and the member has stopped. `Engine.open` rejects with this error.
+   * An open engine reopens its member (docs/guides/your-process.md#when-the-member-fails) until the disk
+   * works again, and `d-engine serve` exits.
+   *
+   * With another storage backend (docs/guides/storage.md), the message includes that backend's own, and `errno`
+   * is the `code` of its error.
+   *
+   * If `errno` is `EMFILE` or `ENFILE`, the process or system was out of file descriptors for a full minute.
+   * Raise the limit (`ulimit -n`) or find the program that is leaking them.
+   *
+   * `mayHaveApplied` is true for writes that were in flight.
+   *
+   * What to do: check the disk and the kernel's log.
+   */
   DISK_FAILED: { readonly operation: string; readonly path: string; readonly errno: string };
+  /**
+   * A file is damaged, in a way that a crash during a write cannot explain. Skipping the damage could silently
+   * lose acknowledged writes, so the member stops, or fails to start.
+   *
+   * If the path is `backup`, the backup being restored is truncated or has been modified, and nothing was
+   * restored. A data directory is also rejected if a crash interrupted its restore; delete the directory and
+   * restore again. If the message refers to a recovery, run the recovery again instead.
+   *
+   * **With `unsafeNoFsync`**, a power failure can cause this error, or lose acknowledged writes across the
+   * cluster undetected. Use it only in tests.
+   *
+   * `mayHaveApplied` is true for writes that were in flight.
+   *
+   * What to do: do not edit the file. Keep a copy of the directory, and check the machine's disk and memory.
+   *
+   * - In a single-member cluster, restore from a backup. To start over without the data, stop the process and
+   *   delete the whole directory.
+   * - Otherwise, restart the member with `ifWiped: "replace"` (`--if-wiped replace`), so that it joins as a new
+   *   member (docs/operations/recovery.md#replace-a-member-that-lost-its-disk). If the member found the damage
+   *   while it was running, move its directory aside first, because a start reads only the records that are
+   *   still in use.
+   */
   CORRUPT: { readonly path: string; readonly offset: number; readonly expected: string; readonly found: string };
+  /**
+   * The store keeps old values (docs/concepts/data-model.md#history) only for a while, and then discards, or
+   * *compacts*, them. A read, watch or compaction requested a revision that has already been compacted.
+   * `compactRevision` is the oldest revision that can be read or watched. A watch through `connect()` also fails
+   * with this error if its cluster was restored from a backup, in which case `compactRevision` is the revision
+   * of the restored data.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: read the current state and watch from there. A watch with `ifCompacted: "reset"` does this
+   * automatically. If your readers often need older revisions, keep more with the `history` option.
+   */
   COMPACTED: { readonly compactRevision: number };
+  /**
+   * The call requested a revision that does not exist yet, for example one from another cluster or from before a
+   * restore.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: request a revision no higher than `currentRevision`, or use `minRevision`, which waits.
+   */
   FUTURE_REVISION: { readonly currentRevision: number };
+  /**
+   * The specified lease, member, user, role, permission, schedule or job does not exist or no longer exists.
+   * From `Engine.open`, it means that the bucket does not exist.
+   *
+   * A missing key causes this error only if the call tries to keep its value or lease (`ignoreValue`,
+   * `ignoreLease`); in a transaction, `id` is then empty. Otherwise, a missing key is not an error, and `get`
+   * returns `undefined`.
+   *
+   * With `resource: "backup"`, the bucket of a continuous backup (docs/guides/backups.md) does not exist, holds
+   * no backup, lacks an object, or does not cover the requested revision or time. `id` is the URL, the object's
+   * name or the timeline.
+   *
+   * The `resource` is `machine` for a state machine that does not exist, or was deleted while it was open.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: a lease that is not found has expired, so grant a new one. For a backup, `d-engine backup list`
+   * shows what can be restored.
+   */
   NOT_FOUND: {
     readonly resource: "key" | "lease" | "member" | "user" | "role" | "permission" | "job" | "schedule" | "backup" | "machine";
     readonly id: string;
   };
+  /**
+   * The call tried to create a key, lease, member, user or role that already exists. `resource` and `id`
+   * identify it.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: use the existing one, or choose a different ID.
+   */
   ALREADY_EXISTS: { readonly resource: "key" | "lease" | "member" | "user" | "role"; readonly id: string };
   /**
-   * The cluster cannot do this in its current state, for example because it would lose quorum or a
-   * learner has not caught up.
+   * The call is valid, but the cluster does not allow it in its current state. For example:
+   *
+   * - The job whose result you are waiting for has failed (`jobFailed`) or was canceled (`jobCanceled`).
+   * - A job cannot be retried because another has taken its place (`superseded`).
+   * - A job cannot be removed while it is running (`active`), or while it belongs to a BullMQ scheduler
+   *   (`scheduled`).
+   * - A job staged a transaction whose condition did not hold (`comparison`).
+   * - A queue cannot be destroyed while it has workers (`hasWorkers`).
+   * - A flow or transaction could rewrite more than 16 MiB of existing jobs (`tooCostly`). Name each job once,
+   *   or split it.
+   * - An import from Redis (docs/guides/importing-jobs.md#what-can-go-wrong) cannot start (`import`). The
+   *   message lists each reason with its remedy.
+   * - Another membership change is in progress, or the change would cause quorum loss.
+   * - The target of a leadership transfer is not a voter, is unresponsive, or is lagging.
+   * - The call tried to disarm an alarm whose cause persists.
+   * - A proxy (docs/proxies.md#if-you-cannot-change-the-proxy) rejected a large request from `connect()`. For a
+   *   write, `mayHaveApplied` is set.
+   * - The call tried to enable auth without the `root` user and its role, or to remove either while auth is
+   *   enabled.
+   * - The member fell behind and received a full copy of the data, so it can no longer tell what became of a
+   *   pending write (`sessionNotFound`, `sessionWindow`). It may have been applied, and is not applied again.
+   *
+   * `mayHaveApplied` is true for `sessionNotFound` and `sessionWindow`, and for a leadership transfer that a
+   * previous leader may have started, and otherwise false.
+   *
+   * What to do: `reason` identifies the unmet precondition. After `sessionNotFound` or `sessionWindow`, read the
+   * data before retrying the write.
    */
   REJECTED: { readonly reason: string };
+  /**
+   * You no longer hold a lease (docs/concepts/leases.md), lock, leadership, permit, item, job or registered key,
+   * and another process may have it by now. It was not renewed in time, was revoked, or was closed by its
+   * holder.
+   *
+   * A renewal can be late because of quorum loss, or because the application thread was blocked for longer than
+   * `maxAppLagMs`. A lock is also lost when its key is deleted, when `maxHoldMs` elapses, or when its client
+   * closes.
+   *
+   * `mayHaveApplied` is false for a write that was rejected with this error.
+   *
+   * What to do: stop any work that depends on it, and try to reacquire it.
+   */
   LOST: {
     readonly resource: "lease" | "lock" | "leadership" | "permit" | "item" | "job" | "key";
     readonly name: string;
     readonly token?: number;
   };
+  /**
+   * Auth is enabled, and the caller provided no credentials, a wrong password or an invalid token. A token can
+   * become invalid before it expires (docs/auth.md#authentication).
+   *
+   * From `Engine.open`, this error means that the join key is wrong, or there are no credentials for the bucket.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: check the password or certificate, and authenticate again.
+   */
   UNAUTHENTICATED: { readonly reason: string };
+  /**
+   * The caller is authenticated, but none of its roles permits the operation. `access` is `read`, `write` or
+   * `admin`, and `target` identifies the key or range. If any of several keys could be the cause, as in a
+   * transaction or a write with a lease, the message lists them instead. A watch fails with this error when its
+   * permission is revoked. From `Engine.open`, it means that the bucket denies access.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: ask an administrator for the permission. docs/auth.md#required-permissions lists the permissions
+   * that each call requires.
+   */
   PERMISSION_DENIED: { readonly access: "read" | "write" | "admin"; readonly target?: string };
-  /** The data directory or port is in use by another process. */
+  /**
+   * A running process, possibly your own, is using the port, or has the data directory open and cannot share it
+   * (docs/guides/processes.md#limits). Nothing was changed. The directory lock is released when its process
+   * exits, so a stale lock file is harmless. The exception is the lock of another host on a network file system,
+   * where the message names the file to delete.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: stop the other process (`pid`, if known), or choose a different directory or port.
+   */
   IN_USE: { readonly resource: "dataDir" | "port"; readonly location: string; readonly pid?: number };
   /**
-   * The data belongs to another cluster or member or has a newer format, or two versions cannot
-   * interoperate.
+   * The data, or another member, does not fit this engine, and continuing could damage the data. The message
+   * says which of these applies:
+   *
+   * - The data directory belongs to another member or cluster, or was written by a newer version.
+   * - The data directory is a copy (docs/guarantees.md#copied-disks), or its replica was superseded
+   *   (docs/operations/recovery.md#a-replica-was-superseded).
+   * - The data directory needs a storage backend (docs/guides/storage.md#what-can-go-wrong) that cannot be
+   *   loaded.
+   * - A member uses a different protocol version.
+   * - The backup was created by a newer version, or it holds data from etcd that exceeds a limit of d-engine.
+   * - A member restarted under its old name with an empty disk
+   *   (docs/operations/recovery.md#replace-a-member-that-lost-its-disk).
+   *
+   * `machine()` and the calls of a state machine reject with this error if the process lacks the version that
+   * the machine needs (docs/guides/state-machines.md#change-the-code).
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: check `dataDir`, `name` and `bootstrap`. If a member's disk was wiped, restore its directory
+   * before opening it. If the directory or backup was written by a newer version, use the version given in the
+   * message (see Upgrading (docs/operations/upgrading.md)).
    */
   INCOMPATIBLE: { readonly resource: string; readonly found: string; readonly supported: string };
+  /**
+   * The server or cluster does not support this feature. Connecting over the network
+   * (docs/guides/connect.md#connecting-to-etcd) lists the features that are unavailable with etcd. If `server`
+   * is "Node.js", it is older than version 26. If it is "Deno", the runtime lacks the feature or a permission
+   * (docs/platforms.md#deno).
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: upgrade the server or cluster, or avoid the feature.
+   */
   UNSUPPORTED: { readonly feature: string; readonly server: string };
-  /** A value is not a counter, or does not match the schema of its collection. */
+  /**
+   * A value is not valid for the operation. Each issue has a `message` and, optionally, a `path` into the
+   * document.
+   *
+   * - `increment` found a value that is not a decimal integer, or the sum would not be a safe integer. In a
+   *   transaction, `key` is empty.
+   * - A document written to or read from a collection does not conform to the schema or codec.
+   *
+   * `mayHaveApplied` is always false.
+   *
+   * What to do: fix the document. If the stored value is invalid, overwrite it with `put` or delete it.
+   */
   INVALID_VALUE: { readonly key: string; readonly issues: readonly ValueIssue[] };
-  /** An invariant was violated. The node has stopped but the process keeps running. Please report it. */
-  /** `entry` is the index of the log entry that could not be applied, if that is what failed. */
+  /**
+   * One of d-engine's checks of its own state has failed, which points to a bug. The member has stopped to
+   * protect the data. Unless the error names a log `entry`, the engine reopens it.
+   *
+   * `mayHaveApplied` is true for writes that were in flight.
+   *
+   * What to do: please report the error with the invariant text and the version, and keep a copy of the data
+   * directory. It is safe to close and reopen the engine. If the error names a log `entry`, it will probably
+   * recur at every start, and you must recover the state before that entry
+   * (docs/operations/recovery.md#an-entry-cannot-be-applied).
+   */
   INTERNAL: { readonly invariant: string; readonly entry?: number };
 }
 

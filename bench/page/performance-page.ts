@@ -94,19 +94,19 @@ function renderRaftLibrary(figures: Figures): string {
   ];
   return `## Compared with hashicorp/raft
 
-hashicorp/raft is the Go library that Consul, Nomad and Vault embed. On both sides, three processes keep the balances of 10,000 accounts, and the callers run in the
+On both sides, three processes keep the balances of 10,000 accounts, and the callers run in the
 leader's process. A write is synced on a majority before it is acknowledged. hashicorp/raft keeps its log in raft-wal, and is tuned to batch up to 1,024 entries.
 Its linearizable reads call \`VerifyLeader\`, and its eventual reads take a read lock on a map. d-engine has its default settings.
 
-First, the balances are [a state machine](guides/state-machines.md):
+First, the balances are [a state machine](state-machines.md):
 
 ${figures.compare("machines", "Throughput of a state machine relative to hashicorp/raft", machine, ...sides)}
 
-Then each balance is a [key](guides/keys.md), which also has a revision and a history:
+Then each balance is a [key](keys.md), which also has a revision and a history:
 
 ${figures.compare("keys", "Throughput of keys relative to hashicorp/raft", keys, ...sides)}
 
-A single caller's writes and linearizable reads are slower here, because each crosses to the node's thread and back. That thread keeps the cluster running
+A single caller's writes and linearizable reads are slower here, because each crosses to the member's thread and back. That thread keeps the cluster running
 while your event loop is blocked.`;
 }
 
@@ -117,15 +117,15 @@ function renderReplicas(figures: Figures): string {
   ];
   const calls = (["session", "get", "put", "lock"] as const).map((kind): Workload => [kind, `follower's ${kind}, cloud`, "/s"]);
   const idle = (side: string): string => figure(figures.median("application, idle CPU time", side));
-  return `## Replicas
+  return `## A web application
 
-**A web application on two replicas responds about as fast as on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU
-time either way.** A \`tolerance\` lets the limit admit a few extra requests, so that most need no write. d-engine reads sessions from memory in your own process,
+**A web application on two members responds about as fast as on Redis if its rate limit has a \`tolerance\`, and more slowly if not. It uses more CPU
+time either way.** d-engine reads sessions from memory in your own process,
 which saves a trip to Redis, but its writes wait for a sync.
 
-Two Express replicas serve 100 requests per second. Each request has a session and a rate limit, and every tenth adds a job.
-Redis has its default settings, and CPU time
-counts all processes. Without a [\`tolerance\`](guides/rate-limiting.md#cost), every request is a replicated write.
+Two members with Express serve 100 requests per second. Each request has a session and a rate limit, and every tenth adds a job.
+Redis has its default settings, and CPU time counts all processes.
+Without a [\`tolerance\`](rate-limiting.md#cost), every request is a replicated write.
 
 ${figures.compare("application", "An application relative to Redis", application, { "with tolerance": "tolerance", without: "defaults" }, { Redis: "Redis" })}
 
@@ -176,7 +176,7 @@ like any [write to three nodes](#keys).
 ${figures.compare("locks", "Lock throughput relative to Redis", workloads, EMBEDDED_AND_REMOTE, { "Redis, always": "always", "Redis, everysec": "everysec" })}
 
 A function that uses its \`signal\` gets ${formatRatio(figures.ratio("locks with a signal", "signal", "without"))} of that throughput.
-With [auth](auth.md) enabled, locks are slower than shown, because each one also grants and revokes a lease.
+With [authentication](security.md) enabled, locks are slower than shown, because each one also grants and revokes a lease.
 
 When 100 callers want the same lock, and each holds it for a millisecond, d-engine serves them in order. The Redis libraries poll, so most
 callers are quick, but some starve for most or all of the ten-second run. Here they use \`always\`, and are set to retry forever:
@@ -202,7 +202,7 @@ The hits are spread over 10,000 keys, and none is denied.
 
 ${figures.compare("queues", "Throughput of queues and rate limits relative to Redis", workloads, ours, { "Redis, always": "Redis", "Redis, everysec": "Redis, everysec" })}
 
-With 10,000 [groups](guides/job-groups.md) that each run one job at a time, an embedded node processes ${groups("serial")} jobs per second, against
+With 10,000 [groups](queues.md#groups) that each run one job at a time, an embedded node processes ${groups("serial")} jobs per second, against
 ${groups("none")} without groups, and ${groups("groupmq")} for groupmq on Redis with \`always\`.`;
 }
 
@@ -216,9 +216,9 @@ function renderWebWorkloads(figures: Figures): string {
   ];
   return `## Sessions and channels
 
-Three embedded replicas are compared with three that use connect-redis, ioredis and \`@socket.io/redis-adapter\`, on a Redis without persistence.
+Three embedded members are compared with three processes that use connect-redis, ioredis and \`@socket.io/redis-adapter\`, on a Redis without persistence.
 Sessions and messages are 200 bytes, and the Express requests leave their sessions unchanged. A message counts once for each of its three
-subscribers, and Socket.IO has one client per replica.
+subscribers, and Socket.IO has one client per process.
 
 ${figures.compare("sessions", "Speed of sessions and channels relative to Redis", workloads, { "d-engine": "d-engine" }, { Redis: "Redis" })}`;
 }
@@ -246,16 +246,16 @@ function renderKeys(figures: Figures): string {
   ];
   return `## Keys
 
-The callers run in the leader's process, with values of 256 bytes. [Consistency](concepts/consistency.md) explains the kinds of read.
+The callers run in the leader's process, with values of 256 bytes. [Concepts](concepts.md) explains the kinds of read.
 
 ${table(["", "one node", "p50", "three nodes", "p50"], rows)}
 
 On one node, a single caller's puts have ${puts("embedded puts")} of the throughput of \`SET\` on Redis with \`always\`, and ${puts("connect() puts")} through \`connect()\`.
 
 A million such keys take ${figure(keys("residentMb"))} MB of memory in an embedded node, and ${figure(keys("openMs") / 1_000)} s to open. After a minute of 50,000 overwrites per second, their history raises that to
-${figure(figures.median("a million keys, overwritten", "residentMb"))} MB. See [capacity planning](operations/capacity.md).
+${figure(figures.median("a million keys, overwritten", "residentMb"))} MB. See [capacity planning](capacity.md).
 
-When three nodes with those keys lost all their disks at 10,000 writes per second, the [continuous backup](guides/backups.md) lacked the last ${disaster("lostMs")} s,
+When three nodes with those keys lost all their disks at 10,000 writes per second, the [continuous backup](backups.md) lacked the last ${disaster("lostMs")} s,
 and took ${disaster("restoreMs")} s to restore. While writers saturated the CPUs, it fell up to ${disaster("saturatedMs")} s behind. The bucket was in memory on the same machine,
 so a real one adds the time for uploads and downloads.`;
 }
@@ -268,8 +268,7 @@ function renderFailover(figures: Figures): string {
   ];
   return `## Failover
 
-When a node dies, writes can pause until the others agree on how to continue.
-The table shows the time from \`kill -9\` to the next acknowledged write, with default settings. [Two replicas](guides/discovery.md#two-replicas) use a bucket that takes
+The table shows the time from \`kill -9\` to the next acknowledged write, with default settings. [A pair](discovery.md) uses a bucket that takes
 30 ms per request. etcd cannot fail over with two members, so its figure is always for the leader of three, measured again beside the pairs.
 
 ${figures.tabulate(workloads, { ...OURS_AND_ETCD[0], ...OURS_AND_ETCD[1] })}
@@ -293,7 +292,7 @@ function renderTakeover(figures: Figures): string {
   });
   return `## Takeover
 
-A process that crashes may hold locks, run jobs, or run a [singleton](guides/tasks.md), a task that only one replica runs. The table shows how long that work
+A process that crashes may hold locks, run jobs, or run a [singleton](leadership.md). The table shows how long that work
 waits for another process after a pair's leader crashes. redlock is set to d-engine's default TTL of ten seconds, and BullMQ has its default settings.
 
 ${table(["after", "lock", "singleton", "job", "redlock", "BullMQ"], rows)}`;
@@ -329,8 +328,7 @@ function renderEtcd(figures: Figures): string {
   const addedMs = figure(figures.median("time until the first put", "ms"));
   return `## Compared with etcd
 
-etcd is the replicated store behind Kubernetes, and a [d-engine server](server.md) offers the same API.
-Both run as servers, with one member unless noted, and get the same gRPC requests. The Kubernetes workload replays recorded calls, in which 16 clients
+etcd and d-engine both run as [servers](server.md), with one member unless noted, and get the same gRPC requests. The Kubernetes workload replays recorded calls, in which 16 clients
 create, list, update and delete 6,000 objects of 2 KiB under one watch.
 
 ${figures.compare("etcd-serving", "A warm server relative to etcd", serving, ...OURS_AND_ETCD)}
@@ -362,20 +360,19 @@ export function renderPage(recording: Recording): Page {
   const markdown = `# Performance
 
 **With many concurrent callers, three embedded members commit more writes than hashicorp/raft, and a server commits more than etcd. For a single caller,
-hashicorp/raft has the lower latency, and etcd about the same.** A write waits until a majority of the *nodes*, the processes that hold a copy of the data, has *synced* it, or
-flushed it to disk. Concurrent writes share one log entry and one sync, so d-engine does better with many callers than with one.
+hashicorp/raft has the lower latency, and etcd about the same.** A write waits until a majority of the members has synced it to disk.
+Concurrent writes share one log entry and one sync, so d-engine does better with many callers than with one.
 
-If you are replacing Redis, start at [Replicas](#replicas).
+If you are replacing Redis, start at [A web application](#a-web-application).
 
 ## How to read the results
 
 In the charts, a bar to the right means that d-engine is that many times as fast, or as frugal. A bar to the left is a comparison that it loses.
 
-* **Embedded** callers run in the node's process. Those that use **\`connect()\`** reach a server over loopback, as the callers of Redis do.
+* **Embedded** callers run in the member's process. Those that use **\`connect()\`** reach a server over loopback, as the callers of Redis do.
 * With **\`appendfsync always\`**, Redis also syncs before it acknowledges. With **\`everysec\`**, a crash can lose its last second of writes.
-* The **leader** is the node that puts all writes in order. A **follower** is another node, which forwards its writes to the leader. A **pair** is two nodes.
-* **p50** is the median time of a call, and **p99** is the time within which 99% of calls finish.
-* All servers and clients share one small virtual machine, so three nodes compete for its cores.
+* A **node** is one running member, and a **pair** is a cluster of two.
+* All servers and clients share one small virtual machine, so three members compete for its cores.
 * The products alternate in short runs, which can differ from their median by half. Tables have the medians, and charts the median ratio of adjacent runs,
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.
 
@@ -384,6 +381,30 @@ beside hashicorp/raft ${peers["hashicorp/raft"]}, etcd ${peers.etcd}, Redis ${pe
 \`d-engine check perf\` measures your own cluster.
 
 ${sections.join("\n\n")}
+
+## One slow part
+
+A slow disk or network can do more harm than a dead one, because nothing replaces it. Members with [discovery](discovery.md) therefore continue
+without one that is too slow. A member whose calls would time out reports \`health().ready\` as false, so that your load balancer avoids it.
+
+| what is slow | what happens |
+| --- | --- |
+| the leader's disk | After about a second, another member becomes the leader. |
+| a follower's disk | Three members do not wait for it. The leader of a pair continues alone once one write has waited two seconds. |
+| the network | If a round trip takes a second, one member of a pair continues alone. A member that far from its leader is not ready. |
+| a reader of caches or sessions | It loses its lease for a while, so that writes do not wait for it. |
+| an event loop | Only that application waits, if discovery and the backup are configured as URLs. |
+| the backup's database or bucket | Two or more members do not wait for it after their first minute, and log \`the backup is lagging\`. A lone member stops waiting, and warns. |
+
+When a pair continues with one member, the leader logs \`demoting unreachable voters\`, and \`d-engine doctor\` reports \`no failure is tolerated\`.
+If that lasts, replace the slow machine.
+
+The slow member votes again once it has kept up for five seconds. If it is slow again, it waits one minute, and the next time four. A member that
+was completely silent votes again at once, unless it falls silent twice within ten seconds. Each such silence pauses a pair for one to two seconds.
+
+A sweep delays each part by 10 ms to 30 s, steadily or for four seconds out of eight. After the first ten seconds, no call may fail on a member that
+stays ready, and some member must be ready. A pair with an intermittent network may have none for up to three seconds. To see the slowest call of each
+case, run \`npm test -- --tier simulation slow-parts --seeds 1-1 --verbose\`, or with real processes \`npm test -- --tier chaos slow-parts --depth 20 --verbose\`.
 `;
   return { markdown, charts: figures.charts };
 }

@@ -3,17 +3,11 @@
  * correct values.
  */
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { MIXIN_METRICS, METRICS_ROWS, parseMetricNames } from "./test/etcd-metrics.ts";
 import { bytes, startServed } from "./test/wire.ts";
-import { repoPath } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
-
-const DOCUMENT = repoPath("docs/compatibility.md");
-const BEGIN = "<!-- metrics: written by src/server/metrics.integration.test.ts -->\n";
-const END = "<!-- end of metrics -->";
 
 void test("metrics have etcd's names and types, and correct values", async (context) => {
   const startedAt = performance.now();
@@ -80,7 +74,7 @@ void test("metrics have etcd's names and types, and correct values", async (cont
   );
 });
 
-void test("every etcd metric exists here, or docs/compatibility.md explains why not", async (context) => {
+void test("every etcd metric exists here, or its row explains why not", async (context) => {
   const { address } = await startServed(context);
   const ours = parseMetricNames(await (await fetch(`http://${address}/metrics`)).text());
   const served = METRICS_ROWS.filter(({ instead }) => instead === undefined).flatMap(({ names }) => names);
@@ -92,17 +86,4 @@ void test("every etcd metric exists here, or docs/compatibility.md explains why 
   );
   const allNames = METRICS_ROWS.flatMap(({ names }) => names);
   assert.equal(new Set(allNames).size, allNames.length, "each name must be listed only once");
-
-  const lines = METRICS_ROWS.map(
-    ({ names, instead }) => `| ${names.map((name) => `\`${name}\``).join(", ")} | ${instead ?? "the same"} |`,
-  );
-  const table = `${BEGIN}\n| etcd's ${allNames.length} | here |\n| --- | --- |\n${lines.join("\n")}\n\n${END}`;
-  const document = readFileSync(DOCUMENT, "utf8");
-  const documented = document.slice(document.indexOf(BEGIN), document.indexOf(END) + END.length);
-  if (process.env["UPDATE_COMPATIBILITY"] !== "1") assert.equal(documented, table);
-  else
-    writeFileSync(
-      DOCUMENT,
-      document.replace(documented, () => table),
-    );
 });

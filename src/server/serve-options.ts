@@ -36,6 +36,7 @@ export interface ServerTlsOptions {
    * certificates without a restart.
    */
   readonly cert: string | Uint8Array;
+  /** The private key of `cert`, as a path or PEM. */
   readonly key: string | Uint8Array;
   /** The CAs trusted for client certificates. */
   readonly ca?: string | Uint8Array | undefined;
@@ -60,7 +61,9 @@ export interface ServerTlsOptions {
   readonly certUris?: readonly string[] | undefined;
   /** Cipher list in node:tls format. Default: the Node.js preferences, for TLS 1.2 and later. */
   readonly ciphers?: string | undefined;
+  /** The oldest TLS version that clients may use. Default: that of Node.js, TLS 1.2. */
   readonly minVersion?: "TLSv1.2" | "TLSv1.3" | undefined;
+  /** The newest TLS version that clients may use. Default: that of Node.js, TLS 1.3. */
   readonly maxVersion?: "TLSv1.2" | "TLSv1.3" | undefined;
 }
 

@@ -1,5 +1,5 @@
 /**
- * Runs the test suites of etcd's Python clients against three members. Exactly the tests that docs/compatibility.md
+ * Runs the test suites of etcd's Python clients against three members. Exactly the tests that known-failures.ts
  * lists must fail. ETCD_PYTHON_SUITES has each library's sources and virtual environment.
  */
 import assert from "node:assert/strict";
@@ -11,6 +11,7 @@ import { Servers } from "../../src/server/test/servers.ts";
 import { isInstalled } from "../../src/server/test/wire.ts";
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { CLIENT_SUITE_FAILURES } from "./known-failures.ts";
 
 const { ETCD_PYTHON_SUITES: LIBRARIES } = process.env;
 const skip = (LIBRARIES === undefined || !isInstalled("etcdctl")) && "ETCD_PYTHON_SUITES is not set, or etcdctl is not installed";
@@ -38,10 +39,7 @@ function copyLibrary(from: string, to: string, port: string): void {
 }
 
 function knownFailures(library: string): readonly string[] {
-  const rows = readText("docs/compatibility.md").matchAll(/^\| ([\w, ]+) \| (`test_[^|]+)/gm);
-  return [...rows].flatMap(([, libraries, tests]) =>
-    libraries!.split(", ").includes(library) ? tests!.match(/test_\w+/g)! : [],
-  );
+  return CLIENT_SUITE_FAILURES.flatMap(({ libraries, tests }) => (libraries.includes(library) ? tests : []));
 }
 
 for (const [library, selection] of Object.entries(SUITES)) {

@@ -1,6 +1,6 @@
 /**
  * Runs etcd's own end-to-end tests against this server: the user, role and snapshot tests, or at a depth above 2 all of
- * them, in shards. The known failures listed in docs/compatibility.md are skipped. The tests use the real etcdctl and
+ * them, in shards. The known failures in known-failures.ts are skipped. The tests use the real etcdctl and
  * etcdutl, and launch an `etcd` executable, which here is a wrapper script for this server. ETCD_AUTH_TESTS is the path
  * of a copy of their Go module, compiled by scripts/install-peers.sh.
  */
@@ -13,6 +13,7 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { CLI, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { DEPTH } from "../support/depth.ts";
+import { ETCD_SUITE_FAILURES } from "./known-failures.ts";
 
 const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, NEWEST_ETCDUTL } = process.env;
 const IS_COMPLETE = DEPTH > 2;
@@ -43,13 +44,9 @@ const SELECTIONS = Object.entries(DEFAULT_TESTS).flatMap(([packageName, pattern]
   }));
 });
 
-/** Returns the tests in the documented table of failures, as patterns for -test.skip. */
+/** Returns the known failures, as patterns for -test.skip. */
 function knownFailures(): readonly string[] {
-  const page = readText("docs/compatibility.md");
-  const cells = page.match(/^\| `Test[^|]*/gm) ?? [];
-  assert.notEqual(cells.length, 0);
-  return cells
-    .flatMap((cell) => cell.match(/Test[\w/*]+/g) ?? [])
+  return ETCD_SUITE_FAILURES.flatMap(({ tests }) => tests)
     .map((name) => name.replaceAll("*", ".*").replaceAll(/[^/]+/g, "^$&$$"));
 }
 

@@ -26,10 +26,11 @@ const KNOWN_CLIENT_OPTIONS: ReadonlySet<string> = new Set(["cert", "key"]);
 /** The `peer.tls` option. */
 export interface PeerTlsOptions {
   /**
-   * Paths or PEM. Files are polled every 5 seconds, and renewed certificates are reloaded without a
+   * This member's certificate, as a path or PEM. Files are polled every 5 seconds, and renewed certificates are reloaded without a
    * restart.
    */
   readonly cert: string | Uint8Array;
+  /** The private key of `cert`, as a path or PEM. */
   readonly key: string | Uint8Array;
   /**
    * The CA that must have signed the peers' certificates. Defaults to `cert` itself, in which case

@@ -1,5 +1,5 @@
 /**
- * The rows of the matrix in docs/compatibility.md, by RPC and option. Each row queries a server,
+ * The rows of the matrix in docs/reference/etcd-calls.md, by RPC and option. Each row queries a server,
  * and the response is compared with etcd's.
  */
 import { messageToJson } from "../../wire/codec/json-codec.ts";
@@ -394,7 +394,7 @@ unary(
   "Alarm",
   "ACTIVATE",
   { action: 1, alarm: 1 },
-  { select: onlyCode, skipEtcdReason: "it would reject all later writes", differs: "" },
+  { select: onlyCode, skipEtcdReason: "it would reject all later writes", differs: "UNIMPLEMENTED" },
 );
 unary("etcdserverpb.Maintenance", "Defragment", "", {});
 unary("etcdserverpb.Maintenance", "Hash", "", {}, { select: fields });

@@ -1,5 +1,5 @@
 /**
- * Every metric of etcd 3.4 to 3.7, and this server's equivalent. The table in docs/compatibility.md
+ * Every metric of etcd 3.4 to 3.7, and this server's equivalent. The table in docs/reference/metrics.md
  * is generated from this one.
  */
 
