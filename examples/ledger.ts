@@ -1,5 +1,5 @@
 // A ledger as a replicated state machine. Three members each hold a copy of it, and the leader is closed halfway through.
-// docs/guides/state-machines.md explains the rules.
+// docs/state-machines.md explains the rules.
 import { defineMachine } from "d-engine";
 import { createTestCluster } from "d-engine/testing";
 

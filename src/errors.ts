@@ -30,16 +30,16 @@ export interface ErrorDetails {
    *   retried, such as one to etcd.
    * - `noLeader`: The leader was lost while the call was in flight.
    * - `starting`: This member has not started yet, or is reopening
-   *   (docs/guides/your-process.md#when-the-member-fails).
+   *   (docs/lifecycle.md#when-the-member-fails).
    * - `failed`: This member has stopped, and cannot reopen by itself, for example because of a corrupt file. See
    *   `state`.
    * - `removed`: This member was removed from the cluster.
    * - `corrupt`: This member's data has diverged from the majority.
    * - `unsealed`: From `close()`: the last member has closed, but failed to seal the backup
-   *   (docs/guides/discovery.md#scaling-to-zero), that is, to mark it as complete. Start a member with its data
+   *   (docs/discovery.md#scaling-to-zero), that is, to mark it as complete. Start a member with its data
    *   directory. `mayHaveApplied` is set, because a late request may still complete the seal.
    *
-   * A state machine (docs/guides/state-machines.md#when-copies-diverge) that has diverged in this process
+   * A state machine (docs/state-machines.md#when-copies-diverge) that has diverged in this process
    * rejects its calls with the reason `corrupt`, until it has reloaded.
    *
    * `mayHaveApplied` is true if the leader was lost after the write was submitted.
@@ -52,9 +52,9 @@ export interface ErrorDetails {
    *   "eventual"` still work. On a member that has restarted during the outage, they also need `maxStalenessMs:
    *   Infinity`.
    * - For `failed`, see DISK_FAILED and CORRUPT, and then close and reopen the engine.
-   * - For `removed`, add the member again (docs/operations/membership.md#add-a-node). With discovery, it
+   * - For `removed`, add the member again (docs/cluster.md#add-a-member). With discovery, it
    *   rejoins by itself.
-   * - For `corrupt`, use another member, and repair (docs/operations/recovery.md#repair-a-diverged-member) this
+   * - For `corrupt`, use another member, and repair (docs/troubleshooting.md#repair-a-diverged-member) this
    *   one.
    */
   UNAVAILABLE: {
@@ -66,7 +66,7 @@ export interface ErrorDetails {
    * held it up:
    *
    * - `leader`, `quorum`: Other members, or the bucket of a member that is alone
-   *   (docs/guides/discovery.md#a-replica-that-is-alone). The message says which are unreachable, and why.
+   *   (docs/discovery.md#a-replica-that-is-alone). The message says which are unreachable, and why.
    * - `queue`: Its turn behind other calls. This has nothing to do with job queues.
    * - `connection`: A server.
    * - `lock`: A lock or an election that another client held. `holder` is that client's `owner`.
@@ -77,7 +77,7 @@ export interface ErrorDetails {
    * Once a member has known of an outage for longer than `timeoutMs`, calls fail at once with UNAVAILABLE
    * instead. Calls to a member that has no cluster yet wait for their whole timeout. `waitReady()`,
    * `register()`, `view()` and `lease()` have no default timeout
-   * (docs/guides/membership.md#starting-in-any-order).
+   * (docs/membership.md#starting-in-any-order).
    *
    * `mayHaveApplied` is true once the write has been sent.
    *
@@ -104,7 +104,7 @@ export interface ErrorDetails {
    * `mayHaveApplied` is true for a write that was in flight.
    *
    * What to do: if this happens while the process stops, close your servers and workers before the engine
-   * (docs/guides/stopping.md). Otherwise, open a new engine.
+   * (docs/lifecycle.md). Otherwise, open a new engine.
    */
   CLOSED: Record<never, never>;
   /**
@@ -118,7 +118,7 @@ export interface ErrorDetails {
    * values for it.
    *
    * If the details include `user` or `prefix`, the call exceeded a user or prefix limit
-   * (docs/auth.md#limits-for-users-and-prefixes), and `limit` is `maxOperationsPerSecond` or `maxWatches`.
+   * (docs/security.md#limits-for-users-and-prefixes), and `limit` is `maxOperationsPerSecond` or `maxWatches`.
    * `user.maxLeases` and `user.maxScans` are the caller's limits.
    *
    * A write can return values, as a transaction with reads does. `limit: "responseBytes"` means that those
@@ -145,7 +145,7 @@ export interface ErrorDetails {
    * still work, so it stays ready. `resource` says what has run out.
    *
    * **`quota`** means that the data and its history have reached `limits.maxDataBytes`
-   * (docs/operations/capacity.md), and **`keys`** that the number of keys has reached `limits.maxKeys`. Both the
+   * (docs/capacity.md), and **`keys`** that the number of keys has reached `limits.maxKeys`. Both the
    * leader's limits and this member's apply. d-engine discards old history early to avoid this. Writes resume by
    * themselves once the usage is below 95%.
    *
@@ -163,11 +163,11 @@ export interface ErrorDetails {
    * In these cases, the store as a whole is not full:
    *
    * - If the details have `user` or `prefix`, only the limit of that user or prefix
-   *   (docs/auth.md#limits-for-users-and-prefixes) was reached. Delete some of its keys, or raise that limit.
+   *   (docs/security.md#limits-for-users-and-prefixes) was reached. Delete some of its keys, or raise that limit.
    * - From `Engine.open`, `disk` can mean that a swap of the storage backend
-   *   (docs/guides/storage.md#swap-the-backend) had no space for its copy. The data is intact.
+   *   (docs/storage.md#swap-the-backend) had no space for its copy. The data is intact.
    * - From `Engine.open`, `quota` means that the process has too little memory for the data
-   *   (docs/guides/processes.md#processes-with-different-amounts-of-memory).
+   *   (docs/processes.md#processes-with-different-amounts-of-memory).
    *
    * `mayHaveApplied` is false for a write that was rejected with this error.
    *
@@ -183,10 +183,10 @@ export interface ErrorDetails {
   };
   /**
    * A file operation, such as a sync, failed, and the member has stopped. `Engine.open` rejects with this error.
-   * An open engine reopens its member (docs/guides/your-process.md#when-the-member-fails) until the disk
+   * An open engine reopens its member (docs/lifecycle.md#when-the-member-fails) until the disk
    * works again, and `d-engine serve` exits.
    *
-   * With another storage backend (docs/guides/storage.md), the message includes that backend's own, and `errno`
+   * With another storage backend (docs/storage.md), the message includes that backend's own, and `errno`
    * is the `code` of its error.
    *
    * If `errno` is `EMFILE` or `ENFILE`, the process or system was out of file descriptors for a full minute.
@@ -215,13 +215,13 @@ export interface ErrorDetails {
    * - In a single-member cluster, restore from a backup. To start over without the data, stop the process and
    *   delete the whole directory.
    * - Otherwise, restart the member with `ifWiped: "replace"` (`--if-wiped replace`), so that it joins as a new
-   *   member (docs/operations/recovery.md#replace-a-member-that-lost-its-disk). If the member found the damage
+   *   member (docs/cluster.md#replace-a-dead-member). If the member found the damage
    *   while it was running, move its directory aside first, because a start reads only the records that are
    *   still in use.
    */
   CORRUPT: { readonly path: string; readonly offset: number; readonly expected: string; readonly found: string };
   /**
-   * The store keeps old values (docs/concepts/data-model.md#history) only for a while, and then discards, or
+   * The store keeps old values (docs/concepts.md#history) only for a while, and then discards, or
    * *compacts*, them. A read, watch or compaction requested a revision that has already been compacted.
    * `compactRevision` is the oldest revision that can be read or watched. A watch through `connect()` also fails
    * with this error if its cluster was restored from a backup, in which case `compactRevision` is the revision
@@ -250,7 +250,7 @@ export interface ErrorDetails {
    * `ignoreLease`); in a transaction, `id` is then empty. Otherwise, a missing key is not an error, and `get`
    * returns `undefined`.
    *
-   * With `resource: "backup"`, the bucket of a continuous backup (docs/guides/backups.md) does not exist, holds
+   * With `resource: "backup"`, the bucket of a continuous backup (docs/backups.md) does not exist, holds
    * no backup, lacks an object, or does not cover the requested revision or time. `id` is the URL, the object's
    * name or the timeline.
    *
@@ -285,12 +285,12 @@ export interface ErrorDetails {
    * - A queue cannot be destroyed while it has workers (`hasWorkers`).
    * - A flow or transaction could rewrite more than 16 MiB of existing jobs (`tooCostly`). Name each job once,
    *   or split it.
-   * - An import from Redis (docs/guides/importing-jobs.md#what-can-go-wrong) cannot start (`import`). The
+   * - An import from Redis (docs/bullmq.md#if-the-import-fails) cannot start (`import`). The
    *   message lists each reason with its remedy.
    * - Another membership change is in progress, or the change would cause quorum loss.
    * - The target of a leadership transfer is not a voter, is unresponsive, or is lagging.
    * - The call tried to disarm an alarm whose cause persists.
-   * - A proxy (docs/proxies.md#if-you-cannot-change-the-proxy) rejected a large request from `connect()`. For a
+   * - A proxy (docs/production.md#behind-a-proxy) rejected a large request from `connect()`. For a
    *   write, `mayHaveApplied` is set.
    * - The call tried to enable auth without the `root` user and its role, or to remove either while auth is
    *   enabled.
@@ -305,7 +305,7 @@ export interface ErrorDetails {
    */
   REJECTED: { readonly reason: string };
   /**
-   * You no longer hold a lease (docs/concepts/leases.md), lock, leadership, permit, item, job or registered key,
+   * You no longer hold a lease (docs/concepts.md#leases), lock, leadership, permit, item, job or registered key,
    * and another process may have it by now. It was not renewed in time, was revoked, or was closed by its
    * holder.
    *
@@ -324,7 +324,7 @@ export interface ErrorDetails {
   };
   /**
    * Auth is enabled, and the caller provided no credentials, a wrong password or an invalid token. A token can
-   * become invalid before it expires (docs/auth.md#authentication).
+   * become invalid before it expires (docs/security.md#authentication).
    *
    * From `Engine.open`, this error means that the join key is wrong, or there are no credentials for the bucket.
    *
@@ -341,13 +341,13 @@ export interface ErrorDetails {
    *
    * `mayHaveApplied` is always false.
    *
-   * What to do: ask an administrator for the permission. docs/auth.md#required-permissions lists the permissions
+   * What to do: ask an administrator for the permission. docs/security.md#required-permissions lists the permissions
    * that each call requires.
    */
   PERMISSION_DENIED: { readonly access: "read" | "write" | "admin"; readonly target?: string };
   /**
    * A running process, possibly your own, is using the port, or has the data directory open and cannot share it
-   * (docs/guides/processes.md#limits). Nothing was changed. The directory lock is released when its process
+   * (docs/processes.md#limits). Nothing was changed. The directory lock is released when its process
    * exits, so a stale lock file is harmless. The exception is the lock of another host on a network file system,
    * where the message names the file to delete.
    *
@@ -362,29 +362,29 @@ export interface ErrorDetails {
    *
    * - The data directory belongs to another member or cluster, or was written by a newer version.
    * - The data directory is a copy (docs/guarantees.md#copied-disks), or its replica was superseded
-   *   (docs/operations/recovery.md#a-replica-was-superseded).
-   * - The data directory needs a storage backend (docs/guides/storage.md#what-can-go-wrong) that cannot be
+   *   (docs/troubleshooting.md#a-replica-was-superseded).
+   * - The data directory needs a storage backend (docs/storage.md#what-can-go-wrong) that cannot be
    *   loaded.
    * - A member uses a different protocol version.
    * - The backup was created by a newer version, or it holds data from etcd that exceeds a limit of d-engine.
    * - A member restarted under its old name with an empty disk
-   *   (docs/operations/recovery.md#replace-a-member-that-lost-its-disk).
+   *   (docs/cluster.md#replace-a-dead-member).
    *
    * `machine()` and the calls of a state machine reject with this error if the process lacks the version that
-   * the machine needs (docs/guides/state-machines.md#change-the-code).
+   * the machine needs (docs/state-machines.md#release-a-second-version).
    *
    * `mayHaveApplied` is always false.
    *
    * What to do: check `dataDir`, `name` and `bootstrap`. If a member's disk was wiped, restore its directory
    * before opening it. If the directory or backup was written by a newer version, use the version given in the
-   * message (see Upgrading (docs/operations/upgrading.md)).
+   * message (see Upgrading (docs/cluster.md#upgrading)).
    */
   INCOMPATIBLE: { readonly resource: string; readonly found: string; readonly supported: string };
   /**
    * The server or cluster does not support this feature. Connecting over the network
-   * (docs/guides/connect.md#connecting-to-etcd) lists the features that are unavailable with etcd. If `server`
+   * (docs/etcd.md#connecting-to-etcd) lists the features that are unavailable with etcd. If `server`
    * is "Node.js", it is older than version 26. If it is "Deno", the runtime lacks the feature or a permission
-   * (docs/platforms.md#deno).
+   * (docs/production.md#bun-and-deno).
    *
    * `mayHaveApplied` is always false.
    *
@@ -413,7 +413,7 @@ export interface ErrorDetails {
    * What to do: please report the error with the invariant text and the version, and keep a copy of the data
    * directory. It is safe to close and reopen the engine. If the error names a log `entry`, it will probably
    * recur at every start, and you must recover the state before that entry
-   * (docs/operations/recovery.md#an-entry-cannot-be-applied).
+   * (docs/troubleshooting.md#an-entry-cannot-be-applied).
    */
   INTERNAL: { readonly invariant: string; readonly entry?: number };
 }
@@ -440,7 +440,7 @@ export interface WireError {
 
 const BRAND = Symbol.for("d-engine.EngineError");
 
-/** The error of every failed call. See docs/errors.md for each code and what to do about it. */
+/** The error of every failed call. See docs/reference/errors.md for each code and what to do about it. */
 export class EngineError<C extends ErrorCode = ErrorCode> extends Error {
   /** "AbortError" for ABORTED, "TimeoutError" for TIMEOUT, and otherwise "EngineError". */
   override readonly name: "EngineError" | "AbortError" | "TimeoutError";

@@ -18,7 +18,7 @@ export interface Engine extends EngineInterface {}
 export const Engine: {
   /**
    * Starts a node in this process, or attaches to the process on this host that already runs the directory's node
-   * (docs/guides/processes.md). Resolves once the data directory is locked and recovered. It does not wait for a
+   * (docs/processes.md). Resolves once the data directory is locked and recovered. It does not wait for a
    * quorum, so three nodes can be opened one after another. With `discovery`, it resolves only once the replica can serve.
    *
    * Rejects with INVALID_ARGUMENT, also for options that conflict with the running process's; IN_USE, for the port
@@ -28,7 +28,7 @@ export const Engine: {
    * wrong credentials or a missing bucket. A failed call leaves nothing running or locked.
    */
   open(options?: OpenOptions): Promise<Engine>;
-  /** Creates a data directory from a continuous backup. See docs/guides/backups.md. */
+  /** Creates a data directory from a continuous backup. See docs/backups.md. */
   restore(options: BucketRestoreOptions): Promise<BucketRestoreResult>;
   /**
    * Creates a data directory from a snapshot. It verifies the whole snapshot first, never overwrites files, and
@@ -41,7 +41,7 @@ export const Engine: {
    */
   restore(options: RestoreOptions): Promise<RestoreResult>;
   /**
-   * Creates a single-member cluster from a surviving data directory after quorum loss (docs/operations/recovery.md).
+   * Creates a single-member cluster from a surviving data directory after quorum loss (docs/troubleshooting.md#recovery).
    * It deletes nothing, and the member keeps the directory's storage backend. Open the member with its previous
    * options, of which `bootstrap` is ignored, and have the others join it. After a crash during recovery, the
    * directory is CORRUPT until this is called again.
@@ -60,7 +60,7 @@ export { connect } from "./remote/connect.ts";
 export { defineMachine } from "./features/machines/client/define-machine.ts";
 export { EngineError } from "./errors.ts";
 
-// Each name is a promise (docs/stability.md), so none is exported by a wildcard.
+// Each name is a promise (docs/guarantees.md#stability), so none is exported by a wildcard.
 export type { BackupLocation, BackupOptions, S3Credentials } from "./backup/options.ts";
 export type {
   Auth,

@@ -25,7 +25,7 @@ kind: Deployment
 metadata:
   name: app
 spec:
-  # Two replicas and the bucket survive the loss of any one of the three. See docs/guides/discovery.md.
+  # Two replicas and the bucket survive the loss of any one of the three. See docs/discovery.md.
   replicas: 2
   # Outlasts a newcomer's probation, so that a version that crashes soon after it starts never displaces a working one.
   minReadySeconds: 15

@@ -1,5 +1,5 @@
 # Prometheus alerting rules. They expect one scrape job per cluster, with "d-engine" in its name, and a scrape
-# interval of at most 30 seconds. See docs/guides/monitoring.md.
+# interval of at most 30 seconds. See docs/monitoring.md.
 groups:
   - name: d-engine-cluster
     rules:

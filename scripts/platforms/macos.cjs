@@ -1,5 +1,5 @@
 // A preload that gives Node.js on Linux the traits of macOS that d-engine and its tests depend on.
-// It passes itself on to every thread and child process. docs/platforms.md lists what it cannot show.
+// It passes itself on to every thread and child process. CONTRIBUTING.md lists what it cannot show.
 const childProcess = require("node:child_process");
 const fs = require("node:fs");
 const { syncBuiltinESMExports } = require("node:module");

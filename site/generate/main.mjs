@@ -17,20 +17,21 @@ const UNPACKED_PAGE = /`(docs\/[\w/-]+\.md)`\sin\sthe\srepository/g;
 const SCREENSHOT = /^<!-- screenshot (\S+): (.*) -->$/gm;
 
 /** What only the tests read. */
-const HIDDEN = /^<!-- (?:setup|check|commands|guarantees)\s[^]*?-->\n/gm;
+const HIDDEN = /^<!-- (?:setup|check|commands|guarantees|Generated)\s[^]*?-->\n/gm;
 
-/** A list of test citations in docs/guarantee-tests.md. */
+/** A list of test citations in docs/reference/guarantee-tests.md. */
 const CITATIONS = /^Tests:\n\n((?:\* `.*\n)+)/gm;
 
 /** These pages mention nearly every term, and would displace the answers from the search results. */
-const UNSEARCHED =
-  /^(?:(?:bench|decisions|findings)\/|(?:changelog|contributing|architecture|dependencies|guarantee-tests|ports)$)/;
+const UNSEARCHED = /^(?:(?:bench|src)\/|(?:changelog|contributing|architecture|reference\/guarantee-tests)$)/;
 
 /** These pages rank below the guides that cover the same subject. */
-const SECONDARY = /^(?:reference\/(?!client$)|evidence$|formats$|guarantees$)/;
+const SECONDARY = /^(?:reference\/(?!client$)|design$|formats$|guarantees$)/;
 
 const slugOf = (file) =>
   file
+    // It would share its slug with docs/security.md.
+    .replace(/^SECURITY/, "security-policy")
     .replace(/^docs\//, "")
     .replace(/\.md$/, "")
     .toLowerCase();
@@ -55,13 +56,12 @@ const files = new Set([
 
 function read(file) {
   const source = reference.documents.get(file) ?? readFileSync(path.join(root, file), "utf8");
-  const text = source
+  return source
     .replaceAll(HIDDEN, "")
     .replaceAll(SCREENSHOT, "![$2]($1)")
     .replaceAll(UNPACKED_PAGE, (_, page) => {
       return `[${page}](${relative(dirname(file), page)})`;
     });
-  return file === "docs/reference.md" ? `${text}\n${reference.index}` : text;
 }
 
 const titleOf = (file) => (/^# (.*)/.exec(read(file))?.[1] ?? slugOf(file)).replaceAll("`", "");
@@ -83,7 +83,7 @@ function publish(file, pageSuffix) {
 function withSiteLinks(file, top, pageSuffix) {
   function link(label, target) {
     const [linked, anchor] = target.split("#");
-    const text = label.endsWith(".md") ? titleOf(linked) : label;
+    const text = /\.md(?:#|$)/.test(label) ? titleOf(linked) : label;
     return `[${text}](${join(top, publish(linked, pageSuffix))}${anchor === undefined ? "" : `#${anchor}`})`;
   }
   return read(file).replaceAll(TOKEN, (token, label, href, code) => {
@@ -96,7 +96,8 @@ function withSiteLinks(file, top, pageSuffix) {
 
 /** In these documents, a bare name such as `Txn` or `serve` means an RPC, a command or another library's class. */
 const isHomonym = (file, code) =>
-  code === "serve" || (/^\w+$/.test(code) && /^docs\/(?:auth|cli|compatibility|formats|guarantee|guides\/from-)/.test(file));
+  code === "serve" ||
+  (/^\w+$/.test(code) && /^docs\/(?:security|etcd|formats|guarantee|reference\/(?:cli|etcd-calls|guarantee))/.test(file));
 
 const toHtmlPage = (text) =>
   text

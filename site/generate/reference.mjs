@@ -58,12 +58,12 @@ const paragraphs = (...parts) => parts.flat(Infinity).filter(Boolean).join("\n\n
 const prose = (parts) =>
   Comment.combineDisplayParts(
     parts?.map((part) => (part.kind === "text" ? { ...part, text: part.text.replaceAll(/"[^"\s]+"/g, "`$&`") } : part)),
-  ).replaceAll(/\bdocs\/([\w/-]+\.md)/g, "[$&](../$1)");
+  ).replaceAll(/\bdocs\/([\w/-]+\.md(?:#[\w-]+)?)/g, "[$&](../$1)");
 
 const describe = ({ comment }) =>
   paragraphs(
     comment?.hasModifier("@experimental") &&
-      "**[Experimental](../stability.md#experimental):** it can change in a minor release.",
+      "**[Experimental](../guarantees.md#experimental):** it can change in a minor release.",
     prose(comment?.summary),
     comment?.blockTags.map(({ content }) => prose(content)),
   );
@@ -154,7 +154,7 @@ function renderPage({ name, declarations, entryPoint }, symbols) {
 }
 
 /**
- * Returns the text of each page by its notional path under docs/, an `index` to append to docs/reference.md, and the link
+ * Returns the text of each page by its notional path under docs/, including an index, and the link
  * target of each `Name` and `Name.member`.
  */
 export async function createReference() {
@@ -179,5 +179,8 @@ export async function createReference() {
       .join("\n"),
     "</div>",
   ]);
-  return { documents, targets, index: paragraphs(index) };
+  const introduction =
+    "Start with `Engine.open` and the methods of `Client`. All calls follow [the same conventions](README.md#conventions).";
+  documents.set("docs/README.md", paragraphs("# API reference", introduction, index));
+  return { documents, targets };
 }

@@ -28,6 +28,7 @@ test("replicas with a full store stay ready, and report it", async (context) => 
   }
 });
 
+/** @guarantee slow-or-full-disks */
 test("a replica with a full disk is unready only while the others continue without it", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
@@ -46,6 +47,7 @@ test("a replica with a full disk is unready only while the others continue witho
   await until(cluster, () => engines.every((engine) => engine.health().ready));
 });
 
+/** @guarantee slow-or-full-disks */
 test("a member that restarts on a full disk is not ready until it serves reads", async (context) => {
   // In a pair, the other member cannot continue alone, so a full disk is no reason to be unready.
   const cluster = await openCluster(context, { nodes: 2 });

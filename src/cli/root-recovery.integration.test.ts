@@ -9,6 +9,7 @@ import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
 const hash = `$2a$04$${"a".repeat(53)}`;
 
+/** @guarantee authorization */
 test("an auth recover request is honored once, and only if the file is fresh and private to the server's user", async () => {
   const directory = temporaryDirectory();
   const file = path.join(directory, "auth-recovery.request");

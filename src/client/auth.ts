@@ -1,6 +1,6 @@
 /**
  * Role-based access control (RBAC): users, roles and permissions. The model is etcd's, so
- * `etcdctl user` and `etcdctl role` operate on the same data. See docs/auth.md.
+ * `etcdctl user` and `etcdctl role` operate on the same data. See docs/security.md.
  */
 import type { CallOptions, Key, Target } from "./kv.ts";
 

@@ -1,5 +1,6 @@
 /**
- * What singletons, schedules, distributors, queue workers and presence keys have in common. See docs/guides/background-work.md.
+ * What singletons, schedules, distributors, queue workers and presence keys have in common. See
+ * docs/lifecycle.md#background-work.
  */
 
 /** The options of close(), for a client and for everything that runs your functions. */

@@ -12,6 +12,7 @@ async function cancelOrder(call: Promise<unknown>): Promise<void> {
   await call;
 }
 
+/** @guarantee fast-failure */
 test("calls that fail in the same batch each have their own caller's stack", async (context) => {
   const bootstrap = await freeAddresses(["n1", "n2"]);
   const peer = { listen: bootstrap["n1"]! };
@@ -26,6 +27,7 @@ test("calls that fail in the same batch each have their own caller's stack", asy
   }
 });
 
+/** @guarantee fast-failure */
 test("a test cluster's error has its caller's stack", async (context) => {
   const cluster = await createTestCluster({ seed: 1, nodes: 1 });
   context.after(() => cluster.close());

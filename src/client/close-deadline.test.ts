@@ -34,6 +34,7 @@ async function openBusyEngine(context: TestContext) {
   return { cluster, engine, signal: signal!, warnings };
 }
 
+/** @guarantee host-isolation */
 test("running functions get less than half of a known deadline, whatever graceMs says", async (context) => {
   for (const graceMs of [undefined, 60_000]) {
     const { cluster, engine, signal, warnings } = await openBusyEngine(context);

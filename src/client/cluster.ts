@@ -52,7 +52,7 @@ export interface NewMember {
 /**
  * Leadership and membership operations. They can be called on any member, and reject with OVERLOADED if 64 others
  * are pending. A member is too far behind to lead or be promoted if it lacks more than 1,000 entries. See
- * docs/operations/membership.md.
+ * docs/cluster.md.
  */
 export interface Cluster {
   /**

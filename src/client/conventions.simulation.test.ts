@@ -1,4 +1,4 @@
-/** Tests the conventions that all calls share, across features. See docs/reference.md. */
+/** Tests the conventions that all calls share, across features. See docs/README.md#conventions. */
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { scanChildren } from "./listings/scanned-listing.ts";
@@ -57,6 +57,7 @@ function namesIn(page: Page): unknown[] {
   return entries.map(({ id, key, prefix, name }) => id ?? key ?? prefix ?? name);
 }
 
+/** @guarantee inspection */
 test("every paged call returns each entry once, even if its pages come from different members", async () => {
   const clients = [remote, ...cluster.engines].map((client) => client.namespace("mine/"));
   for (const [name, call] of Object.entries(PAGED_CALLS)) {
@@ -90,6 +91,7 @@ test("the scans that list children and locks on etcd continue where they stopped
   }
 });
 
+/** @guarantee inspection */
 test("a malformed cursor is rejected, and a forged one stays within the namespace and the permissions", async () => {
   const mine = remote.namespace("mine/");
   for (const [name, call] of Object.entries(PAGED_CALLS)) {

@@ -93,7 +93,7 @@ export interface Primitives extends AsyncDisposable {
     options?: CallOptions,
   ): Promise<TxnResult<S, F>>;
 
-  /** Delivers every change to a key or range, in order. See docs/guides/watches.md. */
+  /** Delivers every change to a key or range, in order. See docs/keys.md#watch-for-changes. */
   watch(target: Target, options?: WatchOptions): Watch;
 
   /**
@@ -144,7 +144,7 @@ export interface Primitives extends AsyncDisposable {
   /**
    * Yields the current membership, then each change of it, of a member's liveness or of the leader. It needs no quorum. A slow
    * consumer sees only the latest. A member that is starting first waits up to an election timeout for its peers.
-   * See docs/guides/membership.md.
+   * See docs/membership.md.
    */
   watchMembers(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Members>;
 

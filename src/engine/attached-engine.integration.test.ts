@@ -61,6 +61,7 @@ test("an attached engine can write, read, scan and back up the first engine's da
   });
 });
 
+/** @guarantee etcd-clients */
 test("watches on attached engines receive every event, and all engines can read data added later", async () => {
   await withEngine(async (engine) => {
     const engines = [engine, await attachEngine(createEngineHandle(engine)), await attachEngine(createEngineHandle(engine))];
@@ -142,6 +143,7 @@ test("an engine cannot attach to an inline or attached engine", async () => {
   });
 });
 
+/** @guarantee etcd-clients */
 test("terminating an attached engine's thread ends its leases, and the node keeps running", async () => {
   await withEngine(async (engine) => {
     const handle = createEngineHandle(engine);

@@ -30,6 +30,7 @@ for (const mode of modes) {
   });
 }
 
+/** @guarantee durable-writes */
 test("a reopened engine has all acknowledged writes and the same IDs", async () => {
   const dataDir = temporaryDirectory();
   const first = await Engine.open({ dataDir, name: "one" });
@@ -73,6 +74,7 @@ test("a watch opened right after a restart receives only new events", async () =
   rmSync(dataDir, { recursive: true });
 });
 
+/** @guarantee host-isolation */
 test("opening a directory in use by an exclusive engine is rejected, and the error names its process", async () => {
   const dataDir = temporaryDirectory();
   const engine = await Engine.open({ dataDir, exclusive: true });
@@ -139,6 +141,7 @@ test("a planned leader change logs no warning, but losing the leader does", asyn
   await cluster.close();
 });
 
+/** @guarantee at-most-once-writes */
 test("close() is idempotent, and later calls are rejected with CLOSED", async () => {
   const engine = await Engine.open({ dataDir: "memory:" });
   await engine.waitReady();
@@ -182,6 +185,7 @@ test("an engine reports its state, leader and readiness", async () => {
   assert.deepEqual(states, ["ready", "closed"]);
 });
 
+/** @guarantee bounded-memory */
 test("a call is rejected immediately if maxPendingCalls calls are already pending", async () => {
   const engine = await Engine.open({ dataDir: "memory:", limits: { maxPendingCalls: 10 } });
   const results = await Promise.allSettled(Array.from({ length: 30 }, (_, i) => engine.put(`k${i}`, "x")));
@@ -200,6 +204,7 @@ test("with allowConsistencyOverride: false, a read that requests another consist
   await engine.close();
 });
 
+/** @guarantee host-isolation */
 test("Engine.open rejects contradictory or missing options", async () => {
   const invalid = { code: "INVALID_ARGUMENT" };
   await assert.rejects(Engine.open({ dataDir: "" }), invalid);
@@ -227,6 +232,7 @@ test("Engine.open rejects contradictory or missing options", async () => {
   );
 });
 
+/** @guarantee host-isolation */
 test("errors thrown by the log function are ignored", async () => {
   const engine = await Engine.open({
     dataDir: "memory:",

@@ -542,6 +542,7 @@ test("a watch rejected by the node does not count toward the watch limit, even i
   );
 });
 
+/** @guarantee bounded-memory */
 test("a thread that does not look at the results of its writes gets all of them later", async () => {
   await withEngine(
     async (engine) => {

@@ -46,6 +46,7 @@ const hasCode =
 
 describe("Engine.recover", () => {
   for (const store of ["segments", "memory"] as const) {
+    /** @guarantee disaster-recovery */
     test(`creates a new cluster with all data and leases, and higher revisions, from a member with the store ${store}`, async () => {
       const from = newDirectory();
       const old = await createMember(from, { recordStore: store });
@@ -74,6 +75,7 @@ describe("Engine.recover", () => {
     });
   }
 
+  /** @guarantee disaster-recovery */
   test("loses neither member if interrupted: no engine opens in between, and a second call finishes the job", async () => {
     const template = newDirectory();
     await createMember(template);
@@ -154,6 +156,7 @@ describe("Engine.recover", () => {
     }
   });
 
+  /** @guarantee disaster-recovery */
   test("rejects a directory that is in use, has no member, or is not empty", async () => {
     const from = newDirectory();
     const engine = await open(from);

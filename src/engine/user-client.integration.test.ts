@@ -42,6 +42,7 @@ async function collect<T>(source: AsyncIterable<T>): Promise<T[]> {
   return elements;
 }
 
+/** @guarantee authorization */
 test("a user's client is restricted by its roles even while auth is disabled", async (t) => {
   const { engine, user } = await open(t);
   await Promise.all([engine.put("r/a", "1"), engine.put("secret", "2"), user.put("w/a", "3"), user.increment("rw/n")]);
@@ -78,6 +79,7 @@ test("a user's client is restricted by its roles even while auth is disabled", a
   assert.equal((await user.maintenance.status()).revision, 5);
 });
 
+/** @guarantee authorization */
 test("a write is authorized against the permissions at its log position", async (t) => {
   const { engine, user } = await open(t);
   const [before, , after] = [user.put("w/a", "1"), engine.auth.revokeRole("u", "team"), user.put("w/a", "2")];
@@ -85,6 +87,7 @@ test("a write is authorized against the permissions at its log position", async 
   assert.equal((await engine.get("w/a"))?.text(), "1");
 });
 
+/** @guarantee authorization */
 test("a watch receives the write right after it, and ends before the first event after a revocation", async (t) => {
   const { engine, user } = await open(t);
   const events = user.watch({ prefix: "r/" })[Symbol.asyncIterator]();
@@ -110,6 +113,7 @@ test("a denied watch never reaches the node, but one permitted through another m
   assert.match(await follower.metrics(), /^etcd_debugging_mvcc_watcher_total 1$/m);
 });
 
+/** @guarantee authorization */
 test("a lease is authorized against all of its keys, however many", async (t) => {
   const { engine, user } = await open(t);
   const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });
@@ -147,6 +151,7 @@ test("closing a user's client closes only what it created", async (t) => {
   assert.equal(await engine.as("u").count({ prefix: "rw/" }), 0);
 });
 
+/** @guarantee authorization */
 test("a permission granted through another member takes effect immediately", async (t) => {
   const cluster = await openCluster(t);
   const leader = await cluster.leader();
@@ -157,6 +162,7 @@ test("a permission granted through another member takes effect immediately", asy
   await follower.as("u").get("new", { consistency: "eventual" });
 });
 
+/** @guarantee authorization */
 test("a member without a quorum rejects users after ten seconds, but still serves its application", async (t) => {
   const cluster = await openCluster(t);
   const engine = cluster.engine("n3");
@@ -175,6 +181,7 @@ test("a member without a quorum rejects users after ten seconds, but still serve
   await read();
 });
 
+/** @guarantee authorization */
 test("users, roles and authors survive a restart and a restore", async () => {
   const directory = temporaryDirectory();
   const first = await Engine.open({ dataDir: join(directory, "first") });

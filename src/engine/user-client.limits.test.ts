@@ -35,6 +35,7 @@ function outcomesOf(calls: readonly Promise<unknown>[]): Promise<string[]> {
   );
 }
 
+/** @guarantee user-limits */
 test("a prefix limit applies to everyone and a user limit to that user, and all members agree on usage", async (t) => {
   const { cluster, engine } = await openCluster(t);
   await engine.put("t/old", "12345");
@@ -68,6 +69,7 @@ test("a prefix limit applies to everyone and a user limit to that user, and all 
   await engine.put("t/c", "");
 });
 
+/** @guarantee user-limits */
 test("only administrators can set limits or see those of others", async (t) => {
   const { engine } = await openCluster(t);
   for (const subject of [{ user: "u" }, { user: "v" }, { prefix: "t/secret" }])
@@ -91,6 +93,7 @@ test("only administrators can set limits or see those of others", async (t) => {
     await assert.rejects(engine.auth.setLimits(subject as never, limits as never), { code: "INVALID_ARGUMENT" });
 });
 
+/** @guarantee user-limits */
 test("a rate-limited user receives a retry delay, and can still delete and renew", async (t) => {
   const { cluster, engine } = await openCluster(t);
   await engine.auth.setLimits({ user: "u" }, { maxOperationsPerSecond: 4 });
@@ -120,6 +123,7 @@ test("a rate-limited user receives a retry delay, and can still delete and renew
   assert.deepEqual([used.operations, used.rejectedOperations], [6, 6]);
 });
 
+/** @guarantee user-limits */
 test("a call that is denied or reads beyond a prefix consumes none of that prefix's budget", async (t) => {
   const { engine } = await openCluster(t);
   await engine.auth.setLimits({ prefix: "t/a/" }, { maxOperationsPerSecond: 1 });
@@ -139,6 +143,7 @@ test("a call that is denied or reads beyond a prefix consumes none of that prefi
   ]);
 });
 
+/** @guarantee user-limits */
 test("a remote client's rejected write does not fail the rest of its batch", async (t) => {
   const { cluster, engine } = await openCluster(t);
   await engine.auth.setLimits({ prefix: "t/" }, { maxOperationsPerSecond: 2 });
@@ -159,6 +164,7 @@ test("a remote client's rejected write does not fail the rest of its batch", asy
   assert.equal((await client.auth.listLimits())[0]!.used.rejectedOperations, 2);
 });
 
+/** @guarantee user-limits */
 test("watches and operations are counted across a member's threads, including watches that predate the limit", async (t) => {
   const engine = await Engine.open({ dataDir: "memory:" });
   t.after(() => engine.close());
@@ -180,6 +186,7 @@ test("watches and operations are counted across a member's threads, including wa
   assert.deepEqual(await outcomesOf([engine.as("u").put("t/a", ""), other.as("u").put("t/a", "")]), ["ok", "OVERLOADED"]);
 });
 
+/** @guarantee user-limits */
 test("renewals, status, the auth cache and administrators get through while users exhaust maxPendingCalls", async (t) => {
   const { cluster, engine } = await openCluster(t, { engine: { limits: { maxPendingCalls: 10 } } });
   const user = engine.as("u");
@@ -198,6 +205,7 @@ test("renewals, status, the auth cache and administrators get through while user
   for (const flood of [await statusCalls, await renewals]) assert.deepEqual([flood[1_000], flood.at(-1)], ["ok", "OVERLOADED"]);
 });
 
+/** @guarantee user-limits */
 test("with auth disabled, a user can neither predict nor occupy the IDs of locks, TTL keys and jobs", async (t) => {
   const engine = await Engine.open({ dataDir: temporaryDirectory(), thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 });
   t.after(() => engine.close());

@@ -193,7 +193,7 @@ export interface Features {
    * as "tasks/outbox" that is not a prefix of your data.
    *
    * The signal aborts when the lock is lost, when the task closes or moves, and once `fn` has settled. Declaring a
-   * task again under the same name replaces the earlier one. See docs/guides/tasks.md.
+   * task again under the same name replaces the earlier one. See docs/leadership.md#schedules.
    */
   singleton(name: string, fn: (context: LockContext) => unknown): Singleton;
   singleton(name: string, options: SingletonOptions | undefined, fn: (context: LockContext) => unknown): Singleton;
@@ -342,7 +342,7 @@ export interface MemberFeatures {
    *
    * A successor starts within a second if its predecessor's process was killed. Otherwise it waits for the predecessor's `fn` to
    * settle, for up to five seconds, and for only as long as that member is alive and connected. Two runs overlap if the old one
-   * outlasts this wait, so fence any write that matters. See docs/guides/leadership.md.
+   * outlasts this wait, so fence any write that matters. See docs/leadership.md.
    *
    * It is a singleton() that only the leader competes for, and uses the lock `name`. Throws INVALID_ARGUMENT or CLOSED; later
    * errors go to `onError`.

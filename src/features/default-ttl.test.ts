@@ -5,6 +5,7 @@ import { checkEngineOptions } from "../engine/open-engine.ts";
 import { resolveConnectOptions } from "../remote/options.ts";
 import { openCluster, until, untilAborted } from "./queues/test/queue-fixture.ts";
 
+/** @guarantee locks */
 test("the leaseTtlMs of an engine or a client is the default of every feature, and not of keys", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { leaseTtlMs: 4_000 } });
   const engine = cluster.engine("n1");

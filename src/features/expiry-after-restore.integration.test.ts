@@ -12,6 +12,7 @@ import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 const SHORT_MS = 3_000;
 const LONG_MS = 3_600_000;
 
+/** @guarantee sessions */
 test(
   "the time since a backup counts for every kind of expiring record, from the first read on",
   { timeout: 120_000 },

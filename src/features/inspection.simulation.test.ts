@@ -44,6 +44,7 @@ test("a holder's time is when it acquired the lock, not when it queued, and surv
   }
 });
 
+/** @guarantee inspection */
 test("listLocks(), listLeases() and listQueues() list each kind, and only what the caller may read", async (context) => {
   const sim = await openInspectedReplicas(context);
   const [a, b] = sim.engines;
@@ -99,6 +100,7 @@ test("listLocks(), listLeases() and listQueues() list each kind, and only what t
   }
 });
 
+/** @guarantee inspection */
 test("a schedule's last failure stays visible after many successes, and once no replica runs it", async (context) => {
   const sim = await openInspectedReplicas(context);
   let runs = 0;

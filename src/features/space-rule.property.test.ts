@@ -120,6 +120,7 @@ test("any kind may use what is free", () => {
   for (const bytes of new Store().finishJobs(300)) assert.ok(bytes > QUOTA / 5);
 });
 
+/** @guarantee rate-limits */
 test("floods of all other kinds leave a kind its minimum, and keys an eighth", () => {
   for (const victim of KINDS) {
     const store = new Store();

@@ -70,6 +70,7 @@ test("the doctor warns before many small queues reject", async (context) => {
   assert.match(String(findings[Math.floor(0.88 * findings.length)]), /^warning: the space for all unfinished jobs is 8\d% full/);
 });
 
+/** @guarantee rate-limits */
 test("a flood of keys leaves jobs, sessions and counters their minimums, and the doctor warns first", async (context) => {
   const cluster = await openCluster(context, { nodes: 3, engine: { limits: { maxDataBytes: 4 * MIB } } });
   const leader = await cluster.leader();
@@ -95,6 +96,7 @@ async function floodQueuesThenLogIn(flooder: Client, other: Client): Promise<voi
   for (const write of Object.values(WRITES).slice(1)) for (let at = 0; at < 8; at++) await write(other, String(at));
 }
 
+/** @guarantee rate-limits */
 test("jobs take no other kind's minimum once the indexes of small keys have filled the default quota", async () => {
   const cluster = new FaultyCluster({ seed: 1, nodes: 1, node: { maxDataBytes: MIB, indexBytesFree: MIB / 4 } });
   cluster.start(cluster.node("n1"));

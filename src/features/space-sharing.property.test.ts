@@ -51,6 +51,7 @@ for (const [kind, add] of Object.entries(KINDS)) {
     return machine;
   };
 
+  /** @guarantee rate-limits */
   test(`a user leaves space for another's ${kind}, however many they fill, also after a snapshot`, () => {
     const original = flood(60, "eve");
     const machine = restore(serialize(original), original.appliedIndex)!;

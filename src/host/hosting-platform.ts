@@ -1,6 +1,7 @@
 /**
- * Recognizes the hosting platform by its environment variables (docs/guides/deploy.md). The facts are those of each vendor's
- * documentation. Even without discovery, the platform's grace period is the default deadline of close().
+ * Recognizes the hosting platform by its environment variables (docs/discovery.md#deploy-two-replicas). The facts are
+ * those of each vendor's documentation. Even without discovery, the platform's grace period is the default deadline of
+ * close().
  */
 
 export interface HostingPlatform {

@@ -20,6 +20,7 @@ const NO_MAJORITY = { code: /^(TIMEOUT|UNAVAILABLE)$/, message: /no (response fr
 
 const names = ["n1", "n2", "n3"];
 
+/** @guarantee wiped-voters */
 test("three members bootstrap a cluster, and each serves every call", async () => {
   const cluster = await LocalCluster.create(names);
   try {
@@ -45,6 +46,7 @@ test("three members bootstrap a cluster, and each serves every call", async () =
   }
 });
 
+/** @guarantee linearizability */
 test("a follower passes the client suite", async () => {
   const cluster = await LocalCluster.create(names);
   try {
@@ -62,6 +64,46 @@ test("a follower passes the client suite", async () => {
   }
 });
 
+/**
+ * @guarantee at-most-once-writes
+ *
+ * A write is applied at most once, and errors report what is known.
+ *
+ * A member may have to repropose a write because it was forwarded or because the leader was lost, but does so
+ * only when it is certain that the original proposal can never be applied. A write is therefore applied at most
+ * once, and the caller gets a normal response across a leader change. If a write rejects, `mayHaveApplied:
+ * false` guarantees that it was not applied and never will be, and `true` means that the outcome is unknown.
+ *
+ * If a member installs a snapshot while writes are in flight, the log cannot show whether the snapshot includes
+ * them. Each member therefore assigns its callers' writes sequence numbers in its own session, which is part of
+ * the replicated state, and reproposes them with the same numbers for deduplication. A write that had not been
+ * applied is applied then, and one that had been returns its original result. This also works across leader
+ * changes and restarts of other members.
+ *
+ * - A session is opened by the member's first write, and a reopened member starts a new one. A cluster restored
+ *   from a backup has no sessions.
+ * - A session has at most 16,384 outstanding writes, and expires after 120 s of inactivity.
+ * - The cluster caches the revision and outcome of each write until its response has been delivered. It also
+ *   caches the result if that is at most 4 MiB, excluding large values, which are read from history instead.
+ *   Results of more than 7 KiB in one batch share the 4 MiB. A write that returns a whole range always ends its
+ *   batch.
+ * - A cluster has at most 4,096 sessions, with a combined limit of 4,194,304 outstanding writes (up to 48 MiB)
+ *   and 64 MiB of cached responses. Beyond that, the oldest responses are evicted. A quarter of the sessions and
+ *   outstanding writes is reserved for members and unavailable to remote clients.
+ * - If a write is retried and its result was too large to cache, has been evicted, or refers to compacted
+ *   values, it rejects with OVERLOADED, `mayHaveApplied: true`, and the revision at which it was applied. For a
+ *   transaction whose executed branch contains no writes, `mayHaveApplied` is `false`.
+ * - A write that is outside its session's window, or whose session has ended, is never applied. It rejects with
+ *   REJECTED and `mayHaveApplied: true`.
+ *
+ * Exceptions:
+ *
+ * - If the member's process exits while a write is in flight, the outcome is unknown (`true`). A new process has
+ *   a new session, so a retry is not deduplicated. Where that matters, make the write idempotent with
+ *   `compareAndSwap` or a transaction.
+ * - The outcome may also be unknown if a member installs a snapshot before its session is open, or while more
+ *   than 16,384 writes are in flight.
+ */
 test("writes continue across a leader change, and each is applied once", async () => {
   const cluster = await LocalCluster.create(names);
   try {
@@ -100,6 +142,7 @@ test("writes continue across a leader change, and each is applied once", async (
   }
 });
 
+/** @guarantee watches */
 test("a member that was down catches up from a snapshot, and its watches are notified", async () => {
   const cluster = await LocalCluster.create(names, {
     minSnapshotLogBytes: 64 << 10,
@@ -139,6 +182,7 @@ test("a member that was down catches up from a snapshot, and its watches are not
   }
 });
 
+/** @guarantee identical-members */
 test("a node that opens from its store and the subsequent log has every acknowledged write", async () => {
   const cluster = await LocalCluster.create(["n1"], {
     minSnapshotLogBytes: 32 << 10,
@@ -173,6 +217,7 @@ test("a node that opens from its store and the subsequent log has every acknowle
   }
 });
 
+/** @guarantee wiped-voters */
 test("a member with a wiped disk is rejected when it returns under its old name", async () => {
   const cluster = await LocalCluster.create(names);
   try {
@@ -203,6 +248,7 @@ test("a member with a wiped disk is rejected when it returns under its old name"
   }
 });
 
+/** @guarantee wiped-voters */
 test("a new cluster with the same list rejects a member's directory from an earlier cluster, and both sides log why", async () => {
   const cluster = await LocalCluster.create(names);
   const records: LogRecord[] = [];
@@ -255,6 +301,7 @@ test("a new cluster with the same list rejects a member's directory from an earl
   }
 });
 
+/** @guarantee wiped-voters */
 test("no member fails when an impostor at a dead member's address rejects the others", async () => {
   const cluster = await LocalCluster.create(names);
   const rejection = encodeFrame("control", [

@@ -9,6 +9,7 @@ import { LocalCluster } from "./test/local-cluster.ts";
 
 const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
 
+/** @guarantee identical-members */
 test("the hashes of three members match after random writes, and reveal which member has diverged", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const engines = await cluster.openAll();

@@ -28,6 +28,7 @@ function flipBit(path: string, offset: number): void {
   writeFileSync(path, bytes);
 }
 
+/** @guarantee corruption-detection */
 test("a damaged directory opens with every acknowledged write, or is CORRUPT", async () => {
   const root = temporaryDirectory();
   const [clean, unclean, copy] = [join(root, "clean"), join(root, "unclean"), join(root, "copy")];
@@ -101,6 +102,7 @@ for (const file of ["identity", "shutdown", ".log"]) {
   });
 }
 
+/** @guarantee corruption-detection */
 test("a follower whose disk was rolled back catches up under the same leader, which logs a warning", async (context) => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   context.after(() => cluster.destroy());
@@ -125,6 +127,7 @@ test("a follower whose disk was rolled back catches up under the same leader, wh
   if (raft.term === term) assert.equal(logs.find(({ message }) => message.includes("lost log entries"))?.fields["member"], name);
 });
 
+/** @guarantee eventual-reads */
 test("a member that restarts without a quorum serves health, members and local status, but no data", async (context) => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   context.after(() => cluster.destroy());

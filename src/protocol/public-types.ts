@@ -3,7 +3,7 @@
  * include the others.
  */
 
-/** How current a read must be. See docs/concepts/consistency.md. */
+/** How current a read must be. See docs/concepts.md#read-consistency. */
 export type Consistency = "linearizable" | "lease" | "eventual";
 
 /** One member's view of the cluster's feature level. */

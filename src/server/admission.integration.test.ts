@@ -97,6 +97,7 @@ test("a connection that pipelines unauthenticated requests is closed", TEST_TIME
   assert.equal((await fetch(`http://${address}/version`)).status, 200);
 });
 
+/** @guarantee hostile-input */
 test("a valid login overtakes the failed logins that its own address has queued", TEST_TIMEOUT, async (context) => {
   const { address } = await startWithUsers(context, { auth: { bcryptCost: 8 } });
   const guesser = await dial(context, address);

@@ -43,6 +43,7 @@ async function start(context: TestContext): Promise<{ readonly address: string; 
   return { address: await next(), send };
 }
 
+/** @guarantee host-isolation */
 test("idle connections do not use up the descriptors that the node needs", { skip, timeout: 120_000 }, async (context) => {
   const { address, send } = await start(context);
   const [host, port] = address.split(":") as [string, string];
@@ -63,6 +64,7 @@ test("idle connections do not use up the descriptors that the node needs", { ski
   assert.equal(response?.status, 200);
 });
 
+/** @guarantee host-isolation */
 test("a node waits while its process is out of descriptors, then continues", { skip, timeout: 120_000 }, async (context) => {
   const { send } = await start(context);
   assert.equal(await send("starve"), "ready ");

@@ -46,6 +46,7 @@ void test("gRPC and HTTP are served on a Unix socket, which is removed when the 
   assert.equal(existsSync(socket), false);
 });
 
+/** @guarantee etcd-clients */
 void test("a stale socket from a killed server is replaced, and any other file is left alone", { skip }, async (context) => {
   const directory = temporaryDirectory();
   const socket = path.join(directory, "stale.sock");

@@ -16,6 +16,7 @@ const permissionsEdit = (find: string, replace: string): Edit => ({
 });
 
 const MUTANTS: Readonly<Record<string, Edit>> = {
+  /** @guarantee authorization */
   "the untaken branch is not authorized": permissionsEdit("for (const op of txn.failure) addOpPermissions(op, required);", ""),
   "a nested transaction is not authorized": permissionsEdit("return txnPermissions(op.txn, required);", "return required;"),
   "a previous value requires no read permission": permissionsEdit("if (isRead) required.push(", "if (false) required.push("),

@@ -1,4 +1,4 @@
-/** The authorization rules of the kernel's methods. Each feature has its own. docs/auth.md documents them all. */
+/** The authorization rules of the kernel's methods. Each feature has its own. docs/security.md documents them all. */
 import { prefixEnd } from "../core/bytes.ts";
 import { REQUIRES_ADMIN, REQUIRES_NOTHING, REQUIRES_USER, type RequiredPermission } from "../core/kv/auth/authorizer.ts";
 import { isDeleteOnlyTxn, txnPermissions, writePermissions } from "../core/kv/commands/command-permissions.ts";

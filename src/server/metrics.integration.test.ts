@@ -9,6 +9,7 @@ import { MIXIN_METRICS, METRICS_ROWS, parseMetricNames } from "./test/etcd-metri
 import { bytes, startServed } from "./test/wire.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 
+/** @guarantee etcd-clients */
 void test("metrics have etcd's names and types, and correct values", async (context) => {
   const startedAt = performance.now();
   const directory = temporaryDirectory();
@@ -74,6 +75,7 @@ void test("metrics have etcd's names and types, and correct values", async (cont
   );
 });
 
+/** @guarantee etcd-clients */
 void test("every etcd metric exists here, or its row explains why not", async (context) => {
   const { address } = await startServed(context);
   const ours = parseMetricNames(await (await fetch(`http://${address}/metrics`)).text());

@@ -49,9 +49,9 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set(["authorize", "allowedHosts"]
 const GRANT_FIELDS: ReadonlySet<string> = new Set(["user", "access", "roles"]);
 
 /**
- * Returns a handler for Express or `node:http`. It ignores the path, so it can be mounted anywhere. Throws INVALID_ARGUMENT without
- * `authorize`, or unless `engine` was opened by Engine.open. Requests wait for a promised engine, and get status 503 if it
- * fails to open.
+ * Returns a handler for Express or `node:http`. It ignores the path, so it can be mounted anywhere. Throws
+ * INVALID_ARGUMENT without `authorize`, or unless `engine` was opened by Engine.open. Requests wait for a promised
+ * engine, and get status 503 if it fails to open.
  *
  *   const authorize = ({ user }) => user?.isAdmin && { user: user.email, access: "write" };
  *   app.use("/admin", createDashboardHandler(engine, { authorize }));

@@ -61,6 +61,7 @@ test("a snapshot restores the keys and their timestamps", async (context) => {
   assert.deepEqual(await restored.maintenance.hash(), await source.maintenance.hash());
 });
 
+/** @guarantee upgrades */
 test("a snapshot of another format version or a higher feature level is INCOMPATIBLE", async () => {
   // Revision 5 is the oldest readable one, and has no events.
   const puts = [2, 6].map((revision) => ({ key: `k${revision}`, revision }));

@@ -72,6 +72,7 @@ test("a second engine in the same process gets the directory only after the firs
   assert.deepEqual(readdirSync(directory), []);
 });
 
+/** @guarantee host-isolation */
 test("exactly one of many engines that lock a directory concurrently gets it", async () => {
   for (let round = 0; round < 5; round++) {
     const directory = newDirectory();
@@ -93,6 +94,7 @@ test("a dead process's socket does not keep the directory locked", SOCKETS, asyn
   lock.release();
 });
 
+/** @guarantee shared-directories */
 test("the record of another host means that the directory is in use, except on a local file system", SOCKETS, async () => {
   const directory = newDirectory();
   const server = await listenAsHolder(directory);
@@ -121,6 +123,7 @@ test("a host record that cannot be read means that the directory is in use, unli
   assert.throws(() => checkLockHost(directory, file), { code: "IN_USE", message: /host unknown \(E[A-Z]+\)/ });
 });
 
+/** @guarantee host-isolation */
 test("the error names the process that holds the directory, and killing that process unlocks it", async (t) => {
   const directory = newDirectory();
   // Its child outlives it, and must not have inherited the lock.
@@ -156,6 +159,7 @@ test("an unresponsive holder still holds the directory", SOCKETS, async (t) => {
   assert.equal((await expectInUse(directory)).details.pid, undefined);
 });
 
+/** @guarantee host-isolation */
 test("a suspended holder keeps the directory although its backlog is full", SOCKETS, async (t) => {
   const directory = newDirectory();
   const { child } = await start(t, lockScript(directory));
@@ -180,6 +184,7 @@ if (HAS_EXCLUSIVE_OPEN) {
   });
 
   for (const fault of ["ignored", "rejected"]) {
+    /** @guarantee host-isolation */
     test(`a node whose exclusive open is ${fault} warns, and its fallback lock excludes others`, async (t) => {
       const directory = newDirectory();
       const script = `const fs = require("node:fs"), { openSync } = fs, EXCLUSIVE = 0x10000020;

@@ -32,6 +32,7 @@ function readMemberFiles(directory: string): readonly string[] {
   return contents;
 }
 
+/** @guarantee disaster-recovery */
 test("both the new and the old member end up complete, wherever the first attempt is interrupted", () => {
   let interrupted = 0;
   for (let changes = 0; ; changes++) {
@@ -68,6 +69,7 @@ test("both the new and the old member end up complete, wherever the first attemp
   assert.ok(interrupted > 10, `only ${interrupted} interruption points`);
 });
 
+/** @guarantee wiped-voters */
 test("a member that is set aside stays complete, wherever the first attempt is interrupted", () => {
   for (let changes = 0, isComplete = false; !isComplete; changes++) {
     const directory = join(root, `aside-${changes}`);

@@ -111,6 +111,7 @@ test("only one store is kept: replaced, rejected, abandoned and unfinished ones 
   assert.ok((await readSnapshotBytes(reopened.storage))!.equals(new Uint8Array(100).fill(6)));
 });
 
+/** @guarantee corruption-detection */
 test("a corrupt snapshot is reported as CORRUPT when the storage opens", async () => {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem);

@@ -4,6 +4,7 @@ import { EngineError } from "../errors.ts";
 import { entry, meta, commitTestSnapshot, createSimFileSystem, openSim, formatEntries, readAll } from "./test/fixture.ts";
 import { flipSimBit, truncateSimFile } from "../testing/test/sim-files.ts";
 
+/** @guarantee corruption-detection */
 test("a failed sync fails the storage, and nothing is retried", async () => {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { background: false });
@@ -24,6 +25,7 @@ test("a failed sync fails the storage, and nothing is retried", async () => {
   await storage.close();
 });
 
+/** @guarantee corruption-detection */
 test("after a failed sync, a reopened storage persists cached data before returning it", async () => {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { background: false });
@@ -49,6 +51,7 @@ test("after a failed sync, a reopened storage persists cached data before return
 });
 
 for (const operation of ["create", "write", "dataSync"] as const) {
+  /** @guarantee slow-or-full-disks */
   test(`on a full disk, a snapshot is abandoned and the log continues: ${operation}`, async () => {
     const fileSystem = createSimFileSystem();
     const { storage } = await openSim(fileSystem, { background: false });
@@ -74,6 +77,7 @@ for (const operation of ["create", "write", "dataSync"] as const) {
   });
 }
 
+/** @guarantee host-isolation */
 test("opening rejects with DISK_FAILED if any kind of file operation fails", async () => {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem);

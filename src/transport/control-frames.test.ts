@@ -59,6 +59,7 @@ test("a rejection's reason is one line of bounded length", () => {
   assert.equal(decodeControl(Uint8Array.of(2, 0xff)), undefined);
 });
 
+/** @guarantee hostile-input */
 test("arbitrary bytes decode without throwing, and unknown frames are reported as unknown", async () => {
   assert.deepEqual(decodeControl(PING_BODY), { kind: "ping" });
   assert.deepEqual(decodeControl(PONG_BODY), { kind: "pong" });

@@ -75,6 +75,7 @@ test("a body within one chunk is a view of it, and one across chunks is a copy",
   assert.deepEqual(bodies[0], bodies[1]);
 });
 
+/** @guarantee corruption-detection */
 test("a single flipped bit is always detected, and nothing is delivered", () => {
   const body = new Uint8Array(40).map((_, i) => i * 7);
   const after = encodeFrame("urgent", [Uint8Array.of(9)]);
@@ -96,6 +97,7 @@ test("a body with another lane's header is rejected", () => {
   assert.match(readAll([bulk]).problem ?? "", /checksum/);
 });
 
+/** @guarantee hostile-input */
 test("other protocols are rejected immediately", async () => {
   const http = new TextEncoder().encode("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
   assert.match(readAll([http]).problem ?? "", /not the d-engine peer protocol/);

@@ -21,6 +21,25 @@ async function dial(t: TestContext, member: TestMember): Promise<RawPeer> {
   return peer;
 }
 
+/**
+ * @guarantee hostile-input
+ *
+ * Malformed and malicious input is harmless.
+ *
+ * Malformed input from an unauthenticated client of a peer listener closes that client's connection and has no
+ * other effect. The listener allocates no memory based on a length field until a checksum has been verified.
+ * Unauthenticated connections are limited in both number and duration. Any argument that a caller passes is
+ * either rejected or handled as specified, and decoding never throws.
+ *
+ * No request or disconnect, however it is timed, can crash a server or its host application, and a disconnected
+ * client leaks no resources. While auth is enabled, unauthenticated requests are confined to a small separate
+ * budget, so they can neither block a server thread nor take memory from authenticated users. Idle connections
+ * to the peer port cannot displace a member's handshake.
+ *
+ * Peer and client-facing certificates can be rotated without downtime. The engine reloads the files
+ * automatically and keeps existing connections open. If a file is partially written, is mismatched, or would be
+ * rejected by others, the old certificate stays in use and the problem is reported.
+ */
 test("garbage from an unauthenticated client closes only that connection", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const member = await dial(t, a);
@@ -70,6 +89,7 @@ test("a connection that sends no handshake in time is closed", TEST_TIMEOUT, asy
   assert.equal(a.transport.connections.handshaking, 0);
 });
 
+/** @guarantee hostile-input */
 test("unauthenticated connections are limited and cannot lock out a member", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1, { limits: { maxHandshakes: 8 } });
   const b = await open(t, 2);
@@ -84,6 +104,7 @@ test("unauthenticated connections are limited and cannot lock out a member", TES
   assert.ok(a.transport.connections.handshaking <= 8);
 });
 
+/** @guarantee hostile-input */
 test("idle connections do not displace a member whose handshake is in flight", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1, { clock: new ManualClock(), limits: { maxHandshakes: 8 } });
   const hello = encodeFrame("control", [encodeHello(createTestHello(2), "consensus")]);
@@ -182,6 +203,7 @@ test("control frames from a later version are ignored", TEST_TIMEOUT, async (t) 
   assert.equal(peer.controls[1]?.kind, "pong");
 });
 
+/** @guarantee hostile-input */
 test("a peer that sends pings without reading the replies cannot exhaust memory", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const peer = await dial(t, a);

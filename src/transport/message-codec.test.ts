@@ -183,6 +183,7 @@ test("entries with a gap, a decreasing term or clock, or a term ahead of the sen
   assert.equal(decodeRaftMessage(body(append(entry({ ...fields, term: 1 }, Uint8Array.of()))), endpoints), undefined);
 });
 
+/** @guarantee hostile-input */
 test("numbers that are not non-negative safe integers are rejected", () => {
   for (const bad of [-1, 0.5, Number.NaN, Number.POSITIVE_INFINITY, 2 ** 53]) {
     for (const field of ["term", "commitIndex", "round", "clockMs"]) {

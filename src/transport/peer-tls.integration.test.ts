@@ -92,6 +92,7 @@ test("members are admitted by the URI in their certificate, which needs no host 
   }
 });
 
+/** @guarantee hostile-input */
 test("a certificate from another CA is rejected, whichever side dials", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const untrusted = await open(t, 2, { tls: UNTRUSTED_TLS });
@@ -108,6 +109,7 @@ test("a certificate from another CA is rejected, whichever side dials", TEST_TIM
   await eventually(() => a.transport.connections.handshaking === 0);
 });
 
+/** @guarantee hostile-input */
 test("a caller rejected by TLS is reported with the reason, and one that merely connects is not", TEST_TIMEOUT, async (t) => {
   const key = generatePrivateKey();
   const ca = createCertificate({ name: "ca", kind: "ca", hosts: [], validityMs: 3_600_000 }, key);
@@ -170,6 +172,7 @@ test("a connection fails if only one side uses TLS", TEST_TIMEOUT, async (t) => 
   assert.equal(a.transport.connections.accepted, 0);
 });
 
+/** @guarantee hostile-input */
 test("a client without a certificate is rejected", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const client = connectTls({ host: "127.0.0.1", port: portOf(a), ca: MEMBER_TLS.ca as string });
@@ -180,6 +183,7 @@ test("a client without a certificate is rejected", TEST_TIMEOUT, async (t) => {
   assert.equal(a.transport.connections.accepted, 0);
 });
 
+/** @guarantee hostile-input */
 test("a client certificate is rejected for a member, even from the same CA", TEST_TIMEOUT, async (t) => {
   const key = generatePrivateKey();
   const hosts = ["127.0.0.1", "localhost"];
@@ -205,6 +209,7 @@ test("a client certificate is rejected for a member, even from the same CA", TES
   assert.deepEqual(client.reports, []);
 });
 
+/** @guarantee hostile-input */
 test("members can use server-only certificates for listening and separate ones for dialing", TEST_TIMEOUT, async (t) => {
   const [a, b] = [await open(t, 1, { tls: SPLIT_TLS }), await open(t, 2, { tls: SPLIT_TLS })];
   const { client: _, ...single } = SPLIT_TLS;

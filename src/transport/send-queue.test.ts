@@ -122,6 +122,7 @@ test("frames offered before open() are queued, and a closed queue accepts none",
   assert.equal(order.length, 2);
 });
 
+/** @guarantee bounded-memory */
 test("the overhead of many small frames counts toward the limit", TEST_TIMEOUT, async (t) => {
   const { local } = await pair(t);
   const queue = new PeerSendQueue(local, LIMITS);

@@ -130,6 +130,7 @@ test("three members preserve each lane's order", TEST_TIMEOUT, async (t) => {
   for (const from of members) for (const to of members) await eventually(() => from.transport.pendingBytes(to.id, "bulk") === 0);
 });
 
+/** @guarantee bounded-memory */
 test("urgent frames overtake queued bulk frames, and queued bytes are limited", TEST_TIMEOUT, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
@@ -200,6 +201,7 @@ test("a frame is dropped if it is too large, has no peer, or its connection is d
   assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1000)]), true);
 });
 
+/** @guarantee availability */
 test("connections recover when the peer restarts on the same port", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
@@ -260,6 +262,7 @@ test("a connection to a vanished process is closed when the restarted process di
   await b.waitUntil(() => b.texts(a).includes("again"));
 });
 
+/** @guarantee availability */
 test(
   "a member that returns with a new address is immediately dialed at the address it connected from",
   TEST_TIMEOUT,
@@ -315,6 +318,7 @@ test(
   },
 );
 
+/** @guarantee availability */
 test("a member's name is resolved again as soon as a dial fails", TEST_TIMEOUT, async (t) => {
   const b = await open(t, 2);
   let address = "127.0.0.9";
@@ -348,6 +352,7 @@ test("if one direction breaks, the other stays up", TEST_TIMEOUT, async (t) => {
   await b.waitUntil(() => b.texts(a).includes("back"));
 });
 
+/** @guarantee wiped-voters */
 test("a rejection by the dialed side is reported with its reason", TEST_TIMEOUT, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);

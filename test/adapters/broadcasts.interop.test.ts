@@ -31,6 +31,7 @@ const DEPLOYMENTS: Readonly<Record<string, (context: TestContext) => Promise<rea
 };
 
 for (const [victim, deploy] of Object.entries(DEPLOYMENTS)) {
+  /** @guarantee channels */
   test(`chat and caches survive the death of ${victim}`, TEST_TIMEOUT, async (context) => {
     const replicas = await deploy(context);
     const ports = await Promise.all(replicas.map((replica) => replica.request<number>({ kind: "start" })));

@@ -41,6 +41,7 @@ function listen(
   return Promise.all(clients.map(start));
 }
 
+/** @guarantee rate-limits */
 test("two replicas share the limits of express-rate-limit", TEST_TIMEOUT, async (context) => {
   const { engine, clients } = await openReplicas(context);
   const complaints: unknown[] = [];
@@ -105,6 +106,7 @@ test("two replicas share the limits of express-rate-limit", TEST_TIMEOUT, async 
   assert.deepEqual([...(await statuses([urls[1]!], "/plain", 1)), ...(await statuses([urls[1]!], "/open", 2))], [500, 200, 200]);
 });
 
+/** @guarantee rate-limits */
 test("two replicas share the limits of rate-limiter-flexible", TEST_TIMEOUT, async (context) => {
   const { engine, clients } = await openReplicas(context);
   const urls = await listen(context, clients, (app, storeClient) => {

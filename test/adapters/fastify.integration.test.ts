@@ -90,6 +90,7 @@ test("the Fastify plugin fails the start if the client cannot be opened", async 
   await app.close();
 });
 
+/** @guarantee rate-limits */
 test("two replicas share the limits of @fastify/rate-limit", TEST_TIMEOUT, async (context) => {
   const { engine, clients } = await openReplicas(context);
   const routes = {

@@ -183,6 +183,7 @@ const ROLES: Readonly<Record<string, (context: TestContext) => Promise<Engine>>>
 };
 
 for (const [role, openEngine] of Object.entries(ROLES))
+  /** @guarantee caches */
   test(`Keyv 5 and 6 have the same outcomes as on Redis, on ${role}`, { skip, timeout: 600_000 }, async (context) => {
     const server = await startRedis(`${temporaryDirectory()}/`, "none");
     const redis = new Redis(server.port);
@@ -212,7 +213,7 @@ for (const [role, openEngine] of Object.entries(ROLES))
   });
 
 test("the guide lists exactly the differences that the comparison exempts", () => {
-  const section = readText("docs/guides/keyv.md").split("## Differences from Redis")[1]!;
+  const section = readText("docs/cache.md").split("## Differences from Redis")[1]!;
   assert.deepEqual(
     Array.from(section.matchAll(/^\* \*\*(.*?)\.\*\*/gm), ([, name]) => name),
     Object.keys(EXEMPT),

@@ -173,7 +173,7 @@ test(
   "with the guide's storage, better-auth signs up, accepts a reset token once, and limits rates",
   { skip },
   async (context) => {
-    const recipe = readText("docs/guides/cache.md")
+    const recipe = readText("docs/cache.md")
       .split(/^```.*$/m)
       .find((block) => block.includes("const secondaryStorage"))!;
     const file = path.join(temporaryDirectory(), "recipe.mts");

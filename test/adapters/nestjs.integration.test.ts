@@ -276,6 +276,7 @@ class ThrottledController {
   brief(): void {}
 }
 
+/** @guarantee rate-limits */
 test("two replicas share the limits of @nestjs/throttler", TEST_TIMEOUT, async (context) => {
   const { engine, clients } = await openReplicas(context);
   const useFactory = (client: Client) => ({ throttlers: [{ limit: 10, ttl: HOUR_MS }], storage: createThrottlerStorage(client) });

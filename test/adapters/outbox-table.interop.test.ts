@@ -26,6 +26,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
   const suite = createOutboxSuite({ shared_preload_libraries: "pg_stat_statements", autovacuum: "off" });
   const { setUp } = suite;
 
+  /** @guarantee jobs */
   test("leaves another deployment's rows alone, and reports old ones with the SQL that adopts or discards them", async (context) => {
     const { pool, engine, outbox, warnings, commit, open, openEngine } = await setUp(context);
     await outbox.close();
@@ -93,6 +94,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual(await payloadsOf(engine.queue("q")), [1]);
   });
 
+  /** @guarantee upgrades */
   test("rejects the table of an earlier candidate, and leaves it untouched", async (context) => {
     const { pool, engine, outbox, commit, open } = await setUp(context);
     await outbox.close();
@@ -161,6 +163,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     });
   }
 
+  /** @guarantee jobs */
   test("misses no row and keeps their order, in whatever order overlapping transactions get their IDs and commit", async (context) => {
     const { directUrl, engine, outbox, closers } = await setUp(context);
     const [pool, queue] = [openPool(directUrl), engine.queue<number>("q")];

@@ -173,6 +173,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
   const { setUp } = suite;
 
   for (const [name, openLibrary] of Object.entries(OPEN_LIBRARY)) {
+    /** @guarantee jobs */
     test(`adds exactly the jobs that commit in a transaction of ${name}`, async (context) => {
       const { url, directUrl, pool, engine, outbox, errors, closers } = await setUp(context);
       // PgBouncer 1.18 rejects their startup parameters.
@@ -220,7 +221,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
 
   test("runs the code of its guide", async (context) => {
     await suite.server.query("CREATE TABLE orders (id int PRIMARY KEY)");
-    await runBlocks(context, extractBlocks("docs/guides/outbox.md"), { DATABASE_URL: suite.server.url });
+    await runBlocks(context, extractBlocks("docs/outbox.md"), { DATABASE_URL: suite.server.url });
   });
 
   test("rejects an unknown object without calling it, and names the libraries", async (context) => {
@@ -268,6 +269,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES || WITHOUT_LIBRARIES }, () => {
     await db.transaction(() => expectRejection(unfinished));
   });
 
+  /** @guarantee jobs */
   test("rejects a client without BEGIN, and an add that the end of its transaction overtakes", async (context) => {
     const { pool, engine, outbox } = await setUp(context);
     const [client, queue] = [await pool.connect(), engine.queue("q")];

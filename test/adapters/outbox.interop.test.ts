@@ -125,6 +125,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual([await payloadsOf(queue), errors], [payloads, []]);
   });
 
+  /** @guarantee jobs */
   test("adds no second job for a row that outlives its relay and its job", async (context) => {
     const { pool, engine, outbox, commit, open, openEngine } = await setUp(context, { dataDir: temporaryDirectory() });
     await pool.query(`CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'unavailable'; END $$;
@@ -183,6 +184,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual(await payloadsOf(queue), [1]);
   });
 
+  /** @guarantee jobs */
   test("continues through the promotion of a standby, repeats no job, and keeps those of undone transactions", async (context) => {
     const { engine, closers, open } = await setUp(context);
     const keep = <T extends { close(): Promise<void> }>(resource: T): T => (closers.unshift(() => resource.close()), resource);
@@ -235,6 +237,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     assert.deepEqual([await payloadsOf(queue), worker.stats.completed, rowCount], [[], 1, 0], "no row becomes two jobs");
   }
 
+  /** @guarantee jobs */
   test("adds no second job for a row that a slow relay read before another took the turn", (context) => checkSlowRelay(context));
 
   test("is detected if its relay writes without comparing the turn", async (context) => {
@@ -245,6 +248,7 @@ describe("an outbox", { skip: WITHOUT_POSTGRES }, () => {
     await assert.rejects(checkSlowRelay(context, mutant as never), { message: /no row becomes two jobs/ });
   });
 
+  /** @guarantee jobs */
   test("adds each row once, and in the order of its group, while clients race for the turn", async (context) => {
     const { pool, engine, outbox, errors, warnings, open, openRemote } = await setUp(context);
     const clients = [engine, await openRemote(), await openRemote()];

@@ -41,6 +41,7 @@ const LIBRARIES: Readonly<Record<string, AnyLibrary>> = {
 };
 
 for (const [name, library] of Object.entries(LIBRARIES)) {
+  /** @guarantee rate-limits */
   test(`our store agrees with the memory and Redis stores of ${name}`, { skip }, async (context) => {
     const { failure, compared, skipped } = await compareStores(library, await openStores(context), {
       seed: firstSeed(),

@@ -60,6 +60,7 @@ async function pairOptions(): Promise<EngineOptions[]> {
   }));
 }
 
+/** @guarantee sessions */
 test("the request after a redirect sees the session, on any replica or attached engine", async (context) => {
   const members = await pairOptions();
   const engines = [...(await Promise.all(members.map((options) => Engine.open(options)))), await Engine.open(members[0])];

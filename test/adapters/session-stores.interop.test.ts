@@ -122,6 +122,7 @@ const OPTIONS = {
 
 // "remember" is left out, because connect-redis forgets a change of the cookie alone.
 for (const [name, [ourOptions, theirOptions]] of Object.entries(OPTIONS)) {
+  /** @guarantee sessions */
   test(`our store agrees with connect-redis, with ${name}`, WITH_REDIS, async (context) => {
     const { client } = await openRedis(context);
     const cluster = await openCluster(context);
@@ -186,6 +187,7 @@ test(
   },
 );
 
+/** @guarantee sessions */
 test(
   "sessions and logouts survive the leader's death, and a request in flight undoes no logout",
   TEST_TIMEOUT,

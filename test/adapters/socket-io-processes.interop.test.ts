@@ -61,6 +61,7 @@ async function deploy(context: TestContext, options: readonly object[]) {
 
 for (const [name, prepare] of Object.entries(BACKENDS)) {
   const skip = name === "Redis" && redisVersion() === undefined && "Redis is not installed";
+  /** @guarantee channels */
   test(
     `requests are complete or fail, and bursts and emitters arrive, on ${name}`,
     { ...TEST_TIMEOUT, skip },
@@ -110,6 +111,7 @@ for (const [name, prepare] of Object.entries(BACKENDS)) {
   );
 }
 
+/** @guarantee channels */
 test("a paused member makes requests fail rather than omit its sockets", TEST_TIMEOUT, async (context) => {
   const {
     replicas: [first, second],

@@ -14,6 +14,7 @@ import { firstSeed, scaled } from "../support/depth.ts";
 const skip = redisVersion() === undefined && "Redis is not installed";
 const RUNS = scaled(10);
 
+/** @guarantee channels */
 test("clients observe the same as with the built-in adapter and with Redis'", { ...TEST_TIMEOUT, skip }, async (context) => {
   const { clients } = await openReplicas(context);
   const server = await startRedis(temporaryDirectory() + path.sep, "none");

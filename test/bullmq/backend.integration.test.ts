@@ -144,6 +144,7 @@ test("a user can neither touch another queue, nor tie a child to a parent there"
     await assert.rejects(denied, { code: "PERMISSION_DENIED" });
 });
 
+/** @guarantee jobs */
 test("failed jobs outlast caches and completed jobs, and their deletion is printed, counted and diagnosed", async (context) => {
   const fixture = new Fixture(context);
   const warnings: string[] = [];
@@ -241,6 +242,7 @@ test("a full queue rejects adds and drains, and finished jobs give way with a wa
   await queue.add("job", {});
 });
 
+/** @guarantee jobs */
 test("a worker that has lost its job cannot complete it, even with the new holder's token", async (context) => {
   const fixture = new Fixture(context);
   const bullmq = fixture.on(await fixture.open());

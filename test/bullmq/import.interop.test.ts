@@ -12,7 +12,7 @@ import { createBackendFactory, importFromRedis, type RedisImportOptions } from "
 import { Cluster, Redis } from "ioredis";
 import { startRedis } from "../../bench/harness/redis.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
-import { extractBlocks, PAGE_WITH_REDIS, runBlocks } from "../docs/documents.ts";
+import { extractBlocks, needsRedis, runBlocks } from "../docs/documents.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { waitUntil } from "./applications.ts";
 
@@ -152,7 +152,9 @@ for (const [version, load] of Object.entries({ 5: loadBullmq5, 6: () => bullmq6 
 test("the guide's example runs, and lets its process exit", { skip }, async (context) => {
   const { server, oldQueue } = await setUp(context);
   await oldQueue("mail").add("job", {});
-  await runBlocks(context, extractBlocks(PAGE_WITH_REDIS), { REDIS_URL: `redis://127.0.0.1:${server.port}` });
+  const blocks = extractBlocks("docs/bullmq.md").filter(needsRedis);
+  assert.notDeepEqual(blocks, []);
+  await runBlocks(context, blocks, { REDIS_URL: `redis://127.0.0.1:${server.port}` });
 });
 
 test("a repeatable job of BullMQ 5 becomes a scheduler, with its data", { skip }, async (context) => {
@@ -376,6 +378,7 @@ test("the largest backlog that the check admits does fit", { skip }, async (cont
   await assert.rejects(addMany(newQueue("q"), 5, 10_000), { code: "OVERLOADED" });
 });
 
+/** @guarantee jobs */
 test("each job runs once, after killed imports and two at once, beside running workers", { skip }, async (context) => {
   const dataDir = temporaryDirectory();
   const { server, own, options, newWorker } = await setUp(context, { dataDir });

@@ -1,3 +1,4 @@
+/** @guarantee jobs */
 /** Outages, and standing claims. BullMQ runs in the cluster's virtual time. */
 import assert from "node:assert/strict";
 import { once } from "node:events";

@@ -138,6 +138,7 @@ async function run(context: TestContext, faults: readonly Fault[], jobs: number,
   return history.check(stored);
 }
 
+/** @guarantee jobs */
 test("no job is lost, completes twice or starts before its children through kills, pauses and deployments", async (context) => {
   const round = [pause("leader"), kill("leader"), deploy, ...unlessShort([pause("follower"), kill("follower")])];
   const faults = Array.from({ length: DEPTH }, () => round).flat();

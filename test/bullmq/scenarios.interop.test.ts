@@ -1,3 +1,4 @@
+/** @guarantee jobs */
 /** Runs the same small applications on Redis and on d-engine, with real time and running workers. */
 import assert from "node:assert/strict";
 import path from "node:path";
@@ -14,7 +15,6 @@ import { CONCURRENT_SCENARIOS } from "./concurrent-scenarios.ts";
 import { DIFFERENCES, LIMITS } from "./known-differences.ts";
 import { ROLES } from "./roles.ts";
 import { ScenarioApp, type Scenario } from "./scenario.ts";
-import { TOLERATED } from "./tolerated-differences.ts";
 
 const OPTIONS = { skip: process.env["REDIS_SERVER"] === undefined && "run scripts/install-peers.sh redis", timeout: 600_000 };
 
@@ -76,11 +76,11 @@ test("a backend whose removals do not keep their turn is detected", OPTIONS, asy
   assert.notDeepEqual(...(await runBoth(CONCURRENT_SCENARIOS["unawaited writes"]!)));
 });
 
-test("the guide lists exactly the limits and the differences that the comparisons exempt", () => {
-  const sections = readText("docs/guides/bullmq.md").split(/^#+ /m);
+test("the guide lists exactly the limits and the differences that the scenarios show", () => {
+  const sections = readText("docs/bullmq.md").split(/^#+ /m);
   const find = (title: string, item: RegExp): string[] =>
     Array.from(sections.find((section) => section.startsWith(`${title}\n`))!.matchAll(item), ([, text]) => text!);
   const plain = (sentences: readonly string[]): string[] => sentences.map((each) => each.replaceAll("`", "")).toSorted();
   assert.deepEqual(find("Limits", /^\| (an?\b.*?|one .*?) \|/gm), Object.keys(LIMITS));
-  assert.deepEqual(plain(find("Differences", /^\* (.*)\.$/gm)), plain([...Object.keys(DIFFERENCES), ...TOLERATED]));
+  assert.deepEqual(plain(find("Differences", /^\* (.*)\.$/gm)), plain(Object.keys(DIFFERENCES)));
 });

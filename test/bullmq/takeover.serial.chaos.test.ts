@@ -1,3 +1,4 @@
+/** @guarantee jobs */
 /** How soon the job of a BullMQ worker with default options starts elsewhere after its process has ended. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";

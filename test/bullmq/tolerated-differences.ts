@@ -1,5 +1,5 @@
 /**
- * The differences from BullMQ on Redis that generated programs can meet, each under its sentence in the guide. Programs avoid
+ * The differences from BullMQ on Redis that generated programs can meet, each under its description. Programs avoid
  * those after which the states would differ, and the others are removed from both results. known-differences.ts has the rest.
  */
 import { ErrorCode, type Job, type JobsOptions } from "bullmq";
@@ -97,8 +97,7 @@ export function isFinal(situation: Situation, result: StepResult): boolean {
   return Object.values(FINAL).some((applies) => applies(situation, result));
 }
 
-const LAST_COMPARABLE = "An add that is rejected because the job has another parent uses up a job number only on Redis";
-
+/** An add that is rejected because the job has another parent uses up a job number only on Redis. */
 export function isLastComparable({ outcome }: StepResult): boolean {
   return (outcome.error as { code?: unknown } | undefined)?.code === ErrorCode.ParentJobCannotBeReplaced;
 }
@@ -130,8 +129,6 @@ const HIDDEN: Readonly<Record<string, (queue: QueueObservation, before: QueueObs
       queue.events.sort((a, b) => String(a.jobId).localeCompare(String(b.jobId)));
   },
 };
-
-export const TOLERATED: readonly string[] = [...Object.keys({ ...AVOIDED, ...FINAL, ...HIDDEN }), LAST_COMPARABLE];
 
 /** Returns what an application would serialize of the result, without the differences that have no later effect. */
 export function normalize(result: StepResult, situation: Situation): StepResult {

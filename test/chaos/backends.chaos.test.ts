@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { runChaos } from "./run.ts";
 
+/** @guarantee durable-writes */
 test("all guarantees hold on other storage backends", { timeout: 300_000, concurrency: true }, async (t) => {
   const options = { network: "proxy", seconds: 12, megabytes: 2 } as const;
   await Promise.all([

@@ -75,10 +75,12 @@ async function disturbDirectory(deployment: Deployment, rounds: number): Promise
   }
 }
 
+/** @guarantee caches */
 test("no attached process reads a replaced value, through blocks, kills and takeovers", OPTIONS, (context) =>
   disturbDirectory(new Deployment(context), 2 * DEPTH),
 );
 
+/** @guarantee caches */
 test("no client of a cluster does, through pauses, leader changes, snapshots and clock drift", OPTIONS, async (context) => {
   const deployment = new Deployment(context);
   const names = ["a", "b", "c"];

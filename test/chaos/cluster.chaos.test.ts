@@ -24,6 +24,7 @@ async function runShortChaos(t: TestContext, options: Pick<RunOptions, "seed" | 
   assert.throws(() => checkHistory(history, changes), /an acknowledged write is not what revision/);
 }
 
+/** @guarantee durable-writes */
 test(
   "all guarantees hold while members are killed, paused, partitioned and reconfigured",
   { timeout, concurrency: true },

@@ -112,6 +112,7 @@ async function run(
   }
 }
 
+/** @guarantee jobs */
 test("each committed transaction becomes one job while the relay and the database are killed", OPTIONS, (context) =>
   run(context, scaled(1_600), scaled(5)),
 );

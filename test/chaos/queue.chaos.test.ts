@@ -99,6 +99,7 @@ async function startMembers(t: TestContext, history: QueueHistory): Promise<Chao
   return members;
 }
 
+/** @guarantee jobs */
 test("no job is lost or completes twice while workers, producers and members are killed, paused and partitioned", async (t) => {
   const history = new QueueHistory();
   const members = await startMembers(t, history);
@@ -189,6 +190,7 @@ for (const where of ["embedded", "through connect()"]) {
       ["blocking after a timer", () => sleep(10).then(block)],
     ] as const),
   ] as const) {
+    /** @guarantee jobs */
     test(`a batch of synchronous handlers does not add up to a dead worker: ${kind}, ${where}`, async (t) => {
       await using client = where === "embedded" ? await Engine.open({ dataDir: temporaryDirectory() }) : await connectToServer(t);
       const queue = client.queue("q");

@@ -1,4 +1,5 @@
-/** The sweep over slow parts, with real processes and PostgreSQL. docs/slow-parts.md has the results. */
+/** @guarantee pairs */
+/** The sweep over slow parts, with real processes and PostgreSQL. docs/performance.md#one-slow-part has the method. */
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { describe, test, type TestContext } from "node:test";

@@ -377,6 +377,7 @@ test("member list --watch reprints the list when a member changes", { timeout: 3
   assert.match(tables[1]!, /^id +name .*\n[0-9a-f]{16} +default +voter +http:\/\/10\.0\.0\.9:2380 /);
 });
 
+/** @guarantee cli-exit-status */
 test("snapshot save writes a complete file or none", async () => {
   const directory = temporaryDirectory();
   const file = path.join(directory, "backup");
@@ -476,6 +477,7 @@ test("check perf prints its measurements and deletes its keys", async () => {
   await expectOutput(["del", "d-engine/check-perf/mine"], "1\n");
 });
 
+/** @guarantee cli-exit-status */
 test("a command exits with status 3 if no server responds", async (context) => {
   for (const args of [
     ["get", "a"],
@@ -499,6 +501,24 @@ test("a command exits with status 3 if no server responds", async (context) => {
   assert.equal(slow.code, EXIT.unavailable, "the request was never sent, because the endpoint is not a server");
 });
 
+/**
+ * @guarantee cli-exit-status
+ *
+ * Scripts can rely on the exit behavior of `d-engine`.
+ *
+ * - A command run under `d-engine lock` receives SIGTERM if the lock is lost, a tenth of the TTL before another
+ *   client can acquire it, and is killed once another client can. The CLI then exits with status 4, regardless
+ *   of the command's own status.
+ * - A lock survives a server outage that ends within its TTL.
+ * - The `snapshot save` command writes either a complete file or none.
+ * - On the first SIGTERM, a leader transfers leadership before exiting.
+ *
+ * Exceptions:
+ *
+ * - Child processes started by the command are not killed.
+ * - If the whole machine is suspended, its processes learn of the loss only after it resumes. If an action must
+ *   not happen twice, check the fencing token (`D_ENGINE_LOCK_TOKEN`) at the resource that it affects.
+ */
 test("if a server accepts a call but never responds, a write exits with status 5 and a read with 3, even on a signal", async (context) => {
   const codec = (bytes: Uint8Array): Uint8Array => bytes;
   const codecs = { encodeRequest: codec, decodeRequest: codec, encodeResponse: codec, decodeResponse: codec };

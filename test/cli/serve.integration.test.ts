@@ -547,6 +547,7 @@ etcd2: etcd --name infra2 --listen-client-urls http://127.0.0.1:CLIENT2 --advert
 etcd3: etcd --name infra3 --listen-client-urls http://127.0.0.1:CLIENT3 --advertise-client-urls http://127.0.0.1:CLIENT3 --listen-peer-urls http://127.0.0.1:PEER3 --initial-advertise-peer-urls http://127.0.0.1:PEER3 --initial-cluster-token etcd-cluster-1 --initial-cluster 'infra1=http://127.0.0.1:PEER1,infra2=http://127.0.0.1:PEER2,infra3=http://127.0.0.1:PEER3' --initial-cluster-state new --enable-pprof --logger=zap --log-outputs=stderr
 `;
 
+/** @guarantee cli-exit-status */
 test(
   "etcd's Procfile starts three members, a stopping leader transfers leadership, and a member restarts with the state existing",
   { timeout: 120_000 },

@@ -115,6 +115,16 @@ const WRITES: ParamsOf<DashboardWrites> = {
 const ANN: DashboardGrant = { user: "ann", access: "write" };
 const READ_ONLY = { authorize: (): DashboardGrant => ({ user: "viewer", access: "read" }) };
 
+/**
+ * @guarantee dashboard
+ *
+ * The dashboard shows and allows only what its user may do.
+ *
+ * Its calls are authorized and audited as that user, other sites cannot make them, and stored data is never
+ * rendered as markup.
+ *
+ * Exceptions: without `authorize`, everyone who reaches a mounted dashboard can read all keys.
+ */
 test("no call reveals or changes what its user may not access", async (context) => {
   const { address, engine } = await startWithUsers(context);
   const url = `http://${address}/`;
@@ -200,6 +210,7 @@ async function assertRejectsOtherOrigins(url: string): Promise<void> {
   await call(url, "put", WRITES.put, { origin: new URL(url).origin });
 }
 
+/** @guarantee dashboard */
 test("other sites may link to the server's dashboard, but not call it, and its changes are audited", async (context) => {
   const to = path.join(temporaryDirectory(), "audit.log");
   const { address } = await startServed(context, { http: { allowedOrigins: ["http://other.example"] } }, { audit: { to } });
@@ -230,6 +241,7 @@ for (const [name, start] of Object.entries(APPLICATIONS)) {
   });
 }
 
+/** @guarantee dashboard */
 test("authorize fails closed, and can limit a user to roles", async (context) => {
   const logged: string[] = [];
   const engine = await openMemoryEngine(context, { log: ({ message }) => void logged.push(message) });

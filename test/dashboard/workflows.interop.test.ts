@@ -165,6 +165,7 @@ test("a directory is exported, deleted, reverted and imported, each after a prev
   assert.ok(exported.equals(await snapshot()));
 });
 
+/** @guarantee dashboard */
 test("locks, schedules and queues can be controlled, and their data is never markup", { skip }, async (context) => {
   const [dashboard, client] = await openServer(context);
   const markup = "<b>bold";
@@ -255,6 +256,7 @@ test("a job is found, followed, canceled, retried and removed, with the keyboard
   await dashboard.sees("No such job");
 });
 
+/** @guarantee dashboard */
 test(
   "groups, schedules and failures can be controlled, and hostile text does not break the layout",
   { skip },

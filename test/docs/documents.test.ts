@@ -1,40 +1,42 @@
-/** Tests that the documentation's code can be run, its links resolve, and every error code has a heading. */
+/** Tests that the documentation's code can be run, and that its indexes are complete. */
 import assert from "node:assert/strict";
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import type { ErrorCode } from "d-engine";
-import { MEMBER_SETTINGS } from "../../src/engine/settings/member-settings.ts";
-import { OPTION_NAMES } from "../../src/engine/options/resolve-options.ts";
-import { settingName, variableName } from "../../src/engine/settings/setting.ts";
+import { transformSync } from "esbuild";
 import { DOCUMENTS, USER_PAGES, extractBlocks } from "./documents.ts";
+import { linkTargets } from "./links.ts";
 import { ROOT, readText } from "../support/paths.ts";
 
 const blocks = DOCUMENTS.flatMap(extractBlocks);
 
-test("these tests run every TypeScript block of a guide", () => {
-  for (const guide of DOCUMENTS.filter((name) => name.startsWith("docs/guides/"))) {
-    const fences = readText(guide).match(/^\s*```(?:ts|typescript)\b/gm) ?? [];
-    const runnable = blocks.filter(({ document, isRunnable }) => document === guide && isRunnable);
-    assert.equal(fences.length, runnable.length, `${guide} has a TypeScript block that does not run`);
-  }
+/** How many blocks of each page are marked "no-run". The tutorials' tests run theirs, and the others need several machines. */
+const UNRUN_BLOCKS = {
+  "docs/cluster.md": 2,
+  "docs/production.md": 1,
+  "docs/replacing-redis.md": 1,
+  "docs/security.md": 1,
+  "docs/tutorial.md": 1,
+};
+
+test("these tests run every TypeScript block of the manual, with few exceptions", () => {
+  const unrun = USER_PAGES.flatMap((page) => {
+    const fences = readText(page).match(/^\s*```(?:ts|typescript)\b/gm) ?? [];
+    const count = fences.length - blocks.filter(({ document, isRunnable }) => document === page && isRunnable).length;
+    return count === 0 ? [] : [[page, count] as const];
+  });
+  assert.deepEqual(Object.fromEntries(unrun), UNRUN_BLOCKS);
 });
 
-/** Returns a page without its comments and its generated tables. */
-const visibleText = (page: string): string =>
-  readText(page).replaceAll(/<!-- \w+: written by [^]*?<!-- end of \w+ -->|<!--[^]*?-->/g, "");
-
-test("the README leads to the tutorial, and four pages lead from the one without Redis to a deployed pair", () => {
-  const nextOf = (page: string): string => {
-    const [, next] = /\*\*Next: \[[^\]]+\]\(([^)]+)\)\.\*\*\n$/.exec(readText(page)) ?? [];
-    assert.ok(next !== undefined, `${page} does not end with a link to the next page`);
-    return path.posix.join(path.posix.dirname(page), next);
-  };
-  assert.equal(nextOf("README.md"), "docs/tutorial.md");
-  const pages = ["docs/redis-tutorial.md"];
-  assert.ok(linkTargets("README.md").includes(pages[0]!));
-  while (pages.at(-1) !== "docs/guides/deploy.md") assert.ok(pages.push(nextOf(pages.at(-1)!)) <= 4, pages.join(", "));
+test("the README's first example runs as printed, with nothing hidden", () => {
+  const [, printed = ""] = /^```ts\n([^]*?)^```$/m.exec(readText("README.md"))!;
+  assert.equal(extractBlocks("README.md")[0]!.code.trim(), printed.trim());
+  // Readers paste it into an .mjs file.
+  assert.doesNotThrow(() => transformSync(printed, { loader: "js", format: "esm" }));
 });
+
+/** Returns a page without its comments. */
+const visibleText = (page: string): string => readText(page).replaceAll(/<!--[^]*?-->/g, "");
 
 test("the index of docs/ names every page, and that of examples/ every example", () => {
   const index = "docs/README.md";
@@ -51,7 +53,6 @@ test("the index of docs/ names every page, and that of examples/ every example",
     ),
     [],
   );
-  for (const target of linkTargets("examples/README.md")) assert.ok(existsSync(path.join(ROOT, target)), target);
 });
 
 /** What the site's column shows without scrolling, in a window that is 1,280 pixels wide. */
@@ -79,7 +80,7 @@ test("every example fits the site's column", () => {
 
 test("only the guide to testing shows assertions or a test cluster, which belong in a setup or check comment", () => {
   assert.deepEqual(
-    findExampleLines((line, page) => /\bassert\b|createTestCluster/.test(line) && page !== "docs/guides/testing.md"),
+    findExampleLines((line, page) => /\bassert\b|createTestCluster/.test(line) && page !== "docs/testing.md"),
     [],
   );
 });
@@ -100,92 +101,6 @@ test("every setup and check comment is next to a block, and so runs", () => {
         `${document}: ${hidden}`,
       );
   }
-});
-
-test("docs/configuration.md lists exactly the variables that Engine.open reads", () => {
-  const page = readText("docs/configuration.md");
-  const listed = page.match(/^\|.*/gm)!.flatMap((row) => row.match(/D_ENGINE_\w+/g) ?? []);
-  assert.deepEqual(new Set(listed), new Set(MEMBER_SETTINGS.map(({ name }) => variableName(name))));
-  for (const option of OPTION_NAMES) {
-    const hasVariable = listed.some((variable) => `${variable}_`.startsWith(`${variableName(settingName(option))}_`));
-    assert.equal(
-      page.split("## Options without a variable")[1]!.split("\n## ")[0]!.includes(`\`${option}\``),
-      !hasVariable,
-      option,
-    );
-  }
-});
-
-test("docs/errors.md has exactly one heading per error code", () => {
-  // The compiler checks that this list is exhaustive.
-  const codes: Readonly<Record<ErrorCode, true>> = {
-    INVALID_ARGUMENT: true,
-    UNAVAILABLE: true,
-    TIMEOUT: true,
-    ABORTED: true,
-    CLOSED: true,
-    OVERLOADED: true,
-    NO_SPACE: true,
-    DISK_FAILED: true,
-    CORRUPT: true,
-    COMPACTED: true,
-    FUTURE_REVISION: true,
-    NOT_FOUND: true,
-    ALREADY_EXISTS: true,
-    REJECTED: true,
-    LOST: true,
-    UNAUTHENTICATED: true,
-    PERMISSION_DENIED: true,
-    IN_USE: true,
-    INCOMPATIBLE: true,
-    UNSUPPORTED: true,
-    INVALID_VALUE: true,
-    INTERNAL: true,
-  };
-  const text = readText("docs/errors.md");
-  const headings = [...text.matchAll(/^## (.+)$/gm)].map((match) => match[1] ?? "");
-  assert.deepEqual(headings.toSorted(), Object.keys(codes).toSorted());
-  for (const section of text.split(/^## /m).slice(1)) {
-    assert.match(section, /^`details: /m, section.slice(0, 30));
-    assert.match(section, /mayHaveApplied/, section.slice(0, 30));
-    assert.match(section, /\*What to do:\*/, section.slice(0, 30));
-  }
-});
-
-/** Returns the files that a document links to, relative to the repository. */
-function linkTargets(document: string): readonly string[] {
-  return [...readText(document).matchAll(/\]\(([^)#\s]+)(?:#[^)]*)?\)/g)]
-    .map(([, target = ""]) => target)
-    .filter((target) => !/^[a-z]+:/.test(target))
-    .map((target) => path.posix.join(path.posix.dirname(document), target));
-}
-
-test("links between documents resolve", () => {
-  const broken = DOCUMENTS.flatMap((document) =>
-    linkTargets(document).flatMap((target) => (existsSync(path.join(ROOT, target)) ? [] : [`${document}: ${target}`])),
-  );
-  assert.deepEqual(broken, []);
-});
-
-test("links to headings resolve", () => {
-  const texts = new Map(DOCUMENTS.map((document) => [document, readText(document)]));
-  const toAnchor = (heading: string): string =>
-    heading
-      .toLowerCase()
-      .replaceAll(/[^\w -]/g, "")
-      .replaceAll(" ", "-");
-  const anchors = new Set(
-    [...texts].flatMap(([document, text]) =>
-      [...text.matchAll(/^#+ (.*)/gm)].map(([, heading = ""]) => `${document}#${toAnchor(heading)}`),
-    ),
-  );
-  const broken = [...texts].flatMap(([document, text]) =>
-    [...text.matchAll(/\]\(([\w./-]*)#([^)]+)\)/g)]
-      .map(([, file = "", anchor]) => `${file === "" ? document : path.posix.join(path.posix.dirname(document), file)}#${anchor}`)
-      .filter((target) => !anchors.has(target))
-      .map((target) => `${document}: ${target}`),
-  );
-  assert.deepEqual(broken, []);
 });
 
 test("the documents in the package link only to files in the package", () => {

@@ -10,21 +10,31 @@ import { ROOT, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { IS_WINE } from "../support/platform.ts";
 
-export const DOCUMENTS: readonly string[] = [
-  ...readdirSync(ROOT),
-  "bench/README.md",
-  "bench/goals.md",
-  ...["", "discovery/", "features/", "member/", "node/membership/", "storage/"].map((directory) => `src/${directory}README.md`),
-  ...readdirSync(path.join(ROOT, "docs"), { recursive: true, encoding: "utf8" }).map(
-    (name) => `docs/${name.replaceAll(path.sep, "/")}`,
-  ),
-].filter((name) => name.endsWith(".md"));
+/** Lists the files under a directory of the repository, except for installed packages. */
+export function listFiles(directory: string): readonly string[] {
+  return readdirSync(path.join(ROOT, directory), { withFileTypes: true }).flatMap((entry) => {
+    const file = `${directory}/${entry.name}`;
+    return entry.isFile() ? [file] : entry.isDirectory() && !/^(?:node_modules|target)$/.test(entry.name) ? listFiles(file) : [];
+  });
+}
 
-/** What is written by hand for users, as opposed to generated pages and those for contributors. */
-export const USER_PAGES: readonly string[] = DOCUMENTS.filter(
-  (name) =>
-    !/^(?:ARCHITECTURE|CONTRIBUTING|docs\/(?:cli|design|evidence|formats|guarantee-tests)|(?:bench|src)\/.*)\.md$/.test(name),
+/** The documents whose TypeScript blocks are programs. */
+export const DOCUMENTS: readonly string[] = [...readdirSync(ROOT), ...["bench", "docs", "src"].flatMap(listFiles)].filter(
+  // src/core/raft/raft.loop.test.ts runs the block of that directory.
+  (name) => name.endsWith(".md") && name !== "src/core/raft/README.md",
 );
+
+/** What is written for users, as opposed to the pages for contributors and the CLI's help. */
+export const USER_PAGES: readonly string[] = DOCUMENTS.filter(
+  (name) => !/^(?:ARCHITECTURE|CONTRIBUTING|docs\/(?:reference\/cli|design|formats)|(?:bench|src)\/.*)\.md$/.test(name),
+);
+
+/** Returns the text under a heading, up to the next heading of the same or a higher level. */
+export function readSection(document: string, heading: string): string {
+  const [, level, text] = new RegExp(`^(#+) ${RegExp.escape(heading)}\n([^]*)`, "m").exec(readText(document)) ?? [];
+  assert.ok(level !== undefined && text !== undefined, `${document} has no section "${heading}"`);
+  return text.split(new RegExp(`^#{2,${level.length}} `, "m"))[0]!;
+}
 
 export interface Block {
   readonly document: string;
@@ -147,14 +157,15 @@ export async function runBlocks(
   cwd: string = createApplication(),
 ): Promise<void> {
   const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
-  const steps = blocks.map(({ line, code }) => {
-    const directory = path.join(cwd, `line-${line}`);
+  const steps = blocks.map(({ document, line, code }) => {
+    const name = `${path.basename(document, ".md")}-${line}`;
+    const directory = path.join(cwd, name);
     mkdirSync(directory);
     const compiled = transformSync(code, { loader: "ts", format: "esm", target: "node26", tsconfigRaw });
     writeFileSync(path.join(directory, "block.js"), compiled.code);
     // This makes it a project of its own, with its own default store.
     writeFileSync(path.join(directory, "pnpm-workspace.yaml"), "");
-    return `process.chdir((process.argv[1] = ${JSON.stringify(directory)})); await import("./line-${line}/block.js");\n`;
+    return `process.chdir((process.argv[1] = ${JSON.stringify(directory)})); await import("./${name}/block.js");\n`;
   });
   writeFileSync(path.join(cwd, "main.js"), steps.join(""));
   const program = new CliProcess(context, ["main.js"], { command: [process.execPath], cwd, environment });
@@ -162,11 +173,7 @@ export async function runBlocks(
   assert.doesNotMatch(program.stderr, /DEngineWarning/, "background work failed");
 }
 
-/** Their code imports Keyv, which only the interop tier installs. */
-export const PAGES_WITH_KEYV: readonly string[] = [
-  "docs/guides/keyv.md",
-  "docs/guides/replacing-redis.md",
-  "docs/guides/web-and-worker.md",
-];
-/** Its code needs a Redis server, so test/bullmq/import.interop.test.ts runs it. */
-export const PAGE_WITH_REDIS = "docs/guides/importing-jobs.md";
+/** Only the interop tier installs Keyv, so replacing-redis.interop.test.ts compiles and runs these blocks. */
+export const needsKeyv = ({ code }: Block): boolean => /from "(?:keyv|@nestjs\/(?:bullmq|cache-manager))"/.test(code);
+/** test/bullmq/import.interop.test.ts runs these blocks, because it has a Redis server. */
+export const needsRedis = ({ code }: Block): boolean => code.includes("importFromRedis(");

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EngineError, fromWire, invalidArgument, noSpaceError, toWire } from "../../src/errors.ts";
 
+/** @guarantee fast-failure */
 test("an error is retryable only if waiting can help and a retry cannot apply twice", () => {
   const timeoutDetails = { timeoutMs: 1, waitedFor: "quorum" } as const;
   const cases: readonly (readonly [EngineError, boolean])[] = [

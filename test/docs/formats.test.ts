@@ -171,6 +171,7 @@ test("a configuration is decoded", () => {
   assert.deepEqual(decodeConfiguration(example("configuration")), configuration);
 });
 
+/** @guarantee corruption-detection */
 test("log groups are decoded, and are valid only at their own position", () => {
   const head = example("segment head");
   const position = { segment: 2, nonce: 0x0badcafe, offset: 0 };

@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** The guides to Express, Fastify and NestJS as they are written, on PostgreSQL. nextjs.interop.test.ts has the fourth. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -31,7 +32,7 @@ test(
   "the guide to Express finishes a request and a job, ends its pool and seals, beside signal-exit",
   OPTIONS,
   async (context) => {
-    const application = writeGuide("express", (code) => `${code} library("signal-exit").onExit(() => console.log("exit hook"));`);
+    const application = writeGuide("Express", (code) => `${code} library("signal-exit").onExit(() => console.log("exit hook"));`);
     assert.match((await assertStopsAndResumes(context, application)).stdout, /sent ann\npool ended true\nexit hook/);
   },
 );
@@ -40,24 +41,25 @@ test(
   "with close-with-grace, the guide to Express finishes a request and a job, ends its pool and seals",
   OPTIONS,
   async (context) => {
-    const [, handler] = /^```js\n([^]*?)^```$/m.exec(readText("docs/guides/express.md"))!;
+    const [, handler] = /^```js\n([^]*?)^```$/m.exec(readText("docs/frameworks.md"))!;
     const setup = `const closeWithGrace = (close) => library("close-with-grace")({ delay: 60_000 }, close);`;
-    const application = writeGuide("express", (code) => code.replaceAll(/^engine\.onShutdown.*/gm, "") + setup + handler);
+    const application = writeGuide("Express", (code) => code.replaceAll(/^engine\.onShutdown.*/gm, "") + setup + handler);
     assert.match((await assertStopsAndResumes(context, application)).stdout, /sent ann\n[^]*pool ended true/);
   },
 );
 
 test("the guide to Fastify finishes a request and a job, and seals", OPTIONS, async (context) => {
-  await assertStopsAndResumes(context, writeGuide("fastify"));
+  await assertStopsAndResumes(context, writeGuide("Fastify"));
 });
 
+/** @guarantee host-isolation */
 test("beside close-with-grace, both its function and the seal finish", OPTIONS, async (context) => {
   const handler = `library("close-with-grace")(async () => {
     await app.close();
     await new Promise((resolve) => setTimeout(resolve, 300));
     console.log("flushed");
   });`;
-  const application = writeGuide("fastify", (code) => handler + code);
+  const application = writeGuide("Fastify", (code) => handler + code);
   assert.match((await assertStopsAndResumes(context, application)).stdout, /flushed/);
 });
 
@@ -66,7 +68,7 @@ test("the guide to NestJS finishes a request, a job and its shutdown hooks, and 
     await new Promise((resolve) => setTimeout(resolve, 300));
     console.log("flushed", await app.get("d-engine:client").increment("stops"));
   };`;
-  const application = writeGuide("nestjs", (code) => code.replace("const app =", `${hook} $&`));
+  const application = writeGuide("NestJS", (code) => code.replace("const app =", `${hook} $&`));
   assert.match((await assertStopsAndResumes(context, { ...application, status: "SIGTERM" })).stdout, /flushed 1/);
 });
 
@@ -79,7 +81,7 @@ test("the guide to NestJS seals if a provider throws, also while the engine is s
       throw new Error("a setting is missing");
     },
   }`;
-  const application = writeGuide("nestjs", (code) => code.replace("providers: [", `$& ${provider},`));
+  const application = writeGuide("NestJS", (code) => code.replace("providers: [", `$& ${provider},`));
   const { program: late } = await startOnEmptyDisk(context, application);
   assert.equal(await late.exited, 1);
   assert.deepEqual(await readGenerations(application.url), ["1_claim", "1_seal"], late.stderr);

@@ -11,7 +11,7 @@ import pg from "pg";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
-import { readText } from "../support/paths.ts";
+import { readSection } from "./documents.ts";
 
 /** Defines the names that the guides leave to the reader. A job runs until the file "proceed" exists. */
 export const GUIDE_PRELUDE = `
@@ -24,10 +24,10 @@ async function sendInvitation(to) {
 }
 `;
 
-/** Returns the examples of a guide as JavaScript, without what the page hides. */
-export function readExamples(guide: string): readonly string[] {
+/** Returns the examples for a framework as JavaScript, without what the page hides. */
+export function readExamples(framework: string): readonly string[] {
   const tsconfigRaw = { compilerOptions: { experimentalDecorators: true } };
-  const blocks = [...readText(`docs/guides/${guide}.md`).matchAll(/^```ts\n([^]*?)^```$/gm)];
+  const blocks = [...readSection("docs/frameworks.md", framework).matchAll(/^```ts\n([^]*?)^```$/gm)];
   return blocks.map(([, code]) => transformSync(code!, { loader: "ts", tsconfigRaw }).code);
 }
 

@@ -1,5 +1,5 @@
 /**
- * Follows docs/guides/grpc.md in Go and in Python. The peers go-recipes and py-recipes stand in for its commands that
+ * Follows docs/server.md#grpc in Go and in Python. The peers go-recipes and py-recipes stand in for its commands that
  * download something.
  */
 import assert from "node:assert/strict";
@@ -18,7 +18,7 @@ const options = {
   timeout: 240_000,
 };
 
-const SECTIONS = readText("docs/guides/grpc.md").split(/^## /m);
+const SECTIONS = readText("docs/server.md").split(/^###? /m);
 const DOWNLOADS = /^(?:go (?:mod|get|install)|pip install) /;
 
 /** Saves the files and runs the commands of one language's section, and compares their output. */

@@ -4,8 +4,7 @@ import { test } from "node:test";
 import { findTaggedTests, listTests } from "../../scripts/reference/guarantee-tests.ts";
 
 const PAGE = "# Guarantees\n\n## Writes\n\n<!-- guarantees durable atomic -->\n\n## Stability\n";
-/** Split, so that this file has no tags of its own. */
-const tag = (text: string): string => `/** ${"@"}guarantee ${text} */\n`;
+const tag = (text: string): string => `/** @guarantee ${text} */\n`;
 const list = (source: string): string => listTests(PAGE, findTaggedTests("a.test.ts", source));
 
 test("a tagged test is listed under each of its guarantees, and its fine print under the first", () => {

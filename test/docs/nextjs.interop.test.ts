@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** The guide to Next.js as it is written, under `next start`, on PostgreSQL. */
 import assert from "node:assert/strict";
 import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -48,7 +49,7 @@ test("the guide to Next.js finishes a request and a job, and seals", { skip, tim
   installPackage("pg");
   installPackage("bullmq");
   installPackage("ioredis");
-  const [route, instrumentation, queues] = readExamples("nextjs");
+  const [route, instrumentation, queues] = readExamples("Next.js");
   mkdirSync(path.join(cwd, "app/invitations"), { recursive: true });
   writeFileSync(path.join(cwd, "package.json"), JSON.stringify({ type: "module" }));
   writeFileSync(path.join(cwd, "app/invitations/route.js"), route!);

@@ -15,7 +15,7 @@ import { until } from "../../src/host/test/until.ts";
 import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const page = ["production", "operations/tls", "operations/snapshots"]
+const page = ["production", "security", "backups"]
   .map((name) => readText(`docs/${name}.md`))
   .join("")
   // Blocks in numbered steps are indented.
@@ -24,7 +24,7 @@ const skip = process.platform === "linux" ? false : "only Linux routes 127.0.0.2
 
 /** Returns the first code block in the given language under a heading. */
 function codeBlock(heading: string, language: string): string {
-  const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? "";
+  const section = page.split(/^##+ /m).find((text) => text.startsWith(`${heading}\n`)) ?? "";
   const block = new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "m").exec(section)?.[1];
   assert.ok(block !== undefined, `${heading} has a ${language} block`);
   return block;
@@ -141,7 +141,7 @@ test(
     await machines.run(`put colour red ${client}`);
     await stop(members);
 
-    const [, restore = ""] = /^d-engine (snapshot restore .*)$/m.exec(page.replaceAll(/\\\n +/g, "")) ?? [];
+    const [, restore = ""] = /^d-engine (snapshot restore backup\.db .*)$/m.exec(page.replaceAll(/\\\n +/g, "")) ?? [];
     for (const member of numbers) {
       const data = machines.localize("/var/lib/d-engine/member", member);
       renameSync(data, `${data}-aside`);

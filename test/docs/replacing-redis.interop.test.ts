@@ -2,7 +2,7 @@
 import { cpSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { assertCompiles, createApplication, extractBlocks, PAGES_WITH_KEYV, runBlocks } from "./documents.ts";
+import { assertCompiles, createApplication, DOCUMENTS, extractBlocks, needsKeyv, runBlocks } from "./documents.ts";
 
 const { BULLMQ_LIBRARIES, KEYV_LIBRARIES } = process.env;
 const skip = (BULLMQ_LIBRARIES === undefined || KEYV_LIBRARIES === undefined) && "run scripts/install-peers.sh bullmq keyv";
@@ -18,7 +18,7 @@ test("the code of the guides that use Keyv compiles and runs", { skip, timeout: 
   copyPackages(BULLMQ_LIBRARIES!, application, ["@nestjs/bullmq", "@nestjs/bull-shared", "tslib"]);
   copyPackages(KEYV_LIBRARIES!, application, ["@nestjs/cache-manager", "cache-manager", "keyv"]);
   copyPackages(KEYV_LIBRARIES!, application, ["@cacheable/utils", "@keyv/serialize", "hashery", "hookified"]);
-  const blocks = PAGES_WITH_KEYV.flatMap(extractBlocks);
+  const blocks = DOCUMENTS.flatMap(extractBlocks).filter(needsKeyv);
   assertCompiles(blocks, application);
   await runBlocks(context, blocks, {}, application);
 });

@@ -13,29 +13,29 @@ const skip = executablePath === "" && "Chromium is not installed";
 
 /** What a user types, the page that must be among the first three results, and the answer on it. */
 const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
-  ["How do I run a cron task on one replica?", "/guides/tasks/", /\.schedule\(/],
-  ["How much memory do I need?", "/operations/capacity/", /four times the quota/],
-  ["How do I add a node?", "/operations/membership/", /join: \[/],
-  ["What if quorum is lost?", "/operations/recovery/", /--from-survivor/],
+  ["How do I run a cron task on one replica?", "/leadership/", /\.schedule\(/],
+  ["How much memory do I need?", "/capacity/", /four times the quota/],
+  ["How do I add a node?", "/cluster/", /join: \[/],
+  ["What if quorum is lost?", "/troubleshooting/", /--from-survivor/],
   ["Should I use Redis or Postgres?", "/comparison/", /When to use something else/],
-  ["What is a fencing token?", "/concepts/leases/", /higher than all earlier ones/],
+  ["What is a fencing token?", "/concepts/", /higher than all earlier ones/],
   ["How do I deploy on Kubernetes?", "/production/", /kubectl apply/],
-  ["Does it work on Windows?", "/platforms/", /Not tested/],
-  ["I accidentally deleted keys", "/guides/undo/", /revert/],
-  ["backup to S3", "/guides/backups/", /s3:\/\//],
-  ["What is the maximum value size?", "/operations/capacity/", /1\.5 MiB/],
+  ["Does it work on Windows?", "/production/", /Not tested/],
+  ["I accidentally deleted keys", "/backups/", /revert/],
+  ["backup to S3", "/backups/", /s3:\/\//],
+  ["What is the maximum value size?", "/capacity/", /1\.5 MiB/],
   ["electionTimeoutMs default", "/reference/openoptions/", /Defaults to 1,000/],
-  ["Can I run only two replicas?", "/guides/discovery/", /Two replicas and the store survive the loss of any one/],
-  ["database space exceeded", "/operations/recovery/", /max.?data.?bytes/i],
+  ["Can I run only two replicas?", "/discovery/", /Two replicas and the store survive the loss of any one/],
+  ["database space exceeded", "/troubleshooting/", /max.?data.?bytes/i],
   ["Which ports to open in the firewall?", "/production/", /other members only/],
-  ["Is data encrypted at rest?", "/operations/tls/", /encrypted volume/],
-  ["lock holder crashes", "/guides/locks/", /10 seconds by default/],
-  ["replace dead node", "/operations/membership/", /ifWiped: "replace"/],
+  ["Is data encrypted at rest?", "/security/", /encrypted volume/],
+  ["lock holder crashes", "/locks/", /10 seconds by default/],
+  ["replace dead node", "/cluster/", /ifWiped: "replace"/],
   ["retry failed job with backoff", "/reference/jobpolicy/", /maxAttempts[^]*backoff/],
-  ["rate limit express", "/guides/express/", /keyGenerator/],
+  ["rate limit express", "/frameworks/", /keyGenerator/],
   // The pages that answer these two lack some of the words.
-  ["run a cron task only once across replicas", "/guides/tasks/", /\.schedule\(/],
-  ["migrate existing etcd cluster without downtime", "/migration/", /short downtime/],
+  ["run a cron task only once across replicas", "/leadership/", /\.schedule\(/],
+  ["migrate existing etcd cluster without downtime", "/etcd/", /short downtime/],
 ];
 
 async function checkFiles(context: TestContext): Promise<void> {
@@ -131,7 +131,7 @@ test("the documentation site", { timeout: 1_100_000 }, async (context) => {
 
     await inner.test("copying a terminal transcript omits its prompt and output", async () => {
       await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
-      await page.goto("/redis-tutorial/");
+      await page.goto("/replacing-redis/");
       await page.locator("figure", { hasText: "$ node --env-file=.env server.mjs" }).getByRole("button").click();
       await page.getByText("Copied!").waitFor();
       assert.equal(await page.evaluate("navigator.clipboard.readText()"), "node --env-file=.env server.mjs");
@@ -144,7 +144,7 @@ test("the documentation site", { timeout: 1_100_000 }, async (context) => {
 
     await inner.test("pages fit a phone's screen, and its menu works", async () => {
       await page.setViewportSize({ width: 375, height: 700 });
-      for (const url of ["/", "/playground/", "/comparison/", "/concepts/replication/", "/reference/client/", "/cli/"]) {
+      for (const url of ["/", "/playground/", "/comparison/", "/concepts/", "/reference/client/", "/reference/cli/"]) {
         await page.goto(url);
         assert.equal(await page.evaluate("document.documentElement.scrollWidth"), 375, url);
       }

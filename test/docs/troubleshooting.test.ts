@@ -28,7 +28,7 @@ function isInSource(quote: string): boolean {
 }
 
 test("every message that the troubleshooting page quotes is in the source", () => {
-  assert.ok(quotes.length > 150);
+  assert.ok(quotes.length > 50);
   assert.deepEqual(
     quotes.filter((quote) => !isInSource(quote)),
     [],

@@ -9,9 +9,11 @@ import { until } from "../../src/host/test/until.ts";
 import { readText } from "../support/paths.ts";
 
 /** The pages in the order in which a new user follows them. */
-const TEXT: string = ["README.md", "docs/tutorial.md", "docs/redis-tutorial.md", "docs/server.md"]
-  .map((page) => readText(page))
-  .join("");
+const TEXT: string = [
+  ...["README.md", "docs/tutorial.md", "docs/replacing-redis.md"].map((page) => readText(page)),
+  // The later sections of this page do not continue the session.
+  readText("docs/server.md").split("\n## Serve an embedded engine")[0],
+].join("");
 
 export interface ShellCommand {
   readonly command: string;

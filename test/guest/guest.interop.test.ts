@@ -1,4 +1,5 @@
-/** The package leaves a process as it found it, except for what docs/guides/your-process.md lists. */
+/** @guarantee host-isolation */
+/** The package leaves a process as it found it, except for what docs/lifecycle.md#what-d-engine-adds-to-your-process lists. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";

@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /** Runs a release of examples/two-replicas whose bugs kill both replicas, under an imitation of a hosting platform. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /** Deploys examples/two-replicas repeatedly, with bad releases and rollbacks, under an imitation of each hosting platform. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

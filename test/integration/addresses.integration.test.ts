@@ -40,6 +40,7 @@ async function startOn(
   return node;
 }
 
+/** @guarantee availability */
 test(
   "a member that returns with a new IP under the same name is found in about a second",
   { skip, timeout: 120_000 },

@@ -177,6 +177,7 @@ test("a runtime without node:sqlite says so", TIMEOUT, async () => {
   assert.match(output, /^INVALID_ARGUMENT .*disabled in this runtime\nINCOMPATIBLE .*disabled in this runtime\n/);
 });
 
+/** @guarantee corruption-detection */
 test("a value that has changed in a SQLite file is CORRUPT, although SQLite does not notice", TIMEOUT, async () => {
   const dataDir = await createDirectory("sqlite");
   const file = path.join(
@@ -356,7 +357,7 @@ test("a bundled application uses SQLite and a module", TIMEOUT, async () => {
 
 test("the guide's adapter runs, and passes the suite's crash test", TIMEOUT, () => {
   const directory = temporaryDirectory();
-  const blocks = readText("docs/guides/storage.md").matchAll(/^```js\n\/\/ (\S+)\n([^]*?)^```/gm);
+  const blocks = readText("docs/storage.md").matchAll(/^```js\n\/\/ (\S+)\n([^]*?)^```/gm);
   write(directory, { ...Object.fromEntries([...blocks].map(([, name, code]) => [name!, code!])), "node_modules/.keep": "" });
   symlinkSync(ROOT, path.join(directory, "node_modules/d-engine"), "junction");
   assert.match(runNode(directory, "main.mjs"), /^compressed-sqlite$/m);

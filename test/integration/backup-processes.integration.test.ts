@@ -79,6 +79,7 @@ async function startCluster(context: TestContext, count: number) {
   return { members, put, backedUp, findUploader, verify, verifyArgs };
 }
 
+/** @guarantee continuous-backup */
 test("every member shows the backup, and another takes over when the uploader is killed", { timeout }, async (context) => {
   const { members, put, findUploader, verify, verifyArgs } = await startCluster(context, 3);
   const uploader = await findUploader("first");
@@ -138,6 +139,7 @@ test("a backup thread that crashes is replaced, also with authentication enabled
 });
 
 for (const fault of ["slow", "full", "unreachable"] as const) {
+  /** @guarantee continuous-backup */
   test(`a bucket that is ${fault} neither blocks writes nor fills the disk`, { timeout }, async (context) => {
     const { members, put, backedUp, findUploader, verify } = await startCluster(context, 1);
     const { s3, dataDir, url, status, program } = await findUploader("first");

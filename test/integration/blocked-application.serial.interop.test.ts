@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /** Replicas whose application never returns to its event loop, with their store in PostgreSQL. */
 import assert from "node:assert/strict";
 import { cpSync } from "node:fs";

@@ -20,6 +20,28 @@ const formatResult = (name: string, { writes, failed, p50Ms, p99Ms, maxMs, error
   `${name}: ${writes} writes, p50 ${p50Ms.toFixed(1)} ms, p99 ${p99Ms.toFixed(1)} ms, ` +
   `longest ${maxMs.toFixed(0)} ms, ${failed} failed ${errors.join("; ")}`;
 
+/**
+ * @guarantee host-isolation
+ *
+ * The engine does not interfere with the host application.
+ *
+ * Without `handleSignals`, the engine installs no signal handlers. It ends the process only in the listed cases
+ * (docs/lifecycle.md#when-d-engine-ends-the-process). It prints nothing, except warnings about
+ * background work, such as a failure or an ambiguous cron expression, if it has no `log`, and when a voter exits
+ * without having left or sealed. It causes no unhandled rejections and opens only the ports that you configure.
+ * It does not use libuv's thread pool, so an application that blocks its main thread or saturates that pool does
+ * not cost the node its leadership.
+ *
+ * If the disk fails, is corrupt, or is too full for essential writes, the node stops and reports the cause, and
+ * the engine opens another (docs/lifecycle.md#when-the-member-fails) if that can help. The application
+ * and any other nodes in the same process keep running. `close()` settles within `closeTimeoutMs`, regardless of
+ * what is in flight. If neither the application nor its platform sets that, a `graceMs` above the default
+ * extends it. Only one engine can have a directory open at a time.
+ *
+ * Running out of file descriptors (EMFILE) does not immediately stop the member. Disk I/O waits up to a minute
+ * for a descriptor and resumes when one is available. On Linux, a server refuses new connections before they can
+ * exhaust the process's descriptors.
+ */
 test(
   "no election or failed call while the leader's application blocks its main thread for 10 s, then hashes passwords for 30 s",
   { timeout: 120_000 },
@@ -54,6 +76,7 @@ test(
   },
 );
 
+/** @guarantee host-isolation */
 test("a node works while the pool's only thread is permanently blocked", { timeout: 60_000 }, async (t) => {
   await withCluster({ nodes: 3, env: { UV_THREADPOOL_SIZE: "1" } }, async (cluster) => {
     for (const node of cluster.nodes) await node.request({ kind: "blockPool", threads: 4 });
@@ -74,6 +97,7 @@ test("a node works while the pool's only thread is permanently blocked", { timeo
   });
 });
 
+/** @guarantee watches */
 test(
   "memory stays bounded and no event is lost while the main thread is blocked for 10 s at 100,000 events per second",
   { timeout: 120_000 },

@@ -24,6 +24,7 @@ async function start(context: TestContext, options: EngineOptions): Promise<Repl
   return replica;
 }
 
+/** @guarantee caches */
 test("a pair's cache survives a rolling deployment onto empty disks, and a kill of the leader", OPTIONS, async (context) => {
   const s3 = await startMemoryS3();
   context.after(() => s3.close());

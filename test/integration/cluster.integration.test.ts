@@ -9,6 +9,29 @@ import { checkFailoverTimes, measureFailover } from "../support/failover-times.t
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
+/**
+ * @guarantee linearizability lease-reads
+ *
+ * Writes and linearizable reads are linearizable.
+ *
+ * Every write takes effect atomically at some point between its invocation and its response, as does every read
+ * with `consistency: "linearizable"` (the default). This holds regardless of which member serves the call and
+ * how often the leader changes. Every response carries a revision, and revisions are ordered consistently with
+ * these points. A range or `getMany` reads at a single revision.
+ *
+ * With two or three voters, a follower's read takes one round trip, and its write one round trip and one sync.
+ * Neither relies on a clock. A read may wait for a follower's write that is in flight.
+ *
+ * A transaction evaluates its comparisons, reads and writes atomically. Its writes share one revision, and a
+ * partial transaction is never visible.
+ *
+ * Exceptions: pages of a range that are fetched by separate calls may come from different revisions. Use
+ * `scan()`, which reads a single revision, or the `revision` option.
+ *
+ * There is also one rare exception in a single-member cluster. If the member's thread runs out of memory and
+ * another process then opens the directory and writes to it, `get()` can return a stale value from shared memory
+ * until your thread returns to its event loop and learns that the member has exited.
+ */
 test(
   "another node takes over while the leader is stopped, and the old leader serves no stale data when it resumes",
   { timeout: 120_000 },
@@ -45,6 +68,7 @@ test(
   },
 );
 
+/** @guarantee durable-writes */
 test(
   "no acknowledged write is lost when all three nodes are killed simultaneously under load",
   { timeout: 180_000 },

@@ -75,6 +75,7 @@ test("a restore keeps leases and users, and a write whose lease has run out sinc
   assert.ok(restorable >= start && restorable < start + 1_000, `${restorable} is near ${start}`);
 });
 
+/** @guarantee continuous-backup */
 test("backups continue on a new timeline after a restore or a disk rollback, and no two restores share a revision", async (context) => {
   const { at, open, restore } = createFixture(context);
   await (await open("old")).close();
@@ -98,6 +99,7 @@ test("backups continue on a new timeline after a restore or a disk rollback, and
   assert.ok(restores.every(({ revision }) => n1.revision >= revision + 1e9));
 });
 
+/** @guarantee continuous-backup */
 test("a wrong key, a missing object, an unreadable bucket or a used directory fails the restore and writes nothing", async (context) => {
   const { at, from, open, restore, objects } = createFixture(context);
   await assert.rejects(restore("new"), { code: "NOT_FOUND" });
@@ -172,7 +174,7 @@ test("the commands in the guide run", async (context) => {
   const engine = await open("old");
   await putEach(engine, "a");
   await engine.close();
-  const guide = readText("docs/guides/backups.md");
+  const guide = readText("docs/backups.md");
   const commands = [...guide.matchAll(/`d-engine ([^`]* URL[^`]*)`/g)].map((match) => match[1]!);
   assert.ok(commands.length >= 5);
   for (const [i, command] of commands.entries()) {

@@ -1,3 +1,4 @@
+/** @guarantee shared-directories */
 /** Where an engine without `dataDir` writes. test/interop/file-watchers.serial.interop.test.ts runs the tools that care. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";

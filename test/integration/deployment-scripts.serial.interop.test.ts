@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** Scripts that import an application's engine with the variables of its deployment. They must end within their probation. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";

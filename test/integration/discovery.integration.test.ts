@@ -48,6 +48,7 @@ async function createDeployment(context: TestContext) {
   return { root, url, ports, logs, open };
 }
 
+/** @guarantee discovery */
 test("replicas form one cluster, and continue its revisions and history after scaling to zero", async (context) => {
   const { root, url, ports, open } = await createDeployment(context);
   const [a, b] = await Promise.all([open(0), open(1)]);
@@ -95,6 +96,37 @@ test("members that all return at new addresses, or at each other's, elect a lead
   }
 });
 
+/**
+ * @guarantee copied-disks
+ *
+ * A copy of a data directory does not run beside the original.
+ *
+ * A copy is detected in any of these cases:
+ *
+ * - The original is running at the address that the copy has recorded, accepts a connection within two heartbeat
+ *   intervals (half of one if there are other voters), and responds within two election timeouts.
+ * - The copy dials a peer that is connected to the original at another address. A member without discovery may
+ *   have opened by then, and fails.
+ * - With a ledger, the original has restarted since, or another copy has started.
+ * - With a ledger, the last heartbeat shows a committed entry on the original's disk that the copy lacks.
+ *   Heartbeats are ten seconds apart, and follow each membership change at once. A copy that lacks the last
+ *   recorded change never campaigns.
+ *
+ * With discovery, it waits for evidence of a leader, moves its files to `abandoned-MEMBER/`, and joins as a new
+ * member. Otherwise it fails with INCOMPATIBLE.
+ *
+ * Exceptions:
+ *
+ * - Any other copy is taken for a restart. If it lacks entries or votes, the member has lost them.
+ * - With a ledger, the original stops within 15 seconds of being able to read the bucket. A sole voter serves
+ *   beside its copy until then. So can a pair's voter, after 15 seconds, or at once if the original's address
+ *   refuses the copy or is the copy's own. Without a ledger, a sole voter serves beside its copy indefinitely.
+ * - A clone of a running virtual machine, with its memory, continues the same run. So does a member that starts
+ *   on a full disk. If both lead, and can write to the bucket, one stops within a minute.
+ * - A copy of a member without a peer listener is never detected.
+ * - If both of a pair stop, and one returns at a new address while its former one is silent, it waits 15 seconds
+ *   before it continues alone.
+ */
 test("a copy of a running member is rejected, or with discovery joins as a new one and keeps its files readable", async (context) => {
   const { root, ports, open } = await createDeployment(context);
   const copy = (from: string, to: string): void =>

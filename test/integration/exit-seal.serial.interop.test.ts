@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** Processes that exit without close(). They have three seconds, so these tests depend on real time. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -39,6 +40,7 @@ for (const [when, options] of [
     }
   });
 
+/** @guarantee host-isolation */
 test("a replica that exits unsealed says what the next start needs, and resumes from its disk", async (context) => {
   const s3 = await startS3(context);
   const variables = await replicaVariables(s3.url);

@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** Exits in other roles, setups and moments. They have three seconds, so these tests depend on real time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -1,3 +1,4 @@
+/** @guarantee disaster-recovery */
 /** The way out of a bug in the state machine, for which a copy of the package fails an assertion on one command. */
 import assert from "node:assert/strict";
 import { cpSync } from "node:fs";

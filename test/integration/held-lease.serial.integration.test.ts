@@ -21,6 +21,7 @@ const keyExists = async (node: TestNode, key: string): Promise<boolean> => {
   return values?.[0]?.value !== undefined;
 };
 
+/** @guarantee expiry */
 test(
   "a lease survives its holder's main thread blocking for longer than the TTL, unless the holder sets a lower limit",
   { timeout: 60_000 },
@@ -64,6 +65,7 @@ const clockJumpScript = (file: string): string => `
   };
 `;
 
+/** @guarantee expiry */
 test(
   "a lease survives its holder's wall clock jumping an hour ahead",
   {
@@ -88,7 +90,9 @@ test(
 );
 
 for (const [nodes, name] of [
+  /** @guarantee expiry */
   [1, "a lease that nobody renews ends in time although a single member is killed again and again"],
+  /** @guarantee expiry */
   [3, "a lease that nobody renews ends in time although three members of one machine are killed again and again"],
 ] as const) {
   test(name, { timeout: 60_000 }, async (t) => {

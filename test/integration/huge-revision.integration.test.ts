@@ -11,6 +11,13 @@ const KEYS = 100_000;
 const GROWTH_MB_MAX = 64;
 const HEAP_MB = 100;
 
+/**
+ * @guarantee bounded-memory
+ *
+ * Memory is bounded, except for the data.
+ *
+ * See docs/limits.md#memory for each buffer and its limit.
+ */
 test("a watch reads a huge deletion in parts and in bounded memory, yielding to the event loop between them", async (t) => {
   const file = fileURLToPath(new URL("huge-revision-process.ts", import.meta.url));
   const flags = [`--max-old-space-size=${HEAP_MB}`, "--expose-gc"];

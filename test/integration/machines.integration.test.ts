@@ -48,6 +48,7 @@ test("after a kill, a machine with slow commands replays only a short tail", asy
   assert.ok(count === 2_000 && applied < 600, `replayed ${applied} of ${count} commands`);
 });
 
+/** @guarantee state-machines */
 test("a slow snapshot holds up only its own process, and costs no leadership", async (t) => {
   const cluster = await startProcesses(t, 3);
   const [leader, [follower]] = [await cluster.leader(), await cluster.followers()];

@@ -25,6 +25,7 @@ interface FillReport {
   readonly failures: Readonly<Record<string, number>>;
 }
 
+/** @guarantee bounded-memory */
 test(
   "a full node in a 300 MB process rejects writes, stays within its memory, and accepts writes after a deletion",
   { timeout: 180_000 },

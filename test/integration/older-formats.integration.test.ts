@@ -74,6 +74,7 @@ test("an older peer can neither join nor connect", async (context) => {
   assert.equal((await engine.listMembers()).members.length, 1);
 });
 
+/** @guarantee upgrades */
 test("a data directory, a snapshot file and a backup of an earlier candidate are rejected untouched", async () => {
   const root = temporaryDirectory();
   const [dataDir, snapshot, restored] = [path.join(root, "data"), path.join(root, "snapshot"), path.join(root, "restored")];
@@ -96,6 +97,7 @@ test("a data directory, a snapshot file and a backup of an earlier candidate are
   assert.deepEqual(readFiles(root), before);
 });
 
+/** @guarantee upgrades */
 test("a node does not join a cluster of an earlier candidate", async () => {
   const { a, b } = (await freeAddresses(["a", "b"])) as Record<"a" | "b", string>;
   const common = { thread: "inline", closeTimeoutMs: 1_000 } as const;

@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /** The shortest way through discovery and backup on PostgreSQL. test/interop/postgres.interop.test.ts has the faults. */
 import assert from "node:assert/strict";
 import path from "node:path";

@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** Replicas with default addresses, on machines of whose addresses only some work. */
 import assert from "node:assert/strict";
 import path from "node:path";

@@ -58,6 +58,7 @@ const HOLD_AND_RELEASE = `
   const sharedClient = { connect() {} };
   void new Queue("q", { connection: sharedClient }).add("unawaited", {}).then(() => console.log("added"));`;
 
+/** @guarantee host-isolation */
 test(
   "calls, used queues, workers and subscriptions keep a process alive, and an idle client does not",
   OPTIONS,

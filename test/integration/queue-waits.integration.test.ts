@@ -68,6 +68,7 @@ test("long polls survive a takeover between attached processes", async (t) => {
   assert.equal(await result, "NOT_FOUND");
 });
 
+/** @guarantee jobs */
 test("a client's clock cannot shorten a delay", async (t) => {
   await using engine = await Engine.open({ dataDir: "memory:" });
   await using server = await serve(engine, { listen: "127.0.0.1:0" });

@@ -1,3 +1,4 @@
+/** @guarantee shared-directories */
 /** A process without a memory limit shares a data directory with small containers. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";

@@ -1,3 +1,4 @@
+/** @guarantee shared-directories */
 /** Processes with different amounts of memory take turns on one data directory. */
 import assert from "node:assert/strict";
 import { test } from "node:test";

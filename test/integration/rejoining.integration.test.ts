@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /**
  * A recovery with real threads, sockets and disks. The simulator covers the faults (test/simulation/availability-scenarios.ts).
  */

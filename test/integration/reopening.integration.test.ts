@@ -1,3 +1,4 @@
+/** @guarantee host-isolation */
 /** Engines whose member fails under them, in processes that would otherwise look alive. */
 import assert from "node:assert/strict";
 import { rmSync, writeFileSync } from "node:fs";

@@ -29,6 +29,7 @@ async function drain(engine: Engine): Promise<number> {
   return await queue.waitForResult(id);
 }
 
+/** @guarantee snapshots */
 test("a snapshot file and a recovery keep jobs, and issue no token of the old cluster", async (context) => {
   const from = newDirectory();
   const old = await open(context, from);
@@ -74,6 +75,7 @@ test("jobs are kept if a snapshot's keys have changed, and a snapshot whose jobs
   });
 });
 
+/** @guarantee continuous-backup */
 test("restores of one continuous backup issue different tokens, whatever their point and margin", async (context) => {
   const backup = { url: pathToFileURL(temporaryDirectory()).href };
   const old = await open(context, newDirectory(), { backup });
@@ -92,6 +94,7 @@ test("restores of one continuous backup issue different tokens, whatever their p
   }
 });
 
+/** @guarantee snapshots */
 test("a restore requeues active jobs, and a connected worker of the old cluster carries on", async (context) => {
   const old = await open(context, "memory:");
   const oldServer = await serve(old, { listen: "127.0.0.1:0" });

@@ -32,6 +32,7 @@ async function issueTokens(engine: Engine): Promise<{ readonly lock: number; rea
   return { lock: await engine.withLock("lock", ({ token }) => token), job: await queue.waitForResult(id), lease: lease.id };
 }
 
+/** @guarantee snapshots */
 test("each restore and recovery issues higher tokens than all before it, and other lease IDs", async () => {
   const source = newDirectory();
   const bucket = temporaryDirectory();

@@ -1,3 +1,4 @@
+/** @guarantee shared-directories */
 /** Root uses the data directory of an ordinary user. */
 import assert from "node:assert/strict";
 import * as fs from "node:fs";

@@ -55,6 +55,7 @@ test("a sealed disk replaces a corrupt base, and the time at zero counts toward 
   assert.deepEqual([await third.count({ prefix: "hour" }), await third.count({ prefix: "day" })], [0, 1]);
 });
 
+/** @guarantee tasks */
 test("a task catches up after a seal, in an attached engine and through connect()", async (context) => {
   const { open } = await createDeployment(context);
   const runs: number[] = [];

@@ -79,6 +79,7 @@ test("a standby does not use a thread whose file has been replaced", TIMEOUT, as
   await until(() => threads[0]!.threadId === -1);
 });
 
+/** @guarantee shared-directories */
 test("the locks and tasks of a killed process are released at once, but not its explicit leases", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const engine = await open(t, dataDir);
@@ -117,12 +118,14 @@ test("the records of a dead process do not keep an unreferenced engine without a
   assert.equal(await new CliProcess(t, [program], { command: [process.execPath] }).exited, 0);
 });
 
+/** @guarantee shared-directories */
 test("a paused process keeps its locks although its connection has closed", PAUSES, async (t) => {
   const { engine, paused } = await disconnectPausedHolder(t, newDirectory());
   await paused.kill();
   await assertReleased(engine);
 });
 
+/** @guarantee shared-directories */
 test("an attached engine is not ready while its host is paused, and its calls fail fast", PAUSES, async (t) => {
   const dataDir = newDirectory();
   const host = await startSharing(t, { dataDir });
@@ -153,6 +156,7 @@ test("Engine.open says that it waits for a paused host", PAUSES, async (t) => {
 
 const IN_PID_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
+/** @guarantee shared-directories */
 test(
   "a process in another PID namespace can attach, and is not mistaken for a dead one",
   {
@@ -173,6 +177,7 @@ test(
   },
 );
 
+/** @guarantee shared-directories */
 test("a blocked host delays no other process, and a blocked process keeps its locks", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const host = await startSharing(t, { dataDir });

@@ -122,6 +122,7 @@ test("a takeover fails if the directory was deleted", UNLESS_WINDOWS, async (t) 
   assert.ok(!existsSync(await assertFailsAfter(t, /found no directory/, remove)));
 });
 
+/** @guarantee shared-directories */
 test("a takeover fails if the directory was replaced by a copy", UNLESS_WINDOWS, async (t) => {
   await assertFailsAfter(t, /found another directory/, (dataDir) => {
     const copy = newDirectory();
@@ -139,6 +140,7 @@ test("a takeover fails on the files of another cluster", TIMEOUT, async (t) => {
   await assertFailsAfter(t, /found cluster/, (dataDir) => replaceData(dataDir, unrelated));
 });
 
+/** @guarantee shared-directories */
 test("a takeover fails on older files, and applies no pending write to them", TIMEOUT, async (t) => {
   const restored = await assertFailsAfter(t, /found revision 2 /, rollBackWithinLineage);
   assert.equal((await (await open(t, restored)).get("k"))?.text(), "old");
@@ -171,6 +173,7 @@ test("a takeover fails on an older copy that an earlier host has taken past the 
 
 // Only Windows shares through named pipes. Elsewhere these are not declared, because a skipped test fails the merge check.
 if (process.platform === "win32") {
+  /** @guarantee shared-directories */
   test("a process with another profile cannot attach", TIMEOUT, async (t) => {
     const dataDir = newDirectory();
     await open(t, dataDir);

@@ -111,6 +111,7 @@ test("an attached engine has the whole interface, before and after it takes over
   await open(t, dataDir, { exclusive: true });
 });
 
+/** @guarantee shared-directories */
 test("a write whose response was lost with its host is applied once, and the watch resumes", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
@@ -133,6 +134,7 @@ test("a write whose response was lost with its host is applied once, and the wat
   assert.deepEqual(values, ["1", "2", "3"]);
 });
 
+/** @guarantee shared-directories */
 test("large results that were lost with their host are returned in full", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
@@ -151,6 +153,7 @@ test("large results that were lost with their host are returned in full", TIMEOU
   assert.equal((await deleted).prevKvs?.filter((kv) => kv.text() === value).length, 10_000);
 });
 
+/** @guarantee shared-directories */
 test("a version with another protocol cannot attach, and fails the engines that it strands", TIMEOUT, async (t) => {
   const newer = await importCopy(NEXT_VERSION, ["protocol: 6,", "protocol: 7,"], ["protocol !== 6", "protocol !== 7"]);
   const dataDir = newDirectory();
@@ -169,6 +172,7 @@ test("a version with another protocol cannot attach, and fails the engines that 
   await assert.rejects(open(t, dataDir), { code: "INCOMPATIBLE" });
 });
 
+/** @guarantee shared-directories */
 test("options that conflict on identity or security are an error, and other differences a warning", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const { listen = "" } = await freeAddresses(["listen"]);
@@ -189,6 +193,7 @@ test("options that conflict on identity or security are an error, and other diff
   await engine.put("large", new Uint8Array(10_000));
 });
 
+/** @guarantee shared-directories */
 test("only the host's user can reach the socket, and an exclusive engine shares nothing", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   mkdirSync(path.join(dataDir, "processes"));
@@ -234,6 +239,7 @@ test("another copy of the package shares the node and replaces a job, however of
   await assert.rejects(engines.at(-1)!.put("open", ""), { code: "CLOSED" });
 });
 
+/** @guarantee shared-directories */
 test("of engines that close together with leave, exactly the last leaves the cluster", TIMEOUT, async (t) => {
   const { first = "", second = "" } = await freeAddresses(["first", "second"]);
   const seed = await open(t, newDirectory(), { name: "n1", peer: { listen: first } });
@@ -409,6 +415,7 @@ class RawClient {
   }
 }
 
+/** @guarantee shared-directories */
 test("the node serves the messages of version 1.0.0, and survives those that it does not know", TIMEOUT, async (t) => {
   const dataDir = newDirectory();
   const host = await open(t, dataDir);

@@ -32,6 +32,7 @@ async function openWarmEngine(
   return { engine, injectFault, logged };
 }
 
+/** @guarantee slow-or-full-disks */
 test("single keys are readable during a stalled sync, and everything is readable during the next one", async (context) => {
   const { engine, injectFault, logged } = await openWarmEngine(context);
   const { signal } = new AbortController();
@@ -47,6 +48,7 @@ test("single keys are readable during a stalled sync, and everything is readable
   assert.equal(logged.filter((message) => message === "slow log sync").length, 2);
 });
 
+/** @guarantee slow-or-full-disks */
 test("probes respond during a stalled sync", async (context) => {
   const { engine, injectFault } = await openWarmEngine(context);
   const server = await serve(engine, { listen: "127.0.0.1:0" });
@@ -64,6 +66,7 @@ test("probes respond during a stalled sync", async (context) => {
   }
 });
 
+/** @guarantee slow-or-full-disks */
 test("a lease renewed in time survives a stall longer than its TTL", async (context) => {
   const { engine, injectFault } = await openWarmEngine(context);
   const lease = await engine.lease({ ttlMs: 1_500, keepAlive: false });
@@ -87,6 +90,7 @@ test("a failed sync stops the node, and its write is not acknowledged", async (c
   await assert.rejects(engine.get("a"), (error) => EngineError.is(error, "UNAVAILABLE"));
 });
 
+/** @guarantee linearizability */
 test("nothing is read from shared memory after the node's thread has crashed", async (context) => {
   const { engine, injectFault } = await openWarmEngine(context);
   const faultFile = injectFault("crash 0");
@@ -108,6 +112,7 @@ test("the node keeps running if other code in its thread handles an uncaught err
   assert.equal((await engine.get("a"))?.text(), "3");
 });
 
+/** @guarantee linearizability */
 test("a read does not overtake a watch that was opened before it", async (context) => {
   const { engine, injectFault } = await openWarmEngine(context);
   const faultFile = injectFault("stall 300");

@@ -27,6 +27,7 @@ async function waitUntil(description: string, condition: () => boolean): Promise
 
 for (const recordStore of RECORD_STORES)
   describe(recordStore, () => {
+    /** @guarantee slow-or-full-disks */
     test(
       "a full file system rejects growth but not deletes, loses no data, and accepts all writes once space is freed",
       { timeout: 120_000 },
@@ -81,6 +82,7 @@ for (const recordStore of RECORD_STORES)
       },
     );
 
+    /** @guarantee slow-or-full-disks */
     test(
       "a full file system regains free space after everything is deleted, over several rounds",
       { timeout: 120_000 },

@@ -22,6 +22,48 @@ interface AckedWrite {
   readonly value: string | undefined;
 }
 
+/**
+ * @guarantee snapshots
+ *
+ * A backup is complete and consistent, or it is rejected.
+ *
+ * A `maintenance.snapshot()` stream that is read to the end contains the complete state at one revision, along
+ * with the preceding history, regardless of concurrent writes. `Engine.restore` reads the entire backup before
+ * creating anything. A backup that was truncated, modified or extended, or that was created by a later version,
+ * is rejected and leaves nothing behind. If a crash interrupts a restore, the directory is never opened as an
+ * empty engine.
+ *
+ * The restored engine has the backup's data, revisions, versions, history and jobs. Active jobs are requeued,
+ * with higher fencing tokens. Its cluster has a new ID, and it can use either kind of store. Members can
+ * bootstrap a cluster together only if they restored the same backup.
+ *
+ * By default, a restore or recovery starts its revision and its jobs' tokens at the Unix time in microseconds,
+ * and a cluster at the highest of its members'. Its fencing tokens are therefore higher than all that were
+ * issued before the restore ran, by the source or by any other cluster restored from it. This assumes that no
+ * earlier cluster is ahead of the restoring machine's clock: since each earlier restore, by that one's clock, at
+ * least a microsecond has passed per revision and per write to a job, counter or web session. A restore from a
+ * bucket also starts above everything in that bucket, whatever the clocks say.
+ *
+ * A backup is also an etcd snapshot, and etcd's snapshots can be restored. In both directions
+ * (docs/etcd.md#move-from-etcd), keys keep their revisions and history, and leases, users, passwords, roles and the
+ * compaction revision move with them. A held lock stays held, and fencing tokens keep increasing. The import of
+ * a directory that `etcdutl` restored survives a crash at any step, and never modifies etcd's files.
+ *
+ * Exceptions:
+ *
+ * - An explicit `bumpRevision` ignores the clock, so two restores with the same one issue the same tokens.
+ *   Applied to a cluster that started at the time, it puts the jobs' tokens 12 days ahead of the clock, and a
+ *   reservation in a bucket can be 17 minutes ahead of the previous one. Until the clock has caught up, restores
+ *   from files are not ordered after that cluster, and one from its own snapshot adds a billion and warns.
+ * - A snapshot that etcd wrote is restored without a revision bump by default. If the old cluster accepted
+ *   writes after the snapshot, their revisions and fencing tokens are issued again unless you request a bump.
+ * - etcd does not enforce everything that d-engine does (docs/etcd.md#back-to-etcd).
+ * - If the history in an etcd snapshot has a gap, only its latest revision is kept, with a warning.
+ * - A backup of a lagging member is missing whatever the member has not applied.
+ * - Leases restart with their full TTL after a restore.
+ * - A restored cluster has no record of clients' sequence numbers, so it cannot deduplicate a retried write.
+ * - Checksums detect corruption but not tampering. Anyone who can write to the file can forge a backup.
+ */
 test("a backup under write load restores to the state of its revision", { timeout: 120_000 }, async () => {
   const directory = temporaryDirectory();
   const file = path.join(directory, "backup");

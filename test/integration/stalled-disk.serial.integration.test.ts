@@ -12,6 +12,7 @@ import { repoUrl } from "../support/paths.ts";
 
 const STALL_MS = 5_000;
 
+/** @guarantee slow-or-full-disks */
 test(
   "no call fails during a five-second sync on a follower, or on the leader, which transfers leadership",
   { timeout: 120_000 },

@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /**
  * What an application without a logger is told about its cluster.
  * The simulator covers the waits (test/simulation/network-scenarios.ts).

@@ -43,6 +43,7 @@ test(
   },
 );
 
+/** @guarantee tasks */
 test("work follows the leader within a second of a kill, and the others report that member as dead", OPTIONS, async (context) => {
   const start = await createCluster(
     context,

@@ -10,6 +10,7 @@ import { unusedPort } from "../../src/rpc/test/raw-server.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
 import { startApplication, writeApplication } from "./stop-signals.ts";
 
+/** @guarantee host-isolation */
 test("signal handlers exist only while a client with handleSignals is open", async () => {
   const before = process.listenerCount("SIGTERM");
   const added = (): number => process.listenerCount("SIGTERM") - before;
@@ -84,6 +85,7 @@ test("a signal does not crash a member that is waiting for its cluster", { skip:
   assert.doesNotMatch(program.stdout, /^started$/m);
 });
 
+/** @guarantee host-isolation */
 test(
   "a server stops listening at once, and functions run after the jobs, in reverse order",
   { skip: NO_SIGNALS },
@@ -201,6 +203,7 @@ test("an exit runs no abort listener, and ends even if the clock is faked", { ti
   await host.withLock("lock", () => {});
 });
 
+/** @guarantee host-isolation */
 test("work that ignores its signal moves once its process has ended, and not before", { skip: NO_SIGNALS }, async (context) => {
   const cwd = writeApplication(`
     import { readSync, writeSync } from "node:fs";

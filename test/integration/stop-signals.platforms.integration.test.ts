@@ -9,7 +9,7 @@ import { CliProcess } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
-import { readText } from "../support/paths.ts";
+import { readSection } from "../docs/documents.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
 import { startApplication, writeApplication } from "./stop-signals.ts";
 
@@ -46,6 +46,7 @@ async function stop({ child, exited }: CliProcess, signal: NodeJS.Signals = "SIG
   return await exited.finally(() => timers.forEach((timer) => clearTimeout(timer)));
 }
 
+/** @guarantee host-isolation */
 test(
   "on Fly.io, the last replica seals despite a job and a cleanup that never end, and the job runs again",
   OPTIONS,
@@ -82,6 +83,36 @@ test("busy processes that share a directory seal in time, also with engines that
   assert.deepEqual([statuses, isSealed()], [[0, 0], true], processes.map(({ stderr }) => stderr).join(""));
 });
 
+/**
+ * @guarantee discovery
+ *
+ * Identical replicas form one cluster, and scaling to zero loses nothing.
+ *
+ * Replicas with the same `discovery` (docs/discovery.md) never run two clusters, whatever DNS answers and
+ * wherever they crash. If they stop gracefully, in any order or together, no acknowledged write is lost and no
+ * fencing token is issued twice, including at zero replicas with a continuous backup. A sealed cluster serves
+ * nothing. A replica that cannot tell whether a cluster exists waits, and logs why. If it cannot reach its
+ * bucket or its peers, or they cannot reach it, that is a process warning within ten seconds, and part of the
+ * error if it is aborted. A replica that only dials never votes, and neither starts nor ends a cluster.
+ *
+ * If the last replica fails to seal the backup, `close()` rejects. On an exit, it tries for three seconds, and
+ * warns if it fails. Its disk finishes the seal, or repairs a backup that is damaged later. Leases keep their
+ * remaining time across a seal, and no host's clock expires them early.
+ *
+ * Exceptions:
+ *
+ * - The bucket must apply conditional writes atomically and keep the objects under `discovery/`. The probe finds
+ *   a server that ignores conditions or checks them before it has the body. It may miss a narrower race, and
+ *   cannot see a bucket that checks them per region. A server that is replaced behind its name, with the
+ *   objects' timestamps intact, is probed only once a restarted replica is ready, or within an hour. A replica
+ *   with a used disk waits at a wrong or unmounted bucket, but one with a new disk takes it for a new
+ *   deployment.
+ * - Abandoning a cluster loses the writes that no surviving copy has. It has no effect while a peer or the
+ *   bucket shows a leader. A cluster that is cut off from both serves until it reaches the bucket.
+ * - A bucket that checks conditions per region can admit two clusters, or two winners of a pair. Each replica
+ *   that relies on the claim that the bucket discards stops within 15 seconds of being able to read that. It
+ *   reports the revisions that it alone has, and keeps its files.
+ */
 test("a replica whose processes are signaled together hands over its vote without a takeover", OPTIONS, async (context) => {
   const { s3, startReady } = await createDeployment(context);
   const cwd = writeApplication(`
@@ -137,13 +168,24 @@ test("a replica that waits for its bucket exits on a signal", OPTIONS, async (co
   assert.equal(await stop(starting), 130, starting.stderr);
 });
 
-// NestJS ends its process with the signal, and the example of discovery registers nothing that could be stopped in order.
-for (const [guide, status] of Object.entries({ discovery: 143, fastify: 0, nestjs: "SIGTERM", "socket-io": 0 })) {
-  test(`the first example of the guide to ${guide} seals on repeated signals`, OPTIONS, async (context) => {
+const firstExample = (page: string, heading: string): string => /^```ts\n([^]*?)^```$/m.exec(readSection(page, heading))![1]!;
+
+const WITH_OPTIONS_IN_CODE = `import { Engine } from "d-engine";
+const { BUCKET_URL: url, JOIN_KEY: joinKey } = process.env;
+await Engine.open({ discovery: url, backup: { url }, peer: { joinKey }, log: console.log, handleSignals: true });`;
+
+for (const [name, example, status] of [
+  // It registers nothing that could be stopped in order.
+  ["a program with its options in code", WITH_OPTIONS_IN_CODE, 143],
+  ["the example for Fastify", firstExample("docs/frameworks.md", "Fastify"), 0],
+  // NestJS ends its process with the signal.
+  ["the example for NestJS", firstExample("docs/frameworks.md", "NestJS"), "SIGTERM"],
+  ["the example for Socket.IO", firstExample("docs/channels.md", "Socket.IO"), 0],
+] as const) {
+  test(`${name} seals on repeated signals`, OPTIONS, async (context) => {
     const { s3, startReady, isSealed } = await createDeployment(context);
-    const [, example = ""] = /^```ts\n([^]*?)^```$/m.exec(readText(`docs/guides/${guide}.md`))!;
     const { code } = transformSync(example, { loader: "ts", tsconfigRaw: { compilerOptions: { experimentalDecorators: true } } });
-    const variables = guide === "discovery" ? { BUCKET_URL: s3.url, JOIN_KEY: "0f".repeat(32) } : {};
+    const variables = example === WITH_OPTIONS_IN_CODE ? { BUCKET_URL: s3.url, JOIN_KEY: "0f".repeat(32) } : {};
     const program = await startReady(writeApplication(code, "const port = 0; setInterval(() => {}, 1_000);"), variables);
     assert.deepEqual([await stop(program, "SIGTERM"), isSealed()], [status, true], program.stderr);
     assert.doesNotMatch(program.stderr, /^d-engine: (?!created a store)/m);

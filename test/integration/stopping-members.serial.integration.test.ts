@@ -1,3 +1,4 @@
+/** @guarantee shared-directories */
 /** Who leads and who takes over when processes stop, and what the calls of the others notice. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";

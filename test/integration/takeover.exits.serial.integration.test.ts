@@ -50,6 +50,7 @@ for (const [role, ending, status] of [
   });
 }
 
+/** @guarantee locks */
 test("the work of a connect() client moves when it exits", TIMEOUT, async (context) => {
   const { contenders, engine } = setUp(context);
   const server = await contenders.start("server", { engine });
@@ -85,6 +86,7 @@ for (const role of ["host", "attached process"]) {
   );
 }
 
+/** @guarantee locks */
 test("a lock that is being acquired at the exit does not block the next holder", TIMEOUT, async (context) => {
   const { contenders, engine } = setUp(context);
   const holder = await contenders.start("holder", { engine: { ...engine, exclusive: true } });
@@ -107,6 +109,7 @@ for (const options of [{ releaseOnExit: false }, { thread: "inline" }] as const)
   });
 }
 
+/** @guarantee locks */
 test("without a quorum, the signals abort and the exit is delayed only briefly", TIMEOUT, async (context) => {
   const { contenders, engine } = setUp(context);
   const [holder, ...others] = (await startThree(contenders, engine)) as [Contender, ...Contender[]];
@@ -117,6 +120,7 @@ test("without a quorum, the signals abort and the exit is delayed only briefly",
   assert.ok(nowMs() - (await contenders.waitFor([holder], "lock aborted")) < 3_000);
 });
 
+/** @guarantee shared-directories */
 test(
   "a process in another container keeps its lock while it is paused, and loses it when killed",
   IN_CONTAINERS,
@@ -137,6 +141,7 @@ test(
   },
 );
 
+/** @guarantee shared-directories */
 test("a copy of the directory proves nothing about the process that runs on the original", IN_CONTAINERS, async (context) => {
   const { contenders, engine } = setUp(context);
   const holder = await contenders.start("holder", { engine }, { launcher: IN_CONTAINER });

@@ -10,6 +10,7 @@ import { canStartContainers, IN_CONTAINER } from "../support/contenders.ts";
 import { leaderOf } from "../support/process-cluster.ts";
 import { checkTakeover, setUp, startThree, TIMEOUT } from "./takeover-fixture.ts";
 
+/** @guarantee locks */
 test("after an uncaught exception in the leader, its signals abort and then its work moves", TIMEOUT, async (context) => {
   const { contenders, engine } = setUp(context);
   const members = await startThree(contenders, engine);
@@ -24,6 +25,7 @@ test("after an uncaught exception in the leader, its signals abort and then its 
 
 const skip = !canStartContainers() && "cannot create a PID namespace";
 
+/** @guarantee shared-directories */
 test(
   "a node that restarts in a new container frees the work of its killed predecessor",
   { ...TIMEOUT, skip },

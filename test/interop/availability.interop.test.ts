@@ -87,6 +87,7 @@ async function kill({ program }: Replica): Promise<void> {
 }
 
 describe("unattended operation", { skip, concurrency: true }, () => {
+  /** @guarantee pairs */
   test("a pair survives the loss of either replica and of the bucket, with a client's lock, watch and pending calls", async (context) => {
     const { bucket, startReady, connectTo } = await createDeployment(context);
     const [leader, follower] = [await startReady(), await startReady()];
@@ -149,6 +150,7 @@ describe("unattended operation", { skip, concurrency: true }, () => {
     assert.equal(await client.increment("count"), 5);
   });
 
+  /** @guarantee automatic-recovery */
   test("with if-quorum-lost recover, the loss of a majority is repaired from the survivor's copy", async (context) => {
     const { startReady, connectTo } = await createDeployment(context);
     const flags = ["--if-quorum-lost=recover", "--backup-interval=1h"];

@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** Discovery against the real S3 servers that the guide names: it works with some, and rejects the others. */
 import assert from "node:assert/strict";
 import path from "node:path";

@@ -88,6 +88,7 @@ async function createDeployment(context: TestContext, kind: "bucket" | "dns") {
 }
 
 for (const kind of ["bucket", "dns"] as const) {
+  /** @guarantee discovery */
   test(
     `replicas scale from 1 to 5, 2, 0 and 3 under load and lose nothing, with ${kind} discovery`,
     { skip },

@@ -96,6 +96,7 @@ async function startFilled(context: TestContext, program: string): Promise<Serve
   return server;
 }
 
+/** @guarantee snapshots */
 test("three members import the directories that etcdutl restored, and need no --initial-cluster", async (context) => {
   const etcd = await startFilled(context, ETCD);
   const file = await etcd.save();
@@ -134,6 +135,7 @@ for (const name of ["renameSync", "rmSync", "fsyncSync", "fdatasyncSync"]) {
 }
 require("node:module").syncBuiltinESMExports();`;
 
+/** @guarantee snapshots */
 test("an import that crashes at any step is completed by the next start", async (context) => {
   const etcd = await startFilled(context, ETCD);
   const expected = await etcd.ctl("get --prefix  -w simple");
@@ -188,6 +190,7 @@ for (const [origin, program] of [
   ["etcd", ETCD],
   ["d-engine", "ours"],
 ] as const) {
+  /** @guarantee snapshots */
   test(`a revision bump by etcdutl is kept and compacts the history, on a snapshot of ${origin}`, async (context) => {
     const bump = [await (await startFilled(context, program)).save(), "--bump-revision=1000", "--mark-compacted"];
     const etcd = await start(context, ETCD, ETCDUTL, ...bump);
@@ -207,6 +210,7 @@ for (const [origin, program] of [
   });
 }
 
+/** @guarantee snapshots */
 test("a watch from the imported compaction revision gets the same events as in etcd, also after the way back", async (context) => {
   const etcd = await start(context, ETCD);
   await etcd.ctl("put a 1", "put b/1 1", "put b/2 1", "put a 2", "del b/ --prefix", "put b/1 2", "put a 3", "put end 1");
@@ -226,6 +230,7 @@ test("a watch from the imported compaction revision gets the same events as in e
   }
 });
 
+/** @guarantee snapshots */
 test("passwords and permissions work on the other side, in both directions", async (context) => {
   const etcd = await start(context, ETCD);
   await etcd.ctl("user add root:top", "user grant-role root root", "role add zeta", "user grant-role root zeta", "role add app");
@@ -251,6 +256,7 @@ test("passwords and permissions work on the other side, in both directions", asy
   if (canRun("etcd")) await check(await start(context, "etcd", "etcdctl", backFile), "bob:pässword");
 });
 
+/** @guarantee snapshots */
 test("the extra bucket is trusted after a stay in etcd only if nothing has changed there", async (context) => {
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   context.after(() => source.close());
@@ -281,6 +287,7 @@ test("the extra bucket is trusted after a stay in etcd only if nothing has chang
   }
 });
 
+/** @guarantee snapshots */
 test("etcd serves a snapshot that has jobs, and they come back after it has changed the keys and defragmented", async (context) => {
   await using source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await source.put("key", "1");
@@ -300,6 +307,7 @@ test("etcd serves a snapshot that has jobs, and they come back after it has chan
   }
 });
 
+/** @guarantee snapshots */
 test("a held lock stays held, and fencing tokens keep increasing, across a move in each direction", async (context) => {
   let server = await start(context, ETCD);
   const holder = new CliProcess(context, ["--endpoints", server.address, "lock", "held", "--ttl=900"], { command: [ETCDCTL] });
@@ -320,6 +328,7 @@ test("a held lock stays held, and fencing tokens keep increasing, across a move 
   }
 });
 
+/** @guarantee snapshots */
 test("a large snapshot that is saved during writes and compactions holds the state of one revision", async (context) => {
   const ours = await start(context, "ours");
   const client = await connect({ endpoints: [ours.address] });

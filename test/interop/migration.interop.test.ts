@@ -1,4 +1,4 @@
-/** Runs the commands of docs/migration.md against real etcd servers and a real Kubernetes API server. */
+/** Runs the commands of docs/etcd.md#move-from-etcd against real etcd servers and a real Kubernetes API server. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { generateKeyPairSync } from "node:crypto";
@@ -14,7 +14,7 @@ import { CLI, readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const { NEWEST_ETCD, NEWEST_ETCDCTL, NEWEST_ETCDUTL, KUBE_APISERVER } = process.env;
-const [moveIn = "", verify = "", moveBack = ""] = [...readText("docs/migration.md").matchAll(/```sh\n([^`]*)```/g)].map(
+const [moveIn = "", verify = "", moveBack = ""] = [...readText("docs/etcd.md").matchAll(/```sh\n([^`]*)```/g)].map(
   (match) => match[1],
 );
 
@@ -34,6 +34,7 @@ const CASES = [
 
 for (const { name, etcd, ctl, utl } of CASES) {
   const skip = (etcd === undefined || utl === undefined) && "a peer is not installed";
+  /** @guarantee snapshots */
   test(`the data of ${name} survives the move to d-engine and back`, { skip, timeout: 300_000 }, async (context) => {
     const cwd = temporaryDirectory();
     const env: Record<string, string> = { PATH: process.env["PATH"] ?? "" };

@@ -57,6 +57,7 @@ async function startMinio(context: TestContext, root: string): Promise<number> {
   return port!;
 }
 
+/** @guarantee continuous-backup */
 test("a bucket with Object Lock and encryption works from the wrong region and with a wrong clock", { skip }, async (context) => {
   const root = temporaryDirectory();
   const endpoint = `http://127.0.0.1:${await startMinio(context, root)}`;

@@ -287,6 +287,7 @@ const SCENARIOS: Readonly<Record<string, (fixture: Fixture, context: TestContext
   },
 };
 
+/** @guarantee diagnostics */
 test(
   "the doctor and the alerting rules report each fault, and are silent without it",
   { skip: PROMETHEUS === undefined && "PROMETHEUS is not set", timeout: 600_000 },

@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 import assert from "node:assert/strict";
 import { after, before, describe, test, type TestContext } from "node:test";
 import { setImmediate } from "node:timers/promises";

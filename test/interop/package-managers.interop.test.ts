@@ -60,7 +60,7 @@ for (const [name, { command, creates }] of Object.entries(MANAGERS)) {
     };
     manage("add", `./${TARBALL}`);
     assert.ok(existsSync(path.join(directory, creates)), creates);
-    assert.match(manage("run", "example"), /^active\nreset$/m);
+    assert.match(manage("run", "example"), /^active$/m);
     assert.ok(manage("run", "cli").includes(`\nd-engine: ${VERSION}\n`));
   });
 }

@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /** Discovery on a database that is slow, allows few connections, rotates passwords, withholds functions or has a private CA. */
 import assert from "node:assert/strict";
 import { mkdirSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";

@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /** Clusters that vanish, with discovery in PostgreSQL: in their first minute, or with `ifQuorumLost: "recover"`. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";

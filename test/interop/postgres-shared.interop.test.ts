@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /** Discovery in a database that others share, migrate and copy. */
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";

@@ -44,6 +44,7 @@ const restore = (url: string) =>
   Engine.restore({ from: { url }, dataDir: path.join(temporaryDirectory(), "data"), dryRun: true });
 
 describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
+  /** @guarantee pairs */
   test("a promoted standby that has forgotten the winner of a pair accepts no second one", async (context) => {
     const { replicas, routes, fork, openPair } = await createDeployment(context);
     const [a, b] = await openPair();
@@ -58,6 +59,7 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     assert.equal((await b.get("won"))?.text(), "1");
   });
 
+  /** @guarantee pairs */
   test("a healthy pair writes while the database is down, and can fail over again after a promotion", async (context) => {
     const { replicas, primary, routes, fork, openPair } = await createDeployment(context);
     const [a, b] = await openPair();
@@ -96,6 +98,7 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     await until(async () => (await restore(promoted.url).catch(() => undefined))?.source.revision === revision);
   });
 
+  /** @guarantee tasks */
   test("a task does not repeat a run of a cluster that a failover has erased", async (context) => {
     const { replicas, primary, fork } = await createDeployment(context);
     const runs: number[] = [];

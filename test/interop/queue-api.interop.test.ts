@@ -41,6 +41,7 @@ void test("the Python example keeps its job when its member hangs", unless(isIns
   assert.equal((await queue.get("j"))!.stalls, 0);
 });
 
+/** @guarantee jobs */
 void test(
   "the Python example shares a queue with Node.js, and no job is lost when it or the leader is killed",
   unless(isInstalled("python3"), "Python"),

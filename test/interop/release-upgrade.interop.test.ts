@@ -228,6 +228,7 @@ class Deployment {
   }
 }
 
+/** @guarantee upgrades */
 test("three members upgrade under load, through kills and a rollback, and their backup is restored", OPTIONS, async (context) => {
   const deployment = new Deployment(context, await startMemoryS3());
   const options = await deployment.fixedOptions();
@@ -246,6 +247,7 @@ test("three members upgrade under load, through kills and a rollback, and their 
 });
 
 if (!IS_SHORT)
+  /** @guarantee upgrades */
   test("a pair upgrades one replica at a time under load, and its backup is restored", OPTIONS, async (context) => {
     const deployment = new Deployment(context, await startMemoryS3());
     const options = await deployment.discoveryOptions(2);
@@ -270,6 +272,7 @@ if (!IS_SHORT)
   });
 
 if (!IS_SHORT)
+  /** @guarantee upgrades */
   test("empty replicas continue from the backup that a pair has sealed", OPTIONS, async (context) => {
     const deployment = new Deployment(context, await startMemoryS3());
     await deployment.start(PREVIOUS, ...(await deployment.discoveryOptions(2)));

@@ -52,10 +52,13 @@ const start = (context: TestContext, command: readonly string[], ...args: readon
 const SCENARIOS = {
   single: "a single node persists writes, runs jobs, and is backed up and restored",
   cluster: "three members survive the loss of their leader, with a join key and with certificates",
+  /** @guarantee other-runtimes */
   discovery: "replicas find each other through a bucket and through DNS, and scale to zero",
+  /** @guarantee other-runtimes */
   outsiders: "a member rejects peers without its join key or a valid certificate",
   server: "serve() and connect() work with passwords, watches and locks",
   tls: "serve() and connect() verify certificates, and a renewed one takes effect",
+  /** @guarantee other-runtimes */
   altNames: "a rule about alternative names is either enforced or UNSUPPORTED",
   revocation: "a revoked certificate is never accepted",
 };
@@ -137,6 +140,13 @@ test("on Deno, a process that cannot read /proc warns that its locks keep their 
   await start(context, RUNTIMES.Deno, "application.mts", "replica", "limited").waitForOutput(/keep their TTL.*--allow-all/);
 });
 
+/**
+ * @guarantee other-runtimes
+ *
+ * On Bun and Deno, a feature works or says why it cannot.
+ *
+ * No check of a certificate or join key is silently skipped. Only smoke tests run on these runtimes.
+ */
 test("on Deno, a missing permission is reported with its flag", options, async (context) => {
   for (const missing of DENO_PERMISSIONS) {
     const command = RUNTIMES.Deno.filter((flag) => flag !== missing);
@@ -147,6 +157,7 @@ test("on Deno, a missing permission is reported with its flag", options, async (
 });
 
 for (const runtime of ["Bun", "Deno"] as const) {
+  /** @guarantee other-runtimes */
   test(`members on Node.js and ${runtime} that share a join key report why they cannot connect`, options, async (context) => {
     for (const [seed, joiner, cause] of [
       ["Node.js", runtime, "the peer runs on Node.js"],

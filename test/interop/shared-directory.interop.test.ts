@@ -45,6 +45,7 @@ export async function GET() {
 }
 `;
 
+/** @guarantee shared-directories */
 test("Next.js builds without running jobs or joining a cluster, and reloads a job after an edit", TIMEOUT, async (t) => {
   const directory = install(["next@16.5.3", "react@19.3.1", "react-dom@19.3.1"]);
   if (directory === undefined) return t.skip("Next.js cannot be installed from npm here");
@@ -166,6 +167,7 @@ const NEXT_RELEASE: readonly BundleEdit[] = [
   ["inSessions: readBatchSession(", "priority: 1, inSessions: readBatchSession("],
 ];
 
+/** @guarantee shared-directories */
 test("pm2 reload loses no call, also when it changes the version of the package", TIMEOUT, async (t) => {
   const directory = install(["pm2@7.1.5"]);
   if (directory === undefined) return t.skip("pm2 cannot be installed from npm here");

@@ -148,6 +148,18 @@ async function withCluster(
   }
 }
 
+/**
+ * @guarantee upgrades
+ *
+ * An upgrade can be rolled back until it is finalized.
+ *
+ * - Members of two versions interoperate and hold the same data. No call fails because of the mixed versions.
+ * - After that, an older version is rejected. It reports the required version and leaves its disk unmodified.
+ *
+ * Exceptions:
+ *
+ * - A member that is rolled back at the same moment that the upgrade is finalized is rejected.
+ */
 test("a rolling restart in which each member loses its disk fails no call", { timeout: 120_000 }, async (t) => {
   await withCluster(CURRENT, { ifWiped: "replace" }, async (upgrade) => {
     await upgrade.roll(CURRENT, {
@@ -157,6 +169,7 @@ test("a rolling restart in which each member loses its disk fails no call", { ti
   });
 });
 
+/** @guarantee upgrades */
 test("a rolling restart in which the new process starts first, as with pm2, fails no call", { timeout: 120_000 }, async (t) => {
   await withCluster(CURRENT, { exclusive: true, waitForDirMs: 60_000 }, async (upgrade) => {
     const successors = upgrade.cluster.nodes.map((node) => node.twin());
@@ -177,6 +190,7 @@ test("a rolling restart in which the new process starts first, as with pm2, fail
   });
 });
 
+/** @guarantee upgrades */
 test("a rolling upgrade fails no call, and older versions are rejected once it is finished", { timeout: 120_000 }, async (t) => {
   await withUpgrade(async (upgrade, next) => {
     const { cluster } = upgrade;
@@ -249,6 +263,7 @@ test("a rolling upgrade fails no call, and older versions are rejected once it i
   });
 });
 
+/** @guarantee upgrades */
 test(
   "an upgrade finishes automatically once all members have run the newer version long enough",
   { timeout: 120_000 },
@@ -275,6 +290,7 @@ test("a new cluster starts at the highest level that all its members support", {
   await withUpgrade(expectNewestLevel, { initialProgram: (next) => next });
 });
 
+/** @guarantee upgrades */
 test("all members can roll back to the older version until the upgrade is finished", { timeout: 120_000 }, async (t) => {
   await withUpgrade(async (upgrade, next) => {
     const [n1, n2] = upgrade.cluster.nodes as readonly [Node, Node, Node];

@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /*
  * The lease that a leader holds in the bucket, and the fence with which a successor ends it.
  * models.interop.test.ts lists the configurations, and pair.pml shows how to run one.

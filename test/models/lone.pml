@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /*
  * A leader that makes and withdraws the promise of a synchronous backup (src/discovery/node/commit-rule.ts), while its requests
  * to the store overlap and arrive late. models.interop.test.ts lists the configurations.

@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /*
  * Raft with a tiebreaker for each pair of voters. models.interop.test.ts lists the configurations that are searched, and their
  * bounds. To run one, and to replay a violation:

@@ -1,3 +1,4 @@
+/** @guarantee sessions */
 /*
  * Read leases across a change of leader, restarts and suspensions, with bounded clock drift. It takes from reads.pml that a
  * leader's read succeeds only if no later leader existed when it began, and covers every committed write.

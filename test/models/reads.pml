@@ -1,3 +1,4 @@
+/** @guarantee linearizability */
 /*
  * Raft with reads that their own request confirms, and a follower that commits by itself. read-leases.pml builds on the reads of
  * this model.

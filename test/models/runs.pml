@@ -1,3 +1,4 @@
+/** @guarantee copied-disks */
 /*
  * The numbered runs of one member, with twins. Each process has a disk, of which all but the first are copies, made at any
  * moment. A process may crash at any step, and its claim may still take effect afterward.

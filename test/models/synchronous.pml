@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /*
  * The synchronous backup of a new cluster, and the successor that resumes it. models.interop.test.ts lists the configurations.
  *

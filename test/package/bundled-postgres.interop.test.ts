@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /** A replica that esbuild has bundled, with its store in PostgreSQL. */
 import assert from "node:assert/strict";
 import { cpSync, symlinkSync } from "node:fs";

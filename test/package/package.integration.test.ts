@@ -125,6 +125,7 @@ before(() => {
 
 after(() => rmSync(directory, { recursive: true, force: true }));
 
+/** @guarantee host-isolation */
 test("npm ci --ignore-scripts installs a working engine and everything that the server and CLI need", () => {
   writeFileSync(path.join(directory, "application.js"), application("{}"));
   assert.equal(runNode("application.js"), "works\n");
@@ -149,7 +150,7 @@ test("the published package contains the library, types and documentation, but n
     "SECURITY.md",
     "dist/index.js",
     "dist/types/index.d.mts",
-    "docs/errors.md",
+    "docs/reference/errors.md",
     "examples/README.md",
     "examples/coordination/election.ts",
     "examples/coordination/n1.env",
@@ -174,6 +175,7 @@ test("the published package contains the library, types and documentation, but n
   );
 });
 
+/** @guarantee host-isolation */
 test("the engine loads no dependencies", () => {
   const loadLog = path.join(directory, "seen.txt");
   const hooks =
@@ -343,6 +345,7 @@ test("a custom store that imports the package itself works in the disk thread", 
   assert.equal(runNode("stored.js"), "works\n");
 });
 
+/** @guarantee host-isolation */
 test("the engine's threads load none of the application's agents and loaders", () => {
   const loaded = path.join(directory, "loaded.txt");
   writeFileSync(

@@ -34,6 +34,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
     }
   });
 
+  /** @guarantee remote-clients */
   test("writes are applied once and in order while tokens are invalidated, and a watch misses none", async (context) => {
     const { address, auth, engine } = await startServerWithUsers(context, APP_KEYS);
     const connections: string[] = [];
@@ -60,6 +61,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
     for (const index of writes.keys()) assert.equal((await next()).revision, createRevision + index);
   });
 
+  /** @guarantee remote-clients */
   test("a client keeps working when it enables or disables auth, or sets its own password", async (context) => {
     const { address, auth } = await startServerWithUsers(context, APP_KEYS);
     await auth.disable();
@@ -73,6 +75,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
     }
   });
 
+  /** @guarantee remote-clients */
   test("a client gets UNAUTHENTICATED after its password changes, and recovers when the old one is restored", async (context) => {
     const { address, auth } = await startServerWithUsers(context, APP_KEYS);
     const client = await connectForTest(context, { endpoints: [address], ...INLINE, auth: APP_CREDENTIALS });
@@ -90,6 +93,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
     while (!(await client.put("app/k", "").then(Boolean, () => false))) await sleep(50);
   });
 
+  /** @guarantee remote-clients */
   test("a watch, a lock and a lock wait end when their permission is revoked, and other leases survive", async (context) => {
     const { address, auth } = await startServerWithUsers(context, APP_KEYS);
     const client = await connectForTest(context, { endpoints: [address], ...INLINE, auth: APP_CREDENTIALS });
@@ -118,6 +122,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
   });
 });
 
+/** @guarantee remote-clients */
 test("the lease renewal thread reauthenticates while the application is blocked", { timeout: 60_000 }, async (context) => {
   const flags = ["--bcrypt-cost", "4", "--auth-token-ttl", "1", "--auth-token-ends-streams"];
   const { addresses: endpoints } = await Servers.start(context, "ours", 1, { flags: () => flags });

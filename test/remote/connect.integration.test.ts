@@ -32,6 +32,7 @@ async function hungEndpoint(context: TestContext, sockets: Socket[] = []): Promi
   return `127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
+/** @guarantee remote-clients */
 test("connect() rejects invalid options without leaking secrets in its errors", async () => {
   const endpoints = ["127.0.0.1:1"];
   const invalidAuths = ["secret", { username: "u" }, { token: "secret\n" }, { token: "secret", password: "secret" }, null];
@@ -66,6 +67,7 @@ test("connect() rejects invalid options without leaking secrets in its errors", 
   }
 });
 
+/** @guarantee remote-clients */
 test("connect() skips dead and hung endpoints, and names each if none responds", async (context) => {
   const endpoints = [await hungEndpoint(context), `127.0.0.1:${(await freePorts(1))[0]}`, await hungEndpoint(context)];
   const expectedError = {
@@ -86,6 +88,7 @@ test("connect() skips dead and hung endpoints, and names each if none responds",
   assert.ok(performance.now() - startedAt < LONG_TIMEOUTS.connectTimeoutMs);
 });
 
+/** @guarantee remote-clients */
 test("an error through connect() has its caller's stack", async (context) => {
   const { address } = await startServed(context, {}, INLINE);
   for (const protocol of ["auto", "etcd"] as const) {
@@ -101,6 +104,7 @@ test("an error through connect() has its caller's stack", async (context) => {
   }
 });
 
+/** @guarantee remote-clients */
 test("writes are applied once over cut and half-open connections, and the given endpoint stays in use", async (context) => {
   const { address: direct, engine } = await startServed(
     context,
@@ -128,6 +132,7 @@ test("writes are applied once over cut and half-open connections, and the given 
   assert.ok(relay.dials >= 4);
 });
 
+/** @guarantee remote-clients */
 test("large responses and oversized requests leave the connection intact", async (context) => {
   const { address: direct } = await startServed(context, { maxRequestBytes: 200_000 }, INLINE);
   const { relay, address } = await startRelay(context, direct);
@@ -147,6 +152,7 @@ for (const [source, protocol] of [
   ["an old copy of the disk", "auto"],
   ["an old copy of the disk", "etcd"],
 ] as const) {
+  /** @guarantee remote-clients */
   test(`a restore is a gap for watches, and ends leases: ${source}, protocol ${protocol}`, async (context) => {
     const opened: { close(): Promise<void> }[] = [];
     const stop = async (): Promise<void> => void (await Promise.all(opened.splice(0).map((resource) => resource.close())));
@@ -191,6 +197,7 @@ for (const [source, protocol] of [
   });
 }
 
+/** @guarantee remote-clients */
 test("a TLS client never dials a discovered address in plaintext, and trusts only its CA", async (context) => {
   const { ca, cert, key } = MEMBER_TLS as { ca: string; cert: string; key: string };
   const { address: direct, engine } = await startServed(context, { tls: { ca, cert, key, requireClientCert: true } }, INLINE);
@@ -221,6 +228,7 @@ test("without discovery, a client dials only its endpoints", async (context) => 
   assert.equal(dialed.length, 0);
 });
 
+/** @guarantee remote-clients */
 test("another cluster at a discovered address is not used", async (context) => {
   const otherCluster = await startServed(context, {}, INLINE);
   const { address, server, engine } = await startServed(context, { advertise: [`http://${otherCluster.address}`] }, INLINE);
@@ -233,6 +241,7 @@ test("another cluster at a discovered address is not used", async (context) => {
   assert.equal(await otherCluster.engine.get("k"), undefined);
 });
 
+/** @guarantee remote-clients */
 test("if the cluster has no capacity for a session, a write is sent once and never retried", async (context) => {
   const { address: direct, engine } = await startServed(context, {}, INLINE);
   const open = (window: number): Promise<unknown> =>
@@ -258,6 +267,7 @@ test("a server rejects the handshake of an earlier candidate", async (context) =
   await assert.rejects(stream[Symbol.asyncIterator]().next(), /the client runs an earlier release candidate/);
 });
 
+/** @guarantee remote-clients */
 test("malformed server responses fail calls, not the process", async (context) => {
   const { client: wire, server } = await startServed(context, {}, INLINE);
   const realStream = wire.stream("d_engine.remote.Remote", "Calls");

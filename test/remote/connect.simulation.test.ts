@@ -35,6 +35,7 @@ async function setUp(context: TestContext, options: Omit<ConnectOptions, "endpoi
   return { cluster, client, leader, followers: NODES.filter((name) => name !== leader), timed };
 }
 
+/** @guarantee remote-clients */
 test("each write through connect() is applied once, and watches miss nothing, while responses and leaders are lost", async () => {
   for (const seed of seeds(1)) {
     const connections = await simulate(seed).catch((cause: unknown) => Promise.reject(new Error(`seed ${seed}`, { cause })));
@@ -58,6 +59,7 @@ const MUTANTS = {
 };
 
 for (const [name, mutant] of unlessShort(Object.entries(MUTANTS))) {
+  /** @guarantee remote-clients */
   test(`detects the mutant: ${name}`, async (context) => {
     const simulator = await buildSimulator<typeof simulate>([mutant], "src/remote/test/counting-simulation.ts");
     context.after(() => simulator.close());
@@ -65,6 +67,7 @@ for (const [name, mutant] of unlessShort(Object.entries(MUTANTS))) {
   });
 }
 
+/** @guarantee remote-clients */
 test("a client follows the leader, and its writes stay in order meanwhile", async (context) => {
   const { cluster, client, followers } = await setUp(context);
   const { memberId } = cluster.engine(followers[0]!);
@@ -80,6 +83,7 @@ test("a client follows the leader, and its writes stay in order meanwhile", asyn
   assert.equal((await client.maintenance.status()).memberId, memberId);
 });
 
+/** @guarantee remote-clients */
 test("a hung member delays a call by at most the connect timeout, even if a second one hangs too", async (context) => {
   const { cluster, client, leader, followers, timed } = await setUp(context);
   for (const name of [leader, followers[0]!]) cluster.link(name, "c1", "cut");
@@ -88,6 +92,7 @@ test("a hung member delays a call by at most the connect timeout, even if a seco
   assert.equal((await client.get("n"))?.text(), "2");
 });
 
+/** @guarantee remote-clients */
 test("a watch on a half-open connection resumes elsewhere within pingTimeoutMs", async (context) => {
   const { cluster, client, leader, timed } = await setUp(context, { pingTimeoutMs: 3_000 });
   const watch = client.watch("k");
@@ -99,6 +104,7 @@ test("a watch on a half-open connection resumes elsewhere within pingTimeoutMs",
   assert.equal((await next).value.revision, revision);
 });
 
+/** @guarantee remote-clients */
 test("a watch sees its client's next write, even if the connection breaks before it is registered", async (context) => {
   const { cluster, client, leader } = await setUp(context);
   cluster.link(leader, "c1", "cut");
@@ -108,6 +114,7 @@ test("a watch sees its client's next write, even if the connection breaks before
   assert.deepEqual([value.kind, value.revision], ["events", revision]);
 });
 
+/** @guarantee remote-clients */
 test("a reset, a large revision and a scan resume midway on another member", async (context) => {
   const { cluster, client, leader } = await setUp(context);
   const keys = Array.from({ length: 50 }, (_, i) => `big/${100 + i}`);
@@ -133,6 +140,7 @@ test("a reset, a large revision and a scan resume midway on another member", asy
   assert.deepEqual(seen, keys);
 });
 
+/** @guarantee remote-clients */
 test("a lagging member is not mistaken for a restore, and never serves the client older data", async (context) => {
   const { cluster, client, leader, followers } = await setUp(context, { timeoutMs: 20_000 });
   const [lagging, other] = followers as [string, string];
@@ -149,6 +157,7 @@ test("a lagging member is not mistaken for a restore, and never serves the clien
   assert.equal((await batches.next()).value.kind, "events");
 });
 
+/** @guarantee remote-clients */
 test("a remote lease survives a failover, and a partitioned client loses it before its key is deleted", async (context) => {
   const { cluster, client, leader, followers } = await setUp(context);
   const lease = await client.lease({ ttlMs: 6_000 });
@@ -161,6 +170,7 @@ test("a remote lease survives a failover, and a partitioned client loses it befo
   assert.ok(lease.signal.aborted);
 });
 
+/** @guarantee remote-clients */
 test("without a quorum or an endpoint, remote calls fail fast with UNAVAILABLE", async (context) => {
   const { cluster, client, leader, followers, timed } = await setUp(context);
   for (const name of followers) await cluster.crash(name);
@@ -181,6 +191,7 @@ test("without a quorum or an endpoint, remote calls fail fast with UNAVAILABLE",
   assert.equal((await client.get("k"))?.text(), "patient");
 });
 
+/** @guarantee remote-clients */
 test("a call can wait longer than a member does, and a write succeeds after the session expires", async (context) => {
   const { cluster, client } = await setUp(context);
   const { revision } = await client.put("k", "1");
@@ -190,6 +201,7 @@ test("a call can wait longer than a member does, and a write succeeds after the 
   assert.equal((await read)?.text(), "2");
 });
 
+/** @guarantee remote-clients */
 test("a write whose session expires before it can be resent reports that it may have been applied", async (context) => {
   const { cluster, client } = await setUp(context);
   for (const name of NODES) cluster.link(name, "c1", "cut");
@@ -203,6 +215,7 @@ test("a write whose session expires before it can be resent reports that it may 
   assert.equal(await client.increment("n"), 2);
 });
 
+/** @guarantee remote-clients */
 test("closing a remote client releases its locks and ends its calls, even if no server responds", async (context) => {
   const { cluster, client, leader, timed } = await setUp(context);
   await client.lock("l", { leaseTtlMs: 60_000 });
@@ -220,6 +233,7 @@ test("closing a remote client releases its locks and ends its calls, even if no 
   await putRejected;
 });
 
+/** @guarantee remote-clients */
 test("a remote client can change membership, including removing the member that it is connected to", async (context) => {
   const { cluster, client, leader } = await setUp(context);
   const { id } = await client.cluster.add({ peerAddress: "n4:7000", role: "learner" });

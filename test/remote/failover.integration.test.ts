@@ -9,9 +9,11 @@ import { Servers } from "../../src/server/test/servers.ts";
 import { blockThread, connectForTest } from "../../src/remote/test/clients.ts";
 import { checkFailover } from "../../src/remote/test/failover.ts";
 
+/** @guarantee remote-clients */
 test("a client discovers the cluster from one endpoint and continues when leaders hang or die", (context) =>
   checkFailover(context, "ours"));
 
+/** @guarantee remote-clients */
 test("a lease is renewed while its application is blocked, but not inline, and not beyond maxAppLagMs", async (context) => {
   const { addresses } = await Servers.start(context, "ours", 1);
   const messages: string[] = [];
@@ -29,6 +31,7 @@ test("a lease is renewed while its application is blocked, but not inline, and n
   assert.ok(!messages.includes("connection lost"), "a blocked client must not mistake its own stall for a silent server");
 });
 
+/** @guarantee remote-clients */
 test("d-engine/client loads no node or server, starts a thread only for a lease, and lets the process exit", async (context) => {
   const { addresses } = await Servers.start(context, "ours", 1);
   const prelude = `(await import("node:module")).registerHooks({

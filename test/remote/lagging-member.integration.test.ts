@@ -10,6 +10,7 @@ import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 /** Longer than a member lets a call wait for its leader. */
 const STRANDED_MS = 10_000;
 
+/** @guarantee remote-clients */
 test("a watch and a view survive a period on a member that has not caught up", { timeout: 120_000 }, async (context) => {
   const { leader, lagging, nowhere } = await freeAddresses(["leader", "lagging", "nowhere"]);
   const directory = temporaryDirectory();

@@ -31,12 +31,14 @@ async function readWhileOverwriting(client: Client): Promise<void> {
   await laterWrites;
 }
 
+/** @guarantee bounded-memory */
 test("concurrent writes get their large results, although history keeps only one revision", TEST_TIMEOUT, async (context) => {
   const { engine, address } = await startServed(context, {}, { ...LONG_TIMEOUTS, history: { maxRevisions: 1 } });
   await readWhileOverwriting(engine);
   await readWhileOverwriting(await connectForTest(context, { endpoints: [address], ...LONG_TIMEOUTS }));
 });
 
+/** @guarantee bounded-memory */
 test("writes that return ranges wait for their turn, in order, and get their whole results", TEST_TIMEOUT, async (context) => {
   const { engine, address } = await startServed(context, {}, LONG_TIMEOUTS);
   // Keys are never omitted. These results have 75 MB of them.
@@ -55,6 +57,7 @@ test("writes that return ranges wait for their turn, in order, and get their who
   }
 });
 
+/** @guarantee at-most-once-writes */
 test("a write whose response was lost gets its large result on the next connection", TEST_TIMEOUT, async (context) => {
   const { engine, address: direct } = await startServed(context, { advertise: ["http://127.0.0.1:1"] }, { thread: "inline" });
   const { relay, address } = await startRelay(context, direct);
@@ -90,6 +93,7 @@ test("a write whose response was lost gets its large result on the next connecti
   assert.deepEqual((await last).prevKv?.value, filledValue(4));
 });
 
+/** @guarantee at-most-once-writes */
 test("a transaction whose values exceed the limit reports whether it has written", TEST_TIMEOUT, async (context) => {
   const { engine } = await startServed(context, {}, LONG_TIMEOUTS);
   await engine.put("large", filledValue(1, 1_000_000));

@@ -18,6 +18,7 @@ const INLINE = { thread: "inline" } as const;
 const LONG_TIMEOUTS = { timeoutMs: 30_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000 };
 const parsePort = (address: string): number => Number(address.split(":").at(-1));
 
+/** @guarantee remote-clients */
 test("connect() waits for a slow first lookup, and reconnects while DNS hangs", async (context) => {
   const { relay, address } = await startRelay(context, (await startServed(context, { advertise: [] }, INLINE)).address);
   const connectTimeoutMs = 3_000;

@@ -67,6 +67,7 @@ const FEATURES: Readonly<Record<string, readonly ["prefix" | "key", (client: Cli
   delete: ["key", (client, name) => client.delete(name)],
 };
 
+/** @guarantee remote-clients */
 test("permissions on a feature's name are enough to use it, and a denial names the key", async (context) => {
   const { engine, address } = await startServed(context, {}, { thread: "inline", timeoutMs: 60_000 });
   const permissions = Object.entries(FEATURES).flatMap(([name, [kind]]) => {

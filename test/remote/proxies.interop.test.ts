@@ -1,4 +1,4 @@
-/** connect() behind real proxies: with the configurations of docs/proxies.md, and with nginx's defaults. */
+/** connect() behind real proxies: with the configurations of docs/production.md#behind-a-proxy, and with nginx's defaults. */
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { once } from "node:events";
@@ -13,10 +13,10 @@ import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import type { Client, ConnectOptions } from "../../src/index.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { createBatchReader, connectForTest } from "../../src/remote/test/clients.ts";
-import { readText } from "../support/paths.ts";
+import { readSection } from "../docs/documents.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
-const PROXIES_DOC = readText("docs/proxies.md");
+const PROXIES_DOC = readSection("docs/production.md", "Behind a proxy");
 const LONG_TIMEOUTS = { timeoutMs: 60_000, connectTimeoutMs: 20_000, pingTimeoutMs: 60_000, waitForServerMs: 60_000 };
 
 interface Proxy {
@@ -127,6 +127,7 @@ async function startDefaultNginx(context: TestContext): Promise<number> {
 
 const WITH_NGINX = { skip: NGINX.program === undefined && "nginx is not installed" };
 
+/** @guarantee remote-clients */
 test("behind nginx's defaults, an oversized write fails alone", WITH_NGINX, async (context) => {
   const [client, disconnects] = await connectThroughProxy(context, await startDefaultNginx(context));
   const before = client.increment("n");
@@ -168,6 +169,7 @@ test("with etcd's protocol, no write fails when nginx retires a connection after
   await client.close();
 });
 
+/** @guarantee channels */
 test("behind nginx's defaults, event streams deliver at once and outlive its read timeout", WITH_NGINX, async (context) => {
   const [port] = (await freePorts(1)) as [number];
   const { address, engine } = await startServed(context);

@@ -22,6 +22,27 @@ const UNSUPPORTED_CASES_3_4 = {
   "a view begins with all": "watch.requestProgress",
 };
 
+/**
+ * @guarantee remote-clients
+ *
+ * connect() preserves these guarantees over the network.
+ *
+ * - A write is applied once, regardless of which connections and members it passes through. Against etcd, a
+ *   write that may already have been sent is never retried.
+ * - A watch resumes on another member without gaps or duplicates. A restore is reported as a gap.
+ * - A dead or hung endpoint delays a call by at most `connectTimeoutMs`. Leases are renewed even while the
+ *   application is blocked.
+ * - If any configured endpoint uses TLS, credentials are never sent to a discovered address without it.
+ * - Members validate every request, and no client can interfere with the deduplication of a member's own writes.
+ *
+ * Exceptions:
+ *
+ * - A restore that preserves the cluster ID goes undetected if its revision has already passed the client's.
+ *   This can happen with copied disks, or with an etcd cluster restored without `--bump-revision` and
+ *   `--mark-compacted`. `Engine.restore` always assigns a new ID.
+ * - While auth is disabled, sessions have no owners. A malicious client can disrupt another client's session,
+ *   just as it can delete its keys.
+ */
 if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() });
 
 for (const { version, program } of TESTED_ETCDS) {

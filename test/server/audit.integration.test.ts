@@ -33,6 +33,18 @@ function summarizeAuditLog(text: string): readonly string[] {
     });
 }
 
+/**
+ * @guarantee audit-log
+ *
+ * The audit log records changes and denials without leaking secrets or blocking calls.
+ *
+ * Every change made by a client or user, and every denied call, is either logged on the member that received it
+ * or counted as dropped. The audit log never contains values, passwords, hashes or tokens, and no call ever
+ * waits for it.
+ *
+ * Exceptions: buffered lines are lost if the process is killed. Keys and names are logged, so do not put secrets
+ * in them.
+ */
 test("each change and each denial logs one line, whichever entry point it used", TEST_TIMEOUT, async (context) => {
   const to = path.join(temporaryDirectory(), "audit");
   const { engine, address, client } = await startWithUsers(context, {}, { audit: { to } });
@@ -134,6 +146,7 @@ test("an audit log that cannot be created is rejected before the node starts", a
   });
 });
 
+/** @guarantee audit-log */
 test("no secret reaches the log, the audit log or an error, and monitoring names no user", TEST_TIMEOUT, async (context) => {
   const [metricsPort, peerPort] = await freePorts(2);
   const { program, address } = await startServer(context, [

@@ -42,6 +42,7 @@ function gatewayAttempts(sendTo: (path: string) => Send): readonly Attempt[] {
 
 const tokenHeaders = (name: string, token: string | undefined): string[] => (token === undefined ? [] : [name, token]);
 
+/** @guarantee authorization */
 void test("every gRPC method serves only authorized users", TEST_TIMEOUT, async (context) => {
   const server = await SeededServer.start(context);
   const send: Send = (rpcCall, token) => server.transports.grpc(rpcCall, tokenHeaders("token", token));
@@ -50,6 +51,7 @@ void test("every gRPC method serves only authorized users", TEST_TIMEOUT, async 
   await server.tryAll([...RPCS, v1alpha].flatMap((rpc) => rpcAttempts(rpc, send)));
 });
 
+/** @guarantee authorization */
 void test("every gateway path serves only authorized users", TEST_TIMEOUT, async (context) => {
   const server = await SeededServer.start(context);
   await server.tryAll(
@@ -57,6 +59,7 @@ void test("every gateway path serves only authorized users", TEST_TIMEOUT, async
   );
 });
 
+/** @guarantee authorization */
 void test("every WebSocket serves only authorized users", TEST_TIMEOUT, async (context) => {
   const server = await SeededServer.start(context);
   // The older release's paths lead to the same methods.
@@ -65,11 +68,13 @@ void test("every WebSocket serves only authorized users", TEST_TIMEOUT, async (c
   );
 });
 
+/** @guarantee authorization */
 void test("every connect() protocol request serves only authorized users", TEST_TIMEOUT, async (context) => {
   const server = await SeededServer.start(context);
   await server.tryAll(remoteAttempts(server));
 });
 
+/** @guarantee authorization */
 void test("every other HTTP path serves only authorized users", TEST_TIMEOUT, async (context) => {
   const server = await SeededServer.start(context);
   assert.deepEqual(routesWithoutCase(server), []);

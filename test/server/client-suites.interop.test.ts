@@ -9,7 +9,6 @@ import { test } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { isInstalled } from "../../src/server/test/wire.ts";
-import { readText } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { CLIENT_SUITE_FAILURES } from "./known-failures.ts";
 

@@ -35,6 +35,7 @@ async function openMembers(context: TestContext, options: Pick<EngineOptions, "l
   return { engines, addresses, clients };
 }
 
+/** @guarantee etcd-clients */
 void test("every member shows a full member's alarm until that member has space", { timeout: 60_000 }, async (context) => {
   const { engines, addresses, clients } = await openMembers(context, { limits: { maxDataBytes: 2 << 20 } });
   // A leader discards history to free space for the write that it rejected.
@@ -58,6 +59,7 @@ void test("every member shows a full member's alarm until that member has space"
   await waitForState("none 200");
 });
 
+/** @guarantee etcd-clients */
 void test(
   "any member accepts any request, and without a quorum it is live and serves serializable reads but is not ready",
   { timeout: 60_000 },

@@ -25,6 +25,7 @@ async function findContradiction(row: Row, ours: WireClient, theirs: WireClient 
   return `${JSON.stringify(actual)}, and etcd ${JSON.stringify(expected)}`;
 }
 
+/** @guarantee etcd-clients */
 void test("each row of the matrix differs from etcd exactly if it says so", { timeout: 60_000 }, async (context) => {
   const theirs = HAS_ETCD ? new WireClient(context, await startEtcd(context)) : undefined;
   const { client: ours } = await startServed(context);

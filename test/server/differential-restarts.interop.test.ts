@@ -30,6 +30,7 @@ const TOPOLOGIES: readonly (readonly [description: string, members: number])[] =
 
 for (const [description, members] of TOPOLOGIES) {
   for (const seed of seeds(1)) {
+    /** @guarantee etcd-clients */
     void test(
       `all responses and events match etcd's with ${description}, sequence ${seed}`,
       { skip: SKIP },
@@ -47,6 +48,25 @@ for (const [description, members] of TOPOLOGIES) {
   }
 }
 
+/**
+ * @guarantee etcd-clients
+ *
+ * Remote clients see the same data, and etcd clients see etcd's behavior.
+ *
+ * The guarantees for engine calls also apply to calls made through `serve()` from `d-engine/server`, on any
+ * member, whether over gRPC, the JSON gateway or plain HTTP.
+ *
+ * - A request has the same outcome as on etcd, down to the error text, apart from the differences listed in
+ *   docs/etcd.md#differences-from-etcd. Unsupported requests are rejected with UNIMPLEMENTED and never produce an incorrect
+ *   response.
+ * - A watch receives complete revisions in order. A client that stops reading loses no events and consumes a
+ *   bounded amount of memory.
+ * - Multiple server threads behave as one server: a write through any of them is visible through all of them.
+ * - Arbitrary web pages cannot access the port. A malformed message fails only its own call.
+ *
+ * Exceptions: without auth, any client that can reach the port can read and write all data. Configure `tls` with
+ * `requireClientCert`, or restrict the port to the local machine.
+ */
 void test("the comparison detects a server that loses an acknowledged write when killed", { skip: SKIP }, async () => {
   const open = (): ReturnType<typeof openProcesses> =>
     openProcesses(1, (servers) => ({

@@ -42,6 +42,7 @@ void test(
   },
 );
 
+/** @guarantee etcd-clients */
 void test("a lock passes to the next client that is still waiting and still has its lease", { skip: SKIP }, async (context) => {
   await compareWithEtcd(context, async (client) => {
     const { received: events, close } = collectEvents(client);
@@ -141,6 +142,7 @@ const FAULTS: Readonly<Record<string, (method: string, outcome: unknown) => unkn
 };
 
 for (const [description, fault] of Object.entries(FAULTS)) {
+  /** @guarantee etcd-clients */
   void test(`the comparison detects ${description}`, { skip: SKIP }, async () => {
     const difference = await compare(() => openPair(fault), generateSteps(1, 150), new Map());
     assert.ok(difference !== undefined);

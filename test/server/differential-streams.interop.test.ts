@@ -70,6 +70,7 @@ function expectedEvents(
 }
 
 for (const seed of seeds(2)) {
+  /** @guarantee etcd-clients */
   void test(
     `pipelined requests on a stream get responses in the same order as in etcd, sequence ${seed}`,
     { skip: SKIP },

@@ -206,6 +206,7 @@ for (const [title, program, members] of [
   ["etcd itself", etcd, 1],
 ] as const) {
   const options = { skip: skipWithout("3.7"), timeout: 600_000 };
+  /** @guarantee etcd-clients */
   void test(
     `Under concurrent writes, each response equals etcd's at the revision in its header: ${title}`,
     options,

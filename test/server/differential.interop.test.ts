@@ -18,6 +18,7 @@ for (const version of ["3.4", "3.7"] as const) {
   const etcd = ETCDS.find((candidate) => candidate.version === version);
   const open = (): ReturnType<typeof openPair> => openPair(etcd);
   for (const seed of seeds(3)) {
+    /** @guarantee etcd-clients */
     void test(
       `all responses and events match those of etcd ${version}, sequence ${seed}`,
       { skip: skipWithout(version) },

@@ -10,7 +10,7 @@ import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
-import { CLI, readText } from "../support/paths.ts";
+import { CLI } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { DEPTH } from "../support/depth.ts";
 import { ETCD_SUITE_FAILURES } from "./known-failures.ts";
@@ -46,8 +46,9 @@ const SELECTIONS = Object.entries(DEFAULT_TESTS).flatMap(([packageName, pattern]
 
 /** Returns the known failures, as patterns for -test.skip. */
 function knownFailures(): readonly string[] {
-  return ETCD_SUITE_FAILURES.flatMap(({ tests }) => tests)
-    .map((name) => name.replaceAll("*", ".*").replaceAll(/[^/]+/g, "^$&$$"));
+  return ETCD_SUITE_FAILURES.flatMap(({ tests }) => tests).map((name) =>
+    name.replaceAll("*", ".*").replaceAll(/[^/]+/g, "^$&$$"),
+  );
 }
 
 for (const { title, packageName, includes } of SELECTIONS) {

@@ -22,6 +22,7 @@ Object.assign(globalThis, {
 });
 
 for (const [name, start, skip] of SERVERS) {
+  /** @guarantee etcd-clients */
   void test(
     `the etcd3 client puts, gets, ranges, compares, watches, leases, locks and elects: ${name}`,
     { timeout: 60_000, skip },

@@ -14,6 +14,7 @@ import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 
+/** @guarantee etcd-clients */
 void test("operator commands work against three members of this server", { skip: SKIP, timeout: 90_000 }, async (context) => {
   const directory = temporaryDirectory();
   const servers = await Servers.start(context, "ours", 3, { flags: () => ["--election-timeout", "1500"] });

@@ -130,6 +130,7 @@ function withoutLeases(outcome: Outcome): Outcome {
   };
 }
 
+/** @guarantee etcd-clients */
 void test(
   "etcdctl prints the same for this server and for etcd",
   { skip: SKIP || (!HAS_ETCD && "etcd is not installed"), timeout: 90_000 },

@@ -20,6 +20,7 @@ async function run(address: string): Promise<readonly [code: unknown, out: strin
   return [code, out];
 }
 
+/** @guarantee etcd-clients */
 void test("Go programs work as with etcd", { skip: NO_PROGRAM, timeout: 90_000 }, async (context) => {
   const { address } = await startServed(context);
   assert.deepEqual(await run(address), [0, "ok\n"]);

@@ -61,6 +61,7 @@ async function next(iterator: AsyncIterator<Reply>): Promise<Reply> {
   return value;
 }
 
+/** @guarantee etcd-clients */
 void test("grpc-js with our .proto files puts, ranges, deletes and compares", async (context) => {
   const kv = (await connect(context))("etcdserverpb.KV");
   const first = await call(kv, "Put", { key: Buffer.from([0, 0xff]), value: Buffer.from("v") });

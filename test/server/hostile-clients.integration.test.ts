@@ -19,6 +19,7 @@ async function runUnderAttack(program: string): Promise<{ readonly code: number 
   return { code, output };
 }
 
+/** @guarantee hostile-input */
 test("no client crashes the serving application or leaks a watch", { timeout: 300_000 }, async () => {
   const { code, output } = await runUnderAttack(repoPath("src/server/test/attacked-application.ts"));
   assert.equal(code, 0, output);

@@ -81,6 +81,7 @@ async function run(
 void describe("clients in other languages", { concurrency: true }, () => {
   for (const program of PROGRAMS) {
     const { name, skip } = program;
+    /** @guarantee etcd-clients */
     void test(`programs work as with etcd: ${name}`, { skip, timeout: 120_000 }, async (context) => {
       const { address } = await startServed(context);
       assert.deepEqual(await run(program, address), [0, "ok\n"]);

@@ -26,6 +26,7 @@ const options = {
   timeout: 120_000,
 };
 
+/** @guarantee locks */
 void test("Go, Java, Python and the engine are mutually exclusive on a lock and an election", options, async (context) => {
   const { engine, address } = await startServed(context);
   const compete = async (name: string, acquire: () => Promise<AsyncDisposable>, first: AsyncDisposable): Promise<void> => {

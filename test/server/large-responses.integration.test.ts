@@ -50,6 +50,7 @@ const createRangeCall = (
 
 const keysOf = ({ kvs }: RangeResponse): string[] => kvs.map(({ key }) => text(key));
 
+/** @guarantee bounded-memory */
 void test("Range returns more than 64 MiB at one revision, in every sort order", async (context) => {
   const { engine, address } = await startServed(context);
   await fill(engine, KEYS);
@@ -80,6 +81,7 @@ void test("Range returns more than 64 MiB at one revision, in every sort order",
   assert.deepEqual([limitedByValue.count, limitedByValue.more], [KEYS, true]);
 });
 
+/** @guarantee bounded-memory */
 void test("deletes and puts return all previous values, whatever their total size", async (context) => {
   const { engine, address } = await startServed(context);
   await fill(engine, KEYS);
@@ -103,6 +105,7 @@ void test("deletes and puts return all previous values, whatever their total siz
   assert.equal((await engine.range({ all: true })).count, 0);
 });
 
+/** @guarantee watches */
 void test("a revision of any size is one response, so a disconnected client misses nothing", async (context) => {
   const { engine, address, client } = await startServed(context);
   const keys = 24;

@@ -10,6 +10,7 @@ const KV = "etcdserverpb.KV";
 const ALL = { key: bytes("a"), range_end: bytes("b") };
 
 for (const megabytes of [0, 1, 20]) {
+  /** @guarantee etcd-clients */
   void test(`every kind of ${megabytes} MB list reports the revision of its contents during writes`, async (context) => {
     const { client, engine } = await startServed(context, {}, { timeoutMs: 60_000 });
     for (let i = 0; i < megabytes; i++) await engine.put(`a/large/${i}`, new Uint8Array(1_000_000));
@@ -46,6 +47,7 @@ for (const megabytes of [0, 1, 20]) {
   });
 }
 
+/** @guarantee etcd-clients */
 void test("a read of a past revision never reports a revision at which that was already compacted", async (context) => {
   const { client, engine } = await startServed(context, {}, { timeoutMs: 60_000 });
   // Counting these takes many slices, between which the compaction and the write are applied.

@@ -84,6 +84,7 @@ const REMOVALS: Readonly<Record<string, (engine: Engine, address: string, lock: 
   released: (_engine, _address, lock) => lock.close(),
 };
 
+/** @guarantee locks */
 void describe("etcd's clients see only candidates during long holds", options, () => {
   for (const [removal, remove] of Object.entries(REMOVALS)) {
     void test(`when a leader's key is ${removal}, they name its successor and nobody else`, async (context) => {

@@ -47,6 +47,7 @@ async function fileBytes(directory: string): Promise<number> {
   return files.reduce((sum, file) => sum + (statSync(file, { throwIfNoEntry: false })?.size ?? 0), 0);
 }
 
+/** @guarantee etcd-clients */
 void test("Status reports the on-disk size and how much of it is data, even for a new server", async (context) => {
   const directory = temporaryDirectory();
   const dataDir = path.join(directory, "data");
@@ -91,6 +92,7 @@ void test("Status of an in-memory server reports the size of its data, which is 
   assert.ok(after.dbSize >= 10_000 && after.dbSizeInUse === after.dbSize);
 });
 
+/** @guarantee etcd-clients */
 void test("the NOSPACE alarm is shown everywhere from the first rejected write until space is freed", async (context) => {
   const { client, address } = await startServed(context, {}, { limits: { maxDataBytes: 2 << 20 } });
   const value = new Uint8Array(300_000);

@@ -8,6 +8,7 @@ import { Engine } from "../../src/index.ts";
 import { serve } from "../../src/server/serve.ts";
 import { NAMES, ServedCluster } from "../../src/server/test/served-cluster.ts";
 
+/** @guarantee availability */
 void test(
   "every member lists all members' URLs, including a stopped one and one with a new address",
   { timeout: 60_000 },

@@ -370,6 +370,7 @@ const SHORT_FORM: ReadonlySet<string> = new Set([
   "ranges and watches over WebSockets",
 ]);
 
+/** @guarantee bounded-memory */
 test(
   "clients that do not read responses or finish requests cannot exhaust a small process's memory",
   // Each attack has its own server and spends most of its time waiting.
@@ -456,6 +457,7 @@ test(
   },
 );
 
+/** @guarantee bounded-memory */
 test(
   "a small process returns the results of all applied writes, however large they are together",
   { skip, timeout: 300_000 },

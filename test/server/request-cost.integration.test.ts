@@ -139,6 +139,7 @@ function withFields({ requestType }: Call, count: number): { readonly proto: Buf
   };
 }
 
+/** @guarantee hostile-input */
 test("every RPC rejects input just over each limit of gRPC at a bounded cost", WITH_TIMEOUT, async (context) => {
   const meter = new Meter();
   for (const rpc of RPCS) {
@@ -169,6 +170,7 @@ test("every RPC rejects input just over each limit of gRPC at a bounded cost", W
   context.diagnostic(String(meter));
 });
 
+/** @guarantee hostile-input */
 test("every path of the gateway rejects input just over each limit at a bounded cost", WITH_TIMEOUT, async (context) => {
   const meter = new Meter();
   for (const rpc of RPCS) {
@@ -193,6 +195,7 @@ test("every path of the gateway rejects input just over each limit at a bounded 
   context.diagnostic(String(meter));
 });
 
+/** @guarantee hostile-input */
 test("every route rejects a body just over each limit at a bounded cost", WITH_TIMEOUT, async (context) => {
   const meter = new Meter();
   for (const { method, path, isOpen: isOpenRoute } of ROUTE_REQUESTS) {

@@ -132,6 +132,7 @@ void test("progress is sent after all events up to its revision, and only on a s
   call.cancel();
 });
 
+/** @guarantee etcd-clients */
 void test("progress does not overtake the old events of a watch created just after the progress request", async (context) => {
   const { client } = await startServed(context);
   for (let i = 0; i < 50; i++) await put(client, "k", String(i));
@@ -222,6 +223,7 @@ void test(
   },
 );
 
+/** @guarantee etcd-clients */
 void test("a stalled client's watch resumes from history and loses no event", { timeout: 30_000 }, async (context) => {
   const { client } = await startServed(context);
   const { call, responses } = openWatch(client);
@@ -311,6 +313,7 @@ void test("a streamed range has all of the range's kvs, with the other fields at
   await assert.rejects(sorted.next(), { code: 12 });
 });
 
+/** @guarantee etcd-clients */
 void test("a lock passes between clients in request order, and a client that aborts leaves no key", async (context) => {
   const { client } = await startServed(context);
   const lease = async (): Promise<string> => (await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 600 })).ID;

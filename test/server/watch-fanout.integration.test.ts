@@ -11,6 +11,7 @@ const WATCHES = 1_000;
 const WRITES = 300;
 const VALUE = "x".repeat(1_000);
 
+/** @guarantee etcd-clients */
 void test("1,000 watches on a stalled connection use almost no memory, then resume where they left off", async (context) => {
   const { engine, client } = await startServed(context);
   const call = client.stream("etcdserverpb.Watch", "Watch");

@@ -26,6 +26,7 @@ void test("an idle watch with progress_notify gets progress after the interval, 
   }
 });
 
+/** @guarantee etcd-clients */
 void test("a watch that resumes on a lagging member gets no progress below its start revision", async (context) => {
   const { client, engine } = await startServed(context, { watchProgressNotifyMs: 20 });
   const START = 5;
@@ -47,6 +48,7 @@ void test("a watch that resumes on a lagging member gets no progress below its s
   }
 });
 
+/** @guarantee etcd-clients */
 void test("requested progress is neither behind nor ahead of the events of any watch on the stream", async (context) => {
   const { client, engine } = await startServed(context, { watchProgressNotifyMs: 20 }, { timeoutMs: 60_000 });
   const keys = ["a", "b", "c", "idle"];

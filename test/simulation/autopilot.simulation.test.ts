@@ -66,6 +66,7 @@ class AutopilotFixture {
   }
 }
 
+/** @guarantee availability */
 test("a learner replaces an unreachable voter, which is removed later", async () => {
   const fixture = new AutopilotFixture({ nodes: 4, joiners: 1 });
   await fixture.start();
@@ -85,6 +86,7 @@ test("a learner replaces an unreachable voter, which is removed later", async ()
   ]);
 });
 
+/** @guarantee availability */
 test("two unreachable voters out of five are demoted, and promoted again when both return", async () => {
   const fixture = new AutopilotFixture({ nodes: 5, node: { removeAfterMs: Number.POSITIVE_INFINITY } });
   await fixture.start();
@@ -104,6 +106,7 @@ test("two unreachable voters out of five are demoted, and promoted again when bo
   await fixture.waitUntil(() => fixture.roles() === "n1 n2 n3 n4 n5");
 });
 
+/** @guarantee availability */
 test("an unreachable voter out of three stays a voter if no learner can replace it", async () => {
   const fixture = new AutopilotFixture({ nodes: 3 });
   await fixture.start();
@@ -113,6 +116,7 @@ test("an unreachable voter out of three stays a voter if no learner can replace 
   assert.deepEqual(fixture.logMessages, []);
 });
 
+/** @guarantee availability */
 test("no member is removed because the leader itself was stopped", async () => {
   const fixture = new AutopilotFixture({ nodes: 2, joiners: 1 });
   await fixture.start();
@@ -143,6 +147,7 @@ test("a new leader restarts its timers, even if it has led before", async () => 
   await fixture.waitUntil(() => fixture.roles() !== "n1 n2 n3, n4 learns", 10_000);
 });
 
+/** @guarantee availability */
 test("a removed member learns of its removal even if there was no leader when it returned", async () => {
   const fixture = new AutopilotFixture({ nodes: 4, joiners: 1, node: { replaceAfterMs: 5_000, removeAfterMs: 10_000 } });
   await fixture.start();

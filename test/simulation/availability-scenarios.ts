@@ -73,6 +73,7 @@ export function split(deployment: SimDeployment): void {
 }
 
 const QUORUM: Scenarios = {
+  /** @guarantee pairs */
   "a new leader does not leave the quorum to voters that it has never heard from": async (seed) => {
     const deployment = await deployVoters(5, { ...withBucket(seed, false), maxRequestGapMs: 600 });
     for (const { process } of [deployment.leader, followerOf(deployment)]) process.pause();
@@ -128,6 +129,7 @@ const QUORUM: Scenarios = {
     assert.equal(leader.raft()!.configuration.incoming.length, 3);
   },
 
+  /** @guarantee pairs */
   "newcomers of a bad version do not take down the healthy replica": async (seed) => {
     // Within one release, only the probation protects the old replica.
     const deployment = await deploy(1, { ...withBucket(seed), ...(seed % 2 === 1 && { release: "only" }) });
@@ -298,6 +300,7 @@ const PAIRS: Scenarios = {
     assert.doesNotMatch(added.logs.join("\n"), /state removed/);
   },
 
+  /** @guarantee pairs */
   "a pair survives the loss of either replica, with the survivor's lock and watch": async (seed) => {
     for (const role of ["leader", "follower"]) {
       const deployment = await deployVoters(2, withBucket(seed));
@@ -343,6 +346,7 @@ const PAIRS: Scenarios = {
     await expectWrite(deployment, first!, 1_000);
   },
 
+  /** @guarantee pairs */
   "only one side of a partitioned pair serves": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed));
     deployment.bucket.failureRate = seed % 2 === 0 ? 0.1 : 0;
@@ -442,6 +446,7 @@ const PAIRS: Scenarios = {
     await deployment.settle();
   },
 
+  /** @guarantee pairs */
   "a pair survives the loss of either replica at every moment of a membership change": async (seed) => {
     for (let delayMs = 0; delayMs < 8; delayMs++) {
       for (const role of ["leader", "follower"]) {
@@ -533,6 +538,7 @@ const PAIRS: Scenarios = {
     );
   },
 
+  /** @guarantee pairs */
   "a replica that is cut off repeatedly gets its vote back soon each time": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed));
     const [healthy, unlucky] = [deployment.leader, followerOf(deployment)];
@@ -566,6 +572,7 @@ const RECOVERY: Scenarios = {
     assert.match(await call(deployment, last!, () => last!.engine!.metrics()), /^d_engine_recovery_timestamp_seconds 17/m);
   },
 
+  /** @guarantee automatic-recovery */
   "a survivor's copy is recovered, even if the survivor then loses its disk": async (seed) => {
     for (const isRunning of [true, false]) {
       const deployment = await deployVoters(3, withRecovery(seed));
@@ -588,6 +595,32 @@ const RECOVERY: Scenarios = {
     }
   },
 
+  /**
+   * @guarantee automatic-recovery
+   *
+   * Automatic recovery never runs two clusters.
+   *
+   * With `ifQuorumLost: "recover"`, a deployment that has lost its quorum resumes from the most recent copy that
+   * reaches the bucket. The old cluster has stopped committing and serving linearizable and lease reads before the
+   * new one starts, and no fencing token is issued twice. What may have been lost is reported.
+   *
+   * In its first minute, and while it has one voter, a cluster with a backup is replaced in the same way without
+   * that option, within 45 seconds, and no acknowledged write is lost.
+   *
+   * Exceptions:
+   *
+   * - With the application's own pool or store, the leader's event loop renews the cluster lease. Blocking it for
+   *   over 3.5 seconds stops service meanwhile, and a lock is lost if that outlasts its TTL.
+   * - A store that is slow or fails over ends that minute early, and so does a backup that rejects uploads. If the
+   *   database has failed over since the cluster last wrote to it, an operator is needed.
+   * - While a deposed primary accepts writes, a new replica that reaches only that server can replace a cluster
+   *   that left it in its first minute, or with one voter.
+   * - With the option, a promotion of a standby stops the cluster until an operator abandons it.
+   * - **Acknowledged writes may be lost.** A lock that was granted within them, with a TTL above 30 seconds, may
+   *   overlap with the successor's.
+   * - Surviving replicas rejoin without a restart, but lose their leases. The application's memory may still
+   *   reflect lost writes.
+   */
   "an isolated cluster stops, and its locks expire, before its successor starts": async (seed) => {
     for (const count of [1, 3]) {
       const deployment = await deployVoters(count, withRecovery(seed));
@@ -608,6 +641,7 @@ const RECOVERY: Scenarios = {
     }
   },
 
+  /** @guarantee automatic-recovery */
   "survivors rejoin by themselves, lose their locks, and reset their watches": async (seed) => {
     const deployment = await deployVoters(5, { ...withRecovery(seed), maxRequestGapMs: 600 });
     const shuffled = deployment.random.shuffle(deployment.running);
@@ -692,6 +726,7 @@ const RECOVERY: Scenarios = {
     assert.equal(deployment.claims.length, 1);
   },
 
+  /** @guarantee automatic-recovery */
   "only a cluster that has enforced the lease is replaced, and a rollout turns that on and off": async (seed) => {
     for (const settings of [["wait"], ["wait", "recover"], ["recover", "wait"]] as const) {
       const deployment = await deploy(0, settings.at(-1) === "recover" ? withRecovery(seed) : withBucket(seed));

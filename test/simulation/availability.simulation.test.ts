@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /** Unattended operation in the simulator, and the mutants that its checks must detect. */
 import { SCENARIOS } from "./availability-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { startBackedUpCluster } from "./backup-fixture.ts";
 
+/** @guarantee continuous-backup */
 test("a gap is found and healed while the cluster runs, not during a restore", async () => {
   const { cluster, backup, write } = await startBackedUpCluster();
   const names = (kind: string): string[] => [...backup.bucket.objects.keys()].filter((name) => name.includes(kind));

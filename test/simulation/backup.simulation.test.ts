@@ -21,14 +21,44 @@ test("a restore stops at a revision in the middle of a log entry", async () => {
   await simulate({ seed: 1, profile: EXPIRING });
 });
 
+/**
+ * @guarantee continuous-backup
+ *
+ * A revision that the continuous backup reports as restorable can be restored.
+ *
+ * Within the retention period, a restore to such a revision yields the cluster's state at that revision,
+ * whichever members uploaded it. A wrong key, a gap, or a missing or modified object fails the restore before it
+ * writes anything. A restored cluster starts above every revision in the bucket and above every earlier restore.
+ * A slow, full or unreachable bucket neither blocks writes nor fills a disk, and an idle cluster only checks a
+ * few objects a minute and renews its base. "Backup is complete" is logged only after every object that it
+ * depends on was seen in the bucket. A restore to a time never falls back to an earlier cluster's data.
+ *
+ * The same holds for jobs and rate-limit counters through the reported restorable time. A restore to a time
+ * yields their state at that time, and a restore to a revision their state when it was written. No job of a
+ * restored cluster gets a fencing token of an earlier one.
+ *
+ * Exceptions:
+ *
+ * - Writes after the newest restorable revision are lost with the disks. With default settings, a bucket that
+ *   keeps up and some idle CPU time, these are at most the last five seconds. See the measurements
+ *   (docs/performance.md#keys).
+ * - If the bucket fails for longer than the members retain their log, the revisions in between cannot be
+ *   restored.
+ * - An object that someone else deletes is noticed at the next check: the newest base within a minute, and its
+ *   increments in rotation. Older objects, and changes that keep an object's size, are checked only by `backup
+ *   verify`.
+ * - A restore with `bumpRevision: 0` may repeat revisions, and therefore fencing tokens.
+ */
 test("uploads that overlap because an old and a new leader both wrote them restore to the cluster's state", async () => {
   for (const seed of SEEDS) await simulate({ seed, profile: BACKUPS });
 });
 
+/** @guarantee continuous-backup */
 test("after any pruning, every revision in the retention period can be restored", async () => {
   for (const seed of SEEDS) await simulate({ seed, profile: PRUNED_BACKUPS });
 });
 
+/** @guarantee continuous-backup */
 test("the steady state sends no LIST, and an idle cluster that holds a lock only checks its chain once a minute", async () => {
   const { cluster, backup, leader, write } = await startBackedUpCluster();
   const { requests } = backup.bucket;
@@ -77,6 +107,7 @@ test("retention is keyed by cluster ID: a new leader prunes its predecessor's ob
   );
 });
 
+/** @guarantee continuous-backup */
 test("a follower that reaches the bucket takes over from a leader that does not, and keeps the leadership", async () => {
   const { cluster, backup, leader, write, followerStatus } = await startBackedUpCluster();
   const first = leader();
@@ -103,6 +134,7 @@ test("a follower that may not delete still takes over if nothing is pruned", asy
   assert.deepEqual([status?.restorableRevision, status?.error], [6, undefined]);
 });
 
+/** @guarantee continuous-backup */
 test("denied deletes are reported, but neither stop uploads nor move the leadership", async () => {
   const { cluster, backup, write, followerStatus } = await startBackedUpCluster(1_000);
   const { term } = await followerStatus();
@@ -118,6 +150,7 @@ test("denied deletes are reported, but neither stop uploads nor move the leaders
   await backup.check();
 });
 
+/** @guarantee continuous-backup */
 test("an outage that affects every member does not move the leadership", async () => {
   const { cluster, backup, write, followerStatus } = await startBackedUpCluster();
   const { term } = await followerStatus();

@@ -13,6 +13,7 @@ import { unlessShort } from "../support/depth.ts";
 
 const SEEDS = 30;
 
+/** @guarantee wiped-voters */
 test("a cluster is bootstrapped only once, from the surviving disks, even if others are lost meanwhile", async (context) => {
   const totals = { wipes: 0, bootstrapsLost: 0, rejected: 0, retried: 0 };
   for (let seed = 1; seed <= SEEDS; seed++) {
@@ -26,6 +27,7 @@ test("a cluster is bootstrapped only once, from the surviving disks, even if oth
   assert.ok(totals.wipes > SEEDS && totals.bootstrapsLost > 0 && totals.rejected > 0 && totals.retried > 0);
 });
 
+/** @guarantee wiped-voters */
 test("a coordinator that loses power after starting its log bootstraps again with another member's new disk", async () => {
   let retried = 0;
   for (let seed = 1; seed <= 10; seed++) {
@@ -38,6 +40,7 @@ test("a coordinator that loses power after starting its log bootstraps again wit
   assert.ok(retried > 0);
 });
 
+/** @guarantee wiped-voters */
 test("a member that returns with a different disk while the coordinator starts its log is rejected and reports it", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [coordinator, wiped, other] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
@@ -62,6 +65,7 @@ test("a member that returns with a different disk while the coordinator starts i
   assert.ok(state?.kind === "failed" && state.error.code === "INCOMPATIBLE");
 });
 
+/** @guarantee wiped-voters */
 test("a list bootstraps no cluster alongside an old cluster's disk, but with all disks empty it bootstraps one that rejects the old disk", async () => {
   for (let seed = 1; seed <= 8; seed++) {
     // The runtime checks assume a single cluster.
@@ -112,6 +116,7 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
   }
 });
 
+/** @guarantee wiped-voters */
 test("if all disks are lost in turn, the members bootstrap a new cluster even though some had started joining the old one", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const engine = { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped: "replace" } as const;
@@ -140,6 +145,7 @@ test("if all disks are lost in turn, the members bootstrap a new cluster even th
 
 const REJECTION = "the cluster knows you with another data directory";
 
+/** @guarantee wiped-voters */
 test("a member waiting for its cluster does not fail if impostors respond for one member and then another", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, waiting] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
@@ -172,6 +178,7 @@ test("a member waiting for its cluster does not add an impostor's rejection to t
   }
 });
 
+/** @guarantee wiped-voters */
 test("a member with a log does not fail even if impostors respond for all other members", async () => {
   const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, survivor] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];

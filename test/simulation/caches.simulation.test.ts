@@ -26,6 +26,7 @@ const CLUSTERS: readonly (readonly [string, SwarmProfile])[] = [
 ];
 
 for (const [name, profile] of CLUSTERS) {
+  /** @guarantee caches */
   test(`no read of a cache misses an acknowledged write, with ${name}`, async (context) => {
     const totals = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0, copyReads: 0 };
     for (const seed of seeds(3)) {
@@ -67,6 +68,7 @@ const MUTANTS: readonly (readonly [string, SwarmProfile, RegExp, ...Edit[]])[] =
 ];
 
 for (const [name, profile, symptom, ...edits] of unlessShort(MUTANTS)) {
+  /** @guarantee caches */
   test(`that simulation detects ${name}`, async (context) => {
     const mutant = await buildSimulator(edits);
     context.after(() => mutant.close());

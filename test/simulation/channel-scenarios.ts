@@ -154,6 +154,7 @@ async function flood(client: Client, bytes: number, sleep: () => Promise<void>, 
 }
 
 export const SCENARIOS: Scenarios = {
+  /** @guarantee channels */
   "messages arrive at most once and in order, and every loss is followed by a gap": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     await deployment.assertLossless();
@@ -169,6 +170,7 @@ export const SCENARIOS: Scenarios = {
     await deployment.assertLossless();
   },
 
+  /** @guarantee channels */
   "the last messages of a member that never returns are reported as a gap": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     const { follower, cluster } = deployment;
@@ -180,6 +182,7 @@ export const SCENARIOS: Scenarios = {
     assert.ok(deployment.checker.check() > 0);
   },
 
+  /** @guarantee channels */
   "a subscription that starts during a partition gets a gap when it ends": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     deployment.isolate(deployment.follower);
@@ -188,6 +191,7 @@ export const SCENARIOS: Scenarios = {
     assert.ok((await deployment.recover()) > 0);
   },
 
+  /** @guarantee channels */
   "a member that joins or leaves loses no message silently": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     const joiner = deployment.cluster.node("n4");
@@ -204,6 +208,7 @@ export const SCENARIOS: Scenarios = {
     assert.ok((await deployment.recover()) > 0);
   },
 
+  /** @guarantee channels */
   "a client that moves to another member neither reorders nor repeats messages": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     const { leader, follower, cluster } = deployment;
@@ -218,6 +223,7 @@ export const SCENARIOS: Scenarios = {
     await deployment.recover();
   },
 
+  /** @guarantee channels */
   "a client that is cut off gets a gap when it is back": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     deployment.isolate({ name: "c1" });
@@ -226,6 +232,7 @@ export const SCENARIOS: Scenarios = {
     assert.ok((await deployment.recover()) > 0);
   },
 
+  /** @guarantee channels */
   "a slow subscriber or member gets a gap, and harms nobody else": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     const { leader, follower, cluster, checker } = deployment;
@@ -250,6 +257,7 @@ export const SCENARIOS: Scenarios = {
     await publishTooMuch();
   },
 
+  /** @guarantee channels */
   "a flood on slow links costs no election and no lease": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     const { cluster, clients, leader } = deployment;

@@ -1,3 +1,4 @@
+/** @guarantee channels */
 /** Channels under faults, and the mutants that their checks must detect. */
 import { SCENARIOS } from "./channel-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";

@@ -115,6 +115,7 @@ export const SCENARIOS: Scenarios = {
     }
   },
 
+  /** @guarantee caches */
   "a client that is cut off delays only writes to what it holds, and only once": async (seed) => {
     for (const [position, origin] of PLACEMENTS) {
       const [cluster, reader] = await open({ seed, nodes: 3 }, position);
@@ -232,6 +233,7 @@ export const SCENARIOS: Scenarios = {
     }
   },
 
+  /** @guarantee caches */
   "a revoked permission ends all copies": async (seed) => {
     for (const isCutOff of [true, false]) {
       const cluster = await ScriptedCluster.open({ seed, nodes: 3 });
@@ -281,6 +283,7 @@ export const SCENARIOS: Scenarios = {
     assert.ok(delaysMs[0] > PROMPT_MS && Math.max(...delaysMs) < DELAYED_MS && delaysMs[2] < PROMPT_MS, delaysMs.join());
   },
 
+  /** @guarantee caches */
   "a client that takes new IDs, or acknowledges late, delays writes for a small share of the time": async (seed) => {
     for (const takesNewIds of [true, false]) {
       const [cluster, reader] = await open({ seed, nodes: 1 });
@@ -311,6 +314,7 @@ export const SCENARIOS: Scenarios = {
     }
   },
 
+  /** @guarantee caches */
   "a write does not wait for the copies of what it evicts, but a deletion of that does": async (seed) => {
     const [cluster, reader] = await open({ seed, nodes: 1, node: { maxDataBytes: 1 << 20 } });
     const cache = cacheOf(cluster.members[0]);
@@ -320,6 +324,7 @@ export const SCENARIOS: Scenarios = {
     await reader.assertFresh();
   },
 
+  /** @guarantee caches */
   "reads of a copy count toward the hit rate, and keep its entry from being evicted": async (seed) => {
     const [cluster, reader] = await open({ seed, nodes: 1, node: { maxDataBytes: 1 << 20 } });
     const [member] = cluster.members;

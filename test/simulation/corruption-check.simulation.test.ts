@@ -74,6 +74,7 @@ class CheckedCluster {
   }
 }
 
+/** @guarantee identical-members */
 test("a diverged member is detected, serves none of its data, and is repaired on request", async () => {
   const fixture = new CheckedCluster();
   await fixture.start();
@@ -116,6 +117,7 @@ test("a diverged member is detected, serves none of its data, and is repaired on
 });
 
 for (const isBusy of [false, true]) {
+  /** @guarantee identical-members */
   test(`a member whose jobs differ is detected and repaired at an unchanged revision ${isBusy ? "while busy" : "while idle"}`, async () => {
     const fixture = new CheckedCluster();
     await fixture.start();
@@ -149,6 +151,7 @@ for (const isBusy of [false, true]) {
   });
 }
 
+/** @guarantee identical-members */
 test("a diverged leader transfers leadership and is repaired while others write", async () => {
   const fixture = new CheckedCluster();
   await fixture.start();
@@ -200,6 +203,7 @@ test("a watch on a diverged member waits, and continues once the member is repai
   assert.deepEqual(received, ["one", "two"]);
 });
 
+/** @guarantee identical-members */
 test("members that are repeatedly repaired while others fail lose nothing and uphold every invariant", async () => {
   // Their data is actually correct, so the observer can keep comparing it.
   const { simulate, close } = await buildSimulator([

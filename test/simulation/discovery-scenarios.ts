@@ -138,6 +138,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.equal(deployment.clusters.length, 1);
   },
 
+  /** @guarantee discovery */
   "replicas start and stop at random, with old and new disks": async (seed) => {
     const deployment = await deploy(2, withBucket(seed));
     const { random, scheduler, replicas } = deployment;
@@ -176,6 +177,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.settle();
   },
 
+  /** @guarantee discovery */
   "all replicas crash and come back with their disks at new addresses": async (seed) => {
     for (const options of [withBucket(seed), { seed, discovery: "dns", hasBackup: false } as const]) {
       const deployment = await deploy(3, options);
@@ -200,6 +202,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 
+  /** @guarantee discovery */
   "a replica whose join was confirmed by another newcomer keeps its disk after all have crashed": async (seed) => {
     const deployment = await deploy(1, { seed, discovery: "dns", hasBackup: false });
     const { leader, network, scheduler } = deployment;
@@ -227,6 +230,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.equal(restarted.engine?.memberId, memberId, "a voter discarded its disk");
   },
 
+  /** @guarantee discovery */
   "a replica that was admitted twice keeps its disk, although a peer saw only its removal": async (seed) => {
     const deployment = await deploy(1, { seed, discovery: "dns", hasBackup: false, maxRequestGapMs: 600 });
     const { leader, network, scheduler } = deployment;
@@ -263,6 +267,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.equal(identityOf(twice)?.memberId, memberId, "a voter discarded its disk");
   },
 
+  /** @guarantee discovery */
   "the last replica crashes at every step of sealing": (seed) =>
     crashAtEveryStep(async (arm, disarm) => {
       const deployment = await deploy(1, withBucket(seed));
@@ -277,6 +282,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       await deployment.settle();
     }),
 
+  /** @guarantee discovery */
   "the claimant of a seal crashes at every step": (seed) =>
     crashAtEveryStep(async (arm, disarm) => {
       const deployment = await deploy(1, withBucket(seed));
@@ -385,6 +391,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.deepEqual(kept, [false, true, false, true, true, true], "the wrong timelines were deleted");
   },
 
+  /** @guarantee discovery */
   "replicas restore a time once, after their cluster has stopped or been abandoned": async (seed) => {
     for (const isKilled of [false, true]) {
       const deployment = await deploy(2, withBucket(seed));
@@ -469,6 +476,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.settle();
   },
 
+  /** @guarantee discovery */
   "replicas wait for a cluster that is only partitioned": async (seed) => {
     const deployment = await deploy(3, withBucket(seed));
     await deployment.scheduler.advance(3_000);
@@ -488,6 +496,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.settle();
   },
 
+  /** @guarantee slow-or-full-disks */
   "a member of a pair opens on a full disk at any address, and catches up once there is space": async (seed) => {
     const deployment = await deploy(2, withBucket(seed));
     await expectRoles(deployment, 2, 0);
@@ -529,6 +538,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 
+  /** @guarantee snapshots */
   "a cluster that is abandoned twice, from copies of its bucket, has successors with different tokens": async (seed) => {
     for (const hasBackup of [true, false]) {
       const deployment = await deploy(1, withBucket(seed, hasBackup));
@@ -583,6 +593,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await expectWaiting(deployment, [deployment.start()], /was not sealed/);
   },
 
+  /** @guarantee discovery */
   "used disks wait while their bucket is not mounted": async (seed) => {
     const deployment = await deploy(3, withBucket(seed));
     const disks = deployment.running.map(({ disk }) => disk);
@@ -636,6 +647,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.match(String(replica.openError), /ignores conditional writes/, "the replica started although it had to fail");
   },
 
+  /** @guarantee discovery */
   "groups with disjoint DNS answers wait for the command, and then form one cluster": async (seed) => {
     for (const hasBackup of [true, false]) {
       const deployment = new SimDeployment({ seed, discovery: "dns", hasBackup });

@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** Discovery and scaling to zero in the simulator, and the mutants that its checks must detect. */
 import { SCENARIOS } from "./discovery-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";

@@ -14,6 +14,7 @@ const ROUNDS = 12;
 const KINDS = ["lock", "singleton", "job"] as const;
 
 export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>> = {
+  /** @guarantee locks */
   "an exiting holder's signals abort before its successors start, and its work does not wait for the TTL": async (seed) => {
     const random = new SimRandom(seed);
     await using cluster = await createTestCluster({ seed, engine: { leaseTtlMs: 60_000 } });

@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /**
  * Clusters that die in their first minute, while their backup is synchronous. No operator helps, and the deployment's checks
  * allow no lost write. Each scenario rejects if a guarantee is violated.

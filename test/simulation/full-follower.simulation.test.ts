@@ -8,6 +8,7 @@ import { test } from "node:test";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 
+/** @guarantee bounded-memory */
 test("snapshot offers to a follower with a full disk back off, and it accepts one once there is space", async () => {
   const cluster = new ObservedCluster({
     seed: 7,
@@ -58,6 +59,7 @@ const LAGS = {
 };
 
 for (const [lag, { writes, valueBytes, minSnapshotLogBytes }] of Object.entries(LAGS)) {
+  /** @guarantee slow-or-full-disks */
   test(`a follower that lags by ${lag} opens on a full disk any number of times, and catches up once there is space`, async () => {
     for (const [seed, freeBytes] of [0, 0, 4 << 10, 100 << 10].entries()) {
       const cluster = new ObservedCluster({

@@ -181,6 +181,7 @@ async function crashAt(store: "segments" | "memory", operations: number): Promis
 }
 
 for (const store of ["segments", "memory"] as const) {
+  /** @guarantee corruption-detection */
   test(`a follower that loses power at any file operation of an installation catches up, with the store ${store}`, async (context) => {
     const outcomes: string[] = [];
     for (let crashPoint = 0; crashPoint < OPERATIONS_MAX && outcomes.at(-1) !== "completed"; crashPoint++)

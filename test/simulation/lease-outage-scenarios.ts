@@ -80,11 +80,13 @@ async function survivesOutage(nodes: number, interrupt: (cluster: Deployment) =>
 const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
   ...Object.fromEntries(
     Object.entries(OUTAGES).map(([name, outage]) => [
+      /** @guarantee expiry */
       `a lease outlasts an outage in which ${name}`,
       () => survivesOutage(...outage),
     ]),
   ),
 
+  /** @guarantee expiry */
   "repeated restarts do not keep an abandoned lease alive": async () => {
     for (const upMs of [0, 1_000, 5_000]) {
       const cluster = await Deployment.open(1);
@@ -97,6 +99,7 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
     }
   },
 
+  /** @guarantee expiry */
   "a failover does not extend the lease of an idle cluster": async () => {
     const cluster = await Deployment.open(3);
     await cluster.call((engine) => engine.cluster.moveLeader(cluster.node("n3").engine!.memberId));
@@ -114,6 +117,7 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
     assert.ok(await cluster.call((engine) => engine.tryLock("lock")), "the lock is free");
   },
 
+  /** @guarantee expiry */
   "a registered key is never deleted by an outage": async () => {
     const cluster = await Deployment.open(3);
     const presence = await cluster.call((engine) => engine.register("service", "here"));

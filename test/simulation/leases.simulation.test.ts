@@ -7,6 +7,7 @@ import { simulate } from "./simulation.ts";
 import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 import { seeds } from "../support/depth.ts";
 
+/** @guarantee expiry */
 test("with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time", async (context) => {
   // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
   // time at its end.
@@ -23,6 +24,7 @@ test("with a leader lost every second for ten minutes, kept-alive leases survive
   assert.ok(failovers > 400);
 });
 
+/** @guarantee expiry */
 test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {
   assert.deepEqual(RESTARTS.leaseGuarantees, { maxLateMs: 1_000, keepAliveHolds: false });
   for (const seed of seeds(5)) {
@@ -78,6 +80,7 @@ class SingleMember {
   }
 }
 
+/** @guarantee expiry */
 test("a restarted member knows how much time has passed, even if its log no longer has the start of the term", async () => {
   const member = new SingleMember();
   const { cluster, node } = member;
@@ -91,6 +94,7 @@ test("a restarted member knows how much time has passed, even if its log no long
   assert.deepEqual(await member.restart("kill", 30_000), [120]);
 });
 
+/** @guarantee expiry */
 test("after a single member loses power, its leases may expire late but not early", async () => {
   const member = new SingleMember();
   const { scheduler } = member.cluster;

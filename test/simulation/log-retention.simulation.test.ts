@@ -67,6 +67,7 @@ for (const store of ["segments", "memory"] as const) {
   }
 }
 
+/** @guarantee bounded-memory */
 test("a member that cannot apply a long log tail writes no snapshot twice", async () => {
   const { cluster, leader } = await new Fixture("memory").start();
   const names = cluster.nodes.map(({ name }) => name);

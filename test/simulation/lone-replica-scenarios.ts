@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /**
  * Pairs whose replicas die one after the other, and the changes of the commit rule in between. No operator helps, and the
  * deployment's checks allow neither a lost write nor a second cluster.

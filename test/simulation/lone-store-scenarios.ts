@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /** A replica that is alone, while its store fails over, or a part of that store is slow or fails. */
 import assert from "node:assert/strict";
 import { tailMarkerName } from "../../src/backup/log-tail.ts";

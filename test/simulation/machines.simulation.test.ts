@@ -6,6 +6,7 @@ import { testMutants } from "./scenario-tests.ts";
 
 for (const [faults, run] of Object.entries(SCENARIOS))
   for (const seed of seeds(1))
+    /** @guarantee state-machines */
     test(`commands and queries are linearizable through faults, snapshots and changes of version: ${faults}, seed ${seed}`, () =>
       run(seed));
 

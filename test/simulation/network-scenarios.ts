@@ -69,6 +69,7 @@ async function expectWarning(deployment: SimDeployment, replica: SimReplica, cau
 }
 
 const DIAL_ONLY: Scenarios = {
+  /** @guarantee discovery */
   "replicas that only dial follow a deployment that replaces every voter": async (seed) => {
     const deployment = await deploy(2, { ...lightLoad(seed), truncatesLog: seed % 2 === 0 });
     let voters = await replace(deployment, deployment.running);
@@ -147,6 +148,7 @@ const DIAL_ONLY: Scenarios = {
     assert.match(events.join(), /^(gap,)+next$/);
   },
 
+  /** @guarantee discovery */
   "a replica that only dials neither starts, keeps nor succeeds a cluster": async (seed) => {
     const deployment = new SimDeployment(lightLoad(seed));
     const dialer = deployment.start(DIALER);
@@ -192,6 +194,7 @@ const DIAL_ONLY: Scenarios = {
 };
 
 const WAITS: Scenarios = {
+  /** @guarantee discovery */
   "a replica warns of a bucket that fails or hangs": async (seed) => {
     const deployment = new SimDeployment(lightLoad(seed));
     deployment.bucket.isDown = true;
@@ -200,6 +203,7 @@ const WAITS: Scenarios = {
     await expectWarning(deployment, deployment.start(), /s3:\/\/simulated does not respond/);
   },
 
+  /** @guarantee discovery */
   "a replica warns if the network fails in either direction": async (seed) => {
     const deployment = await deploy(2, lightLoad(seed));
     const outbound = deployment.start();

@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** Replicas that only dial and replicas that wait, in the simulator, and the mutants that its checks must detect. */
 import { SCENARIOS } from "./network-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";

@@ -73,6 +73,7 @@ test("every member knows all members' client addresses, which survive restarts",
   assert.equal(index(), before);
 });
 
+/** @guarantee availability */
 test("an announcement survives the loss of the leader that received it", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const { cluster, nodes } = await startThreeMembers(seed);
@@ -123,6 +124,7 @@ test("followers are notified when the leader's client address changes", async ()
   assert.ok(members[1]! > members[0]!, "the index increases with each change");
 });
 
+/** @guarantee availability */
 test("any member can transfer leadership to any voter, and writes continue", async () => {
   const { cluster, nodes } = await startThreeMembers(3);
   for (const from of nodes) {
@@ -248,6 +250,7 @@ test("a membership change waits for a leader without the node spinning", async (
   }
 });
 
+/** @guarantee wiped-voters */
 test("a node becomes the member added for its address, even if the leader is lost meanwhile", async () => {
   for (let seed = 1; seed <= 6; seed++) {
     const cluster = new ObservedCluster({ seed, nodes: 4, joiners: 1, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });

@@ -47,6 +47,7 @@ async function untilClaimLands({ bucket, scheduler }: SimDeployment): Promise<vo
 }
 
 export const SCENARIOS: Scenarios = {
+  /** @guarantee pairs */
   "a claim that takes effect late does not lock out the other replica": (seed) =>
     forEitherVoter(seed, async (deployment, claimant, other) => {
       // The other replica's claims never take effect.
@@ -93,6 +94,7 @@ export const SCENARIOS: Scenarios = {
       await expectWrite(deployment, second!, 2_000);
     }),
 
+  /** @guarantee pairs */
   "after a restart of both, either may be killed as soon as both are ready": async (seed) => {
     for (const gapMs of [0, 60, 75, 90, 105, 120, 400]) {
       await forEitherVoter(seed, async (deployment, victim, survivor) => {
@@ -121,6 +123,7 @@ export const SCENARIOS: Scenarios = {
       await expectWrite(deployment, loser, 2_000);
     }),
 
+  /** @guarantee pairs */
   "a replica that loses its network as it stops leaves the tiebreaker to the other, however slow that is": (seed) =>
     forEitherVoter(seed, async (deployment, leaving, survivor) => {
       deployment.bucket.cutOff.add(survivor.process);
@@ -141,6 +144,7 @@ export const SCENARIOS: Scenarios = {
       await deployment.scaleTo(1);
     }),
 
+  /** @guarantee pairs */
   "a replica that accepts no connections leaves the tiebreaker to the other": (seed) =>
     forEitherVoter(seed, async (deployment, deaf, healthy) => {
       deployment.deafen(deaf);
@@ -163,6 +167,7 @@ export const SCENARIOS: Scenarios = {
       assert.ok(!isReady(other));
     }),
 
+  /** @guarantee pairs */
   "a follower that hears its leader but cannot reach it is not ready": async (seed) => {
     const deployment = await deployVoters(3, withBucket(seed));
     const { network, leader, scheduler } = deployment;
@@ -175,6 +180,7 @@ export const SCENARIOS: Scenarios = {
     }
   },
 
+  /** @guarantee pairs */
   "a replica whose disk hangs is not ready while its calls time out": async (seed) => {
     for (const count of [1, 3]) {
       const deployment = await deployVoters(count, withBucket(seed));

@@ -1,3 +1,4 @@
+/** @guarantee authorization */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";

@@ -18,6 +18,7 @@ async function start(
   };
 }
 
+/** @guarantee availability */
 test("the highest-priority voter leads, and regains leadership after an outage", async () => {
   const { cluster, leader, terms } = await start([1, 0, 5]);
   const n3 = cluster.node("n3");
@@ -35,6 +36,7 @@ test("the highest-priority voter leads, and regains leadership after an outage",
   assert.deepEqual([leader(), terms()], ["n3", before]);
 });
 
+/** @guarantee availability */
 test("leadership does not flap if the highest-priority voter cannot keep it", async () => {
   const { cluster, leader, terms } = await start([0, 0, 5]);
   assert.equal(leader(), "n3");

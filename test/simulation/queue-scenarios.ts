@@ -96,6 +96,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.ok(revision === 1 && unversioned.sequence < 1e6, `a wake skipped to ${revision} and ${unversioned.sequence}`);
   },
 
+  /** @guarantee continuous-backup */
   "a recovery loses only the jobs after the restorable time, and repeats no token": async (seed) => {
     const { deployment, workload } = await deployWorkload(seed, 1);
     for (let round = 0; round < 2; round++) {
@@ -114,6 +115,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 
+  /** @guarantee continuous-backup */
   "a busy queue is backed up, verified and pruned, and idle workers upload nothing": async (seed) => {
     const { deployment, workload } = await deployWorkload(seed, 1);
     const [first] = namesOf(deployment.bucket, "base");
@@ -154,6 +156,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.ok(lagMs! >= 10_000 && lagMs! < 12_000 && restorableAtMs < addedAtMs, `a false claim: a lag of ${lagMs} ms`);
   },
 
+  /** @guarantee continuous-backup */
   "a time restores its jobs, a revision those of its first moment, and a gap is not skipped": async (seed) => {
     const deployment = createDeployment(seed);
     await deployment.scaleTo(1);

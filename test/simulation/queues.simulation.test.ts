@@ -13,6 +13,7 @@ const TERM = "backup/upload/upload-term.ts";
 const PLAN = "backup/restore/restore-plan.ts";
 const BOOTSTRAP = "core/kv/snapshots/bootstrap-state.ts";
 
+/** @guarantee continuous-backup */
 test("no acknowledged job is lost and no token repeats under faults, although the revision never changes", async () => {
   for (const profile of [QUEUES, BACKED_UP_QUEUES])
     for (const seed of SEEDS) assert.equal((await simulate({ seed, profile })).revisions, 1);

@@ -53,6 +53,7 @@ async function deposeUnnoticed(
 }
 
 export const SCENARIOS: Scenarios = {
+  /** @guarantee linearizability */
   "no kind of read misses a write that a follower has committed by itself": async (seed) => {
     for (const nodes of [2, 3]) {
       const cluster = await ScriptedCluster.open({ seed, nodes });
@@ -98,6 +99,7 @@ export const SCENARIOS: Scenarios = {
     }
   },
 
+  /** @guarantee linearizability */
   "a read is not confirmed by a follower that was not asked": async (seed) => {
     const cluster = await ScriptedCluster.open({ seed, nodes: 3 });
     const [leader, successor] = cluster.members;
@@ -164,6 +166,7 @@ export const SCENARIOS: Scenarios = {
     await assertEnded(cluster, leader);
   },
 
+  /** @guarantee sessions */
   "a logout outlasts the lease of a holder that is cut off": async (seed) => {
     for (const position of [0, 1]) {
       const cluster = await openWithHolder(seed);
@@ -174,6 +177,7 @@ export const SCENARIOS: Scenarios = {
     }
   },
 
+  /** @guarantee sessions */
   "a logout outlasts a lease that an earlier leader has granted": async (seed) => {
     const cluster = await openWithHolder(seed);
     const [leader, successor, holder] = cluster.members;
@@ -195,6 +199,7 @@ export const SCENARIOS: Scenarios = {
     await assertEnded(cluster, holder);
   },
 
+  /** @guarantee sessions */
   "a suspension ends a lease": async (seed) => {
     const cluster = await openWithHolder(seed);
     const [leader, , holder] = cluster.members;
@@ -205,6 +210,7 @@ export const SCENARIOS: Scenarios = {
     await assertEnded(cluster, holder);
   },
 
+  /** @guarantee sessions */
   "a logout that connect() repeats on another member waits like the first attempt": async (seed) => {
     const cluster = await openWithSession({ seed, nodes: 5 });
     const [leader, , holder] = cluster.members;
@@ -250,6 +256,7 @@ export const SCENARIOS: Scenarios = {
     await assertEnded(cluster, holder);
   },
 
+  /** @guarantee sessions */
   "no replica serves a session that expired while the cluster was down": async (seed) => {
     const cluster = await openWithSession({ seed, nodes: 3 }, SHORT_TTL_MS);
     for (const node of cluster.nodes) cluster.crash(node);

@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /** Releases as failure domains in the simulator, and the mutants that its checks must detect. */
 import { SCENARIOS } from "./release-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";

@@ -1,3 +1,4 @@
+/** @guarantee host-isolation */
 /** Members whose nodes are lost under their clients. Each scenario rejects if a guarantee is violated. */
 import assert from "node:assert/strict";
 import { EngineError } from "../../src/errors.ts";

@@ -44,10 +44,12 @@ async function assertRoundTrips(count: number, options: Omit<Parameters<typeof S
   assertTakes(await cluster.time(follower.put("k", "v")), count * ROUND_TRIP_MS + SYNC_MS);
 }
 
+/** @guarantee linearizability */
 test("with two or three voters, a follower's read takes one round trip, and its write one round trip and one sync", async () => {
   for (const nodes of [2, 3]) await assertRoundTrips(1, { nodes });
 });
 
+/** @guarantee sessions */
 test("a session is read without a message or any delay on a leader, a follower and a learner, unless it is linearizable", async () => {
   const cluster = await openWithLeases();
   await cluster.demote(cluster.members[2]);
@@ -62,6 +64,7 @@ test("a session is read without a message or any delay on a leader, a follower a
   assertTakes(await cluster.time(strict.get("a")), ROUND_TRIP_MS);
 });
 
+/** @guarantee sessions */
 test("a save waits at most 500 ms for a dead holder, and a put of the same tick does not wait", async () => {
   for (const isRemote of [false, true]) {
     const cluster = await openWithLeases();

@@ -13,6 +13,7 @@ const FRAME_UNKNOWN = 255;
  *   2. The leader restarts, leads again, and applies more writes.
  *   3. The follower gets the chunks of a second snapshot, but not its metadata.
  */
+/** @guarantee identical-members */
 test("a follower does not take the chunks of a restarted leader's snapshot for those of its previous one", async () => {
   const cluster = new ObservedCluster({
     seed: 1,

@@ -93,6 +93,7 @@ async function* toChunks(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
 }
 
 for (const store of ["segments", "memory"] as const) {
+  /** @guarantee snapshots */
   test(`a new cluster starts with a backup's data even if it loses disks meanwhile, with the store ${store}`, async (context) => {
     for (let seed = 1; seed <= 3; seed++) {
       const restored = await takeBackup(seed, store);
@@ -112,6 +113,7 @@ async function runSeeds(run: typeof simulateStart): Promise<void> {
   for (const seed of seeds(15)) await run({ seed });
 }
 
+/** @guarantee snapshots */
 test("members that restored at different times agree on one state, despite power failures and lost disks", () =>
   runSeeds(simulateStart));
 

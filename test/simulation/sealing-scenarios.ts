@@ -159,6 +159,7 @@ async function sealWithTask(seed: number): Promise<SimDeployment> {
 }
 
 export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>> = {
+  /** @guarantee tasks */
   "a task that fell due at zero follows its ifMissed, also on a replica that joins a later cluster": async (seed) => {
     for (const [ifMissed, expected] of [
       ["all", ["ran", "ran"]],
@@ -177,6 +178,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 
+  /** @guarantee tasks */
   "a run that an abandoned cluster may have started is not repeated, even after a later seal": async (seed) => {
     const deployment = await sealWithTask(seed);
     const lost = await wake(deployment, { wallOffsetMs: DAY_MS });
@@ -192,6 +194,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.deepEqual(outcomes, [[FIRST_DAY + 1, "unconfirmed"]], "the task ran twice");
   },
 
+  /** @guarantee discovery */
   "the last replica replaces what the backup has lost before it seals": async (seed) => {
     for (const damage of DAMAGES) {
       const deployment = await deploy(seed);
@@ -215,6 +218,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.ok(EngineError.is(last!.closeError, "UNAVAILABLE"));
   },
 
+  /** @guarantee continuous-backup */
   "an idle cluster notices a lost object, and claims nothing until it has replaced it": async () => {
     for (const damage of [deleteBases, deleteIncrement]) {
       const { cluster, backup, leader, write: put, followerStatus } = await startBackedUpCluster();
@@ -250,6 +254,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.ok((await checker.checkSome())?.upload === chain[0], "the base was not checked");
   },
 
+  /** @guarantee continuous-backup */
   "an idle cluster renews its base ahead of a lifecycle rule, and keeps few of the old ones": async (seed) => {
     const deployment = await deploy(seed);
     const { bucket, scheduler } = deployment;
@@ -263,6 +268,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.ok((await restore(deployment, {}))! >= revision, "the base has expired");
   },
 
+  /** @guarantee discovery */
   "the disk that sealed a cluster repairs its backup": async (seed) => {
     // A step of discovery starts over if any of its requests fails, so with failures the time has a long tail.
     for (const [failureRate, timeoutMs] of [
@@ -352,6 +358,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await expectSeal(deployment, 4_000);
   },
 
+  /** @guarantee discovery */
   "a seal outlasts an outage of most of the grace period": async (seed) => {
     for (const stalls of [false, true]) {
       const deployment = await deploy(seed);
@@ -363,6 +370,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 
+  /** @guarantee host-isolation */
   "five seconds are enough to seal, despite a job that ignores its signal and a learner that stays": async (seed) => {
     for (const [voters, learners] of [
       [1, 0],
@@ -388,6 +396,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     }
   },
 
+  /** @guarantee discovery */
   "close() rejects within the grace period if the seal fails, and the disk finishes it later": async (seed) => {
     const deployment = await deploy(seed);
     const [last] = deployment.running;
@@ -407,6 +416,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     await deployment.settle();
   },
 
+  /** @guarantee continuous-backup */
   "a restore to the time of the first write after a wake has that write": async (seed) => {
     const deployment = createDeployment(seed);
     deployment.isIdle = true;
@@ -421,6 +431,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
       assert.ok((await restore(deployment, { toTimeMs })) === revision, "the first write cannot be restored");
   },
 
+  /** @guarantee continuous-backup */
   "a restore to a time before a late first base is exact or rejected": async (seed) => {
     for (const isAbandoned of [false, true]) {
       const deployment = createDeployment(seed);
@@ -463,6 +474,7 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
     assert.deepEqual(found, [true, true, true, false], "wrong expiry");
   },
 
+  /** @guarantee discovery */
   "time spent sealed counts by the bucket's clock, whatever the host's says": async (seed) => {
     for (const wallOffsetMs of [0, DAY_MS, -DAY_MS]) {
       const deployment = await sealWithKeys(seed, [50_000, 65_000]);

@@ -30,6 +30,7 @@ for (const [name, profile] of Object.entries({ elections: ELECTIONS, lossy: LOSS
   });
 }
 
+/** @guarantee at-most-once-writes */
 test("a seed is deterministic", async () => {
   assert.deepEqual(await simulate({ seed: 3, profile: SNAPSHOTS }), await simulate({ seed: 3, profile: SNAPSHOTS }));
 });

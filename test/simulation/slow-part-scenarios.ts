@@ -1,4 +1,4 @@
-/** Deployments with one slow part. docs/slow-parts.md has the results. */
+/** Deployments with one slow part. docs/performance.md#one-slow-part has the method. */
 import assert from "node:assert/strict";
 import { HEALTHY_DISK } from "../../src/testing/simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "../../src/testing/simulated/sim-network.ts";

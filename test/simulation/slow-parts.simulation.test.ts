@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /** The sweep over slow parts, and the mutants that it must detect. The short form has only the scenarios. */
 import { test } from "node:test";
 import { seeds, unlessShort } from "../support/depth.ts";

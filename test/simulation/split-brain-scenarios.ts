@@ -39,6 +39,7 @@ async function copyFresh(deployment: SimDeployment, original: SimReplica): Promi
 }
 
 const TWINS: Scenarios = {
+  /** @guarantee copied-disks */
   "a copy of a running replica joins as a new member": async (seed) => {
     for (const [count, discovery] of [
       [1, "bucket"],
@@ -68,6 +69,7 @@ const TWINS: Scenarios = {
     await expectNewMember(deployment, disk, stopped!);
   },
 
+  /** @guarantee copied-disks */
   "of several copies that start together, one continues the member": async (seed) => {
     const deployment = await deploy(1, withBucket(seed));
     const [stopped] = deployment.running;
@@ -78,6 +80,7 @@ const TWINS: Scenarios = {
     assert.equal(deployment.running.filter(({ engine }) => engine!.memberId === stopped!.engine!.memberId).length, 1);
   },
 
+  /** @guarantee copied-disks */
   "a copy that is older than a heartbeat waits, even if the original is unreachable or gone": async (seed) => {
     for (const count of [1, 2]) {
       const deployment = await deployVoters(count, withBucket(seed));
@@ -112,6 +115,7 @@ const TWINS: Scenarios = {
     for (const count of [0, 1]) await deployment.scaleTo(count);
   },
 
+  /** @guarantee copied-disks */
   "a fresh copy that cannot reach its original takes nothing from a pair": async (seed) => {
     for (const reachesPeer of [true, false]) {
       for (const isLeader of [true, false]) {
@@ -134,6 +138,7 @@ const TWINS: Scenarios = {
     }
   },
 
+  /** @guarantee copied-disks */
   "an old copy of a member that has left never leads": async (seed) => {
     for (const count of [1, 2]) {
       const deployment = await deployVoters(count, withBucket(seed));
@@ -153,6 +158,7 @@ const TWINS: Scenarios = {
     }
   },
 
+  /** @guarantee copied-disks */
   "a new leader remembers how much a member has that is down": async (seed) => {
     const deployment = await deployVoters(3, withBucket(seed));
     const [leader, original] = [deployment.leader, followerOf(deployment)];
@@ -164,6 +170,7 @@ const TWINS: Scenarios = {
     await expectNewMember(deployment, disk, original);
   },
 
+  /** @guarantee copied-disks */
   "a copy that the peers reject does not stop its original": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed));
     const originals = deployment.running;
@@ -178,6 +185,7 @@ const TWINS: Scenarios = {
     await deployment.settle();
   },
 
+  /** @guarantee copied-disks */
   "a replica that has replaced its damaged files notices its copy": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed));
     const damaged = followerOf(deployment);
@@ -193,6 +201,7 @@ const TWINS: Scenarios = {
     assert.ok(!original.engine!.health().live, "a twin is running");
   },
 
+  /** @guarantee copied-disks */
   "of two leaders that no other check has noticed, one stops within a minute": async (seed) => {
     const deployment = await deploy(1, withBucket(seed));
     const [original] = deployment.running;
@@ -220,6 +229,7 @@ const TWINS: Scenarios = {
     }
   },
 
+  /** @guarantee copied-disks */
   "a restart that crashes at any request is not taken for a copy": async (seed) => {
     const deployment = await deploy(1, withBucket(seed, false));
     let [replica] = deployment.running as [SimReplica];
@@ -252,6 +262,7 @@ async function winTwice(deployment: SimDeployment, remote: readonly SimReplica[]
 }
 
 const REGIONS: Scenarios = {
+  /** @guarantee discovery */
   "of two clusters that a regional bucket has admitted, one stops and joins the other": async (seed) => {
     const deployment = new SimDeployment(withBucket(seed));
     deployment.allowSplit();
@@ -265,6 +276,7 @@ const REGIONS: Scenarios = {
     for (const count of [0, 1]) await deployment.scaleTo(count);
   },
 
+  /** @guarantee discovery */
   "of two winners that a regional bucket has named, one stops, whenever the partition ends": async (seed) => {
     for (const keeps of ["first", "last"] as const) {
       for (const connectedMs of [undefined, 0, 20_000]) {
@@ -283,6 +295,7 @@ const REGIONS: Scenarios = {
     }
   },
 
+  /** @guarantee discovery */
   "a replica that has followed a false winner stops too, also without that winner and after a restart": async (seed) => {
     for (const restarts of [false, true]) {
       const deployment = await deployVoters(2, { ...withBucket(seed, false), maxRequestGapMs: 300 });
@@ -312,6 +325,7 @@ const REGIONS: Scenarios = {
     }
   },
 
+  /** @guarantee discovery */
   "a cluster whose emptied bucket was claimed again stops, and gives up nothing without an operator": async (seed) => {
     const deployment = await deploy(1, withBucket(seed, false));
     const [original] = deployment.running;
@@ -325,6 +339,7 @@ const REGIONS: Scenarios = {
     await expectWaiting(deployment, [deployment.start({ disk: original!.disk })], /has no record of it/);
   },
 
+  /** @guarantee discovery */
   "a replica with another copy of the bucket does not take over": async (seed) => {
     const deployment = await deployVoters(2, withBucket(seed, false));
     const moved = followerOf(deployment);

@@ -1,3 +1,4 @@
+/** @guarantee copied-disks */
 /** Copied disks and regional buckets in the simulator, and the mutants that its checks must detect. */
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { SCENARIOS } from "./split-brain-scenarios.ts";

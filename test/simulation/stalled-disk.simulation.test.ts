@@ -97,6 +97,7 @@ class StallFixture {
 // A running cluster reads from disk only for log entries evicted from memory. The state and its
 // history are always in memory.
 
+/** @guarantee slow-or-full-disks */
 test("a leader keeps leading and serving reads while its disk takes five seconds to read entries for a lagging follower", async () => {
   const stall = new StallFixture(1, { maxLogMemoryBytes: 1_000 });
   await stall.ready();
@@ -121,6 +122,7 @@ test("a leader keeps leading and serving reads while its disk takes five seconds
   assert.deepEqual([stall.leader.name, stall.terms], [leader.name, terms]);
 });
 
+/** @guarantee slow-or-full-disks */
 test("a follower that needs a snapshot gets it even if the leader's disk stalls", async () => {
   const stall = new StallFixture(3, { minSnapshotLogBytes: 16 << 10 });
   await stall.ready();
@@ -133,6 +135,7 @@ test("a follower that needs a snapshot gets it even if the leader's disk stalls"
   assert.deepEqual([leader.disk.isHung, stall.leader.name, stall.terms], [true, leader.name, terms]);
 });
 
+/** @guarantee slow-or-full-disks */
 test("a member whose disk takes five seconds to open does not delay the others, and does not campaign before it is open", async () => {
   const stall = new StallFixture(2);
   await stall.ready();
@@ -157,6 +160,7 @@ test("a member whose disk takes five seconds to open does not delay the others, 
   assert.deepEqual(new Set(stall.terms), new Set(terms.filter((term) => term !== undefined)));
 });
 
+/** @guarantee slow-or-full-disks */
 test("a former leader with a stalled disk learns from the new leader what is committed, and responds to its callers", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const stall = new StallFixture(seed);
@@ -195,6 +199,7 @@ async function assertSettles(run: typeof simulate, voters: number): Promise<void
 }
 
 for (const voters of [2, 3, 5])
+  /** @guarantee slow-or-full-disks */
   test(`leadership settles when every disk takes 400 ms per sync, idle and under load, with ${voters} voters`, async () => {
     await assertSettles(simulate, voters);
   });

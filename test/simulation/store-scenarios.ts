@@ -55,6 +55,7 @@ async function expectDistrust(deployment: SimDeployment, pair: readonly SimRepli
 }
 
 export const SCENARIOS: Scenarios = {
+  /** @guarantee discovery */
   "a bucket whose conditional write is not atomic starts no cluster": async (seed) => {
     for (const [flaw, reason] of [
       ["checks early", /accepts both of two overlapping/],
@@ -74,6 +75,7 @@ export const SCENARIOS: Scenarios = {
     await deployment.scaleTo(4);
   },
 
+  /** @guarantee discovery */
   "old and new disks reject a flawed server to which the bucket was moved": async (seed) => {
     for (const change of ["endpoint", "timestamps", "no record", "damaged record"] as const) {
       const { deployment, server, pair } = await deployPair(seed);
@@ -103,6 +105,7 @@ export const SCENARIOS: Scenarios = {
     await deployment.settle();
   },
 
+  /** @guarantee discovery */
   "a pair that restarts on a server that was replaced in place trusts no tiebreak": async (seed) => {
     const { deployment, server, pair } = await deployPair(seed);
     server.flaw = "ignores conditions";

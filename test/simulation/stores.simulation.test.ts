@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** Flawed and moved buckets in the simulator, and the mutants that the scenarios must detect. */
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { SCENARIOS } from "./store-scenarios.ts";

@@ -1,3 +1,4 @@
+/** @guarantee shared-directories */
 import { FORGETS_FORMER_OWNER } from "./mutants/client-lease-mutants.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 import { SCENARIOS } from "./takeover-scenarios.ts";

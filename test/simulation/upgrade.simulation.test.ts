@@ -30,6 +30,7 @@ const NEXT: readonly Edit[] = [
   },
 ];
 
+/** @guarantee upgrades */
 test("the feature level rises while members crash and join, and all members hold the same data", async (t) => {
   const { simulate, close } = await buildSimulator(NEXT);
   let upgrades = 0;

@@ -20,6 +20,7 @@ const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
 };
 
 for (const [name, profile] of Object.entries(CLUSTERS)) {
+  /** @guarantee sessions */
   test(`no read misses an acknowledged save or logout, with ${name}`, async (context) => {
     const totals = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0, copyReads: 0 };
     for (const seed of seeds(3)) {

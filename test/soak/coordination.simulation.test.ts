@@ -7,6 +7,7 @@ import type { simulate } from "../../src/features/test/soak-simulation.ts";
 
 const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [
   {
+    /** @guarantee shared-ownership */
     name: "an item is released before it has stopped",
     violates: "item owner",
     file: "features/distributions/client/owned-item.ts",
@@ -14,6 +15,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "stop(reason: string): void { if (!this.isStopping) void this.#release().catch(() => {});",
   },
   {
+    /** @guarantee shared-ownership */
     name: "the remainder of the items goes to nobody",
     violates: "item unowned",
     file: "features/distributions/client/assignment.ts",
@@ -21,6 +23,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "...takers.slice(0, spare - spare)",
   },
   {
+    /** @guarantee shared-ownership */
     name: "a replica that lost its lease does not join again",
     violates: "item balance",
     file: "features/distributions/client/item-distributor.ts",
@@ -28,6 +31,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "this.#tenure = undefined; await stopping.wait();",
   },
   {
+    /** @guarantee shared-ownership */
     name: "a semaphore admits one holder too many",
     violates: "permits",
     file: "features/locks/client/candidate.ts",
@@ -49,6 +53,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "Math.max(0, context.data.table.count(siblingsOf(writer.key)) - 2)",
   },
   {
+    /** @guarantee shared-ownership */
     name: "an exclusive lock ignores shared holders",
     violates: "exclusion",
     file: "features/locks/client/waiting.ts",
@@ -56,6 +61,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "if (!isShared) olderCount++;",
   },
   {
+    /** @guarantee shared-ownership */
     name: "a lock over several names waits only for the first",
     violates: "exclusion",
     file: "features/locks/client/acquisition.ts",
@@ -63,6 +69,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "for (const name of this.request.names.slice(0, 1)) {",
   },
   {
+    /** @guarantee shared-ownership */
     name: "a lock over several names is never released",
     violates: "lock progress",
     file: "features/locks/client/candidate.ts",

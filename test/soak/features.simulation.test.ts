@@ -12,6 +12,26 @@ import { firstSeed, scaled, unlessShort } from "../support/depth.ts";
 const hours = scaled(6) / 60;
 const seed = firstSeed(2);
 
+/**
+ * @guarantee tasks
+ *
+ * A task runs on one replica, a scheduled run starts at most once, and a registered key is restored.
+ *
+ * - A closing task is handed off only after its function has settled. Errors from the function are never
+ *   swallowed.
+ * - All background work (docs/lifecycle.md#background-work) closes, reports errors, survives the deletion of its
+ *   keys and is replaced by a hot reload in the same way.
+ * - Each occurrence is either started once or reported as skipped, regardless of clock behavior.
+ * - An occurrence that fell due while the cluster was sealed follows `ifMissed`, unless the discovery database
+ *   has failed over since.
+ *
+ * Exceptions:
+ *
+ * - If a replica loses its lock, the task fails over even though its function may still be running.
+ *
+ * `whileLeader()` starts within a second of a kill, waits for a live predecessor for five seconds, and fences
+ * the old run.
+ */
 test("five replicas uphold the guarantees of locks, schedules, presence and views under faults", async (context) => {
   const { violations, counts } = await simulate({ seed, hours });
   context.diagnostic(`seed ${seed}, ${hours} hours: ${JSON.stringify(counts)}`);
@@ -38,6 +58,7 @@ test("five replicas uphold the guarantees of locks, schedules, presence and view
 
 const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: SoakGuarantee })[] = [
   {
+    /** @guarantee tasks */
     name: "a signal aborts too late",
     violates: "signal",
     file: "protocol/leases/lease-deadline.ts",
@@ -45,6 +66,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "sentAt.now + 2 * ttlMs",
   },
   {
+    /** @guarantee tasks */
     name: "a token repeats",
     violates: "token",
     file: "features/locks/client/held-lock.ts",
@@ -52,6 +74,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "this.token = candidate.token - (candidate.token % 8);",
   },
   {
+    /** @guarantee tasks */
     name: "an occurrence is claimed twice",
     violates: "duplicate occurrence",
     file: "features/tasks/client/schedule-record.ts",
@@ -59,6 +82,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "return { claimed: claimed - 1, confirmed: confirmed - 1 };",
   },
   {
+    /** @guarantee tasks */
     name: "a missed occurrence is not reported",
     violates: "unreported occurrence",
     file: "features/tasks/client/schedule-runner.ts",
@@ -66,6 +90,7 @@ const MUTANTS: readonly (Edit & { readonly name: string; readonly violates: Soak
     replace: "",
   },
   {
+    /** @guarantee tasks */
     name: "a presence keeps its lost lease",
     violates: "presence",
     file: "features/tasks/client/presence.ts",

@@ -7,6 +7,7 @@ import type { simulate } from "../../src/features/test/soak-simulation.ts";
 
 const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarantee; readonly edits: readonly Edit[] }[] = [
   {
+    /** @guarantee jobs */
     name: "a dead worker's job is dropped",
     violates: "job lost",
     edits: [
@@ -18,6 +19,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "a worker that lost its lease does not abort its jobs",
     violates: "job owner",
     edits: [
@@ -29,6 +31,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "an ack is accepted without its claim",
     violates: "burst once",
     edits: [
@@ -41,6 +44,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "a worker does not fence an ackAndClaim in doubt",
     violates: "burst finished",
     edits: [
@@ -52,6 +56,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "the newest job of a priority is claimed first",
     violates: "burst order",
     edits: [
@@ -63,6 +68,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "a new job wakes no worker",
     violates: "burst wakeup",
     edits: [
@@ -74,6 +80,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "the global concurrency limit is off by one",
     violates: "job concurrency",
     edits: [
@@ -86,6 +93,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "the rate limit's window is too short",
     violates: "job rate",
     edits: [
@@ -97,11 +105,13 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "a later job of a group overtakes one that backs off",
     violates: "group order",
     edits: [{ file: "features/queues/state/jobs/job-transitions.ts", find: "concurrency !== 1", replace: "concurrency !== 0" }],
   },
   {
+    /** @guarantee jobs */
     name: "a group's concurrency limit is off by one",
     violates: "group limit",
     edits: [
@@ -113,6 +123,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "a debounced add during a run is dropped",
     violates: "debounce",
     edits: [
@@ -124,6 +135,7 @@ const MUTANTS: readonly { readonly name: string; readonly violates: SoakGuarante
     ],
   },
   {
+    /** @guarantee jobs */
     name: "the cancellation of a running job is not stored",
     violates: "cancellation",
     edits: [

@@ -1,3 +1,4 @@
+/** @guarantee host-isolation */
 /** Starts, stops and kills the processes of examples/web-and-worker under load. The same application on Redis is the control. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";

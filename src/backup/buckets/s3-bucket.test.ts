@@ -154,6 +154,7 @@ test("neither a spurious 501 nor one with another cause removes the condition fr
   assert.equal(await bucket.create("a", BODY), false);
 });
 
+/** @guarantee discovery */
 test("discovery's objects never lose their condition, even after a backup's have", async (context) => {
   const { open, requests } = await serve(context, ({ headers }) => "if-none-match" in headers && [501, "NotImplemented"]);
   const bucket = open();

@@ -82,7 +82,7 @@ const BACKUP_FORK_CHECKS_MAX = 32;
 const NEW_CLUSTER_REVISIONS_MAX = 1_000_000;
 const STARTED_BESIDE_BACKUP =
   "the backup holds the data of an earlier data directory, which a new one does not restore by itself; " +
-  "if data is missing, stop the application and run `d-engine snapshot restore` (docs/guides/backups.md)";
+  "if data is missing, stop the application and run `d-engine snapshot restore` (docs/backups.md)";
 
 export interface UploadContext {
   readonly source: NodeSource;

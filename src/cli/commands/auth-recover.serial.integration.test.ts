@@ -16,6 +16,7 @@ async function lockOut(address: string): Promise<void> {
 }
 
 describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
+  /** @guarantee authorization */
   test("one running member's data directory can reset the root password cluster-wide, but only with a quorum", async (context) => {
     const servers = await Servers.start(context, "ours", 3, { flags: () => QUICK_AUTH });
     const { addresses, directories } = servers;

@@ -13,6 +13,7 @@ import { run, type CliResult } from "../test/run-cli.ts";
 import { NAMES, SecureCluster } from "../test/secure-cluster.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
+/** @guarantee hostile-input */
 test(
   "one command secures a cluster, and three steps rotate its CA with no failed call or leader change",
   { timeout: 180_000 },

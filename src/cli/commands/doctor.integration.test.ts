@@ -14,6 +14,7 @@ import { CliProcess } from "../test/processes.ts";
 import { run } from "../test/run-cli.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
+/** @guarantee diagnostics */
 test("doctor and slow-requests blame a stalled disk, through the application's data directory", async (context) => {
   const dataDir = path.join(temporaryDirectory(), "data");
   const engine = await Engine.open({ dataDir, timeoutMs: 60_000, workerUrl: repoUrl("test/support/faulty/worker.ts") });
@@ -48,6 +49,7 @@ test("doctor and slow-requests blame a stalled disk, through the application's d
     assert.ok(others.every(({ key }) => key !== slow.key));
 });
 
+/** @guarantee diagnostics */
 test("doctor, slow-requests and events require the root role, and reject invalid times", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", timeoutMs: 60_000 });
   const server = await serve(engine, { listen: "127.0.0.1:0" });

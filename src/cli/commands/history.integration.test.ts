@@ -9,6 +9,7 @@ import { temporaryDirectory } from "../../../test/support/temporary-directory.ts
 
 const APP = `${APP_CREDENTIALS.username}:${APP_CREDENTIALS.password}`;
 
+/** @guarantee authorization */
 test("history shows each version of a key and its author to users who may read the key", async (context) => {
   const { address, engine } = await startServerWithUsers(context, { prefix: "app/" });
   const [app, root] = [createCliClient(address, APP), createCliClient(address, "root:right")];

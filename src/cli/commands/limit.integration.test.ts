@@ -9,6 +9,7 @@ import { createCliClient } from "../test/cli-client.ts";
 const KV = "etcdserverpb.KV";
 const TOO_MANY = "8 etcdserver: too many requests";
 
+/** @guarantee user-limits */
 test("limit sets, lists and removes limits, and status shows them to authorized users", async (context) => {
   const { address } = await startServerWithUsers(context, { prefix: "app/" });
   const [app, root] = [createCliClient(address, "app:right"), createCliClient(address, "root:right")];
@@ -35,6 +36,7 @@ test("limit sets, lists and removes limits, and status shows them to authorized 
   await app.expectOutput("put app/b v", "revision 3\n");
 });
 
+/** @guarantee user-limits */
 test("etcd clients are rejected with RESOURCE_EXHAUSTED, except for deletes and lease renewals", async (context) => {
   const { address, client, engine } = await startServerWithUsers(context, { prefix: "app/" });
   const asApp = { headers: ["token", await logIn(client, APP_CREDENTIALS.username, APP_CREDENTIALS.password)] };
@@ -78,6 +80,7 @@ test("etcd clients are rejected with RESOURCE_EXHAUSTED, except for deletes and 
   }
 });
 
+/** @guarantee user-limits */
 test("prefix limits apply while auth is disabled", async (context) => {
   const { client, engine } = await startServed(context, {}, { thread: "inline" });
   await engine.auth.setLimits({ prefix: "a" }, { maxOperationsPerSecond: 1 });

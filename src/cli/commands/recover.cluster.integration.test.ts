@@ -30,6 +30,22 @@ async function put(client: string, key: string, value: string): Promise<number |
   }
 }
 
+/**
+ * @guarantee disaster-recovery
+ *
+ * A cluster can be recovered from a single surviving disk.
+ *
+ * `Engine.recover`, `d-engine recover` and `--force-new-cluster` create a new cluster from one member's data.
+ * The new cluster has all the keys and leases on that disk, and therefore every write that this member
+ * acknowledged before it was closed. Its revisions and lease IDs start far beyond the old ones. The old files
+ * are kept, and a crash during recovery loses neither the old member nor the new one.
+ *
+ * Exceptions:
+ *
+ * - Data that existed only on the lost members is lost.
+ * - If a majority of the old members returns, the old cluster resumes, causing split brain: the two clusters
+ *   reject each other's members, but each serves its own clients.
+ */
 test(
   "after two of three disks are lost under load, the survivor forms a new cluster with all its data, and others join",
   { timeout: 240_000 },

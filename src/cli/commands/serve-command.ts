@@ -14,7 +14,7 @@ export function createServeCommand({ run, fail }: Required<Pick<CliCommand, "run
     )
     .notes(
       "Precedence, highest first: flags, D_ENGINE_ variables, ETCD_ variables, file. " +
-        "docs/cli.md lists the other etcd 3.4 to 3.7 flags.",
+        "docs/reference/cli.md lists the other etcd 3.4 to 3.7 flags.",
       "D_ENGINE_PEER_JOIN_KEY and D_ENGINE_BACKUP_ENCRYPTION_KEY can hold the contents of the two key files. They have no flags.",
       "SIGINT or SIGTERM drains requests, transfers leadership and exits; " +
         "a second one exits immediately. SIGHUP reloads certificates.",

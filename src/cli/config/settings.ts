@@ -1,7 +1,7 @@
 /**
  * The table of `d-engine serve` settings. Each name serves as a flag (`--data-dir`), a
  * configuration file key (`data-dir`) and an environment variable (`D_ENGINE_DATA_DIR` or
- * `ETCD_DATA_DIR`). The table drives all three, and docs/cli.md is generated from it. The settings
+ * `ETCD_DATA_DIR`). The table drives all three, and docs/reference/cli.md is generated from it. The settings
  * that Engine.open shares are in engine/settings/member-settings.ts.
  *
  * It covers every flag of etcd 3.4 to 3.7. Flags that apply here are honored. Flags that have no

@@ -76,6 +76,7 @@ test("invalid arguments are rejected, and no error reveals a password", async (t
     await call;
 });
 
+/** @guarantee authorization */
 test("enabling auth requires a root user, who must remain while it is enabled", async (t) => {
   const { auth } = await open(t);
   await assert.rejects(auth.enable(), { code: "REJECTED", message: /user "root" does not exist/ });

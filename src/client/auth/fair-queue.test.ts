@@ -18,6 +18,7 @@ async function outcomes(names: readonly string[], maxWaiting: number, abandoned?
   return [...seen, ...rejected];
 }
 
+/** @guarantee authentication */
 test("sources are served round-robin, however much one has queued", async () => {
   assert.deepEqual(await outcomes(["a1", "a2", "a3", "a4", "b1", "c1", "b2"], 9), ["a1", "a2", "b1", "c1", "a3", "b2", "a4"]);
 });

@@ -45,6 +45,31 @@ const roles = async (engine: Engine): Promise<string> =>
     .toSorted()
     .join(" ");
 
+/**
+ * @guarantee wiped-voters
+ *
+ * A wiped voter cannot undo what it acknowledged.
+ *
+ * If a member loses its data directory and restarts under its old name with an empty one, its peers reject it
+ * and ignore its votes and acknowledgments. It stops with INCOMPATIBLE once a majority rejects it at the same
+ * time. Rejections never stop a member that still has its log. A rejection from a single member stops no one,
+ * because an unrelated process may be responding at the address of a member that is down.
+ *
+ * A new cluster holds its first election only after the bootstrap configuration, which identifies every member's
+ * data directory, is on all of its disks. Until then, any member, including the one that coordinates the
+ * bootstrap, can lose its disk and start over. Only one bootstrap takes effect, and it references the disks that
+ * actually exist. Each bootstrap and each directory has a random ID, so IDs are never reused, and a member of an
+ * earlier cluster with the same configuration is rejected.
+ *
+ * Exceptions: a directory that was rolled back (docs/guarantees.md#copied-disks).
+ *
+ * A member added by an operator votes only after a process has claimed its slot and that process's disk is
+ * recorded in the log. No other process can claim the same slot.
+ *
+ * To bring the member back, restore its old directory, or use `ifWiped: "replace"` to have it rejoin under a new
+ * ID. The old member's votes and acknowledgments do not carry over, and the new one votes only once it has the
+ * data.
+ */
 test("one node grows to three under write load, and the cluster continues without the first", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const first = await open(context, p1);
@@ -125,6 +150,7 @@ test("a learner serves reads, writes, watches and leases through the leader, and
   assert.equal(await roles(first), "learner learner voter");
 });
 
+/** @guarantee wiped-voters */
 test("a change that risks quorum loss is rejected and has no effect", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const addresses = { a: `127.0.0.1:${p1}`, b: `127.0.0.1:${p2}`, c: `127.0.0.1:${p3}` };
@@ -208,6 +234,7 @@ test("a node whose name is taken fails to join and reports why", async (context)
   await assert.rejects(Engine.open({ dataDir: "memory:", join: ["127.0.0.1:1"] }), { code: "INVALID_ARGUMENT" });
 });
 
+/** @guarantee availability */
 test("a new node can join from the address of a dead member", async (context) => {
   const [p1, p2] = (await freePorts(2)) as [number, number];
   const first = await open(context, p1);
@@ -225,6 +252,7 @@ test("a new node can join from the address of a dead member", async (context) =>
   );
 });
 
+/** @guarantee wiped-voters */
 test("members that lose their disks one after another rejoin automatically with no data loss", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
@@ -302,6 +330,7 @@ test("a learner replaces a voter in one step, and a member can leave on close", 
   assert.equal(second.state.kind, "closed");
 });
 
+/** @guarantee wiped-voters */
 test("an added member is claimed by the first node to join from its address, and is promoted as soon as possible", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const first = await open(context, p1);
@@ -338,6 +367,7 @@ test("an added member is claimed by the first node to join from its address, and
   assert.equal(await roles(first), "voter voter");
 });
 
+/** @guarantee availability */
 test("a member that moves announces its new address, and an operator can also update it", async (context) => {
   const ports = (await freePorts(5)) as [number, number, number, number, number];
   const names = ["a", "b", "c"];
@@ -379,6 +409,7 @@ test("a member that moves announces its new address, and an operator can also up
   );
 });
 
+/** @guarantee availability */
 test("members that all move simultaneously find each other given one new address", async (context) => {
   const ports = (await freePorts(6)) as [number, number, number, number, number, number];
   const names = ["a", "b", "c"];
@@ -399,6 +430,7 @@ test("members that all move simultaneously find each other given one new address
   });
 });
 
+/** @guarantee availability */
 test("members that swap addresses find each other again", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
@@ -430,6 +462,7 @@ test("two nodes that join concurrently under one name do not both become members
   assert.equal(members.filter(({ name }) => name === "twin").length, 1);
 });
 
+/** @guarantee wiped-voters */
 test("a removed member rejoins with its old directory, and its files are kept", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];

@@ -85,6 +85,7 @@ before(async () => {
 const restore = (bytes: Uint8Array, options: Partial<RestoreOptions> = {}): ReturnType<typeof Engine.restore> =>
   Engine.restore({ from: chunked(bytes), bumpRevision: 0, dataDir: newDirectory(), ...options });
 
+/** @guarantee snapshots */
 test("a restored engine has the same data, history and revision, however the backup is chunked", async () => {
   for (const from of [1, 7, 100_000].map((length) => chunked(small.bytes, length))) {
     const dataDir = newDirectory();
@@ -106,6 +107,7 @@ test("a backup has the length and digest that etcd's tools expect", () => {
   assert.deepEqual(small.bytes.subarray(-32), digest);
 });
 
+/** @guarantee snapshots */
 test("a backup from one store type can be restored and opened with another", async () => {
   const kvs = [];
   let { bytes } = small;
@@ -123,6 +125,7 @@ test("a backup from one store type can be restored and opened with another", asy
   for (const dump of kvs) assert.deepEqual(dump, small.kvs);
 });
 
+/** @guarantee snapshots */
 test("after a restore, each lease starts with its full TTL and then expires", async () => {
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await source.put("gone", "x", { ttlMs: 400 });
@@ -160,6 +163,7 @@ test("each restore bootstraps a new cluster with its own ID", async () => {
   assert.equal(ids.size, 2);
 });
 
+/** @guarantee snapshots */
 test("by default a restored cluster reuses no revision that the old one issued after the backup", async () => {
   const old = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const before = await old.put("a", "1");
@@ -176,6 +180,7 @@ test("by default a restored cluster reuses no revision that the old one issued a
   assert.ok(revision > lost.revision);
 });
 
+/** @guarantee snapshots */
 test("a restore with bumpRevision raises the revision and drops the history", async () => {
   const dataDir = newDirectory();
   const { revision } = await restore(small.bytes, { dataDir, bumpRevision: 1_000_000 });
@@ -220,6 +225,7 @@ test("pipeline() can write a backup to a restorable file", async () => {
   await source.close();
 });
 
+/** @guarantee snapshots */
 test("a backup is a point-in-time copy despite concurrent writes, deletes and compaction", async () => {
   const engine = await Engine.open({ dataDir: "memory:", history: { maxAgeMs: 0, minRevisions: 0, maxRevisions: 10 } });
   await Promise.all(Array.from({ length: 2_000 }, (_, i) => engine.put(`key/${i}`, randomBytes(200))));
@@ -297,6 +303,7 @@ const isCorruptBackup = (error: unknown): boolean => {
   return true;
 };
 
+/** @guarantee snapshots */
 test("a backup with trailing bytes is rejected, as is any other file", async () => {
   const { bytes } = small;
   await assert.rejects(restore(Buffer.concat([bytes, Buffer.alloc(1)])), isCorruptBackup);
@@ -311,6 +318,7 @@ async function* texts(): AsyncGenerator<Uint8Array> {
   yield "a piece" as unknown as Uint8Array;
 }
 
+/** @guarantee snapshots */
 test("a restore rejects a non-empty directory and leaves it untouched", async () => {
   const used = newDirectory();
   mkdirSync(used);
@@ -363,6 +371,7 @@ test("a restore rejects invalid options with INVALID_ARGUMENT", async () => {
   await assert.rejects(Engine.restore(undefined as never), { code: "INVALID_ARGUMENT" });
 });
 
+/** @guarantee snapshots */
 test("a directory left by a crashed restore is rejected rather than opened as an empty engine", async () => {
   const dataDir = newDirectory();
   await restore(small.bytes, { dataDir });
@@ -370,6 +379,7 @@ test("a directory left by a crashed restore is rejected rather than opened as an
   await assert.rejects(Engine.open({ dataDir, thread: "inline" }), { code: "CORRUPT" });
 });
 
+/** @guarantee snapshots */
 test("a cluster can be bootstrapped from a backup restored on each member", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { bootstrap } = cluster;
@@ -404,6 +414,7 @@ test("a cluster can be bootstrapped from a backup restored on each member", asyn
   await cluster.destroy();
 });
 
+/** @guarantee snapshots */
 test("members do not bootstrap together unless all of them restored the same backup", async () => {
   const cluster = await LocalCluster.create(["n1", "n2"]);
   const { bootstrap } = cluster;

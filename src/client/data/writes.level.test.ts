@@ -27,6 +27,7 @@ const { file, close } = await buildEdited(NEXT, "src/testing/test-cluster.ts");
 after(close);
 const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
 
+/** @guarantee upgrades */
 test("a call that requires a higher feature level does not reach the log until the upgrade is finalized", async (context) => {
   const cluster = await built.createTestCluster({ seed: 1 });
   context.after(() => cluster.close());

@@ -17,6 +17,14 @@ describe("a namespace passes the client suite and writes nothing outside its pre
   }
 });
 
+/**
+ * @guarantee namespaces
+ *
+ * A namespace is confined to its prefix.
+ *
+ * Exceptions: when a lease expires or is revoked, all of its keys are deleted, including any that another client
+ * attached to it.
+ */
 test("a closed namespace renews no leases, and a namespace closes with its parent", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());

@@ -45,6 +45,7 @@ test("a lock whose idle lease was revoked takes a new one without delay", async 
   assert.notEqual(next, revoked);
 });
 
+/** @guarantee locks */
 test("a lock that has been released cannot affect the next lock on its lease", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const released = await engine.withLock("a", (lock) => lock);
@@ -58,6 +59,7 @@ test("a lock that has been released cannot affect the next lock on its lease", a
   });
 });
 
+/** @guarantee locks */
 test("a holder that has not read its signal still learns that its key was deleted", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -85,6 +87,7 @@ test("a client that is created per request leaves no idle lease that counts towa
   for (let request = 0; request < 5; request++) await leaseOfHold(engine.as("ann"), "a");
 });
 
+/** @guarantee locks */
 test("a user who grants a released lease again with a shorter TTL cannot give another lock two holders", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();

@@ -32,6 +32,7 @@ function collectCodes(): BackgroundOptions & { readonly codes: string[] } {
   return Object.defineProperty({ onError, codes }, "codes", { enumerable: false });
 }
 
+/** @guarantee tasks */
 test("every feature and its client close alike: on time, early on a signal, and despite a hung function", async (context) => {
   const cluster = await openCluster(context);
   for (const [kind, start] of Object.entries(FEATURES)) {
@@ -58,6 +59,7 @@ test("every feature and its client close alike: on time, early on a signal, and 
   }
 });
 
+/** @guarantee tasks */
 test("a function can take locks until the grace period of Engine.close ends, even beyond closeTimeoutMs", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -79,6 +81,7 @@ test("a function can take locks until the grace period of Engine.close ends, eve
   assert.deepEqual([events.slice(4), options.codes], [Array(4).fill("finished"), []]);
 });
 
+/** @guarantee tasks */
 test("every feature passes its errors to onError, and without one logs each distinct error once", async (context) => {
   const cluster = await openCluster(context);
   const logged: LogRecord[] = [];
@@ -122,6 +125,7 @@ test("if onError throws, its error and the original one are logged", async (cont
   assert.deepEqual(logged, ["singleton w failed: no table", "singleton w failed: onError threw, caused by no tracker"]);
 });
 
+/** @guarantee tasks */
 test("a short outage is not reported, and a long one is", async (context) => {
   const cluster = await openCluster(context);
   const client = await cluster.connect();
@@ -137,6 +141,7 @@ test("a short outage is not reported, and a long one is", async (context) => {
   assert.deepEqual(kinds, new Set([...Object.keys(FEATURES), "presence"]));
 });
 
+/** @guarantee tasks */
 test("a feature whose keys are deleted reports the loss and resumes", async (context) => {
   const cluster = await openCluster(context);
   for (const [kind, start] of Object.entries(FEATURES)) {
@@ -154,6 +159,7 @@ test("a feature whose keys are deleted reports the loss and resumes", async (con
   }
 });
 
+/** @guarantee tasks */
 test("a schedule whose keys are deleted repeats no occurrence, on its owner or on a standby", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -173,6 +179,7 @@ test("a schedule whose keys are deleted repeats no occurrence, on its owner or o
   assert.deepEqual(occurrences, [...new Set(occurrences)]);
 });
 
+/** @guarantee tasks */
 test("declaring a feature again aborts the old function at once, and gives it no more work", async (context) => {
   const cluster = await openCluster(context);
   for (const [kind, start] of Object.entries(FEATURES)) {
@@ -192,6 +199,7 @@ test("declaring a feature again aborts the old function at once, and gives it no
   }
 });
 
+/** @guarantee tasks */
 test("workers that start together, or have different IDs, do not replace each other", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");

@@ -58,6 +58,7 @@ export const clientSuite: readonly ClientCase[] = [
   ...coordinationSuite,
   ...jobSuite,
   {
+    /** @guarantee eventual-reads */
     name: "a written key is read back at every consistency level, with its MVCC metadata",
     run: async (client) => {
       const first = await client.put("basic/a", "one");
@@ -107,6 +108,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee linearizability */
     name: "multiple keys are read at one revision, in request order",
     run: async (client) => {
       await client.put("many/1", "a");
@@ -157,6 +159,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee linearizability */
     name: "a scan returns all keys at one revision despite concurrent writes",
     run: async (client) => {
       await Promise.all(
@@ -206,6 +209,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee linearizability */
     name: "exactly one of many compareAndSwap() calls with the same expected value succeeds",
     run: async (client) => {
       await client.put("counter", "0");
@@ -220,6 +224,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee expiry */
     name: "a key with a time to live expires unless rewritten, and watches see the cause",
     run: async (client) => {
       const watch = client.watch({ prefix: "ttl/" }, { prevKv: true });
@@ -304,6 +309,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee expiry */
     name: "a kept-alive lease outlives its TTL, and any other lease expires with its keys",
     run: async (client, server) => {
       const ttlMs = 3_000;
@@ -375,6 +381,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee watches */
     name: "a watch receives every revision after the watch() call, once and in order",
     run: async (client, server) => {
       const watch = client.watch({ prefix: "watch/" });
@@ -391,6 +398,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee watches */
     name: "a huge revision arrives in several batches, and a watch resumed between them misses nothing",
     run: async (client, server) => {
       const keys = 10_000;
@@ -425,6 +433,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee watches */
     name: "a watch can start at a past revision or with all current key-values",
     run: async (client, server) => {
       const { revision } = await client.put("past/a", "1");
@@ -448,6 +457,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee watches */
     name: "a watch reports its progress on request and when idle",
     run: async (client) => {
       const { revision } = await client.put("progress", "x");
@@ -474,6 +484,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee watches */
     name: "a watch left unread for a while still receives every event",
     run: async (client) => {
       const watch = client.watch({ prefix: "slow/" });
@@ -507,6 +518,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee hostile-input */
     name: "invalid arguments are rejected with INVALID_ARGUMENT, and nothing is written",
     run: async (client) => {
       const before = (await client.range({ all: true }, { limit: 1 })).revision;
@@ -531,6 +543,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee at-most-once-writes */
     name: "a call that gets no response in time rejects with TIMEOUT",
     run: async (client) => {
       // Until the first election has ended, such a short call may be UNAVAILABLE instead.

@@ -5,6 +5,7 @@ import { hasErrorCode } from "./error-code.ts";
 
 export const counterSuite: readonly ClientCase[] = [
   {
+    /** @guarantee contended-keys */
     name: "500 concurrent increments of one key each return a distinct number",
     run: async (client) => {
       const numbers = await Promise.all(Array.from({ length: 500 }, () => client.increment("count/busy")));
@@ -14,6 +15,7 @@ export const counterSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee contended-keys */
     name: "an increment keeps its key's lease, and the TTL counts from creation",
     run: async (client) => {
       const lease = await client.lease({ ttlMs: 60_000 });
@@ -32,6 +34,7 @@ export const counterSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee contended-keys */
     name: "incrementing a non-counter changes nothing, even in a transaction",
     run: async (client) => {
       for (const value of ["", "-", "1.5", " 1", "1e3", "x", String(Number.MAX_SAFE_INTEGER)]) {
@@ -51,6 +54,7 @@ export const counterSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee contended-keys */
     name: "a transaction increments several counters at one revision and reads its own increments",
     run: async (client) => {
       const result = await client.txn({
@@ -62,6 +66,7 @@ export const counterSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee contended-keys */
     name: "each put in a transaction has its own TTL, in either branch and in nested transactions",
     run: async (client) => {
       const { revision } = await client.txn({

@@ -11,6 +11,7 @@ export const dataSuite: readonly ClientCase[] = [
   ...collectionSuite,
   ...namespaceSuite,
   {
+    /** @guarantee contended-keys */
     name: "500 concurrent updates of one key call their functions 500 times, and none is rejected",
     run: async (client) => {
       const versions: number[] = [];
@@ -43,6 +44,7 @@ export const dataSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee fast-failure */
     name: "an error's stack names the function that awaits the call",
     run: async (client) => {
       const lease = "dead";

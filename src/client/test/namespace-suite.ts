@@ -5,6 +5,7 @@ import { hasErrorCode } from "./error-code.ts";
 
 export const namespaceSuite: readonly ClientCase[] = [
   {
+    /** @guarantee namespaces */
     name: "a namespace reaches only keys under its prefix, even when asked for all keys",
     run: async (client) => {
       const outside = ["tenant.", "tenant/", "tenant0"];
@@ -29,6 +30,7 @@ export const namespaceSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee namespaces */
     name: "a namespace has its own locks and tasks, and closing it closes only what it created",
     run: async (client) => {
       const [first, second] = [client.namespace("space/1/"), client.namespace("space/2/")];

@@ -132,6 +132,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee linearizability */
     name: "an invalid transaction is rejected, and nothing is written",
     run: async (client) => {
       const { revision } = await client.put("bad/a", "1");
@@ -171,6 +172,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee linearizability */
     name: "exactly one of many transactions with the same comparisons succeeds at a time",
     run: async (client) => {
       await client.put("transfer/a", "100");

@@ -8,6 +8,7 @@ const texts = (kvs: Iterable<KeyValue>): string[] => Array.from(kvs, (kv) => kv.
 
 export const viewSuite: readonly ClientCase[] = [
   {
+    /** @guarantee views */
     name: "a view begins with all earlier writes, sorts bytewise, and reflects the caller's writes after at()",
     run: async (client) => {
       // In UTF-16 order, the third key would sort before the second.
@@ -33,6 +34,7 @@ export const viewSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee views */
     name: "a view cannot be mutated through the values that it returns",
     run: async (client) => {
       const view = await client.view("frozen/a");
@@ -54,6 +56,7 @@ export const viewSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee views */
     name: "waiting on a view ends on timeout, on abort, or when the view closes",
     run: async (client) => {
       await client.put("ended/a", "1");

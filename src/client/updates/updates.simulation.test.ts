@@ -5,6 +5,15 @@ import type { KeyValue } from "../kv.ts";
 
 const addOne = (kv: KeyValue | undefined): string => String(Number(kv?.text() ?? 0) + 1);
 
+/**
+ * @guarantee contended-keys
+ *
+ * Calls on a contended key do not conflict.
+ *
+ * - Each increment is counted exactly once, and the key keeps its lease.
+ * - Updates of the same key through one client are serialized. Each calls its function once, unless another
+ *   writer modifies the key.
+ */
 test("no update in a queue that outlasts the default timeout fails while the queue makes progress", async (context) => {
   const cluster = await createTestCluster({ seed: 1, nodes: 1 });
   context.after(() => cluster.close());
@@ -15,6 +24,7 @@ test("no update in a queue that outlasts the default timeout fails while the que
   assert.equal((await cluster.engine("n1").get("n"))?.text(), "100");
 });
 
+/** @guarantee contended-keys */
 test("concurrent updates of one key on all members are never lost", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
@@ -22,6 +32,7 @@ test("concurrent updates of one key on all members are never lost", async (conte
   assert.equal((await cluster.engine("n1").get("n"))?.text(), "150");
 });
 
+/** @guarantee contended-keys */
 test("a queued update sees every write acknowledged before its call", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());

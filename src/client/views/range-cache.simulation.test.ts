@@ -4,10 +4,21 @@ import { test } from "node:test";
 import { buildSimulator } from "../../../test/simulation/mutants/mutant-bundle.ts";
 import { simulate } from "../test/view-simulation.ts";
 
+/**
+ * @guarantee views
+ *
+ * A view matches the store at its revision.
+ *
+ * - A view never exposes a partial transaction, and cannot be mutated through the values that it returns.
+ *
+ * Exceptions: a view can be stale, by up to `stalenessMs()`. Instances of your own classes within a document are
+ * shared.
+ */
 test("views match the store at their revision while members crash, pause and are partitioned", async () => {
   for (const seed of [1, 2]) assert.ok((await simulate(seed)) >= 90);
 });
 
+/** @guarantee views */
 test("detects the mutant: a view skips a revision", async (context) => {
   const edit = {
     file: "client/views/range-cache.ts",

@@ -4,6 +4,7 @@ import { z } from "zod";
 import { Engine } from "../../index.ts";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 
+/** @guarantee views */
 test("a partitioned view keeps its state and reports how stale it is", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
@@ -20,6 +21,7 @@ test("a partitioned view keeps its state and reports how stale it is", async (co
   assert.deepEqual([view.get("a")?.text(), view.stalenessMs() < 1_100], ["2", true]);
 });
 
+/** @guarantee views */
 test("a view applies a huge revision atomically, and a reader that falls far behind gets a reset", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
   context.after(() => engine.close());
@@ -34,6 +36,7 @@ test("a view applies a huge revision atomically, and a reader that falls far beh
   assert.deepEqual([step.value.events.length, view.size], [10_100, 0]);
 });
 
+/** @guarantee views */
 test("a collection watch reports a gap before it restarts", async (context) => {
   const cluster = await createTestCluster({ seed: 1, nodes: 1 });
   context.after(() => cluster.close());

@@ -36,6 +36,7 @@ async function writePastHistory(prefix: string): Promise<number> {
   return revision;
 }
 
+/** @guarantee watches */
 test("a slow reader receives the events already sent, then COMPACTED if history no longer has the rest", async () => {
   const watch = engine.watch({ prefix: "much/" });
   const { revision } = await watch.ready();
@@ -82,6 +83,7 @@ test('with ifCompacted: "reset", a slow reader gets all present key-values and t
   assert.deepEqual([...state].sort(), kvs.map(({ key, modRevision }) => [key, modRevision] as const).sort());
 });
 
+/** @guarantee watches */
 test("a watch from a future revision receives no earlier event", async () => {
   const { revision } = await engine.put("future", "0");
   const watch = engine.watch("future", { fromRevision: revision + 3, progressMs: 0 });
@@ -95,6 +97,7 @@ test("a watch from a future revision receives no earlier event", async () => {
   );
 });
 
+/** @guarantee watches */
 test("a watch with `initial` receives all current key-values, then every later change", async () => {
   const fullHistory = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
   for (let i = 0; i < 1_000; i++) void fullHistory.put(`whole/${i}`, "x".repeat(1_000));

@@ -118,6 +118,30 @@ const progress = (watch: number, revision: number): Watched => ({
 const credits = (posted: readonly ToNode[]): (ToNode & { readonly kind: "watchCredit" })[] =>
   posted.filter((message) => message.kind === "watchCredit");
 
+/**
+ * @guarantee watches
+ *
+ * Watches never drop, duplicate or reorder events.
+ *
+ * A watch delivers every matching event from its start revision onward, exactly once and in order, including
+ * across leader changes and snapshot installation. All events of a revision are delivered in one batch, up to
+ * 8,192 events and 2 MiB. A larger revision is split into several batches, all but the last of which have `more`
+ * set.
+ *
+ * - The `ready()` method returns the revision from which the watch delivers events. If the start revision does
+ *   not exist yet, the watch waits for it.
+ * - A slow consumer catches up from history and does not delay anyone else. Lagging watches share their history
+ *   reads, at no more than four positions.
+ * - A progress batch guarantees that there are no undelivered events up to its revision.
+ * - Otherwise, a watch ends only when you close it or its engine closes.
+ *
+ * Exceptions:
+ *
+ * - A watch does not outlive its engine. After a process restart, resume it with `fromRevision`; `history`
+ *   determines how far back you can resume.
+ * - If the member has **failed**, its watches end with CLOSED.
+ * - A watch on a partitioned member stalls for as long as the partition lasts.
+ */
 test("the node sends an event once for 1,000 identical watches, which receive it in order and in small groups", async () => {
   const { watches, posted, timers } = createFixture();
   const seen = Array.from({ length: 1_000 }, (): number[] => []);

@@ -16,6 +16,7 @@ test("followers that lose their connection to the leader stagger their campaigns
   assert.equal(b.raft.role, "leader");
 });
 
+/** @guarantee availability */
 test("a broken connection causes no election while the leader's messages still arrive", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const {
@@ -49,6 +50,7 @@ function awaitLeader(cluster: TestCluster): readonly [elapsedMs: number, letter:
   return [elapsedMs, cluster.leaders()[0]?.letter];
 }
 
+/** @guarantee availability */
 test("followers that cannot reconnect to the leader campaign once their promise has expired, two round trips apart", () => {
   const cluster = crashLeader();
   const followers = [cluster.member("B"), cluster.member("C")];

@@ -61,6 +61,7 @@ test("new addresses are committed as one entry and reach every member's log", ()
   assert.match(cluster.member("B").raft.proposeAddresses(memberIdOf("B"), { clientAddresses: [] }) ?? "", /not the leader/);
 });
 
+/** @guarantee availability */
 test("an address change is rejected during a voter change, and does not restore old voters afterward", () => {
   const cluster = threeVoters();
   const a = cluster.elect("A");

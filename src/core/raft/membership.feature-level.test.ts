@@ -16,6 +16,7 @@ const entryLevels = (cluster: TestCluster, letter: string): readonly number[] =>
   return raft.entries(raft.firstIndex, raft.lastIndex, 1_000_000).map(({ featureLevel }) => featureLevel);
 };
 
+/** @guarantee upgrades */
 test("entries carry the cluster's feature level, starting with the entry that raises it", () => {
   const cluster = threeVoters();
   const a = cluster.elect("A");

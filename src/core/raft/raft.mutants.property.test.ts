@@ -118,12 +118,14 @@ const MUTANTS: readonly Mutant[] = [
     scenario: stories.lowerTimeoutKeepsPromise,
   },
   {
+    /** @guarantee lease-reads */
     bug: "the leader lease is reacquired after TimeoutNow",
     file: "leader-lease.ts",
     find: "state.lease.forfeitedTerm = state.term;",
     replacement: "",
   },
   {
+    /** @guarantee lease-reads */
     bug: "a suspend is not detected",
     file: "leader-lease.ts",
     find: "if (previousOffset === undefined) return;",

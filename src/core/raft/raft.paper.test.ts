@@ -195,6 +195,7 @@ test("5.2: a member votes for at most one candidate per term, first come, first 
   );
 });
 
+/** @guarantee durable-writes */
 test("5.2: a granted vote survives a crash", () => stories.voteSurvivesCrash());
 
 test("5.2: a candidate that hears from a leader of its term follows it", () => {
@@ -219,6 +220,7 @@ test("5.2: a candidate that hears from a leader of an earlier term remains a can
   assert.equal(member.raft.role, "candidate");
 });
 
+/** @guarantee availability */
 test("5.2: a split vote ends with a new election in a new term", () => {
   const cluster = new TestCluster({ letters: "ABCD" });
   new Invariants(cluster);
@@ -275,6 +277,7 @@ test("5.3: a follower that awaits a commit learns of it immediately", () => {
   assert.ok(cluster.member("C").raft.commitIndex < entry!.index);
 });
 
+/** @guarantee slow-or-full-disks */
 test("5.3: a majority need not include the leader's own disk", () => {
   const cluster = threeVoters();
   const a = cluster.elect("A");
@@ -288,6 +291,7 @@ test("5.3: a majority need not include the leader's own disk", () => {
   assert.equal(a.raft.commitIndex, entry?.index);
 });
 
+/** @guarantee durable-writes */
 test("5.3: a sole voter commits only entries that are on its own disk", () => {
   const cluster = new TestCluster({ letters: "A" });
   cluster.settle();
@@ -298,6 +302,7 @@ test("5.3: a sole voter commits only entries that are on its own disk", () => {
   assert.equal(a.raft.commitIndex, entry?.index);
 });
 
+/** @guarantee availability */
 test("5.3: the leader retries indefinitely to reach a follower that is slow or down", () => {
   const cluster = threeVoters();
   const a = cluster.elect("A");
@@ -340,6 +345,7 @@ test("5.3: no append can change a committed entry", () => {
   assert.deepEqual([reply.success, reply.index], [true, 3]);
 });
 
+/** @guarantee durable-writes */
 test("5.3: an acknowledgment is sent only once the entries are on disk", () => {
   const member = isolatedMember();
   drainSent(member);
@@ -349,6 +355,7 @@ test("5.3: an acknowledgment is sent only once the entries are on disk", () => {
   assert.equal(member.cluster.messages.length, 1);
 });
 
+/** @guarantee durable-writes */
 test("5.3: a completed write counts only for entries that the log still holds", () => stories.lateCompletion());
 
 test("5.3: a follower applies up to the leader's commit index, and never beyond what the append covers", () => {
@@ -582,6 +589,7 @@ test("6, thesis 6.2: a leader steps down if no quorum responds within an electio
   assert.equal(a.raft.leader, undefined);
 });
 
+/** @guarantee availability */
 test("7: a follower that needs discarded entries gets a snapshot, then the log after it", () => {
   const cluster = threeVoters();
   const a = cluster.elect("A");
@@ -674,6 +682,7 @@ test("7: nothing is appended while a snapshot is replacing the log", () => {
 test("7, thesis 4.1: a snapshot carries the configuration as of its index, not the latest", () =>
   stories.snapshotConfiguration());
 
+/** @guarantee linearizability */
 test("8: a new leader serves no reads until it commits an empty entry in its own term", () => {
   const cluster = threeVoters();
   for (const member of cluster.members.values()) member.now += T;
@@ -690,6 +699,7 @@ test("8: a new leader serves no reads until it commits an empty entry in its own
   assert.deepEqual(a.reads, [{ requestId: 1, index: 1 }]);
 });
 
+/** @guarantee linearizability */
 test("8, thesis 6.4: a read is served after a round sent after its arrival, and the reads of one iteration share a round", () =>
   stories.readNeedsItsOwnRound());
 
@@ -724,6 +734,7 @@ test("8: a read that cannot be served fails within an election timeout", () => {
   assert.equal(a.now, T);
 });
 
+/** @guarantee linearizability */
 test("8: a deposed leader serves no read based on a quorum that it has lost", () => {
   const cluster = threeVoters();
   const a = cluster.elect("A");
@@ -746,6 +757,7 @@ test("8: a deposed leader serves no read based on a quorum that it has lost", ()
   assert.deepEqual(a.reads, [{ requestId: 1, index: undefined }]);
 });
 
+/** @guarantee availability */
 test("thesis 3.10: leadership is transferred to a member with the whole log, and proposals wait meanwhile", () => {
   const cluster = threeVoters();
   const a = cluster.elect("A");
@@ -786,9 +798,37 @@ test("thesis 3.10: leadership can be transferred only to another voter", () => {
 test("thesis 4.2.2: a member excluded from C_new campaigns while C_new may be uncommitted", () =>
   stories.excludedMemberCampaigns());
 
+/**
+ * @guarantee lease-reads
+ *
+ * Lease reads are linearizable under bounded clock drift.
+ *
+ * With `consistency: "lease"`, a leader that holds a valid leader lease serves reads without contacting other
+ * members. A follower requests the leader's read index, which the leader returns without a heartbeat round.
+ * Without a valid lease, the read is handled as `linearizable`.
+ *
+ * After hearing from the leader, a follower promises not to vote for a quarter of its election timeout or 250
+ * ms, whichever is greater, but never for longer than the timeout itself. The promise survives a connection
+ * reset, a membership change and a restart, even a restart with a lower timeout. The leader lease lasts as long
+ * as the shortest promise, minus the drift margin described below.
+ *
+ * This requires an additional assumption: over one election timeout, the monotonic clocks of any two members
+ * must drift apart by less than a tenth of that timeout or 50 ms, whichever is greater. If members have
+ * different election timeouts, the shortest applies.
+ *
+ * While a machine is suspended, its monotonic clock stops but its wall clock does not. If the two diverge by
+ * more than 50 ms, the leader lease is invalidated. Setting the wall clock has the same effect. The next
+ * successful quorum round restores the lease.
+ *
+ * Exceptions: lease reads are not linearizable if clock drift exceeds this bound. Use `linearizable` in that
+ * case.
+ */
 test("thesis 6.4.1: the leader lease counts from when the confirmed round was sent", () => stories.leaseFromSendTime());
+/** @guarantee lease-reads */
 test("thesis 6.4.1: a suspend ends the leader lease", () => stories.suspensionEndsLease());
+/** @guarantee lease-reads */
 test("thesis 6.4.1: a restarted follower keeps the promise that a leader lease relies on", () => stories.restartKeepsPromise());
+/** @guarantee lease-reads */
 test("thesis 6.4.1: a heartbeat from before the leader's restart confirms no round", () => stories.staleRoundConfirmsNothing());
 
 test("thesis 6.4.1: an acknowledged leader holds a lease, shortened by the drift allowance", () => {
@@ -808,6 +848,7 @@ test("thesis 9.6: a pre-vote does not change the recipient's state", () => {
   assert.deepEqual([member.raft.term, member.raft.votedFor], [1, undefined]);
 });
 
+/** @guarantee availability */
 test("thesis 9.6: a partitioned member does not disrupt the cluster when it rejoins", () => {
   const cluster = threeVoters();
   const a = cluster.elect("A");
@@ -830,8 +871,10 @@ test("thesis 9.6: a pre-candidate that sees a later term adopts it", () => {
   assert.deepEqual([member.raft.role, member.raft.term], ["follower", 5]);
 });
 
+/** @guarantee lease-reads */
 test("thesis 6.4.1: followers keep their promise when the leader appears to be down", () => stories.resetKeepsPromise());
 
+/** @guarantee lease-reads */
 test("thesis 6.4.1: followers keep their promise across a membership change", () => stories.reconfigurationKeepsPromise());
 
 test("thesis 6.4.1: followers keep their promise when restarted with a lower election timeout", () =>

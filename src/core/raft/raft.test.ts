@@ -381,6 +381,7 @@ test("the lease clock is monotonic, never outruns elapsed time, and loses no fra
   assert.equal(clock.now(150), 700);
 });
 
+/** @guarantee expiry */
 test("a restarted member learns the lease clock from heartbeats and continues it as leader", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.elect("A");

@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** The warning about regions, in virtual time. test/integration/discovery.integration.test.ts follows it to `doctor`. */
 import assert from "node:assert/strict";
 import { test } from "node:test";

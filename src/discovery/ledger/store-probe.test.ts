@@ -1,3 +1,4 @@
+/** @guarantee discovery */
 /** The probe through the S3 client, against local servers that handle overlapping writes as real ones do. */
 import assert from "node:assert/strict";
 import { once } from "node:events";

@@ -118,6 +118,7 @@ test("after the file is moved, lines go to a new file without a signal", { timeo
   );
 });
 
+/** @guarantee audit-log */
 test("a flood of denials is counted and displaces no change, even from another thread's log", async (context) => {
   const { log, file } = openLog(context, { maxRejectionsPerSecond: 10 });
   const other = createAuditLog(attachAuditLog(log), { clock, member: "n1", warn: assert.fail });
@@ -132,6 +133,7 @@ test("a flood of denials is counted and displaces no change, even from another t
   assert.deepEqual([lines.at(-2)!.keys[0].key, lines.at(-1)!.droppedLines], ["change", 1_000 - denials]);
 });
 
+/** @guarantee audit-log */
 test(
   "on a full disk, lines are buffered up to the limit, and drops are reported once space is available",
   LINUX,
@@ -151,6 +153,7 @@ test(
   },
 );
 
+/** @guarantee audit-log */
 test("an unread pipe loses no lines within the limit, and a closed one does not delay shutdown", LINUX, async (context) => {
   const { log, file, warnings } = openLog(context);
   execFileSync("mkfifo", [file]);

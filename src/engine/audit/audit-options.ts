@@ -34,7 +34,7 @@ export interface AuditRule {
   readonly outcomes?: readonly AuditOutcome[] | undefined;
 }
 
-/** The `audit` option. See docs/auth.md for the line format. */
+/** The `audit` option. See docs/security.md for the line format. */
 export interface AuditOptions {
   /** Path of the file to append to, or "stdout". */
   readonly to: string;

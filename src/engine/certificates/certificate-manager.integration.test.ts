@@ -15,6 +15,7 @@ import { freeAddresses } from "../../host/test/free-addresses.ts";
 const LIFE_MS = 20_000;
 const NAMES: readonly string[] = ["n1", "n2", "n3"];
 
+/** @guarantee hostile-input */
 test(
   "members load renewed certificates before the old ones expire, so no write fails and a restarted member can connect",
   { timeout: 120_000 },

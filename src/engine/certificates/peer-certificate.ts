@@ -26,8 +26,8 @@ const KNOWN_CLIENT_OPTIONS: ReadonlySet<string> = new Set(["cert", "key"]);
 /** The `peer.tls` option. */
 export interface PeerTlsOptions {
   /**
-   * This member's certificate, as a path or PEM. Files are polled every 5 seconds, and renewed certificates are reloaded without a
-   * restart.
+   * This member's certificate, as a path or PEM. Files are polled every 5 seconds, and renewed certificates are
+   * reloaded without a restart.
    */
   readonly cert: string | Uint8Array;
   /** The private key of `cert`, as a path or PEM. */

@@ -83,6 +83,7 @@ test("new certificate files are loaded once two consecutive polls see the same c
   assert.equal(files.settle(), undefined);
 });
 
+/** @guarantee hostile-input */
 test("while new certificate files are corrupt or incomplete, the old certificate stays active and the status says why", () => {
   const ca = createCa("ca");
   const first = issueMemberCert(ca);
@@ -116,6 +117,7 @@ test("while new certificate files are corrupt or incomplete, the old certificate
   assert.deepEqual(files.renewed.length, 1);
 });
 
+/** @guarantee hostile-input */
 test("a certificate that peers would reject does not replace one that they accept", () => {
   const [ca, other] = [createCa("ca"), createCa("other")];
   const unacceptable: readonly (readonly [next: KeyPair, reason: RegExp])[] = [

@@ -73,15 +73,15 @@ export interface HistoryOptions {
 
 export interface LimitOptions {
   /**
-   * Quota for keys, values and history, in logical bytes (docs/formats.md). Once it is reached,
+   * Quota for keys, values and history, in logical bytes (docs/capacity.md). Once it is reached,
    * writes that grow the data reject with NO_SPACE. Defaults to a quarter of the process's
    * available memory after the first 96 MiB, capped at 2 GiB. The maximum is 4 GiB. Use the same
    * value on all members, because the leader's limit applies. A node also checks its own callers'
    * writes against its own limit.
    *
    * The default is lower in containers below 320 MiB, and also counts
-   * the indexes of very many small keys (docs/operations/capacity.md). The data keeps a larger quota
-   * that it already has, as far as the memory allows (docs/guides/processes.md). An explicit value always
+   * the indexes of very many small keys (docs/capacity.md). The data keeps a larger quota
+   * that it already has, as far as the memory allows (docs/processes.md). An explicit value always
    * applies, and lowering it evicts the finished jobs that no longer fit.
    */
   readonly maxDataBytes?: number | undefined;
@@ -94,7 +94,7 @@ export interface LimitOptions {
   readonly maxRequestBytes?: number | undefined;
   /**
    * Maximum number of in-flight calls. Additional calls reject with OVERLOADED. Defaults to 100,000. At most
-   * 10,000,000. Some calls have reserved capacity beyond it (docs/auth.md).
+   * 10,000,000. Some calls have reserved capacity beyond it (docs/security.md).
    */
   readonly maxPendingCalls?: number | undefined;
   /**
@@ -160,7 +160,7 @@ export interface EngineOptions {
    * Lets identical replicas form one cluster: "s3://bucket/prefix", "postgres://…", "file:///directory" or
    * "dns:name[:port]", or a `pg` pool, a postgres.js instance or an ObjectStore, as in `backup.store`. It
    * replaces `bootstrap` and `join`. Engine.open then resolves only once this replica is ready, and close() leaves
-   * the cluster. See docs/guides/discovery.md. Not available with "memory:".
+   * the cluster. See docs/discovery.md. Not available with "memory:".
    */
   readonly discovery?: StoreSource | undefined;
   /**
@@ -210,7 +210,7 @@ export interface EngineOptions {
   readonly unsafeNoFsync?: boolean | undefined;
   /**
    * The storage backend, which holds the member's log and state: "segments" (built in), "sqlite", or a module whose
-   * default export opens a `RecordStore` of d-engine/storage. See docs/guides/storage.md.
+   * default export opens a `RecordStore` of d-engine/storage. See docs/storage.md.
    *
    * If the directory uses another backend, opening first moves its data, which needs disk space for a second copy. If omitted,
    * the directory keeps its backend, and a new one gets "segments". A module's `options` must be JSON, and are stored on disk.
@@ -271,7 +271,7 @@ export interface EngineOptions {
    * the leader's setting applies.
    */
   readonly history?: HistoryOptions | "forever" | undefined;
-  /** The storage quota and other resource limits. See docs/operations/capacity.md. */
+  /** The storage quota and other resource limits. See docs/capacity.md. */
   readonly limits?: LimitOptions | undefined;
   /**
    * The application's logger, such as pino's or Nest's, `console.log`, or a function that receives each record.
@@ -285,14 +285,14 @@ export interface EngineOptions {
   readonly audit?: AuditOptions | undefined;
   /**
    * Backs up the cluster continuously, as in `{ url: "s3://bucket/prefix", encryptionKey }`. The leader
-   * uploads, so use the same value on all members. See docs/guides/backups.md.
+   * uploads, so use the same value on all members. See docs/backups.md.
    */
   readonly backup?: BackupOptions | undefined;
 }
 
 /**
  * The options that an application passes to Engine.open. `D_ENGINE_*` variables supply those that it omits. See
- * docs/configuration.md.
+ * docs/reference/options.md.
  */
 export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /**
@@ -313,7 +313,7 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
    *
    * If the application does listen, it decides when the process ends. The engine moves leadership away, reports that it is not
    * ready, and keeps serving until the exit or close(). Set it for every data directory and client of the process. Defaults to
-   * false. See docs/guides/stopping.md.
+   * false. See docs/lifecycle.md.
    */
   readonly handleSignals?: boolean | undefined;
   /**

@@ -36,6 +36,15 @@ function byVariable(options: object, prefix = "D_ENGINE"): Map<string, unknown> 
   );
 }
 
+/**
+ * @guarantee environment-variables
+ *
+ * Environment variables configure an application as they do the server.
+ *
+ * `Engine.open` and `d-engine serve` read the same variables (docs/reference/options.md), and an option overrides
+ * its variable. A variable that is invalid, or that only the server implements and that decides which cluster a
+ * member belongs to, is an error before anything is created. A name that is close to a known one is a warning.
+ */
 test("Engine.open and serve derive the same options from every variable, whose name follows from its option", async () => {
   const keyFile = path.join(temporaryDirectory(), "key");
   writeFileSync(keyFile, `${KEY}\n`);
@@ -226,6 +235,7 @@ test("empty variables, those of etcd, of the server and of Kubernetes Services s
   );
 });
 
+/** @guarantee environment-variables */
 test("a mistyped variable is reported with the closest name, even without a logger", async () => {
   const others = [
     ...SETTINGS.flatMap(({ name }) => (/^(?:discovery|bootstrap)-/.test(name) ? [] : name)),
@@ -250,6 +260,7 @@ test("a mistyped variable is reported with the closest name, even without a logg
   assert.match(String(await warned), /D_ENGINE_JION; did you mean D_ENGINE_JOIN\?/);
 });
 
+/** @guarantee environment-variables */
 test("invalid and unsafe variables are rejected by name, before anything is created", async () => {
   const dataDir = path.join(temporaryDirectory(), "data");
   const exposed = { D_ENGINE_PEER_LISTEN: "http://10.0.0.1:2380" };

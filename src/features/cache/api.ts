@@ -1,4 +1,4 @@
-/** Types for caches. See docs/guides/cache.md. */
+/** Types for caches. See docs/cache.md. */
 import type { CallOptions, Page, PageOptions } from "../../client/common-types.ts";
 
 export interface CacheOptions {

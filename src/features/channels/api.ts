@@ -1,4 +1,4 @@
-/** Types for channels. See docs/guides/channels.md. */
+/** Types for channels. See docs/channels.md. */
 import type { ValueIssue } from "../../errors.ts";
 import type { CollectionOptions } from "../collections/api.ts";
 import type { CallOptions } from "../../client/kv.ts";

@@ -1,4 +1,4 @@
-/** Public types for spreading items over replicas. See docs/guides/distribution.md. */
+/** Public types for spreading items over replicas. See docs/leadership.md#distribute-items-over-processes. */
 import type { BackgroundOptions, BackgroundWork } from "../../client/background-work.ts";
 import type { CallOptions } from "../../client/kv.ts";
 import type { HoldOptions, LockContext } from "../locks/api.ts";

@@ -1,4 +1,4 @@
-/** Public types for locks, semaphores and leader election. See docs/guides/locks.md for what a lock cannot guarantee. */
+/** Public types for locks, semaphores and leader election. See docs/locks.md for what a lock cannot guarantee. */
 import type { CallOptions, KeyValue, ReadOptions, Value } from "../../client/kv.ts";
 import type { HeldResource } from "../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../client/transaction.ts";

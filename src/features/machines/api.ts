@@ -1,4 +1,4 @@
-/** Replicated state machines. See docs/guides/state-machines.md. */
+/** Replicated state machines. See docs/state-machines.md. */
 import type { ErrorContext } from "../../client/background-work.ts";
 import type { Bytes, CallOptions, ReadOptions, Revision } from "../../client/kv.ts";
 import type { DocumentSchema } from "../../client/schema.ts";

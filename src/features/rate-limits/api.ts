@@ -1,4 +1,4 @@
-/** Types for rate limiters. See docs/guides/rate-limiting.md. */
+/** Types for rate limiters. See docs/rate-limiting.md. */
 import type { CallOptions } from "../../client/kv.ts";
 
 export interface RateLimiterOptions {

@@ -10,6 +10,7 @@ const SHARED = { ...LONG, mode: "shared" } as const;
 
 export const coordinationSuite: readonly ClientCase[] = [
   {
+    /** @guarantee shared-ownership */
     name: "a semaphore admits as many holders as it has permits, and any release admits the next",
     run: async (client) => {
       const semaphore = client.semaphore("two", { permits: 2 });
@@ -24,6 +25,7 @@ export const coordinationSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee shared-ownership */
     name: "shared holders exclude a plain lock, and a later shared request waits behind it",
     run: async (client) => {
       const readers = [await client.lock("rw", SHARED), (await client.tryLock("rw", SHARED))!];
@@ -42,6 +44,7 @@ export const coordinationSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee shared-ownership */
     name: "a lock over several names excludes each of them, in any order, and is lost with any of its keys",
     run: async (client) => {
       let holders = 0;
@@ -62,6 +65,7 @@ export const coordinationSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee shared-ownership */
     name: "a withLock nested in one of the same name times out, and says that this client holds the lock",
     run: async (client) => {
       const nested = client.withLock("nested", LONG, () => client.withLock("nested", { timeoutMs: 100 }, () => {}));
@@ -71,6 +75,7 @@ export const coordinationSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee shared-ownership */
     name: "a distribution divides its items between two replicas, and hands them over when one closes",
     run: async (client) => {
       const join = (owner: string): ReturnType<typeof client.distribute> =>

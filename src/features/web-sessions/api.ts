@@ -1,4 +1,4 @@
-/** The options of the session stores, and what they add to their libraries' interfaces. See docs/guides/sessions.md. */
+/** The options of the session stores, and what they add to their libraries' interfaces. See docs/sessions.md. */
 
 export interface SessionStoreOptions<Session = object> {
   /** Stores with the same name share their sessions, under `__d-engine/web-sessions/NAME/`. Defaults to "default". */

@@ -67,6 +67,7 @@ test("a recorded handshake does not contain the secret, and cannot be replayed t
   await assert.rejects(echo(dialImpostor()), { code: "EACCES" });
 });
 
+/** @guarantee shared-directories */
 test("a proof cannot be reflected, or relayed to another pipe", async (t) => {
   const dial = await listenAndEcho(t);
   assert.equal(await forge(dial(), Buffer.alloc(32), (response) => response.subarray(32)), false);

@@ -13,6 +13,7 @@ function createBudget(max: number) {
   return { budget, evicted, add };
 }
 
+/** @guarantee hostile-input */
 test("a flood displaces only its own oldest holders, from another address or another connection", () => {
   for (const address of ["10.0.0.1", "10.0.0.2"]) {
     const { budget, evicted, add } = createBudget(4);

@@ -49,7 +49,7 @@ export function isBuildStep({ buildStep }: { readonly buildStep?: boolean | unde
 /** Ends the process with status 1. Only for one that would otherwise look healthy, and do nothing. */
 export function exitWithFailure(message: string): never {
   printAtExit(message);
-  // oxlint-disable-next-line no-restricted-properties -- docs/guides/your-process.md lists the callers
+  // oxlint-disable-next-line no-restricted-properties -- docs/lifecycle.md#what-d-engine-adds-to-your-process lists the callers
   process.exit(1);
 }
 

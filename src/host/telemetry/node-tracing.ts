@@ -1,5 +1,5 @@
 /**
- * Creates OpenTelemetry spans if the application has registered an SDK. See docs/guides/tracing.md.
+ * Creates OpenTelemetry spans if the application has registered an SDK. See docs/monitoring.md#tracing.
  *
  * It looks in the API's global registry before it loads the package, so an application that does not trace pays nothing.
  */

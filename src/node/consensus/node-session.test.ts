@@ -174,6 +174,7 @@ for (const isInSnapshot of [true, false]) {
   });
 }
 
+/** @guarantee at-most-once-writes */
 test("a sessionless batch overtaken by a snapshot reports that it may have been applied", () => {
   const member = new Member({ withSession: false });
   member.put(1);
@@ -202,6 +203,7 @@ test("a batch whose session has expired is reproposed without a session", () => 
   assert.notEqual(member.sessions.at(-1), undefined, "a new session is opened later");
 });
 
+/** @guarantee at-most-once-writes */
 test("a batch that may have been applied before its session expired is not applied again", () => {
   const member = new Member();
   member.put(1);

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Proposals } from "./proposals.ts";
 
+/** @guarantee user-limits */
 test("renewals and then auth changes still fit when writes have exhausted the pending byte budget", () => {
   const rejected: number[] = [];
   const proposals = new Proposals({

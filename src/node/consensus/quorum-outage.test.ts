@@ -2,6 +2,14 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 
+/**
+ * @guarantee fast-failure
+ *
+ * Calls fail fast in a long outage, and errors identify the caller.
+ *
+ * Exceptions: a stack trace includes only functions that `await` the call. A call that starts early in an outage
+ * waits for its full timeout.
+ */
 test("a call fails fast with UNAVAILABLE if quorum has been lost for longer than its timeout", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());

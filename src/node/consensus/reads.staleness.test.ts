@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 
+/** @guarantee eventual-reads */
 test("a partitioned member serves eventual reads only while its data is within the caller's staleness limit", async () => {
   const cluster = await createTestCluster({ seed: 5 });
   const leader = await cluster.leader();

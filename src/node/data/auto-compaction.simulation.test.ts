@@ -109,6 +109,7 @@ test("changed limits are proposed immediately, and unlimited history is kept for
   assert.equal(limited.nextBatch(machine, 0), undefined);
 });
 
+/** @guarantee identical-members */
 test("all members compact the same history by age, even across leader changes", async () => {
   const cluster = await createTestCluster({ seed: 11, engine: { history: { maxAgeMs: 20_000, minRevisions: 5 } } });
   let leader = await cluster.leader();

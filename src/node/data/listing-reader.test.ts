@@ -40,6 +40,19 @@ function listing(
   return { ...(decodeJson(reader.result() as Uint8Array) as ListingResult<unknown>), slices };
 }
 
+/**
+ * @guarantee inspection
+ *
+ * Inspection shows only what the caller may read.
+ *
+ * Listings, counts, sizes and search results of `inspect` cover exactly the keys that the caller may read.
+ * Children and matches come from one revision. A schedule's last failure stays listed until its keys are
+ * deleted.
+ *
+ * Exceptions: a run log is written on a best-effort basis, so a run that ends during an outage may be listed as
+ * lost. A caller who may read only some of a lock's keys may see a waiter as its holder. Times of acquisition
+ * and of runs come from the holder's clock.
+ */
 test("listings match a model of the readable keys at their revision, while keys are written and compacted", async () => {
   const key = fc.string({ unit: fc.constantFrom("a", "b", "/", "\0", "\u00FF"), minLength: 1, maxLength: 4 });
   const range = fc.tuple(key, key).filter(([start, end]) => start < end);
@@ -76,6 +89,7 @@ test("listings match a model of the readable keys at their revision, while keys 
   await fc.assert(property, { numRuns: 60 });
 });
 
+/** @guarantee inspection */
 test("a listing that is overtaken by a revocation returns nothing that its caller may no longer read", () => {
   const machine = newMachine();
   putAll(machine, ["a1", "a2", "ba"]);

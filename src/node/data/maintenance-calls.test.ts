@@ -101,6 +101,7 @@ test("a snapshot starts only between entries, but continues while an entry is be
   assert.deepEqual(codes(posted), [[2, "snapshot"]]);
 });
 
+/** @guarantee snapshots */
 test("concurrent snapshots are limited, and an unread snapshot is abandoned", () => {
   const { calls, machine, posted } = create();
   for (let call = 1; call <= SNAPSHOT_EXPORTS_MAX + 1; call++)

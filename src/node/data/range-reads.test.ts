@@ -149,6 +149,7 @@ test("a pin is released when its caller cancels it, or after a minute of disuse"
   assert.equal(machine.freedRevision, machine.compactRevision);
 });
 
+/** @guarantee bounded-memory */
 test("backpressure makes a thread that does not read its responses wait without a timeout, and other threads are unaffected", () => {
   const posted: FromNode[] = [];
   const context = createReadContext(createFilledMachine(1_000), posted, { maxResponseBytes: 50_000 });
@@ -173,6 +174,7 @@ test("backpressure makes a thread that does not read its responses wait without 
   }
 });
 
+/** @guarantee bounded-memory */
 test("reads that do not fit in one response are returned to the caller and served on its next request", () => {
   const posted: FromNode[] = [];
   const machine = createFilledMachine(0);

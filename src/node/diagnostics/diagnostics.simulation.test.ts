@@ -66,6 +66,18 @@ test("any member, and a remote client, reports on all members", async (context) 
   }
 });
 
+/**
+ * @guarantee diagnostics
+ *
+ * Diagnostics work without a quorum, and say where the time went.
+ *
+ * Any member reports on all the members that it can reach, and says why it has no report from the others. A slow
+ * read or write is either logged with its phases or counted as suppressed. Each alerting rule
+ * (docs/monitoring.md) fires under its fault, and none on a healthy cluster.
+ *
+ * Exceptions: with auth enabled, a network client needs a quorum to authenticate. A restart clears a member's
+ * history. The rules are tested with their minutes shortened to seconds.
+ */
 test("diagnostics need no quorum, and say within a second why a member has no report", async (context) => {
   const { cluster, leader, follower, other } = await start(context);
   await cluster.crash(leader.name);
@@ -112,6 +124,7 @@ for (const nodes of [1, 3])
     assert.doesNotMatch(JSON.stringify([logs, slowRequests]), /secret/);
   });
 
+/** @guarantee diagnostics */
 test("a slow write or read blames slow peers, on the leader and on a follower", async (context) => {
   const { cluster, leader, follower, other } = await start(context, { slowRequestMs: 100 });
   for (const { name } of [follower, other]) cluster.link(leader.name, name, { delayMs: 200 });
@@ -146,6 +159,7 @@ test("a call that times out is logged with its error, and a read that waits for 
   assert.equal((await assertBlames(leader, "a\\x0a\\xff", "replicationMs")).error, "TIMEOUT");
 });
 
+/** @guarantee diagnostics */
 test("the slow-request log is rate-limited, and says how many requests it suppressed", async (context) => {
   const { cluster, leader, follower, other, logs } = await start(context, { slowRequestMs: 100 });
   for (const { name } of [follower, other]) cluster.link(leader.name, name, { delayMs: 150 });

@@ -28,6 +28,7 @@ async function open(context: TestContext): Promise<Replicas> {
   return sim;
 }
 
+/** @guarantee history-and-revert */
 test("a leader whose clock is years off is outvoted, also with a member down", async (context) => {
   const sim = await open(context);
   for (const offsetMs of [YEARS_MS, -YEARS_MS]) {
@@ -54,6 +55,7 @@ test("timestamps follow a step of all clocks forward, and wait out a step back",
   assertNear(await writeSkewMs(sim, sim.engines[0]), 50_000);
 });
 
+/** @guarantee history-and-revert */
 test("the first write after a power outage of the whole cluster has the current time", async (context) => {
   for (const nodes of [1, 3]) {
     const cluster = await createTestCluster({ seed: 1, nodes });

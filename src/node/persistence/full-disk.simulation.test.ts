@@ -60,6 +60,7 @@ test("a single node on a full disk rejects only growth, and needs no restart onc
 
 for (const isCompacted of [false, true]) {
   const description = isCompacted ? "and compacted, with history kept forever" : "with the default history retention";
+  /** @guarantee slow-or-full-disks */
   test(`a disk filled with a node's own data regains space after everything is deleted ${description}`, async () => {
     const cluster = await createTestCluster({ nodes: 1, seed: 21, engine: isCompacted ? { history: "forever" } : {} });
     const engine = cluster.engine("n1");
@@ -83,6 +84,7 @@ for (const isCompacted of [false, true]) {
   });
 }
 
+/** @guarantee slow-or-full-disks */
 test("a node on a full disk keeps history that is only a small part of its files", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 23 });
   const engine = cluster.engine("n1");
@@ -134,6 +136,7 @@ for (const full of ["the leader", "a follower", "every member"] as const) {
   });
 }
 
+/** @guarantee slow-or-full-disks */
 test("a node that exhausts its reserve stays full across restarts, and continues once there is space", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 4 });
   let engine = cluster.engine("n1");
@@ -160,6 +163,7 @@ test("a node that exhausts its reserve stays full across restarts, and continues
   await cluster.close();
 });
 
+/** @guarantee slow-or-full-disks */
 test("a leader with a full disk transfers leadership to a member with space, and its own callers get an error", async () => {
   const cluster = await createTestCluster({ seed: 11 });
   const before = await cluster.leader();
@@ -184,6 +188,7 @@ test("a leader with a full disk transfers leadership to a member with space, and
   await cluster.close();
 });
 
+/** @guarantee slow-or-full-disks */
 test("deletes and votes continue when all members' disks are full", async () => {
   const cluster = await createTestCluster({ seed: 13 });
   const first = await cluster.leader();
@@ -211,6 +216,55 @@ test("deletes and votes continue when all members' disks are full", async () => 
   await cluster.close();
 });
 
+/**
+ * @guarantee slow-or-full-disks
+ *
+ * A slow or full disk does not stop the other members.
+ *
+ * A sync that takes seconds delays the calls that depend on it, but not heartbeats, and is logged as a warning.
+ * If the leader's disk is full, or a write to it takes an election timeout and eight times as long as another
+ * voter took to acknowledge it, the leader transfers leadership to the voter with the most up-to-date log. If
+ * all disks are equally slow, leadership stays where it is, and an election waits for the votes to be synced.
+ *
+ * If another program holds a file, as virus scanners do on Windows, the member retries for a minute before it
+ * fails. Appends continue meanwhile, unless the file is the segment that the log has just created. With `thread:
+ * "inline"`, it blocks for up to 3 s instead.
+ *
+ * A member whose disk is full enters the `full` state and rejects writes that grow the data. Votes, deletes,
+ * compaction and leases continue in a spare log segment. The member detects when space is available again and
+ * leaves the state automatically. If its own data filled the disk, it also reclaims space as clients delete
+ * keys. If the spare segment is exhausted first, the member's writes wait until there is space. Opening needs no
+ * space and uses none of the spare, so a member opens in the `full` state however often it restarts and however
+ * far it lags, and catches up by itself once there is space. A record store batch or new store that does not fit
+ * on the disk is abandoned, and the log continues.
+ *
+ * The whole cluster is `full` if there is no quorum of members with free space, either because a majority of the
+ * disks is full, or because one disk is full and another member is down or waiting for a snapshot. Writes that
+ * grow the data are then rejected immediately with NO_SPACE, while deletes, compaction and leases continue.
+ *
+ * A member whose own disk is stalled still learns which entries are committed and responds to its clients:
+ * immediately for reads, and within a heartbeat interval for writes.
+ *
+ * Exceptions:
+ *
+ * - A single-member cluster syncs writes of up to 32 KiB inline on the member's thread as long as syncs average
+ *   under 1 ms. If such a sync stalls, only reads of a single key's current value are served: the engine's own
+ *   `get()`, etcd's Range, and probes such as `/readyz`. Even these wait if their thread has opened a watch in
+ *   the meantime. All other calls wait for that sync or until they fail with TIMEOUT, including `get()` with
+ *   `revision` or `maxStalenessMs`, `engine.as()`, `connect()`, `/kv` and metrics. If the sync took more than
+ *   250 ms, all syncs move to the disk thread for a minute, during which the guarantee above holds again.
+ * - Lease renewals also wait for an inline sync, so the member does not sync inline while any lease is within
+ *   five seconds of expiring. A longer stall can expire a lease even though its holder kept renewing it.
+ * - Clients of a member with a stalled disk also have to wait for the disk if another member has taken over
+ *   leadership from it and 1 MiB has been written since.
+ * - A sync that reports ENOSPC, as on NFS, can still fail the member once the spare is used up. Opening with a
+ *   higher election timeout than before must record it, and rejects with NO_SPACE if the spare is used up.
+ * - Operations that are never rejected eventually exhaust the spare segment. For example, each renewal of a
+ *   kept-alive lease writes half a kilobyte. The spare is 8 to 64 MiB, depending on the load, and 2 to 8 MiB
+ *   while the directory stores less than 1 MiB.
+ * - On a copy-on-write file system, even a write to a preallocated file may need new space, which makes the
+ *   spare segment less effective. Opening then needs the spare's space too.
+ */
 test("if a majority's disks are full but the leader's is not, growth is rejected immediately while deletes and leases continue", async () => {
   const cluster = await createTestCluster({ seed: 31 });
   const leader = await cluster.leader();
@@ -238,6 +292,7 @@ test("if a majority's disks are full but the leader's is not, growth is rejected
   await cluster.close();
 });
 
+/** @guarantee slow-or-full-disks */
 test("if one follower's disk is full and the other is down, growth is rejected until the latter returns", async () => {
   const cluster = await createTestCluster({ seed: 37 });
   const leader = await cluster.leader();
@@ -257,6 +312,7 @@ test("if one follower's disk is full and the other is down, growth is rejected u
   await cluster.close();
 });
 
+/** @guarantee slow-or-full-disks */
 test("a follower with a full disk uses at most half its reserve for growth, and catches up once it has space", async () => {
   const cluster = await createTestCluster({ seed: 17 });
   const leader = await cluster.leader();
@@ -274,6 +330,7 @@ test("a follower with a full disk uses at most half its reserve for growth, and 
   await cluster.close();
 });
 
+/** @guarantee slow-or-full-disks */
 test("a leader whose disk stalls for an election timeout transfers leadership without a campaign", async () => {
   const cluster = await createTestCluster({ seed: 19, engine: { electionTimeoutMs: 100, heartbeatMs: 10 } });
   const before = await cluster.leader();

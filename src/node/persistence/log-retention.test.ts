@@ -19,6 +19,7 @@ class Leader {
   }
 }
 
+/** @guarantee bounded-memory */
 test("the log is retained for a stalled follower, but only up to twice its limit", () => {
   const leader = new Leader();
   assert.equal(leader.checkpoint(100, { a: 50, b: 100 }), 50);

@@ -119,6 +119,7 @@ test("a nearly empty node accepts other writes after rejecting one larger than t
   await cluster.close();
 });
 
+/** @guarantee bounded-memory */
 test("history is compacted early, so a key can be overwritten indefinitely", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { limits: { maxDataBytes: 2 * MIB } } });
   const engine = cluster.engine("n1");
@@ -163,6 +164,7 @@ test("a small put that keeps a large value is rejected if that value does not fi
   await cluster.close();
 });
 
+/** @guarantee bounded-memory */
 test("concurrent writes do not exceed the quota", async () => {
   const cluster = await createTestCluster({ seed: 5, engine: { limits: { maxDataBytes: 2 * MIB } } });
   const leader = await cluster.leader();
@@ -181,6 +183,7 @@ test("concurrent writes do not exceed the quota", async () => {
   await cluster.close();
 });
 
+/** @guarantee bounded-memory */
 test("new keys are rejected above maxKeys, and accepted again once there are fewer", async () => {
   const cluster = await createTestCluster({ seed: 9, engine: { limits: { maxKeys: 100 } } });
   const leader = await cluster.leader();
@@ -198,6 +201,7 @@ test("new keys are rejected above maxKeys, and accepted again once there are few
   await cluster.close();
 });
 
+/** @guarantee bounded-memory */
 test("a leader enforces its own smaller quota on writes forwarded by a follower with a larger one", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   try {

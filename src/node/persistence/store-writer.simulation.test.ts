@@ -196,6 +196,7 @@ async function reopen(node: SimulatedNode, seed: number, context: string): Promi
   node.writer = createWriter(node, stored, 2_000 + (seed % 5) * 2_000);
 }
 
+/** @guarantee identical-members */
 test("after a power failure, the store holds the complete state as of some entry", async () => {
   let batches = 0;
   let referencedRuns = 0;
@@ -269,6 +270,7 @@ test("loading many scattered keys yields while it builds their index", async () 
   assert.ok(pauses > 1);
 });
 
+/** @guarantee slow-or-full-disks */
 test("a batch that hits a full disk is abandoned, and the next succeeds once there is space", async () => {
   const random = seededRandom(5);
   const draw: Draw = (below) => random.uint32() % below;
@@ -352,6 +354,7 @@ test("reclaiming is tried again if the store that was to replace the old one cou
   await reopen(node, 6, "after the store was replaced");
 });
 
+/** @guarantee identical-members */
 test("a state streamed from one store is restored into another, which replaces the old store once the log references it", async () => {
   const random = seededRandom(9);
   const draw: Draw = (below) => random.uint32() % below;

@@ -116,6 +116,7 @@ for (const { name, corrupt, code } of CORRUPTIONS) {
   });
 }
 
+/** @guarantee corruption-detection */
 test("a store that has lost its header or its synced tail is rejected on the next open", async () => {
   await withDataDir(async (dataDir) => {
     const engine = await openSmall(dataDir);
@@ -127,6 +128,7 @@ test("a store that has lost its header or its synced tail is rejected on the nex
   });
 });
 
+/** @guarantee identical-members */
 test("one store type can replace another, in either direction, without data loss", async () => {
   await withDataDir(async (dataDir) => {
     const module = { module: JSON_STORE.href, options: { file: "records.json" } };

@@ -130,6 +130,7 @@ test("each thread gets the events for its own watches, and the bytes are transfe
   }
 });
 
+/** @guarantee etcd-clients */
 test("a thread's in-flight work is canceled when it exits, and never reaches the next thread with its number", () => {
   const { attachments, requests, attach } = create();
   const { port, attachment, firstCall } = attach();

@@ -99,6 +99,7 @@ class Fixture {
   }
 }
 
+/** @guarantee expiry */
 test("a lease is renewed after a third of its TTL, and the new TTL counts from when the renewal was sent", () => {
   const fixture = new Fixture();
   const slot = fixture.keep(1);
@@ -168,6 +169,7 @@ test("a lease that the cluster no longer has is lost immediately", () => {
   assert.deepEqual(fixture.posted, [{ kind: "lost", call: 1 }]);
 });
 
+/** @guarantee expiry */
 test("renewals pause while the application thread is blocked for too long, and resume when it runs", () => {
   const fixture = new Fixture();
   const slot = fixture.keep(1, 900, 200);
@@ -265,6 +267,7 @@ test("after a suspend, the keeper checks all leases when the next one is due", (
   assert.equal(fixture.remainingMs(slot), 0);
 });
 
+/** @guarantee expiry */
 test("time spent suspended counts against a lease, whichever clock reveals it", () => {
   const slot = new LeaseDeadline();
   slot.extend({ now: 1_000, elapsed: 5_000_000 }, 10_000);
@@ -288,6 +291,7 @@ test("time spent suspended counts against a lease, whichever clock reveals it", 
   assert.equal(other.remainingMs({ now: 9_000, elapsed: 5_106_000 }), 0);
 });
 
+/** @guarantee expiry */
 test("setting the wall clock expires no lease if the system tracks elapsed time, but all leases are renewed to be safe", () => {
   for (const wallOffsetMs of [3_600_000, -3_600_000]) {
     const clock = new SuspendAwareClock();

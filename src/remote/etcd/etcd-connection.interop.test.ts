@@ -63,6 +63,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       },
     );
 
+    /** @guarantee remote-clients */
     test(`a write that may have been sent is never retried, and reads and watches continue: ${version}`, async (context) => {
       const direct = (await start(context)).addresses[0]!;
       const other = await connectForTest(context, direct);
@@ -97,6 +98,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       assert.equal(views.filter(({ status }) => status === "rejected").length, 0);
     });
 
+    /** @guarantee remote-clients */
     test(`what etcd does not support is rejected, and its sentinel keys have no special meaning: ${version}`, async (context) => {
       const client = await connectForTest(context, (await Servers.start(context, program, 1, { flags: () => [] })).addresses[0]!);
       const { revision } = await client.put("a", "1");
@@ -125,6 +127,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       assert.ok(many.length === 257 && many.every((kv, i) => kv?.text() === (i % 2 === 0 ? "1" : undefined)));
     });
 
+    /** @guarantee shared-ownership */
     test(`shared locks and locks over several names exclude etcd's own mutex: ${version}`, async (context) => {
       const { addresses } = await start(context);
       const client = await connectForTest(context, { endpoints: addresses, ...LONG_TIMEOUTS });
@@ -160,6 +163,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       assert.deepEqual((await client.cluster.remove(learner.id)).members, before.members);
     });
 
+    /** @guarantee remote-clients */
     test(`a compaction and a revision regression are gaps for a watch: ${version}`, async (context) => {
       const servers = await start(context);
       const client = await connectForTest(context, { endpoints: servers.addresses, ...LONG_TIMEOUTS });
@@ -186,6 +190,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       await assert.rejects(createBatchReader(strict)(), { code: "COMPACTED" });
     });
 
+    /** @guarantee remote-clients */
     test(`a client reauthenticates automatically and refreshes tokens before they expire: ${version}`, async (context) => {
       const { address, wire } = await startWithUsers(context, program);
       const options = { endpoints: [address], ...LONG_TIMEOUTS };

@@ -4,6 +4,7 @@ import { SimMachine, SimProcess } from "../../testing/simulated/sim-process.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
 import { Credentials } from "./credentials.ts";
 
+/** @guarantee remote-clients */
 test("a token provider is called halfway through a token's lifetime, and retried if it fails or hangs", async () => {
   const scheduler = new SimScheduler();
   const { clock } = new SimProcess(new SimMachine({ name: "client", scheduler }));

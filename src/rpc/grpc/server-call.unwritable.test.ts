@@ -60,6 +60,7 @@ for (const [name, add] of Object.entries(HANDLERS)) {
   });
 }
 
+/** @guarantee bounded-memory */
 test("a call whose response cannot be allocated gets an error that says so", async (context) => {
   const { server, port } = await startServer(context);
   const fail = (): never => {

@@ -65,6 +65,7 @@ test("any token is accepted while auth is disabled, and old tokens are invalid o
   for (const old of [token, "junk"]) assert.equal(await readWith(client, old), BAD_TOKEN);
 });
 
+/** @guarantee authentication */
 test("identical authentications share one bcrypt, later ones skip it, and an unknown user costs as much as a wrong password", async (t) => {
   const { client, engine } = await startWithAuth(t);
   await engine.auth.addUser({ name: "bob", password: "bob" });
@@ -89,6 +90,46 @@ test("identical authentications share one bcrypt, later ones skip it, and an unk
     assert.equal(await outcomeOf(logIn(defaultCostClient, "bob", password)), AUTH_FAILED);
 });
 
+/**
+ * @guarantee authentication
+ *
+ * Acting as a user requires that user's password, token or certificate.
+ *
+ * - A token is invalidated when it expires, its user's password changes, it is logged out, or the cluster is
+ *   restored. Tokens are never written to disk.
+ * - A signed token is accepted only with the configured algorithm and keys. An external issuer can grant root
+ *   only if explicitly allowed.
+ * - Wrong passwords throttle only that user at that address.
+ *
+ * Exceptions: a token from an external issuer remains valid until it expires or is logged out, even if the
+ * issuer has closed the account or the cluster is restored. Response timing can distinguish a nonexistent user
+ * from one whose hash has a different cost than the server's. A client that floods the server with
+ * authentication attempts can also infer whether a user exists from the CPU time that its name consumes.
+ *
+ * Logouts:
+ *
+ * - The cluster stores the last 32 revocations for each user. When it evicts one, it invalidates all of that
+ *   user's tokens that were issued no later than the evicted token, and the affected clients reauthenticate.
+ * - An OpenID Connect token is revoked for this cluster only. The cluster stores up to 8,192 such revocations in
+ *   total. Beyond that, it evicts the revocations of the user who logged out least recently. To keep those
+ *   tokens invalid, it then rejects any OpenID Connect token, for any user, that was issued no later and expires
+ *   no later than they do.
+ * - A member may not recognize a simple token that other members still accept, for example after a restart. In
+ *   that case, it forwards the revocation to them through the log, and responds with `{"revoked":true}` once the
+ *   request is committed. Each member rejects the token from the moment it applies the request. A server thread
+ *   forwards at most ten such requests per second.
+ *
+ * Password hashing:
+ *
+ * - A connection's first authentication attempt is queued separately from attempts on connections that already
+ *   have a failed or pending one. Once eight hashes are pending in a queue, attempts with unknown user names are
+ *   no longer hashed, and every failure is delayed by a second instead. A client that guesses user names
+ *   therefore delays a valid attempt from the same address by at most eight hashes, even if it reconnects for
+ *   each guess. Attempts for existing users are always hashed, subject to the throttling of wrong passwords.
+ *   Throttling also applies to the correct password, because it would otherwise not slow down guessing.
+ * - Each server thread can queue 4,096 passwords for hashing. Beyond that, the address with the most queued
+ *   attempts is rejected.
+ */
 test("a password change invalidates the cached password, and a racing authentication yields no valid token", async (t) => {
   const { client } = await startWithAuth(t);
   const asRoot = { headers: ["token", await logIn(client, "root")] };
@@ -140,6 +181,7 @@ describe("time-dependent behavior", { concurrency: true }, () => {
     assert.deepEqual([await readWith(client, idle), await readWith(other, idle)], [BAD_TOKEN, BAD_TOKEN]);
   });
 
+  /** @guarantee authentication */
   test("wrong passwords throttle one user at one address, even if the attacker does not wait for responses", async (t) => {
     const { client, address } = await startWithAuth(t);
     await logIn(client, "root");
@@ -162,6 +204,7 @@ describe("time-dependent behavior", { concurrency: true }, () => {
   });
 });
 
+/** @guarantee authentication */
 test("a token is immediately valid on every server thread of every member, and a partitioned member still ignores junk", async (t) => {
   const flags = () => ["--heartbeat-interval", "50", "--election-timeout", "500", "--bcrypt-cost", "4", "--server-threads", "2"];
   const servers = await Servers.start(t, "ours", 3, { flags });

@@ -56,6 +56,7 @@ test("a user who occupies all of a member's scan slots does not block short rang
   );
 });
 
+/** @guarantee user-limits */
 test("a user's limit of scans stops only that user, on every interface", TIMEOUT, async (context) => {
   const { address, client, engine } = await startWithUsers(context);
   await Promise.all(Array.from({ length: 30 }, (_, i) => engine.put(`a/${i}`, new Uint8Array(200_000))));

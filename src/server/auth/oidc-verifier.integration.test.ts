@@ -99,6 +99,7 @@ test("an issuer's token identifies a user and must match the audience", async (t
   );
 });
 
+/** @guarantee authentication */
 test("a claim can list roles, but root is honored only if configured", async (t) => {
   const { oidc, sign } = await startIssuer(t);
   const withRoles = { ...oidc, userClaim: "email", rolesClaim: "access.roles" };
@@ -117,6 +118,7 @@ test("a claim can list roles, but root is honored only if configured", async (t)
   assert.equal(await readWith(trusting, await signWithRoles("root"), "b"), "ok");
 });
 
+/** @guarantee authentication */
 test("a logout revokes one token of the issuer, whether its user is local or not", async (t) => {
   const { oidc, sign } = await startIssuer(t);
   for (const options of [oidc, { ...oidc, rolesClaim: "roles" }]) {

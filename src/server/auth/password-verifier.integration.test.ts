@@ -14,6 +14,7 @@ class CountingThreads extends PasswordPool {
   }
 }
 
+/** @guarantee hostile-input */
 test("guesses from new connections delay a valid login from their address by only a few hashes", async (t) => {
   const threads = new CountingThreads();
   t.after(() => threads.close());

@@ -42,6 +42,7 @@ for (const [kind, auth] of Object.entries({ simple: { bcryptCost: 4 }, signed: S
   });
 }
 
+/** @guarantee authentication */
 test("a logout revokes a simple token that only other servers still know", TIMEOUT, async (t) => {
   const { client, engine } = await startWithAuth(t);
   const [revoked, valid] = [await logIn(client, "ann"), await logIn(client, "ann")];
@@ -70,6 +71,7 @@ async function signExternally(client: WireClient): Promise<string> {
     .sign(EC.privateKey);
 }
 
+/** @guarantee authentication */
 test("a restore invalidates every earlier token, also when the same backup is restored again", TIMEOUT, async (t) => {
   const { client, engine } = await startWithAuth(t, SIGNED);
   const directory = temporaryDirectory();

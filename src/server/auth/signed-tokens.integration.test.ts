@@ -32,6 +32,7 @@ test("every key type signs tokens that any server with the key accepts", async (
   }
 });
 
+/** @guarantee authentication */
 test("a server with only a public key accepts only tokens that have all of etcd's claims", async (t) => {
   const publicKey = pem(EC.publicKey);
   const { client } = await startWithAuth(t, { signedTokens: { algorithm: "ES256", publicKey } });
@@ -53,6 +54,7 @@ test("a server with only a public key accepts only tokens that have all of etcd'
   for (const [description, token] of Object.entries(bad)) assert.equal(await readWith(client, token), BAD_TOKEN, description);
 });
 
+/** @guarantee authentication */
 test("a signed token survives changes to other users but not a change of its user's password", async (t) => {
   const { client, engine } = await startWithAuth(t, { signedTokens: SIGNING_KEYS[3] });
   const [ann, root] = [await logIn(client, "ann"), await logIn(client, "root")];
@@ -99,6 +101,7 @@ test("a replaced key file is loaded at the first token of the new key, and old t
   assert.deepEqual([await readWith(other, await logIn(client, "ann")), await readWith(other, old)], ["ok", BAD_TOKEN]);
 });
 
+/** @guarantee authentication */
 test("a removed key expires after one token TTL, and corrupt key files are ignored", () => {
   const next = generateEcKeyPair();
   const [privateKey, publicKey] = [writeKeyFile("key", pem(EC.privateKey)), writeKeyFile("key.pub", pem(EC.publicKey))];

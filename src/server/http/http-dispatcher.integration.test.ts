@@ -228,6 +228,7 @@ void test("calls are counted by method and code", async (context) => {
   assert.ok(metrics.includes(`grpc_server_handled_total{${labels},grpc_code="InvalidArgument"} 1\n`));
 });
 
+/** @guarantee etcd-clients */
 void test("foreign web pages cannot use the server: other hosts, origins and sites are rejected", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
   context.after(() => engine.close());

@@ -158,6 +158,7 @@ void test(
   },
 );
 
+/** @guarantee bounded-memory */
 void test("pipelined requests wait for each other", { timeout: 60_000 }, async (context) => {
   const { address, engine } = await startServed(context);
   const count = 3_000;
@@ -244,7 +245,6 @@ void test("an oversized response has a different status from too many requests",
   assert.equal(
     (toWireError(range) as Error).message,
     "etcdserver: response exceeds 67108864 bytes: set a limit, or use RangeStream",
-    "docs/compatibility.md quotes this message",
   );
 });
 

@@ -72,6 +72,7 @@ const EXPECTED: Readonly<Record<string, string>> = {
   "POST /logout": "200 200 200 200 200",
 };
 
+/** @guarantee authorization */
 test("every route enforces its rule for every kind of user", TEST_TIMEOUT, async (context) => {
   const { address, server } = await startWithUsers(context, { http: { metrics: "root" } });
   const tokens = ["junk", ...(await Promise.all(["bob", "ann", "root"].map((name) => fetchAuthToken(address, name))))];
@@ -153,6 +154,7 @@ test(
   },
 );
 
+/** @guarantee authorization */
 test(
   "an event stream ends with the reason when its permission is revoked, before any later event",
   TEST_TIMEOUT,
@@ -191,6 +193,7 @@ test("a long list is cut off when its permission is revoked", TEST_TIMEOUT, asyn
   assert.ok(received.includes("a/1000") && !received.includes("a/1199") && !received.endsWith("]}\n"));
 });
 
+/** @guarantee authorization */
 test("a cookie is honored only for the server's own pages, even if all origins are allowed", TEST_TIMEOUT, async (context) => {
   const { address } = await startWithUsers(context, { http: { allowedOrigins: ["*"] } });
   const body = JSON.stringify({ name: "ann", password: "ann" });

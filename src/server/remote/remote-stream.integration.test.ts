@@ -56,6 +56,7 @@ async function openStream(context: TestContext) {
   return { engine, stream, next, errors };
 }
 
+/** @guarantee remote-clients */
 test("a member rejects member-only commands and truncated requests", async (context) => {
   const { engine, stream, next } = await openStream(context);
   const put = (batch: CommandBatch): void => batch.put(KEY, KEY);
@@ -86,6 +87,7 @@ test("a member rejects member-only commands and truncated requests", async (cont
   assert.equal((await engine.put("k", "w")).revision, 3);
 });
 
+/** @guarantee remote-clients */
 test("a stream limits its in-flight calls and leaks nothing when it closes", async (context) => {
   const { engine, stream, next } = await openStream(context);
   const { watches } = internalsOf(engine)!;
@@ -134,6 +136,7 @@ test("a subscription that was admitted can poll while other clients have exhaust
   assert.deepEqual([outcomes, budget.bytes], [["subscribe", "receive", "OVERLOADED"], taken]);
 });
 
+/** @guarantee remote-clients */
 test("a member's responses have the documented fields and expose no member secret", async (context) => {
   const { stream, next } = await openStream(context);
   stream.send({ hello: 0, protocol: 1, timeout_ms: 5_000 });
@@ -158,6 +161,7 @@ test("a member's responses have the documented fields and expose no member secre
   }
 });
 
+/** @guarantee remote-clients */
 test("corrupted requests never crash the member", async (context) => {
   const { engine, stream, next, errors } = await openStream(context);
   const random = new SimRandom(1);

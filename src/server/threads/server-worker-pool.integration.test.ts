@@ -83,6 +83,7 @@ async function exercise(clients: readonly WireClient[]): Promise<void> {
   assert.ok((await waiting).key.length > 0);
 }
 
+/** @guarantee etcd-clients */
 void test("server threads serve all methods, and their calls are counted together", { skip }, async (context) => {
   const engine = await openEngine(context);
   const { address, first } = await openThreads(context, engine);
@@ -151,6 +152,7 @@ void test("server threads present the certificate, including after renewal", { s
   assert.equal(await check(), 1);
 });
 
+/** @guarantee etcd-clients */
 void test("a server thread that exits is restarted, and its calls and watches are released", { skip }, async (context) => {
   const engine = await openEngine(context);
   let exits = 0;

@@ -216,6 +216,7 @@ const steps: fc.Arbitrary<Step> = fc.oneof(
   { weight: 4, arbitrary: fc.constant({ kind: "turn" as const }) },
 );
 
+/** @guarantee etcd-clients */
 void test("each watch receives every event after its start revision once and in order, however slow its client is", async () => {
   await fc.assert(
     fc.property(fc.array(steps, { maxLength: 60 }), fc.constantFrom(1, 20_000, 200_000), async (plan, maxBytes) => {
@@ -303,6 +304,7 @@ void test("queued revisions are batched, and no multi-revision response exceeds 
   });
 });
 
+/** @guarantee etcd-clients */
 void test("unconsumed events are dropped at the limit, and the watch resumes from history", async () => {
   await withServices(100_000, async ({ engine, context, watches }) => {
     const [stuck, other] = [new Client(context, "a", { credits: 0 }), new Client(context, "a")];
@@ -354,6 +356,7 @@ async function putLarge(engine: Engine, keys: number): Promise<void> {
   }
 }
 
+/** @guarantee watches */
 void test("a revision too large for memory reaches each client whole, even if compacted while being read", async () => {
   await withServices(
     undefined,
@@ -434,6 +437,7 @@ void test("a watch that joins a feed during writes receives exactly the events a
   );
 });
 
+/** @guarantee bounded-memory */
 void test("a watch is canceled if its response cannot be allocated, without affecting other watches", async () => {
   class FailingClient extends Client {
     override onEvents(): void {

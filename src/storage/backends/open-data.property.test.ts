@@ -89,6 +89,7 @@ for (const [from, to] of MOVES) {
       assert.equal(reports.at(-1)!.fraction, 1);
     });
 
+    /** @guarantee durable-writes */
     test("with any amount of free space completes, or fails with NO_SPACE and leaves the data", async () => {
       const member = await createMember(from);
       const outcomes = new Set<string>();
@@ -109,6 +110,7 @@ for (const [from, to] of MOVES) {
       assert.deepEqual([...outcomes].sort(), ["NO_SPACE", "moved"]);
     });
 
+    /** @guarantee durable-writes */
     test("with an error from any file operation leaves the data, even after a power failure", async () => {
       const member = await createMember(from);
       for (const operation of ["create", "write", "dataSync", "rename", "remove", "syncDirectory", "read"] as const) {
@@ -166,6 +168,35 @@ describe("a move is canceled, and the data stays, if the new backend", () => {
   }
 });
 
+/**
+ * @guarantee corruption-detection
+ *
+ * Torn writes are repaired, and corruption is reported.
+ *
+ * A power failure can leave a torn write at the end of the log. That write was never acknowledged, so recovery
+ * discards it and logs a warning. Each sector carries a stamp that distinguishes a sector that was never written
+ * from a corrupt one. Any corruption, even a flipped bit in the last write, is reported as CORRUPT with the file
+ * and offset, and the member stops or fails to start. After a clean shutdown, a truncated or missing segment is
+ * also reported as CORRUPT.
+ *
+ * With `ifWiped: "replace"`, a corrupt member recovers from its peers. It never votes with its old identity, and
+ * moves its files aside only after a quorum of the others has admitted its replacement.
+ *
+ * A record store is verified in full when it is opened, and each part is verified again whenever it is read.
+ * Frames are verified before they are processed. After a failed sync, the member never continues as if the data
+ * were durable.
+ *
+ * Exceptions:
+ *
+ * - Corruption is detected only when the file is read.
+ * - The disk must write each 512-byte sector atomically; otherwise a power failure can be reported as CORRUPT.
+ * - After an unclean shutdown, the loss of whole sectors at the very end of the log is indistinguishable from a
+ *   torn write, and so is a rollback of the whole directory. If the leader has not changed, it logs a warning
+ *   and resends the entries.
+ * - With another backend (docs/storage.md#what-a-backend-must-promise), a changed record, a gap in the
+ *   log, and a log that is shorter than at the last clean shutdown are CORRUPT. Torn writes, and records that
+ *   the backend drops by itself, are up to it.
+ */
 describe("a backend's directory is CORRUPT if it has", () => {
   const put = (key: Uint8Array, value: Uint8Array) => (store: RecordStore) => store.write({ puts: [[key, value]], deletes: [] });
   const remove = (key: Uint8Array) => (store: RecordStore) => store.write({ puts: [], deletes: [key] });

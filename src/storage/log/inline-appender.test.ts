@@ -74,6 +74,22 @@ test("the disk thread knows about every inline append, across reports and segmen
   await checkAfterCrash(fileSystem, writer, 400 << 10);
 });
 
+/**
+ * @guarantee durable-writes
+ *
+ * Acknowledged writes are durable.
+ *
+ * When a write resolves, it has been synced (fdatasync) to the disks of a majority of voters. It survives all
+ * the faults of the fault model (docs/guarantees.md#fault-model), including a simultaneous power failure on all
+ * machines or the loss of f disks. A member persists its vote and term before revealing them to its peers.
+ *
+ * Exceptions:
+ *
+ * - Writes are not durable with `dataDir: "memory:"`, or with `unsafeNoFsync: true`, which acknowledges them
+ *   before they are synced. After a power failure, a member with `unsafeNoFsync` may also fail to start with
+ *   CORRUPT (docs/reference/errors.md#corrupt).
+ * - In a single-member cluster, the majority is a single disk.
+ */
 test("a crash at any file operation loses no acknowledged inline append", async () => {
   const runWorkload = async (fileSystem: FaultyFileSystem, writer: Writer): Promise<void> => {
     await writer.open(fileSystem, 8_192);
@@ -141,6 +157,7 @@ test("the node acknowledges no inline append to a file that has been removed", a
   await assert.rejects(writer.write(1), (error) => EngineError.is(error, "DISK_FAILED"));
 });
 
+/** @guarantee slow-or-full-disks */
 test("the disk thread handles large writes, and all writes on a disk that is slow or stalled in the last minute", async () => {
   const writer = await new Writer().open(createSimFileSystem(), LARGE_SEGMENT_BYTES);
   assert.equal(await writer.write(10), 0, "the disk is not yet known to be fast");

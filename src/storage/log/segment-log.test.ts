@@ -42,6 +42,7 @@ test("writes made during a sync share the next sync (group commit)", async () =>
   assert.ok(fileSystem.counts.dataSync - before <= 4, String(fileSystem.counts.dataSync - before));
 });
 
+/** @guarantee durable-writes */
 test("an acknowledged write is on disk even if everything unsynced is lost", async () => {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem);
@@ -115,6 +116,7 @@ test("a group is read from disk only once, even if requested in many slices", as
   assert.deepEqual(formatEntries(actual), formatEntries(entries));
 });
 
+/** @guarantee availability */
 test("many restarts keep only one copy of the log", async () => {
   const fileSystem = createSimFileSystem();
   let { storage } = await openSim(fileSystem, { background: false });
@@ -162,6 +164,7 @@ test("only the last group of a large segment is copied, and a power failure at a
   }
 });
 
+/** @guarantee bounded-memory */
 test("a write is rejected immediately, with nothing written, if too many bytes are waiting for the disk", async () => {
   const { storage } = await openSim(createSimFileSystem(), { background: false, maxBatchedBytes: 20_000 });
   await storage.bootstrap(meta());

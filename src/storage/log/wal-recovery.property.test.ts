@@ -125,6 +125,7 @@ describe("a log with an unknown feature level", () => {
     assert.deepEqual(contents(), before);
   }
 
+  /** @guarantee upgrades */
   test("is rejected because of its last entry, and the disk is unchanged", async () => {
     const fileSystem = createSimFileSystem();
     const { storage } = await openSim(fileSystem, { background: false });
@@ -152,6 +153,7 @@ describe("a log with an unknown feature level", () => {
 });
 
 describe("a torn log tail", () => {
+  /** @guarantee corruption-detection */
   test("a file truncated at any sector keeps exactly its complete groups", async () => {
     const { fileSystem, path, groups } = await writeLog(PAYLOADS);
     const endOf = (group: (typeof groups)[number]): number => group.offset + storedBytes(LOG_FORMAT_VERSION, group.bytes);
@@ -189,6 +191,7 @@ describe("a torn log tail", () => {
     });
   }
 
+  /** @guarantee corruption-detection */
   test("a large group is dropped whole when random sectors are lost, for 100 seeds", async () => {
     const { fileSystem, synced } = await unsyncedAppend(40, false);
     for (const seed of seeds(50)) {
@@ -210,6 +213,7 @@ describe("a torn log tail", () => {
 });
 
 describe("damaged files", () => {
+  /** @guarantee corruption-detection */
   test("no flipped bit in the last group is mistaken for a torn write", async () => {
     // All-zero sectors in a value must not look unwritten.
     const { fileSystem, path } = await writeLog(PAYLOADS);
@@ -238,6 +242,7 @@ describe("damaged files", () => {
     }
   });
 
+  /** @guarantee corruption-detection */
   test("a garbled sector in the last group is CORRUPT, as is a file that ends mid-sector", async () => {
     const { fileSystem, path, groups } = await writeLog([40, 1_200]);
     const { offset } = groups.at(-1)!;
@@ -249,6 +254,7 @@ describe("damaged files", () => {
     }
   });
 
+  /** @guarantee corruption-detection */
   test("a log truncated after a clean shutdown is CORRUPT, even after a later crash", async () => {
     const fileSystem = createSimFileSystem();
     const { storage } = await openSim(fileSystem, { background: false });
@@ -294,6 +300,7 @@ describe("damaged files", () => {
     assert.ok(fileSystem.paths().some((file) => file.endsWith(".records")));
   });
 
+  /** @guarantee corruption-detection */
   test("a flipped bit in an earlier group is CORRUPT at that group", async () => {
     const { fileSystem, path, groups } = await writeLog(PAYLOADS);
     const group = groups[2]!;
@@ -330,6 +337,7 @@ describe("damaged files", () => {
     }
   });
 
+  /** @guarantee corruption-detection */
   test("a damaged last group is CORRUPT if another segment follows", async () => {
     const { fileSystem } = await writeLog(
       Array.from({ length: 12 }, () => 900),
@@ -362,6 +370,7 @@ describe("damaged files", () => {
     assert.equal((await storage.failed).code, "CORRUPT");
   });
 
+  /** @guarantee corruption-detection */
   test("a missing segment is CORRUPT, and the error names it", async () => {
     const { fileSystem } = await writeLog(
       Array.from({ length: 16 }, () => 900),
@@ -391,6 +400,7 @@ describe("damaged files", () => {
   });
 });
 
+/** @guarantee corruption-detection */
 test("a newer format with a valid checksum is INCOMPATIBLE rather than CORRUPT", async () => {
   const { fileSystem, path, groups } = await writeLog(PAYLOADS);
   const { offset, bytes } = groups[1]!;
@@ -408,6 +418,7 @@ test("a newer format with a valid checksum is INCOMPATIBLE rather than CORRUPT",
   assert.equal(error.details.found, String(version));
 });
 
+/** @guarantee corruption-detection */
 test("a value that contains the bytes of a group is not read as a group", async () => {
   const { fileSystem, path, groups } = await writeLog(PAYLOADS);
   const groupBytes = fileSystem.contents(path).slice(groups[0]!.offset, groups[0]!.offset + groups[0]!.bytes);

@@ -1,6 +1,6 @@
 /**
  * The interface of a storage backend: an ordered key-value store with atomic batches. A member keeps its log in one such store,
- * and its applied state in another. docs/guides/storage.md lists the guarantees that depend on each promise.
+ * and its applied state in another. docs/storage.md lists the guarantees that depend on each promise.
  */
 
 /** The changes of one write. A key occurs at most once per batch. */

@@ -185,6 +185,7 @@ describe("power failure in a store", () => {
     }
   });
 
+  /** @guarantee identical-members */
   test("records read after a process death survive a later power failure", () => {
     const { operations, first } = countOperations(7);
     for (let crashAt = first; crashAt < operations; crashAt += 2) {
@@ -228,6 +229,7 @@ describe("power failure in a store", () => {
     }
   });
 
+  /** @guarantee identical-members */
   test("a crash leaves whole batches, whichever unsynced sectors are lost", () => {
     const fates: readonly SectorOutcome[] = ["old", "new", "garbage"];
     const fileSystem = createSimFileSystem();
@@ -297,6 +299,7 @@ describe("store files", () => {
     }
   });
 
+  /** @guarantee corruption-detection */
   test("a flipped bit is CORRUPT with file and offset in a synced batch, and otherwise loses only unsynced batches", () => {
     const { fileSystem, path, model } = writeBatches(3, 4);
     const length = fileSystem.contents(path).byteLength;
@@ -320,6 +323,7 @@ describe("store files", () => {
     assert.ok(corrupt > 50);
   });
 
+  /** @guarantee corruption-detection */
   test("a missing or truncated file is CORRUPT unless it is the last one", () => {
     const fileSystem = createSimFileSystem();
     run(fileSystem, { seed: 4, batches: 40 });
@@ -344,6 +348,7 @@ describe("store files", () => {
     }
   });
 
+  /** @guarantee corruption-detection */
   test("a file truncated or modified at runtime is CORRUPT when read", () => {
     for (const damage of ["cut", "overwrite"] as const) {
       const { fileSystem } = writeBatches(6, 0);
@@ -362,6 +367,7 @@ describe("store files", () => {
     }
   });
 
+  /** @guarantee slow-or-full-disks */
   test("a store keeps its records when a batch does not fit on disk, and continues once there is space", () => {
     for (let free = 0; free < 6; free++) {
       const fileSystem = createSimFileSystem();

@@ -269,6 +269,7 @@ async function countWorkloadOperations(backends?: readonly BackendSetting[]): Pr
   return countFileOperations(fileSystem);
 }
 
+/** @guarantee durable-writes */
 describe("a crash at any file operation loses nothing acknowledged and exposes nothing unwritten", () => {
   test("everything is acknowledged and recovered in a run without a crash", async () => {
     const fileSystem = createSimFileSystem();
@@ -299,6 +300,7 @@ describe("a crash at any file operation loses nothing acknowledged and exposes n
     });
   }
 
+  /** @guarantee durable-writes */
   test("crashes during recovery are harmless, and the log keeps working", async () => {
     const operations = await countWorkloadOperations();
     for (let crashPoint = 3; crashPoint < operations; crashPoint += 2) {
@@ -407,6 +409,7 @@ for (const [name, backends] of Object.entries(BACKEND_SEQUENCES)) {
       });
     }
 
+    /** @guarantee durable-writes */
     test("a crash in each of many random runs", async () => {
       for (const seed of seeds(40)) {
         const fileSystem = createSimFileSystem(seed);

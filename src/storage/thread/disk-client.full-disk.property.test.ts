@@ -67,6 +67,7 @@ async function repeatUntil(condition: () => boolean, step: () => Promise<unknown
   assert.ok(condition());
 }
 
+/** @guarantee slow-or-full-disks */
 test("the first ENOSPC does not fail the storage: writes continue in the spare until makeRoom() finds space", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   let changes = 0;
@@ -96,6 +97,7 @@ test("the first ENOSPC does not fail the storage: writes continue in the spare u
   assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
 });
 
+/** @guarantee slow-or-full-disks */
 test("writes that exceed the reserve wait, and complete in order once there is space", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   assert.equal(await fill(storage, entries, 200), WAITING);
@@ -114,6 +116,7 @@ test("writes that exceed the reserve wait, and complete in order once there is s
   assert.deepEqual(formatEntries(await readAll(reopened.storage)), formatEntries(entries));
 });
 
+/** @guarantee slow-or-full-disks */
 test("a storage without any reserve opens however often it is stopped, and keeps its log and its store", async () => {
   for (const payloadBytes of [400, 3_000, 7_000]) {
     const { fileSystem, storage: first, entries } = await logWithSpare();
@@ -135,6 +138,7 @@ test("a storage without any reserve opens however often it is stopped, and keeps
   }
 });
 
+/** @guarantee slow-or-full-disks */
 test("opening on a full disk makes a group durable whose sync had failed", async () => {
   const { fileSystem, storage, entries } = await logWithSpare();
   fileSystem.fail({ operation: "dataSync", errno: "EIO" });
@@ -147,6 +151,7 @@ test("opening on a full disk makes a group durable whose sync had failed", async
   assert.deepEqual(formatEntries(await readAll((await openSim(fileSystem)).storage)), formatEntries(entries));
 });
 
+/** @guarantee slow-or-full-disks */
 test("an identity is saved in the log's reserve, or else once there is space", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   const saved = (): number | undefined => loadIdentity(fileSystem, DIRECTORY)?.[0];
@@ -250,6 +255,7 @@ async function crashAt(
   await reopened.storage.append({ vote: undefined, entries: [entry(lastIndex + 1, 1)] });
 }
 
+/** @guarantee slow-or-full-disks */
 test("a storage on a full disk can be reopened without using its reserve, and is full until there is space", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   assert.equal(await fill(storage, entries, 3), undefined);
@@ -291,6 +297,7 @@ async function filledDisk(freeBytes: number, smallEntries: number): Promise<{ fi
 const FILLED_SEGMENT_BYTES = 128 << 10;
 const filledOptions = { segmentBytes: FILLED_SEGMENT_BYTES, background: false };
 
+/** @guarantee slow-or-full-disks */
 test("a storage on a full disk can be reopened and written repeatedly, whatever the size of its spare", async () => {
   const spares = new Set<number>();
   for (let freeBytes = 16 << 10; freeBytes <= 160 << 10; freeBytes += 16 << 10) {
@@ -314,6 +321,7 @@ test("a storage on a full disk can be reopened and written repeatedly, whatever 
   assert.ok(spares.has(0) && spares.size > 4, [...spares].join());
 });
 
+/** @guarantee slow-or-full-disks */
 test("after a power failure at any file operation while opening on a full disk, the next open finds every entry", async () => {
   for (const freeBytes of [16 << 10, 96 << 10, 128 << 10]) {
     const { fileSystem, entries } = await filledDisk(freeBytes, 1);
@@ -341,6 +349,7 @@ test("after a power failure at any file operation while opening on a full disk, 
   }
 });
 
+/** @guarantee slow-or-full-disks */
 test("a group whose sync failed with ENOSPC is rewritten, and only the second copy counts", async () => {
   const { fileSystem, storage, entries } = await logWithSpare();
   fileSystem.fail({ operation: "dataSync", errno: "ENOSPC" });
@@ -432,6 +441,7 @@ describe("a fault at every single file operation", () => {
     }
   }
 
+  /** @guarantee slow-or-full-disks */
   test("every acknowledged entry is recovered, however much space the disk has", async () => {
     for (let free = 0; free <= 40_960; free += 512) {
       const { fileSystem, storage, entries } = await logWithSpare(free);

@@ -60,6 +60,7 @@ test("the log does without a held spare, and removes a held segment once it is r
   assert.deepEqual(formatEntries((await readAll(await open(t, directory))).slice(-45)), formatEntries(expected));
 });
 
+/** @guarantee slow-or-full-disks */
 test("appends continue while other requests wait for a held file", async (t) => {
   const directory = temporaryDirectory();
   const storage = await open(t, directory);

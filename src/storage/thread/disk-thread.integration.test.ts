@@ -75,6 +75,7 @@ for (const thread of ["worker", "inline"] as const) {
   });
 }
 
+/** @guarantee host-isolation */
 test("if the disk thread exits unexpectedly, the storage fails and close() still resolves", async () => {
   const exitingWorkerUrl = new URL(
     `data:text/javascript,${encodeURIComponent(`

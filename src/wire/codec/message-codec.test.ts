@@ -52,6 +52,7 @@ for (const name of SERVED_MESSAGES) {
   });
 }
 
+/** @guarantee etcd-clients */
 void test("invalid bytes are rejected with MalformedMessage", async () => {
   const name = fc.constantFrom(...SERVED_MESSAGES);
   const mutated = name.chain((type) =>
@@ -179,6 +180,7 @@ function comparable(value: unknown, key = ""): unknown {
   return Object.fromEntries(entries.map(([name, inner]) => [name, comparable(inner, name)]));
 }
 
+/** @guarantee hostile-input */
 test("ambiguous JSON is rejected", () => {
   const read = (name: MessageName, text: string): unknown => messageFromJson(name, parseJson(text));
   const rejected: readonly (readonly [MessageName, string])[] = [

@@ -1,3 +1,4 @@
+/** @guarantee automatic-recovery */
 /** A few rounds of `npm run chaos -- --pair --lone`. */
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -9,6 +9,7 @@ import { IS_SHORT, seeds } from "../../support/depth.ts";
 /** A promotion in each situation. The short form has two of them. */
 const SEEDS = [12, 1, 6, 7];
 
+/** @guarantee pairs */
 test("a pair loses nothing while its database fails over", { concurrency: 2, skip: WITHOUT_POSTGRES }, async (context) => {
   const check = (seed: number): Promise<void> =>
     context.test(`seed ${seed}`, async () => {

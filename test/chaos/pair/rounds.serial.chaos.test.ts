@@ -1,3 +1,4 @@
+/** @guarantee pairs */
 /** A few rounds of `npm run chaos -- --pair`. */
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -118,9 +118,11 @@ const options = { skip: DRIVER_PATH === undefined && "ETCD_ROBUSTNESS is not set
 for (const plan of seeds(ROUNDS_PER_DEPTH).map(planRound)) {
   const { seed, workload, schedule } = plan;
   const { name, mutant } = schedule;
+  /** @guarantee etcd-clients */
   const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${seed}: ${workload}, ${name}`;
   void test(title, options, (context) => assertAccepted(context, plan));
   if (mutant === undefined || IS_SHORT) continue;
+  /** @guarantee etcd-clients */
   const mutantTitle = `etcd's robustness framework rejects the history of a mutant, round ${seed}: ${workload}, ${mutant.name}`;
   void test(mutantTitle, options, (context) => assertCaught(context, plan, mutant));
 }

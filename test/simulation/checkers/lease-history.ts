@@ -7,7 +7,7 @@
  *   - All keys of a lease are deleted at one revision. A lease is revoked only on request.
  *
  * Some plans have only faults with a bounded delay. Then an unrenewed lease must also expire on
- * time, and a kept-alive lease must not expire. A restart extends a lease as docs/concepts/leases.md
+ * time, and a kept-alive lease must not expire. A restart extends a lease as docs/concepts.md#leases
  * describes. Each key starts with its lease's unique label.
  */
 import type { Lease } from "../../../src/client/lease.ts";

@@ -78,6 +78,7 @@ test("a history whose responses are all consistent with the revisions is accepte
   );
 });
 
+/** @guarantee linearizability */
 test("a read that misses a previously acknowledged write is rejected", () => {
   const data = model([
     ["a", "1"],
@@ -131,12 +132,14 @@ test("an acknowledged write that is missing or has another write's revision is r
   );
 });
 
+/** @guarantee at-most-once-writes */
 test("a write that was applied despite being rejected, or was never requested, is rejected", () => {
   const data = model([["a", "1"]]);
   assertRevisionCheckFails([put(0, 1, "a", "1", { outcome: "rejected" })], data, /a refused write is there/);
   assertRevisionCheckFails([], data, /nobody asked for/);
 });
 
+/** @guarantee at-most-once-writes */
 test("a write with an unknown outcome may take effect much later or never", () => {
   const data = model([
     ["a", "2"],
@@ -152,6 +155,7 @@ test("a write with an unknown outcome may take effect much later or never", () =
   assertBothAccept(history, data);
 });
 
+/** @guarantee at-most-once-writes */
 test("a write applied twice is rejected", () => {
   const data = model([
     ["a", "1"],
@@ -176,6 +180,7 @@ test("the result of compareAndSwap must be consistent with the previous value", 
   assertRevisionCheckFails([first, swap(2, 3, "a", "1", "3", false), put(4, 5, "a", "2", { revision: 3 })], data, /older/);
 });
 
+/** @guarantee eventual-reads */
 test("an eventual read may be stale, but not older than its node's earlier responses, and its value must have existed", () => {
   const data = model([
     ["a", "1"],
@@ -188,6 +193,7 @@ test("an eventual read may be stale, but not older than its node's earlier respo
   assertRevisionCheckFails([...writes, get(4, 5, [never], { consistency: "eventual" })], data, /never existed/);
 });
 
+/** @guarantee expiry */
 test("an expiry is accepted only for a key that was put with a TTL", () => {
   const data = new DataModel();
   data.apply({ revision: 2, events: [{ kind: "put", key: "a", value: "1", cause: undefined }] });
@@ -239,6 +245,7 @@ const createModel = (...changes: readonly DataChange[]): DataModel => {
   return dataModel;
 };
 
+/** @guarantee linearizability */
 test("a transaction must do what the model does at its revision exactly once, whether or not its response arrived", () => {
   const first = put(0, 1, "a", "1", { revision: 2 });
   const known = transfer(2, ["2", "3"], { revision: 3 });
@@ -281,6 +288,7 @@ const query = (call: number, value: ReadValue, overrides: Partial<Operation>, at
   ...overrides,
 });
 
+/** @guarantee linearizability */
 test("a historical read must return the old data, and may be rejected only if that data is gone", () => {
   const history = createModel(puts(2, { a: "1" }), puts(3, { a: "2" }));
   const writes = [put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 })];
@@ -321,6 +329,7 @@ test("a scan at the current revision may end with COMPACTED only if a snapshot r
   checkLinearizability([...writes, scan], history);
 });
 
+/** @guarantee eventual-reads */
 test("an eventual read must respect its staleness limit and minimum revision, and cannot be ahead of all members", () => {
   const history = createModel(puts(2, { a: "1" }), puts(3, { a: "2" }));
   const node = "n2#1";

@@ -1,3 +1,4 @@
+/** @guarantee linearizability */
 /**
  * Checks that a history of calls is linearizable. Most responses carry a revision, which supplies
  * the order that other checkers have to search for. This check is therefore fast, and also covers

@@ -1,3 +1,4 @@
+/** @guarantee authorization */
 /**
  * Checks what users were served against the lifetimes of their permissions. Each permission is
  * granted once and revoked once, so a change that times out and is applied late cannot cause a

@@ -62,6 +62,7 @@ test("a complete watch is accepted from the start or the middle, with a filter, 
   checkWatch(watch([FIRST, { kind: "progress", revision: 3 }, SECOND, EXPIRY, { kind: "progress", revision: 5 }]), data);
 });
 
+/** @guarantee watches */
 test("a lost, duplicated, reordered or misplaced batch is rejected", () => {
   assertCheckFails(watch([FIRST, EXPIRY]), /the watch missed revision 4/);
   assertCheckFails(watch([FIRST, SECOND]), /the watch missed revision 5/);
@@ -84,6 +85,7 @@ test("an event with the wrong value, previous value, cause or creation is reject
   );
 });
 
+/** @guarantee watches */
 test("a watch may get a reset with the current data, or an error, instead of compacted events", () => {
   const reset: WatchedBatch = { kind: "reset", revision: 4, values: [data.at("a/1", 4)], reason: "compacted" };
   checkWatch(watch([reset, EXPIRY], { ifCompacted: "reset" }), data);
@@ -97,6 +99,7 @@ test("a watch may get a reset with the current data, or an error, instead of com
   assertCheckFails(watch([FIRST, SECOND], { compactRevision: 5 }), /5 was still there/);
 });
 
+/** @guarantee watches */
 test("a revision split across batches must be complete, ordered and contiguous", () => {
   const model = new DataModel();
   const keys = ["a/1", "a/2", "a/3"];

@@ -1,3 +1,4 @@
+/** @guarantee availability */
 /**
  * An entry that changes a member's addresses changes nothing else: voters, learners and
  * incarnations stay the same. Such an entry can therefore never change a quorum, whatever the

@@ -1,3 +1,4 @@
+/** @guarantee durable-writes */
 /**
  * A committed entry is durable on a majority of voters, or on majorities of both halves of a joint
  * configuration (Raft 5.3, 6). This counts what the disks have confirmed, not what the first member to

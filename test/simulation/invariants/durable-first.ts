@@ -1,3 +1,4 @@
+/** @guarantee durable-writes */
 /**
  * A member promises nothing before it is durable (Raft 5.1 and figure 2), and everything that the
  * disk has confirmed survives every restart.

@@ -1,3 +1,4 @@
+/** @guarantee identical-members */
 /**
  * History is compacted only for a reason: a client requested it, it exceeds a limit, a disk is
  * full, or it is old by the lease clock. Every "compacted" error that a client sees must have such

@@ -1,3 +1,4 @@
+/** @guarantee linearizability */
 /**
  * The index that a leader returns to a follower covers everything that any member had committed when the follower asked, and is
  * itself committed. No request ID is used twice, even across restarts.

@@ -1,3 +1,4 @@
+/** @guarantee identical-members */
 /**
  * All members apply the same changes, and members at the same applied index have the same state.
  * This also collects the changes from the members' own event logs into the model against which

@@ -1,3 +1,4 @@
+/** @guarantee identical-members */
 /**
  * A member's record store never holds the result of an entry that is not durable in the member's
  * own log. After a crash, a store ahead of its log would hold state that the cluster may still

@@ -1,3 +1,4 @@
+/** @guarantee sessions */
 /**
  * Mutants of confirmed requests, follower commits and read leases. Those that need a rare race, a tiebreak or the cluster lease
  * are in reads.simulation.test.ts and raft.mutants.property.test.ts.

@@ -21,6 +21,7 @@ export const TXN_MUTANTS: readonly SimulatorMutant[] = [
     maxSeeds: 20,
   },
   {
+    /** @guarantee contended-keys */
     name: "an increment is applied twice",
     edits: [
       {

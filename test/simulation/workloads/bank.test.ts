@@ -21,6 +21,7 @@ function history(...changes: readonly (readonly DataEvent[])[]): DataModel {
 const one = `${BANK_ACCOUNT_PREFIX}1`;
 const two = `${BANK_ACCOUNT_PREFIX}2`;
 
+/** @guarantee linearizability */
 test("transfers within one change preserve the sum, and a transfer split across two does not", () => {
   const opened = [put(one, 100), put(two, 100)];
   checkBankAccounts(

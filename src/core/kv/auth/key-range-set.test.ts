@@ -5,6 +5,7 @@ import { mapKeyToBytes, mapKey } from "../../bytes.ts";
 import { compareGrants, isGrant, type Grant } from "./grants.ts";
 import { KeyRangeSet } from "./key-range-set.ts";
 
+/** @guarantee authorization */
 test("long keys with a shared prefix and equal heads are covered according to their grants", async () => {
   const tail = fc.array(fc.constantFrom("\0", "\u00FF", "\0\0\0\0", "abcd"), { maxLength: 4 }).map((parts) => parts.join(""));
   const key = fc.tuple(fc.constantFrom("pre", "pre", "pre", "pre", "pre", "pr", "q"), tail).map((parts) => parts.join(""));

@@ -55,6 +55,7 @@ test("a batch reserves its prefix and counts its commands", () => {
   assert.equal(batch.finish().length, BATCH_PREFIX_BYTES, "an empty batch consists of the prefix");
 });
 
+/** @guarantee bounded-memory */
 test("a finished batch uses at most twice its length in memory", () => {
   const batch = new CommandBatch(4_096);
   for (const valueBytes of [0, 100, 2_000, 5_000, 70_000]) {
@@ -208,6 +209,7 @@ test("a put with an unknown lease is rejected with the lease ID, and nothing is 
   assert.equal(machine.revision, 1);
 });
 
+/** @guarantee identical-members */
 test("random bytes are applied safely and identically on all members", async () => {
   await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 8 }), fc.nat(100), (batches, count) => {
@@ -220,6 +222,7 @@ test("random bytes are applied safely and identically on all members", async () 
   );
 });
 
+/** @guarantee identical-members */
 test("a corrupted batch is applied safely", async () => {
   const key = fc.constantFrom(bytesOf("a"), bytesOf("b"), bytesOf("abc"));
   const command = fc.oneof(

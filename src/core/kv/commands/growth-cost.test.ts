@@ -63,6 +63,7 @@ function put(key: string, value: Uint8Array, ignoreValue = false): TxnCommandOp 
 
 const txn = (parts: Partial<TxnCommand>): Uint8Array => packTxn({ compare: [], success: [], failure: [], ...parts });
 
+/** @guarantee bounded-memory */
 test("a batch adds no more than its computed cost", () => {
   const machine = newMachine();
   apply(
@@ -105,6 +106,7 @@ test("a transaction is charged for its costlier branch, and comparisons are free
   assert.equal(growthCost(branching.record, branching.count, machine).keys, 2);
 });
 
+/** @guarantee bounded-memory */
 test("the puts in one entry can retain only a bounded number of value bytes, however small they are", () => {
   const machine = newMachine();
   apply(

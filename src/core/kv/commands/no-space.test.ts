@@ -51,6 +51,7 @@ test("a transaction grows the data if any branch, including nested ones, could p
   assert.equal(growthOf({ compare: [], success: [nested], failure: [remove] }), "all");
 });
 
+/** @guarantee bounded-memory */
 test("an over-quota command keeps its position in the batch and is rejected, while the others are applied", () => {
   const machine = newMachine();
   const first = packBatch((batch) => {

@@ -142,6 +142,7 @@ const putWithTtl =
   (batch) =>
     batch.put(bytes(key), bytes(""), { ttlMs: 50 });
 
+/** @guarantee user-limits */
 test("the lease ids of keys depend on a secret, which a snapshot preserves", () => {
   const idsOf = (machine: KvMachine): string[] => {
     apply(machine, (batch) => ["x", "y"].forEach((key) => putWithTtl(key)(batch)));
@@ -160,6 +161,7 @@ test("the lease ids of keys depend on a secret, which a snapshot preserves", () 
   assert.ok(ids.every((id) => id < "8"));
 });
 
+/** @guarantee user-limits */
 test("a user's limit of leases covers grants, puts and transactions, and survives a snapshot", () => {
   const first = machineWithUsers();
   change(first, { kind: "enable", secret: SECRET }, { kind: "setLimits", of: { user: "ann" }, values: { maxLeases: 2 } });
@@ -189,6 +191,7 @@ test("a user's limit of leases covers grants, puts and transactions, and survive
   }
 });
 
+/** @guarantee user-limits */
 test("one user cannot take all sessions", () => {
   const machine = machineWithUsers();
   change(machine, { kind: "enable" });
@@ -202,6 +205,7 @@ test("one user cannot take all sessions", () => {
   assert.equal(run(machine, createCaller({ user: "oidc:eve", roles: [] }), [open]).rejection, undefined);
 });
 
+/** @guarantee authentication */
 test("a revoked token stays invalid after its revocation is dropped, and later tokens stay valid", () => {
   const machine = machineWithUsers();
   change(machine, { kind: "enable" });

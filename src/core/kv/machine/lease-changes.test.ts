@@ -76,6 +76,7 @@ test("a second put with the same lease does not attach the key twice, and a put 
   assert.equal(machine.revision, revision, "the key was no longer attached to the lease");
 });
 
+/** @guarantee expiry */
 test("a revocation deletes all keys in byte order at one revision, regardless of slicing", () => {
   const keys = ["c", "\xff", "a", "b\0", "b", "aa"];
   for (const slice of [1, 2, 5, 100]) {
@@ -127,6 +128,7 @@ test("one renewal renews many leases and reports the result for each", () => {
   assert.deepEqual([read(machine, LEASE).dueMs, read(machine, LEASE).ttlMs], [110, 100]);
 });
 
+/** @guarantee expiry */
 test("a renewal is too late if its entry's clock expires the lease", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease(LEASE, 10), 0);
@@ -220,6 +222,7 @@ test("both the builder and the state machine reject a malformed lease command", 
   assert.equal(rejection(new ResultReader(machine.results())), "malformed");
 });
 
+/** @guarantee expiry */
 test("a snapshot includes all leases, even empty ones and those with a reused ID", () => {
   // The put is command 1 of entry 3, so its lease gets ID 30000, which an earlier, revoked lease
   // also had.

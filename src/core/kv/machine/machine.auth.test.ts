@@ -105,6 +105,7 @@ const junk = fc.oneof(
   fc.constantFrom("", "x".repeat(AUTH_NAME_LENGTH_MAX + 1), -2, 0.5, 1e300, [[]]),
 );
 
+/** @guarantee authorization */
 test("a malformed caller never throws and has no permissions, whether or not auth is enabled", async () => {
   const invalidCallers = [
     ...["[]", "null", "{}", '"root"', '["root"]', '["root",0]', '["root",0,-2]', '["root",-1,-1]', '["root",0.5,-1]'],
@@ -142,6 +143,7 @@ test("a malformed caller never throws and has no permissions, whether or not aut
   );
 });
 
+/** @guarantee authorization */
 test("corrupt auth changes never throw, have no effect if rejected, and are never applied for a user", async () => {
   const fields = ["kind", "user", "role", "hash", "roles", "grant", "grants", "key", "end", "digest", "__proto__"];
   const changes: readonly AuthChange[] = [
@@ -180,6 +182,7 @@ test("corrupt auth changes never throw, have no effect if rejected, and are neve
   assert.ok(restore(slicesOf(readSnapshot(machine), 4_096)) instanceof KvMachine, "the applied state can be restored");
 });
 
+/** @guarantee authorization */
 test("commands keep their callers when growing commands are removed from the batch", () => {
   const { record, count } = packBatch((batch) => {
     for (const caller of [ROOT, ANN, undefined, ANONYMOUS, ROOT]) {
@@ -199,6 +202,7 @@ test("commands keep their callers when growing commands are removed from the bat
   assert.notEqual(codes[0], "applied");
 });
 
+/** @guarantee authorization */
 test("a user can neither use nor close another's session, even after a snapshot", () => {
   const first = machineWithUsers();
   const session = openSession(first, ANN);
@@ -218,6 +222,7 @@ test("a user can neither use nor close another's session, even after a snapshot"
   }
 });
 
+/** @guarantee authorization */
 test("users, roles, authors and owners survive a snapshot, however it is sliced", () => {
   const machine = machineWithUsers();
   const initialHash = stateHash(machine);
@@ -246,6 +251,7 @@ test("users, roles, authors and owners survive a snapshot, however it is sliced"
   assert.equal(stateHash(restore(slicesOf(reader, 100)) as KvMachine), hash, "later changes are not in the snapshot");
 });
 
+/** @guarantee authorization */
 test("a corrupt auth store record is rejected", () => {
   const page = { page: 0, names: ["ann"], places: "00".repeat(1_024) };
   const user = { user: "u", since: 2, roles: [] };
@@ -269,6 +275,7 @@ test("a corrupt auth store record is rejected", () => {
   for (const record of corrupt) assert.equal(faultReason(record), "account", JSON.stringify(record).slice(0, 80));
 });
 
+/** @guarantee authorization */
 test("authors use bounded memory, and all members evict the same ones", () => {
   const name = (revision: number): string => String(revision).padStart(AUTH_NAME_LENGTH_MAX, "u");
   const write = (machine: KvMachine, slice: number): void => {

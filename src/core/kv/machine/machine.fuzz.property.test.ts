@@ -287,6 +287,7 @@ function applyInterleaved(machine: KvMachine, entry: MachineEntry, wantsResults:
   return machine.results();
 }
 
+/** @guarantee identical-members */
 test("arbitrary entries are applied safely, and members that work differently do not diverge", () => {
   for (let seed = 0; seed < SEEDS; seed++) {
     const draw = createDraw(seed);

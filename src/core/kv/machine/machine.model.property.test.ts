@@ -11,6 +11,7 @@ const TABLES: readonly { readonly name: string; readonly createTable: () => Tabl
 ];
 
 for (const { name, createTable: create, runs } of TABLES) {
+  /** @guarantee identical-members */
   test(`state, ranges, watches and snapshots match the model after any actions, on a ${name} table`, async () => {
     await fc.assert(
       fc.property(history, actions, (limits, steps) => {

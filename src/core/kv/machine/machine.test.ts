@@ -62,6 +62,29 @@ test("each command in a batch creates its own revision, unless it changes nothin
   assert.equal(results.deleted, 2);
 });
 
+/**
+ * @guarantee eventual-reads
+ *
+ * Eventual reads return a consistent, possibly stale state.
+ *
+ * With `consistency: "eventual"`, a read returns the state that the local member has applied. That state
+ * contains only committed revisions, and never a partial revision. It is never older than a state that the same
+ * member has already served, even across a restart. To ensure this, a restarted member first catches up with a
+ * quorum. Until it has, eventual reads, watches, hashes, backups and etcd's `Status` wait or fail with
+ * UNAVAILABLE; afterward, they do not require a leader. Health checks, metrics, the member list, `d-engine
+ * status` and `d-engine recover` never wait.
+ *
+ * With `minRevision`, the member first waits until it has applied that revision. This provides read-your-writes
+ * consistency, regardless of which member handled the write.
+ *
+ * With `maxStalenessMs`, the result reflects every write acknowledged at least that many milliseconds before the
+ * call. The member derives this bound from quorum responses, never from message arrival times.
+ *
+ * Exceptions:
+ *
+ * - Without `maxStalenessMs`, staleness is unbounded. A partitioned member keeps serving its local state.
+ * - Until a new cluster has bootstrapped, eventual reads wait like any other call.
+ */
 test("a sliced deletion is atomic to readers", () => {
   const machine = create();
   apply(machine, (batch) => {
@@ -86,6 +109,7 @@ test("a sliced deletion is atomic to readers", () => {
   assert.equal(machine.revision, before + 1);
 });
 
+/** @guarantee expiry */
 test("one entry expires leases up to a key limit, and the next entry expires the rest", () => {
   const machine = create();
   const keys = EXPIRED_KEYS_MAX + 500;
@@ -110,6 +134,55 @@ test("one entry expires leases up to a key limit, and the next entry expires the
   assert.equal(machine.nextDue(), undefined);
 });
 
+/**
+ * @guarantee expiry
+ *
+ * A TTL expires once, never early, and consistently for all clients.
+ *
+ * A key with `ttlMs` is not deleted until that much time has passed since its write was proposed, as measured by
+ * the clocks of successive leaders. All clients see the deletion as a single event at the same revision, along
+ * with its cause. Writing the key again clears its TTL. Expiry does not depend on wall clocks. A leader change
+ * delays it by one message latency, and a deposed leader cannot expire keys.
+ *
+ * Time also counts while all members are down, regardless of how often they restart, provided that the next
+ * leader runs on the same machine as the previous one and that the machine has not rebooted. In a single-member
+ * cluster, the next leader is always the same member.
+ *
+ * At the start of each term, the leader records its machine's clock readings in the log. Elapsed time is taken
+ * from the monotonic clock or the wall clock, whichever has advanced less. Setting the wall clock forward
+ * therefore expires nothing, and setting it back delays expiry. On systems other than Linux, any change to the
+ * wall clock delays expiry, because those systems have no other way to identify a boot.
+ *
+ * Exceptions:
+ *
+ * - A key may be deleted late. Nothing expires while there is no leader, although that time still counts toward
+ *   the TTL. If a large number of keys expire at once, each log entry deletes about 1,000 of them.
+ * - After all members have been down, the time since the last log entry may not count, because no clock can
+ *   prove that it elapsed. This happens if the next leader runs on a different machine or its machine has
+ *   rebooted.
+ * - A key can be deleted early only if the data was moved between two clones of a running virtual machine whose
+ *   wall clocks differ.
+ * - A key with `ttlMs` is not a lock, because it can expire without your knowledge. A lease that you hold
+ *   notifies you of its loss.
+ *
+ * **Leases** use the same clock. Renewals are log entries, like writes, so all clients see expiries, renewals,
+ * revocations and writes in the same order. A lease does not expire until its TTL has passed since its last
+ * renewal was proposed, and a renewal that arrives after expiry is rejected. All keys attached to a lease are
+ * deleted in one revision, in byte order. Each leader change during a lease's lifetime delays its expiry by at
+ * most 100 ms, plus the time spent without a leader.
+ *
+ * On Linux, setting the wall clock does not cause leases to be lost, because the time since boot shows that the
+ * machine was not suspended. As a precaution, the leases are renewed immediately. On other systems, a forward
+ * jump of the wall clock is treated as a suspension.
+ *
+ * Exceptions, for the holder:
+ *
+ * - If its machine was suspended and its wall clock was set back by the same amount in the meantime, Linux
+ *   detects this within a second, but other systems do not detect it.
+ *
+ * An outage extends a granted lease by its length minus a tenth of the TTL, but neither a key's own TTL nor the
+ * lease of a lock, task or worker.
+ */
 test("due leases expire before the same entry's commands run", () => {
   const machine = create();
   apply(machine, put("a", "old", { ttlMs: 10 }), 0);
@@ -118,6 +191,7 @@ test("due leases expire before the same entry's commands run", () => {
   assert.equal(machine.revision, 4);
 });
 
+/** @guarantee expiry */
 test("the lease clock is monotonic", () => {
   const machine = create();
   apply(machine, () => undefined, 100);
@@ -138,6 +212,7 @@ test("a put's lease ID is the put's position in the log", () => {
   assert.equal(machine.data.leases.count, 0, "overwriting without a TTL clears it");
 });
 
+/** @guarantee identical-members */
 test("a compacted revision can be read only by the holder of a pin", () => {
   const machine = create({ maxRevisions: 2, maxBytes: 1_000_000 });
   apply(machine, put("a", "1"));
@@ -159,6 +234,7 @@ test("a compacted revision can be read only by the holder of a pin", () => {
   assert.equal(machine.pin(5)?.revision, 5);
 });
 
+/** @guarantee bounded-memory */
 test("history retains the last entry's changes, however large", () => {
   const machine = create({ maxRevisions: 1, maxBytes: 0 });
   apply(machine, put("a"));
@@ -170,6 +246,7 @@ test("history retains the last entry's changes, however large", () => {
   assert.equal(machine.compactRevision, machine.revision - 1);
 });
 
+/** @guarantee bounded-memory */
 test("pins are limited, and a range that cannot get one is rejected", () => {
   const machine = create();
   const pins = Array.from({ length: PINS_MAX }, () => machine.pin());
@@ -181,6 +258,7 @@ test("pins are limited, and a range that cannot get one is rejected", () => {
   assert("kvs" in range(machine, {}));
 });
 
+/** @guarantee bounded-memory */
 test("a range above the size limit is rejected, and a page stops at its limit", () => {
   const machine = create();
   apply(machine, (batch) => {

@@ -20,6 +20,7 @@ function fullRange(revision: number): RangeRequest {
   };
 }
 
+/** @guarantee linearizability */
 test("a read-only transaction finishes reading past revisions that are compacted concurrently", () => {
   const machine = newMachine();
   for (const value of ["first", "second"])

@@ -136,6 +136,7 @@ test("a retried put returns its original revision and changes nothing", () => {
   assert.equal(pair.responder.revision, 3);
 });
 
+/** @guarantee at-most-once-writes */
 test("every kind of retried command gets its original response, on every member and after a snapshot", () => {
   const txn = packTxn({
     compare: [],
@@ -210,6 +211,7 @@ function rejectionCode(reader: ResultReader): RejectionCode | undefined {
   return reader.rejection?.code;
 }
 
+/** @guarantee at-most-once-writes */
 test("a command outside the window is rejected and never applied", () => {
   const pair = new Pair();
   const id = pair.open(4);
@@ -221,6 +223,7 @@ test("a command outside the window is rejected and never applied", () => {
   assert.equal(pair.responder.revision, 3);
 });
 
+/** @guarantee at-most-once-writes */
 test("an ended session never comes back, even after a snapshot", () => {
   const pair = new Pair();
   const id = pair.open(4, 1_000);
@@ -239,6 +242,7 @@ test("an ended session never comes back, even after a snapshot", () => {
   assert.equal(rejectionCode(pair.run((batch) => batch.closeSession(next), 2_998)), "sessionNotFound");
 });
 
+/** @guarantee at-most-once-writes */
 test("a new cluster's bootstrap state has no sessions", () => {
   const pair = new Pair();
   const id = pair.open();

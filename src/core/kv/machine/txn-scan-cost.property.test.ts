@@ -77,6 +77,7 @@ const writeTxn = (count: number, request: RangeRequest): Uint8Array =>
     10_000,
   ).slice();
 
+/** @guarantee bounded-memory */
 test("every member rejects a write transaction that would scan too many keys", () => {
   const machine = create(KEYS);
   const { revision } = machine;

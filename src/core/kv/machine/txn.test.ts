@@ -205,6 +205,7 @@ test("the success branch runs only if all comparisons hold", () => {
   assert.equal(run(machine, { compare: both, success: [put("a")] }).succeeded, true);
 });
 
+/** @guarantee linearizability */
 test("nested comparisons see the state before the transaction, and only those on the path are evaluated", () => {
   const machine = create();
   const result = run(machine, {
@@ -220,6 +221,7 @@ test("nested comparisons see the state before the transaction, and only those on
   assert.deepEqual(formatResults(result), ["put 2 0 []", "txn 2 0 succeeded [put 2 0 [], txn 2 0 [get 2 1 [a=1@2]]]"]);
 });
 
+/** @guarantee linearizability */
 test("everything on the path is checked before anything is written", () => {
   const machine = create({ maxRevisions: 2, maxBytes: 1_000_000 });
   for (let i = 0; i < 6; i++) run(machine, { success: [put("a", String(i))] });
@@ -417,6 +419,7 @@ test("a transaction round-trips through packing", () => {
   assert.deepEqual(toPlain(readTxn(packTxn(txn).slice())), toPlain(txn));
 });
 
+/** @guarantee linearizability */
 test("a transaction runs once regardless of slicing, and is atomic to readers", () => {
   for (const slice of [1, 2, 3, 7]) {
     const machine = create();
@@ -488,6 +491,7 @@ describe("a read-only transaction", () => {
     return reader;
   };
 
+  /** @guarantee linearizability */
   test("reads one revision despite concurrent writes", () => {
     const machine = create();
     run(machine, { success: [put("a", "1"), put("b", "1")] });
@@ -530,6 +534,27 @@ describe("a read-only transaction", () => {
   });
 });
 
+/**
+ * @guarantee identical-members
+ *
+ * All members hold the same data.
+ *
+ * Applying the log is deterministic, so members that have applied the same entries have identical data,
+ * revisions, leases and history. No command can throw during apply, whatever its contents. A command that cannot
+ * be applied is rejected identically on every member.
+ *
+ * Exceptions: this does not hold between versions whose commands differ. Members that have no protocol version
+ * in common reject each other.
+ *
+ * **Divergence is detected.** Because faulty memory or disks can silently corrupt data, members compare hashes
+ * of their keys, jobs and rate-limit counters every ten minutes, even if the revision has not changed. A member
+ * that differs from the majority stops serving from its data until it has resynchronized from the leader.
+ * Anything that it served between the corruption and its detection may be incorrect. If there are only two
+ * members and they disagree, they just report the mismatch, because it is impossible to tell which is correct.
+ *
+ * Live data is limited to 4 GiB of logical bytes and 16,777,216 keys. Every member rejects a put beyond these
+ * limits with NO_SPACE.
+ */
 test("a corrupted transaction is applied safely and identically on all members, regardless of slicing", async () => {
   const change = fc.record({
     at: fc.nat(10_000),

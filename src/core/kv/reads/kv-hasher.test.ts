@@ -38,6 +38,7 @@ const changes = fc.array(
   { maxLength: 40 },
 );
 
+/** @guarantee identical-members */
 test("members that applied the same entries have the same hash at each revision, despite slicing, compaction and later writes", async () => {
   await fc.assert(
     fc.property(changes, fc.integer({ min: 1, max: 7 }), (list, slice) => {

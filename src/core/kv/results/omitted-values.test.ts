@@ -5,6 +5,7 @@ import { PointResultReader, ReadBatch } from "../reads/point-reads.ts";
 import { apply, begin, newMachine } from "../test/apply-helpers.ts";
 import { listOmittedValues } from "./omitted-values.ts";
 
+/** @guarantee bounded-memory */
 test("a value that a transaction read at an earlier revision and omitted survives a compaction", () => {
   const machine = newMachine();
   const [key, value] = [Uint8Array.of(1), new Uint8Array(100_000)];

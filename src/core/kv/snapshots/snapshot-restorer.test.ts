@@ -40,6 +40,7 @@ function restore(stream: Uint8Array, sliceBytes = stream.length): KvMachine | Sn
   return restorer.finish({ index: 9, term: 2 });
 }
 
+/** @guarantee identical-members */
 test("a stream restores to an identical state regardless of slicing", () => {
   const machine = createFilled();
   const stream = snapshotStream(machine);
@@ -78,6 +79,7 @@ test("a stream truncated at any point is rejected", () => {
   }
 });
 
+/** @guarantee corruption-detection */
 test("a stream with any single byte changed is rejected", () => {
   const stream = snapshotStream(createFilled());
   for (let at = 0; at < stream.length; at++) {
@@ -104,6 +106,7 @@ test("trailing bytes, a bad magic number and a later version each have their own
   assert.equal(faultReason(stream.subarray(0, -1)), "truncated");
 });
 
+/** @guarantee hostile-input */
 test("random bytes are rejected safely", async () => {
   const stream = snapshotStream(createFilled());
   await fc.assert(

@@ -5,6 +5,7 @@ import { LEASE_GRANTED, LEASE_IMPLICIT, LeaseTable } from "./lease-table.ts";
 
 const leaseId = (number: number): string => (number + 1).toString(16).padStart(16, "0");
 
+/** @guarantee expiry */
 test("leases expire in order of deadline and ID after any additions and removals", async () => {
   const step = fc.record({ id: fc.nat(30), dueMs: fc.nat(10), remove: fc.boolean() });
   await fc.assert(

@@ -78,6 +78,28 @@ test("a revision has its timestamp as soon as it is readable, and a replay can p
   assert.equal(machine.timeOf(2), T0 + 7);
 });
 
+/**
+ * @guarantee history-and-revert
+ *
+ * Timestamps never go backwards, and a revert never overwrites a later write.
+ *
+ * - Every revision has a timestamp that is the same on all members and not lower than that of an earlier
+ *   revision. A minority of wrong clocks cannot move it by more than about five seconds.
+ * - A revert writes nothing until it is applied, and then writes a key only if its `modRevision` is that of the
+ *   preview. It never changes a leased key, a job or the state of a schedule. An import has the same guard.
+ * - Reading history, exporting and reverting require read permission on the whole range, and reveal the authors
+ *   of its keys only.
+ *
+ * Exceptions:
+ *
+ * - After the cluster's clock steps back, timestamps stand still, and a relative time selects an older revision
+ *   than was meant. Timestamps that were more than a day ahead are eventually dropped
+ *   (docs/concepts.md#timestamps).
+ * - A revert or an import of more than one transaction is not atomic.
+ * - A key that is absent in the preview, and is then created and deleted again, counts as unchanged.
+ * - The guard counts against the request limit, so a value within about 100 bytes plus its key's length of that
+ *   limit is not written. The error names the key.
+ */
 test("timestamps stand still after the clock steps back, also in a cluster restored with a revision bump", () => {
   const source = newMachine();
   mark(source, 0, T0);

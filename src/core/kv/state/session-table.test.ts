@@ -42,6 +42,7 @@ test("a command is applied once, and a retry gets the same response", () => {
   assert.equal(begin(table, 2), SESSION_APPLY, "a command with a lower number may still arrive");
 });
 
+/** @guarantee at-most-once-writes */
 test("the window is bounded, and advances as responses are acknowledged", () => {
   const table = tableWithSession(8);
   assert.equal(begin(table, 8), SESSION_APPLY);
@@ -112,6 +113,7 @@ test("closing a session removes it and its responses, leaving other sessions int
   assert.equal(table.begin({ high: 7, low: 1, sequence: 2, acked: 0 }, 0), SESSION_DUPLICATE);
 });
 
+/** @guarantee at-most-once-writes */
 test("the numbers of sessions and slots are limited", () => {
   const table = new SessionTable();
   for (let low = 1; low <= SESSIONS_MAX; low++)
@@ -127,6 +129,7 @@ test("the numbers of sessions and slots are limited", () => {
   assert.equal(wide.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), "maxSessionSlots");
 });
 
+/** @guarantee at-most-once-writes */
 test("the oldest responses across all sessions are evicted first and marked as dropped", () => {
   const table = tableWithSession(SESSION_WINDOW_MAX);
   table.open({ high: 0, low: 2, window: SESSION_WINDOW_MAX, lifeMs: LIFE_MS }, 0);

@@ -187,6 +187,21 @@ function expectedRejection(machine: KvMachine, build: Build, name: string | unde
   return undefined;
 }
 
+/**
+ * @guarantee user-limits
+ *
+ * User and prefix limits are enforced, and never cause a lease to expire.
+ *
+ * No write can push a prefix over its key or byte limit, and no write by a user can push that user over its own.
+ * On each member, a user or prefix never exceeds its watch limit, and does not exceed its operation rate limit
+ * on average. Limits never reject a delete or a lease renewal. No user can exhaust the cluster's leases,
+ * sessions or scans, or predict the lease IDs of other users' keys. Lease renewals, status requests and
+ * administrative changes are still admitted when other calls have saturated the member.
+ *
+ * Exceptions: watch and operation limits are enforced per member, not cluster-wide. The embedding application's
+ * own watches and operations are not counted. As in etcd, any user who has seen a lease's ID may revoke it while
+ * it has no keys, and grant that ID again. With auth, locks therefore never reuse a lease.
+ */
 test("usage matches a full recount, and exactly the writes that would exceed a limit are rejected", async () => {
   const rejected = new Set<string>();
   const property = fc.property(fc.array(action, { minLength: 30, maxLength: 60 }), grant, (actions, first) => {
@@ -220,6 +235,7 @@ test("usage matches a full recount, and exactly the writes that would exceed a l
   assert.equal(rejected.size, 4, "keys and bytes of users and of prefixes were all exceeded");
 });
 
+/** @guarantee user-limits */
 test("a transaction can replace the keys of a full prefix, and a key deleted twice is credited once", () => {
   const machine = newMachine();
   run(machine, txnCommand([put("a1", bytes("")), put("a2", bytes(""))]));
@@ -241,6 +257,7 @@ test("a user with many ranges is not charged for the keys between them", () => {
   assert.deepEqual(codes, [undefined, undefined, "keysLimit"]);
 });
 
+/** @guarantee user-limits */
 test("existing keys under a new limit are counted in slices before the next command", () => {
   const machine = newMachine();
   apply(machine, (batch) => {
@@ -259,6 +276,7 @@ test("existing keys under a new limit are counted in slices before the next comm
   assert.equal(reader.rejection?.used, 5_000);
 });
 
+/** @guarantee user-limits */
 test("the number of limits is capped, and removing one frees its slot", () => {
   const machine = newMachine();
   const set = (prefix: string, maxKeys?: number): string | undefined =>

@@ -249,6 +249,7 @@ describe("the packed table", () => {
     assert.ok(table.memoryBytes < peakBytes / 4, `${table.memoryBytes} of ${peakBytes} bytes are retained`);
   });
 
+  /** @guarantee bounded-memory */
   test("uses constant memory for a key that is repeatedly overwritten and compacted", () => {
     const table = create();
     const value = filledBytes(1000, 1);

@@ -23,6 +23,7 @@ async function build(...edits: Edit[]): Promise<typeof simulate> {
 
 const explore = await build();
 for (const scenario of SCENARIO_NAMES)
+  /** @guarantee eventual-reads */
   test(`a read is linearizable in every interleaving while ${scenario}`, (context) => {
     context.diagnostic(JSON.stringify({ counts: { interleavings: explore(scenario, RACES_MAX) } }));
   });

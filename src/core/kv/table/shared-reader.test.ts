@@ -41,6 +41,7 @@ describe("a reader of a shared table", () => {
     assert.equal(reader.published(), 5);
   });
 
+  /** @guarantee eventual-reads */
   test("sees the published revision and nothing later", () => {
     const table = createTable({ hashSeed });
     put(table, 1, 2, 1);
@@ -148,6 +149,7 @@ describe("a reader of a shared table", () => {
     );
   });
 
+  /** @guarantee eventual-reads */
   test(
     "in another thread never reads a torn, stale, unpublished or foreign record while memory is reused",
     { timeout: 60_000 },

@@ -71,6 +71,7 @@ const parts = fc.constantFrom(
   { events: 100, bytes: 1_000_000, totalBytes: 10_000_000, minBytes: 100 },
 );
 
+/** @guarantee watches */
 test("each watcher receives exactly its events or is notified of a gap, however many start and fall behind", async () => {
   await fc.assert(
     fc.property(history, parts, actions, (limits, partLimits, steps) => {

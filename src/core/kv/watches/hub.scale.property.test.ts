@@ -71,6 +71,7 @@ class Fixture {
   }
 }
 
+/** @guarantee watches */
 test("the cost of an event depends only on the matching watchers", () => {
   const costs = [1, WATCHER_COUNT].map((others) => {
     const fixture = new Fixture();
@@ -110,6 +111,7 @@ test("an event with very many watchers is sent over several bounded iterations",
   assert.equal(seen.size, WATCHER_COUNT);
 });
 
+/** @guarantee watches */
 test("10,000 watchers starting in the past share one pass over history", () => {
   const fixture = new Fixture();
   const keys = Array.from({ length: 3_000 }, (_, i) => `k${i % WATCHER_COUNT}`);
@@ -123,6 +125,7 @@ test("10,000 watchers starting in the past share one pass over history", () => {
   assert.ok(fixture.table.events < 20 * keys.length, `${fixture.table.events} accesses for ${keys.length} events`);
 });
 
+/** @guarantee watches */
 test("a watcher near the front is not delayed by watchers far behind, even if they occupy every cohort", () => {
   const fixture = new Fixture();
   const gap = 2_000;
@@ -162,6 +165,7 @@ test("the interval tree stays balanced under any order of additions and removals
   }
 });
 
+/** @guarantee bounded-memory */
 test("stalled watchers together hold bounded memory, and the others continue", () => {
   const fixture = new Fixture();
   const value = new Uint8Array(200_000);

@@ -69,6 +69,7 @@ test("watchers of the same events receive the same bytes", () => {
   assert.equal(new Set(outputs.map(({ bytes }) => bytes.buffer)).size, 1);
 });
 
+/** @guarantee watches */
 test("all events of a revision are in one output, even if found across many slices", () => {
   const machine = create();
   for (let i = 0; i < 9; i++) put(machine, `k${i}`);
@@ -93,6 +94,7 @@ function deleteMany(machine: KvMachine, keys: number): void {
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
 }
 
+/** @guarantee watches */
 test("a huge revision is sent in parts, each built only when the reader has credit for it", () => {
   const machine = createLarge();
   const keys = 2 * REVISION_PART_EVENTS + 100;
@@ -126,6 +128,7 @@ test("a huge revision is sent in parts, each built only when the reader has cred
   assert.deepEqual(receivedKeys, receivedKeys.toSorted(), "events arrive in operation order");
 });
 
+/** @guarantee watches */
 test("a watcher that matches few events of a large revision receives them in one output", () => {
   const machine = createLarge();
   watch(machine, 1, { only: "deletes" }, 1_000_000_000);
@@ -149,6 +152,7 @@ test("a watcher that matches few events of a large revision receives them in one
   );
 });
 
+/** @guarantee watches */
 test("a revision that exceeds the history limit is retained for a reader of its parts, but only temporarily", () => {
   for (const isSlow of [false, true]) {
     const machine = new KvMachine({ table: createSimpleTable(), history: { maxRevisions: 1_000, maxBytes: 5_000 } });
@@ -186,6 +190,7 @@ test("a revision that exceeds the history limit is retained for a reader of its 
   }
 });
 
+/** @guarantee watches */
 test("active watchers receive large revisions in full, even if compacted before any watcher has read them", () => {
   const machine = new KvMachine({ table: createSimpleTable(), history: { maxRevisions: 1_000, maxBytes: 5_000 } });
   const hub = getHub(machine);
@@ -236,6 +241,7 @@ test("active watchers receive large revisions in full, even if compacted before 
   assert.ok(machine.freedRevision >= deletions[1]!, "the deletions are freed some time after they were sent");
 });
 
+/** @guarantee watches */
 test("a watcher can start at a compacted revision while another reads it in parts, and for a while afterward", () => {
   const machine = new KvMachine({ table: createSimpleTable(), history: { maxRevisions: 1_000, maxBytes: 5_000 } });
   const hub = getHub(machine);
@@ -281,6 +287,7 @@ test("a watcher can start at a compacted revision while another reads it in part
   assert.equal(delivered.get(4)![0]!.kind, "ended");
 });
 
+/** @guarantee bounded-memory */
 test("large events fill a part early, and the copies for many distinct ranges stay bounded", () => {
   const machine = createLarge();
   const value = new Uint8Array(20_000);
@@ -385,6 +392,7 @@ test("a watcher without credit delays no others, and resumes from history when i
   );
 });
 
+/** @guarantee watches */
 test("progress implies that all events were sent, and is sent once per request", () => {
   const machine = create();
   watch(machine, 1, { interval: intervalOf("x", "y") });
@@ -417,6 +425,7 @@ test("a watch from a future revision receives nothing earlier, and progress neve
   );
 });
 
+/** @guarantee watches */
 test("a watch from before the compact revision ends with COMPACTED or starts with a reset", () => {
   const machine = create(2);
   for (let i = 0; i < 5; i++) put(machine, "a", String(i));
@@ -441,6 +450,7 @@ test("a watch from before the compact revision ends with COMPACTED or starts wit
   assert.equal(getHub(machine).count, 2);
 });
 
+/** @guarantee expiry */
 test("an expired key's event has the cause expiry and the previous value", () => {
   const machine = create();
   put(machine, "a", "gone", { ttlMs: 5 });
@@ -486,6 +496,7 @@ test("a large reset is sent in parts at a single revision", () => {
   assert.deepEqual(eventKeys(outputs[3]!), ["later"]);
 });
 
+/** @guarantee bounded-memory */
 test("a reset whose reader stalls releases history, and restarts when the reader resumes", () => {
   const machine = create(2);
   put(machine, "a", "old");
@@ -504,6 +515,7 @@ test("a reset whose reader stalls releases history, and restarts when the reader
   );
 });
 
+/** @guarantee bounded-memory */
 test("a hub that is never pumped does not retain history forever", () => {
   const machine = create(2);
   watch(machine, 1);
@@ -524,6 +536,7 @@ test("a hub that is never pumped does not retain history forever", () => {
   );
 });
 
+/** @guarantee watches */
 test("after a snapshot, watches continue from its history or end with COMPACTED", () => {
   const leader = create(3);
   const follower = create(3);

@@ -156,17 +156,20 @@ export const FOLLOWER_SCENARIOS: Readonly<Record<string, ScriptedScenario>> = {
     }
   },
 
+  /** @guarantee linearizability */
   "a request confirms nothing with five voters": (raft) => assertUnconfirmed(createCluster(raft, "ABCDE"), "B", "CDE"),
 
   "a learner's request confirms nothing with three voters": (raft) =>
     assertUnconfirmed(createCluster(raft, "ABC", "D"), "D", "BC"),
 
+  /** @guarantee linearizability */
   "a learner's request confirms nothing to the loser of a tiebreak": (raft) => {
     const cluster = createCluster(raft, "AB", "C");
     for (const letter of "ABC") cluster.member(letter).raft.onTiebreak({ tiebreaker: TIEBREAKER, winner: memberIdOf("B") }, 0);
     assertUnconfirmed(cluster, "C", "B");
   },
 
+  /** @guarantee linearizability */
   "a request confirms nothing in one half of a joint configuration": (raft) => {
     assertUnconfirmed(createJointCluster(raft, "D"), "D", "BC");
     assertUnconfirmed(createJointCluster(raft, "B"), "B", "");
@@ -218,10 +221,13 @@ export const FOLLOWER_SCENARIOS: Readonly<Record<string, ScriptedScenario>> = {
     assert.deepEqual(indexesOf(b), [b.raft.commitIndex]);
   },
 
+  /** @guarantee durable-writes */
   "a follower commits nothing that the leader has not synced": (raft) => assertWaitsForDisk(raft, "A"),
 
+  /** @guarantee durable-writes */
   "a follower commits nothing that it has not synced": (raft) => assertWaitsForDisk(raft, "B"),
 
+  /** @guarantee durable-writes */
   "a follower does not commit an entry of an earlier term by itself": (raft) => {
     // Figure 8: C may have 2/3, with which it can still be elected.
     const cluster = new TestCluster({ letters: "", raft });
@@ -237,6 +243,7 @@ export const FOLLOWER_SCENARIOS: Readonly<Record<string, ScriptedScenario>> = {
     assertUncommitted(createCluster(raft, "AB", "C"), "C");
   },
 
+  /** @guarantee durable-writes */
   "a follower does not commit in one half of a joint configuration": (raft) => {
     for (const origin of "DB") assertUncommitted(createJointCluster(raft, origin), origin);
   },
@@ -253,10 +260,12 @@ export const FOLLOWER_SCENARIOS: Readonly<Record<string, ScriptedScenario>> = {
   "a follower does not commit by itself while the cluster needs its lease": (raft) =>
     assert.ok(!commitsAlone(createFencedCluster(raft))),
 
+  /** @guarantee linearizability */
   "a round covers what a follower has committed by itself": (raft) => assertCovered(raft, "A", false),
 
   "a confirmed request covers what a follower has committed by itself": (raft) => assertCovered(raft, "C", false),
 
+  /** @guarantee lease-reads */
   "a lease read covers what a follower has committed by itself": (raft) => {
     for (const letter of "AC") assertCovered(raft, letter, true);
   },

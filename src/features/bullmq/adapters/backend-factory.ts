@@ -1,4 +1,4 @@
-/** d-engine/bullmq: a backend for BullMQ 6. docs/guides/bullmq.md is the guide, and docs/design.md explains the design. */
+/** d-engine/bullmq: a backend for BullMQ 6. docs/bullmq.md is the guide, and docs/design.md explains the design. */
 import { Queue, type BackendFactory } from "bullmq";
 import type { Client } from "../../../client/client.ts";
 import { EngineError } from "../../../errors.ts";

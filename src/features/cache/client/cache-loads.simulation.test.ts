@@ -5,6 +5,7 @@ import { CACHE_CLAIM_MS, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 
 const never = (): Promise<never> => new Promise(() => {});
 
+/** @guarantee caches */
 test("one loader runs for all replicas however long it takes, and another takes over if its replica dies", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
@@ -32,6 +33,7 @@ test("one loader runs for all replicas however long it takes, and another takes 
   await rejection;
 });
 
+/** @guarantee caches */
 test("a value that was loaded before an invalidation is neither stored nor given to later callers", async (context) => {
   const cluster = await openCluster(context, { nodes: 1 });
   const [cache, other] = [cluster.engine("n1").cache("c"), (await cluster.connect()).cache("c")];

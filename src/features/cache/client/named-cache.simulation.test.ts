@@ -59,6 +59,7 @@ for (const [skew, shifts] of [
   test(`the hit rate is at least 0.95 of an LRU cache's, with a Zipf exponent of ${skew}${shifts ? " and a shift" : ""}`, (context) =>
     compareWithLru(context, skew, 2 << 20, shifts));
 
+/** @guarantee caches */
 test("a flooded cache takes no space from keys, and never fails once they have taken it all", async (context) => {
   const countKeys = async (hasCache: boolean): Promise<number> => {
     const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 2 << 20 } } });
@@ -104,6 +105,38 @@ async function sizeOf(cache: Cache): Promise<number> {
   return (await cache.list({ limit: 1_000 })).entries.length;
 }
 
+/**
+ * @guarantee caches
+ *
+ * A cache is never stale, and takes nothing from other data.
+ *
+ * - Once a cache (docs/cache.md) has acknowledged a write, no process returns the older value. Each reads
+ *   from its own memory.
+ * - A client that stops responding delays only writes to the entries that it holds, for at most 280 ms. Beyond
+ *   25 ms per write, the clients of one user can make writes wait for about a tenth of the time, on each member.
+ * - Across replicas, `getOrLoad` runs one loader per key, takes over from one that dies, and never stores a
+ *   value that was loaded before an invalidation.
+ * - All members evict the same entries. A cache counts toward no quota, so it makes no other write fail.
+ * - A write evicts nothing from a user who holds less than its own, nor from a smaller cache of the same user,
+ *   unless that cache has been unused for an hour.
+ * - Within a cache, an entry is evicted only after all entries that were last used before it was written.
+ * - Its contents survive restarts and the loss of a minority. No key or value is in a backup or a snapshot file.
+ *
+ * Exceptions:
+ *
+ * - Those of `sessions` about clocks and unacknowledged writes apply.
+ * - The writes of one process in one tick wait together, and a client can be only 1,024 writes ahead of one that
+ *   waits. Other writes also share those 280 ms if they name no record, as `destroyByUser` does, after a change
+ *   to users or roles, while more than 4,096 entries wait, or if they delete a prefix while the client has more
+ *   than 512 pending invalidations.
+ * - Within a cache that users share, a write evicts by recency, whoever owns the entry.
+ * - With discovery, a cluster ends when its last replica closes. The next one starts from the backup, so its
+ *   caches are empty.
+ * - A second loader may start while one runs whose key was written or evicted, or whose replica was cut off or
+ *   blocked for four seconds.
+ * - A cache takes memory and disk space beyond the quota's count. While a disk is full, it accepts only
+ *   deletions.
+ */
 test("no entry outlasts one that was written after its last use", async (context) => {
   // With many pages, the cache is crowded when their reads are reported, which is after the tags were written.
   for (const pages of [10, 100]) {
@@ -120,6 +153,7 @@ test("no entry outlasts one that was written after its last use", async (context
   }
 });
 
+/** @guarantee caches */
 test("a flood of one cache evicts nothing from smaller ones, and a full one gives way to a new one", async (context) => {
   const { engine } = await openSmallEngine(context);
   const small = Array.from({ length: 20 }, (_, at) => engine.cache(`small${at}`));
@@ -130,6 +164,7 @@ test("a flood of one cache evicts nothing from smaller ones, and a full one give
   for (const cache of small) assert.equal(await cache.get("unread"), 1);
 });
 
+/** @guarantee caches */
 test("a user who floods many caches takes no more than an equal share from others", async (context) => {
   const { engine } = await openSmallEngine(context);
   await engine.auth.addRole({ name: "eve", permissions: [{ access: "readwrite", target: { prefix: "eve/" } }] });
@@ -165,6 +200,7 @@ test("a cache that has not been used for an hour loses its share, and one that i
   assert.deepEqual([await sizeOf(abandoned), await sizeOf(read)], [0, 20]);
 });
 
+/** @guarantee caches */
 test("the contents survive a restart of all replicas, and the loss of each one's disk in turn", async (context) => {
   const cluster = await openCluster(context, { nodes: 3, engine: { ifWiped: "replace" } });
   const keys = Array.from({ length: 2 * CACHE_DELETE_STEP_ENTRIES + 1 }, (_, at) => `k${at}`);

@@ -76,6 +76,7 @@ test("long keys and large values work through a server, and invalid ones are rej
   await assert.rejects(cache.get("a", { signal: AbortSignal.abort() }), { code: "ABORTED" });
 });
 
+/** @guarantee caches */
 test("a read needs no network, is never stale, and fails without a quorum", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();

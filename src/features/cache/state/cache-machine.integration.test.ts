@@ -13,6 +13,7 @@ function bytesUnder(directory: string): number {
   return files.reduce((sum, file) => sum + (file.isFile() ? file.size : 0), 0);
 }
 
+/** @guarantee caches */
 test("a cache survives a restart, but is in no backup, and empty after a restore", { timeout: 120_000 }, async (context) => {
   const directory = temporaryDirectory();
   const at = (name: string): string => path.join(directory, name);

@@ -17,6 +17,7 @@ import { readBackupSnapshot } from "../../../core/kv/snapshots/snapshot-serializ
 const PREFIX = mapKeyToBytes("c/");
 const MACHINE = "features/cache/state/cache-machine.ts";
 
+/** @guarantee caches */
 test("the cache agrees with its model, evicts alike on a restored member, and leaves no trace in a backup", async () => {
   await checkCacheModel(propertyRuns(150));
 });
@@ -43,6 +44,7 @@ const MUTANTS: Readonly<Record<string, Edit>> = {
 };
 
 for (const [name, edit] of unlessShort(Object.entries(MUTANTS))) {
+  /** @guarantee caches */
   test(`that model detects ${name}`, async (context) => {
     const { file, close } = await buildEdited([edit], "src/features/cache/test/cache-model.ts");
     context.after(close);

@@ -30,6 +30,7 @@ async function readerOf(subscription: Subscription): Promise<() => Promise<unkno
 
 const metricOf = (text: string, name: string): number => Number(new RegExp(`^d_engine_channel_${name} (.+)`, "m").exec(text)![1]);
 
+/** @guarantee channels */
 test("messages flow between connected members and their clients without a leader", async (context) => {
   const cluster = await open(context, { nodes: 5 });
   const client = await cluster.connect();
@@ -78,6 +79,7 @@ test("an engine that closes first sends its pending messages", async (context) =
   assert.deepEqual([await read(), await read()], [message, "gap"]);
 });
 
+/** @guarantee channels */
 test("a user needs the permissions of a channel's key, and a revocation ends a subscription", async (context) => {
   const cluster = await open(context);
   const [n1, n2] = [cluster.engine("n1"), cluster.engine("n2")];
@@ -117,6 +119,7 @@ test("a message counts as an operation, and a subscription as a watch", async (c
   await assert.rejects(channel.publish(1), { code: "OVERLOADED", mayHaveApplied: false });
 });
 
+/** @guarantee channels */
 test("pending messages, the backlogs of all subscribers and their number are bounded", async (context) => {
   const engine = (await open(context, { nodes: 1 })).engine("n1");
   const message = "x".repeat(1_000_000);
@@ -169,6 +172,7 @@ test("a burst of empty messages arrives in full, and its subscriber lets other w
   for (let received = 1; received < count; received++) assert.equal(await read(), 0);
 });
 
+/** @guarantee channels */
 test("a subscriber whose poll is rejected as overload tries again, without a gap", async (context) => {
   const cluster = await open(context, { nodes: 1, engine: { limits: { maxPendingCalls: 4 } } });
   const engine = cluster.engine("n1");

@@ -42,6 +42,7 @@ async function sendParts(
   return [...codes];
 }
 
+/** @guarantee channels */
 test("a message of 16 MiB arrives whole and in order, on members and remote clients", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const remote = await cluster.connect();
@@ -54,6 +55,7 @@ test("a message of 16 MiB arrives whole and in order, on members and remote clie
   }
 });
 
+/** @guarantee channels */
 test("a message that lacks a part fails its publisher, and reaches nobody", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const read = await subscribe(cluster.engine("n2"));

@@ -53,6 +53,11 @@ function run(script: readonly (readonly [(typeof STEPS)[number], number, number]
   return { ends, written };
 }
 
+/**
+ * @guarantee channels
+ *
+ * A channel delivers in order and at most once, and reports every loss.
+ */
 test("whatever happens to frames, records arrive intact and in order, or the receiver sees a reset", async () => {
   await fc.assert(
     fc.property(steps, (script) => {

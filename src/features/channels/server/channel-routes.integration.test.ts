@@ -91,6 +91,7 @@ test("a publisher can neither forge a line of the CLI's subscriber nor stop it",
   assert.deepEqual([code, stdout.split("\n")[0]], [EXIT.ok, '"r\\ngap\\n" 1']);
 });
 
+/** @guarantee channels */
 test("the messages that stalled event streams hold are limited", TEST_TIMEOUT, async (context) => {
   const { engine, address } = await startServed(context);
   const session = connectHttp2(`http://${address}`, { settings: { initialWindowSize: 0 } });

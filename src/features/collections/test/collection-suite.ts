@@ -67,10 +67,12 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
 
 export const collectionSuite: readonly ClientCase[] = [
   ...Object.entries(SCHEMAS).map(([library, schema]) => ({
+    /** @guarantee views */
     name: `a collection validates what it writes, reads, watches and views with ${library}`,
     run: (client: Client) => useDocuments(client, library, schema),
   })),
   {
+    /** @guarantee views */
     name: "a collection applies defaults and transforms once, and rejects what could not be read back",
     run: async (client) => {
       let serials = 0;
@@ -90,6 +92,7 @@ export const collectionSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee views */
     name: "a collection's view cannot be mutated through the values that it returns",
     run: async (client) => {
       const schema = z.object({ days: z.array(z.date()), tags: z.set(z.string()) });

@@ -53,6 +53,20 @@ class Fleet {
   }
 }
 
+/**
+ * @guarantee shared-ownership
+ *
+ * An item has one owner, a semaphore keeps its limit, and shared holders exclude exclusive ones.
+ *
+ * - A distributed item has one owner at a time, whose fencing token is higher than that of every earlier owner.
+ *   A moving item starts only after its function has settled. Once faults end, every item is owned, and loads
+ *   differ by at most one.
+ * - A restart within the grace period moves only the items of the replica that restarts.
+ * - Replicas with the same singletons or schedules each run at most their share, rounded up. A lone singleton
+ *   never moves, and moving a schedule does not abort a run.
+ * - A semaphore has at most `permits` holders, admits waiters in order, and releases a dead holder's permit
+ *   within `leaseTtlMs`.
+ */
 test("items spread evenly, and scaling moves as few as possible, each after it has stopped", async (context) => {
   const sim = await Replicas.open(context);
   const fleet = new Fleet(sim);
@@ -75,6 +89,7 @@ test("items spread evenly, and scaling moves as few as possible, each after it h
   assert.deepEqual(fleet.errors, []);
 });
 
+/** @guarantee shared-ownership */
 test("a replacement within the grace period takes over exactly the items of its predecessor", async (context) => {
   const sim = await Replicas.open(context);
   const fleet = new Fleet(sim);
@@ -97,6 +112,7 @@ test("a replacement within the grace period takes over exactly the items of its 
   assert.equal(Object.keys((await fleet.after(4 * GRACE_MS))[0]).length, 4, "the isolated replica joins again");
 });
 
+/** @guarantee shared-ownership */
 test("items can be added and removed from anywhere, and only a changed list overrides that", async (context) => {
   const sim = await Replicas.open(context);
   const fleet = new Fleet(sim);
@@ -114,6 +130,7 @@ test("items can be added and removed from anywhere, and only a changed list over
   assert.deepEqual(fleet.errors, []);
 });
 
+/** @guarantee shared-ownership */
 test("a stopping item can save a checkpoint, and an owner whose key is deleted is fenced", async (context) => {
   const sim = await Replicas.open(context);
   const [engine] = sim.engines;
@@ -183,6 +200,7 @@ test("foreign keys and values under a distribution's prefix leave no item withou
   );
 });
 
+/** @guarantee shared-ownership */
 test("a failing item restarts with a backoff, and does not disturb the others", async (context) => {
   const sim = await Replicas.open(context);
   const failed: (string | undefined)[] = [];
@@ -196,6 +214,7 @@ test("a failing item restarts with a backoff, and does not disturb the others", 
   assert.deepEqual([failed, starts], [["bad", "bad", "bad", "bad"], 1]);
 });
 
+/** @guarantee shared-ownership */
 test("permissions on a distribution's prefix suffice, in a namespace and in the test cluster", async () => {
   await using cluster = await createTestCluster({ seed: 1 });
   const engine = cluster.engine("n1");
@@ -216,6 +235,7 @@ test("permissions on a distribution's prefix suffice, in a namespace and in the 
   assert.match(await engine.metrics(), /^d_engine_distribution_local_items\{distribution="d"\} 2$/m);
 });
 
+/** @guarantee shared-ownership */
 test("invalid names, items and options are rejected, as are too many items", async () => {
   await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
   const engine = cluster.engine("n1");

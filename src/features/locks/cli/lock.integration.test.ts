@@ -79,6 +79,7 @@ test("a signal terminates the command, and the CLI exits with the command's stat
   assert.equal(program.stdout, "held\nending\n");
 });
 
+/** @guarantee cli-exit-status */
 test(
   "if a lock cannot be renewed, its command is signaled and then killed before another process can acquire it",
   { timeout: 60_000 },
@@ -101,6 +102,7 @@ test(
   },
 );
 
+/** @guarantee cli-exit-status */
 test("a lock survives a server restart within its TTL", { timeout: 60_000 }, async (context) => {
   const { address, directory, program: server } = await startServer(context);
   const holder = new CliProcess(context, ["lock", "--ttl", "20", "--endpoints", address, "n"]);

@@ -18,9 +18,20 @@ const MUTANTS: Readonly<Record<string, Edit>> = {
   },
 };
 
+/**
+ * @guarantee forced-release
+ *
+ * A forced release never lets two holders overlap.
+ *
+ * After `admin.forceRelease()`, the next holder enters only when the previous one has released the lock or its
+ * TTL has run out. Either way its signal has aborted first, under the assumptions of `locks`.
+ *
+ * Exceptions: everything else that is attached to the holder's lease is lost with it.
+ */
 test("after a forced release, the next holder never enters before a partitioned one has stopped", (context) => simulate(context));
 
 for (const [name, edit] of unlessShort(Object.entries(MUTANTS)))
+  /** @guarantee forced-release */
   test(`detects the mutant: ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([edit], "src/features/locks/test/forced-release.ts");
     context.after(built.close);

@@ -11,6 +11,7 @@ test("a forced release aborts the holder's signal before the next holder enters,
   }
 });
 
+/** @guarantee forced-release */
 test("a forced release waits out the TTL of a holder that ignores it, and spares other holders", async (context) => {
   const sim = await openInspectedReplicas(context);
   const [engine, , operator] = sim.engines;
@@ -34,6 +35,7 @@ test("a forced release waits out the TTL of a holder that ignores it, and spares
   assert.ok(others.every(({ signal }) => !signal.aborted));
 });
 
+/** @guarantee forced-release */
 test("a lease stays drained across a restart of all members", async (context) => {
   const sim = await openInspectedReplicas(context);
   const lease = await sim.wait(sim.engines[0].lease({ ttlMs: 600_000, keepAlive: false, id: "00000000000000ab" }));

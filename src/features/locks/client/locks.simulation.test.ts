@@ -8,6 +8,7 @@ import { countQueueKeys, whenAborted, createLatch } from "../../../client/test/w
 import { Replicas } from "../../../client/test/replicas.ts";
 import { COMMIT_DELAY_MS } from "../../../core/raft/replication.ts";
 
+/** @guarantee locks */
 test("acquiring a free lock and releasing it cost one round trip each, and a waiter needs no extra one", async (context) => {
   const sim = await Replicas.open(context);
   const leader = sim.engines.find((engine) => engine.isLeader())!;
@@ -23,6 +24,7 @@ test("acquiring a free lock and releasing it cost one round trip each, and a wai
   assert.equal(roundTrips(), 2);
 });
 
+/** @guarantee locks */
 test("acquiring and releasing 100 locks together takes three log entries", async (context) => {
   const sim = await Replicas.open(context);
   const index = (): number => sim.inspect(sim.node("n1"))!.appliedIndex;
@@ -33,6 +35,7 @@ test("acquiring and releasing 100 locks together takes three log entries", async
   assert.equal(index() - before, 3, "two pipelined halves, and the releases");
 });
 
+/** @guarantee locks */
 test("a follower learns of a release without the delay that other commits have", async (context) => {
   const sim = await Replicas.open(context);
   const [follower, , leader] = sim.engines;
@@ -50,6 +53,7 @@ test("a follower learns of a release without the delay that other commits have",
   assert.ok(lagsMs.toSorted((a, b) => a - b)[10]! < COMMIT_DELAY_MS, lagsMs.join());
 });
 
+/** @guarantee locks */
 test("by default a waiter outlasts a crashed holder, and waits leaseTtlMs plus five seconds for a live one", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b, c] = sim.engines;
@@ -63,6 +67,7 @@ test("by default a waiter outlasts a crashed holder, and waits leaseTtlMs plus f
   assert.equal(Math.round((sim.now - startedAt) / 100), 70);
 });
 
+/** @guarantee locks */
 test("redlock 253, etcd3 57 and 110: on a silent connection the signal aborts before the lock moves", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
@@ -80,6 +85,7 @@ test("redlock 253, etcd3 57 and 110: on a silent connection the signal aborts be
   );
 });
 
+/** @guarantee locks */
 test("redlock 288: a held lock and quorum loss produce different errors", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
@@ -91,6 +97,7 @@ test("redlock 288: a held lock and quorum loss produce different errors", async 
   await assert.rejects(sim.wait(b.tryLock("a", { timeoutMs: 500 })), { details: { timeoutMs: 500, waitedFor: "quorum" } });
 });
 
+/** @guarantee locks */
 test("redlock 283 and 169: without a quorum, close() resolves in a second and work stays finished", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
@@ -111,6 +118,7 @@ test("redlock 283 and 169: without a quorum, close() resolves in a second and wo
   assert.equal(await sim.wait(b.count({ all: true })), 0);
 });
 
+/** @guarantee locks */
 test("etcd3 158 and 176: an election has one leader after a full cluster outage", async (context) => {
   const sim = await Replicas.open(context);
   const signals: AbortSignal[] = [];
@@ -130,6 +138,7 @@ test("etcd3 158 and 176: an election has one leader after a full cluster outage"
   assert.equal(await sim.wait(countQueueKeys(sim.engines[0], "e")), 2, "the third candidate has requeued");
 });
 
+/** @guarantee locks */
 test("bull 1416: a paused or suspended holder detects it before any timer fires", async (context) => {
   for (const [stop, resume] of [
     ["pause", "resume"],
@@ -147,6 +156,7 @@ test("bull 1416: a paused or suspended holder detects it before any timer fires"
   }
 });
 
+/** @guarantee locks */
 test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up to maxAppLagMs", async () => {
   await using engine = await Engine.open({ dataDir: "memory:" });
   const [kept, strict] = await Promise.all([
@@ -158,6 +168,7 @@ test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up
   assert.ok((await kept.txn({})).succeeded);
 });
 
+/** @guarantee locks */
 test("a closing client cancels its waiters and observers, and releases each lock once its work settles", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
@@ -199,6 +210,7 @@ test("a closing client deletes its presence keys", async (context) => {
   assert.equal(await sim.wait(b.get("here")), undefined);
 });
 
+/** @guarantee locks */
 test("another client's candidate counts, however that client formats its lease ID", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;

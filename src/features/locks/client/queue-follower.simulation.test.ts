@@ -18,6 +18,7 @@ async function readMetric(engine: Engine, name: string): Promise<number> {
 
 const countWatches = (engine: Engine): Promise<number> => readMetric(engine, "etcd_debugging_mvcc_watcher_total");
 
+/** @guarantee locks */
 test("waiters of several clients acquire a lock in order, whichever of them give up or lose their keys", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const [engine] = cluster.engines;
@@ -68,6 +69,7 @@ test("a handover within a client reads nothing and opens no watch", async (conte
   assert.equal((await engine.put("k", "")).revision, revision + WAITERS + 2);
 });
 
+/** @guarantee locks */
 test("a short hold that reads its signal opens no watch, and a longer one sees an early deletion", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -81,6 +83,7 @@ test("a short hold that reads its signal opens no watch, and a longer one sees a
   assert.ok(hasErrorCode("LOST")(signal.reason));
 });
 
+/** @guarantee locks */
 test("clients that are far back do not watch the whole queue, and still acquire the lock in order", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");

@@ -6,6 +6,7 @@ import { Replicas } from "../../../client/test/replicas.ts";
 const PATIENT = { timeoutMs: Number.POSITIVE_INFINITY };
 
 for (const permits of [3, 20]) {
+  /** @guarantee shared-ownership */
   test(`a semaphore with ${permits} permits is fair, uses them all, and passes a long holder`, async (context) => {
     const sim = await Replicas.open(context);
     const semaphores = sim.engines.map((engine) => engine.semaphore("s", { permits }));
@@ -29,6 +30,7 @@ for (const permits of [3, 20]) {
   });
 }
 
+/** @guarantee shared-ownership */
 test("a dead holder's permit is released, and a waiter's TIMEOUT names a holder", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines.map((engine) => engine.semaphore("s", { permits: 2 }));
@@ -38,6 +40,7 @@ test("a dead holder's permit is released, and a waiter's TIMEOUT names a holder"
   await sim.wait(b!.acquire({ timeoutMs: 3_500 }));
 });
 
+/** @guarantee shared-ownership */
 test("more shared holders than fit in a page admit another, and hide no exclusive candidate", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
@@ -67,6 +70,7 @@ test("a burst of callers that need not wait for each other is admitted in one ro
   assert.equal(await client.tryLock("rw"), undefined);
 });
 
+/** @guarantee shared-ownership */
 test("permissions on a semaphore's prefix suffice, a denial names the key, and bad arguments are rejected", async () => {
   await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
   const engine = cluster.engine("n1");

@@ -12,6 +12,7 @@ const LONG = { leaseTtlMs: 600_000 };
 
 export const lockSuite: readonly ClientCase[] = [
   {
+    /** @guarantee locks */
     name: "a lock is the key NAME/LEASE, its fencing token is the create revision, and releasing it leaves nothing",
     run: async (client) => {
       const lock = await client.lock("scheme");
@@ -34,6 +35,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "40 callers hold one lock in turn, with increasing fencing tokens",
     run: async (client) => {
       const tokens: number[] = [];
@@ -48,6 +50,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "unrelated keys under a lock's name neither block waiters nor hide the holder",
     run: async (client) => {
       await using lease = await client.lease({ ttlMs: LONG.leaseTtlMs });
@@ -70,6 +73,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "a lock's signal aborts immediately if its key is deleted or replaced, or its lease is revoked",
     run: async (client) => {
       const lockBreakers = [
@@ -87,6 +91,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "neither branch of a lock's transaction runs without the lock",
     run: async (client) => {
       await using lock = await client.lock("guard", LONG);
@@ -106,6 +111,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "a waiter that aborts leaves the queue without letting others bypass the holder, whom TIMEOUT names",
     run: async (client) => {
       const [holderAbort, waiterAbort] = [new AbortController(), new AbortController()];
@@ -124,6 +130,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "a waiter whose key is deleted along with the holder's requeues",
     run: async (client) => {
       await using first = await client.lock("swept", LONG);
@@ -135,6 +142,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "withLock rejects with the function's error, or otherwise with LOST if the lock was lost",
     run: async (client) => {
       assert.equal(await client.withLock("with", () => 7), 7);
@@ -150,6 +158,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "maxHoldMs takes the lock from a hung function, and withLock still waits for the function",
     run: async (client) => {
       const hang = createLatch();
@@ -166,6 +175,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee locks */
     name: "an election has one leader at a time, and observers see its value",
     run: async (client) => {
       const election = client.election("vote");

@@ -87,6 +87,7 @@ test("commands of many times the quota pass through a small store, and the tail 
   assert.deepEqual([errors, await (await (await cluster.connect()).machine(files)).query(({ writes }) => writes)], [[], 300]);
 });
 
+/** @guarantee state-machines */
 test("a full store rejects commands and loses none, the machine still opens, and it recovers once there is space", async (t) => {
   const cluster = await openLedgerCluster(t, { nodes: 1, engine: { limits: { maxDataBytes: 2 << 20 } } });
   const engine = cluster.engine("n1");

@@ -18,6 +18,7 @@ async function payTenTimes(machine: { execute(name: "pay", amount: number): Prom
   for (let paid = 0; paid < 10; paid++) await machine.execute("pay", 9);
 }
 
+/** @guarantee state-machines */
 test("in a rolling deployment, the old rules apply until the last old process has closed the machine", async (t) => {
   const cluster = await openLedgerCluster(t);
   const old = await Promise.all(cluster.engines.map((engine) => engine.machine(V1)));
@@ -53,6 +54,7 @@ test("after everything has stopped, new code needs no old rules, and changes no 
   }
 });
 
+/** @guarantee state-machines */
 test("after a crash of everything, new code replays the tail by the old rules, or says that it needs them", async (t) => {
   const cluster = await openLedgerCluster(t);
   await payTenTimes(await cluster.engine("n1").machine(V1));
@@ -116,6 +118,7 @@ for (const [size, padding] of [
   ["small", ""],
   ["large", "x".repeat(2 << 20)],
 ] as const) {
+  /** @guarantee state-machines */
   test(`a process with changed rules and no new version says so and reloads, with a ${size} state`, async (t) => {
     const cluster = await openLedgerCluster(t);
     const withFee = (fee: number) =>
@@ -184,6 +187,7 @@ test("close() with a command in flight leaves nothing that needs the old rules",
   assert.equal(await next.execute("pay", 8), 980);
 });
 
+/** @guarantee state-machines */
 test("the last of three busy members to close has no quorum for a snapshot, and warns that its rules are still needed", async (t) => {
   const warnings: string[] = [];
   const cluster = await openLedgerCluster(t, { engine: { log: ({ message }) => void warnings.push(message) } });

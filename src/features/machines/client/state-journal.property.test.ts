@@ -86,6 +86,11 @@ const OPERATIONS: readonly ((state: State, a: number, b: number) => unknown)[] =
 
 const steps = fc.array(fc.tuple(fc.constantFrom(...OPERATIONS), fc.nat(7), fc.nat(7)), { maxLength: 12 });
 
+/**
+ * @guarantee state-machines
+ *
+ * A state machine applies each command once, by the rules under which it was acknowledged.
+ */
 test("a command sees the same through drafts, a commit leaves what it did, and a rollback leaves nothing", async () => {
   const commands = fc.array(fc.tuple(steps, fc.boolean()), { minLength: 1, maxLength: 4 });
   const property = fc.property(commands, (list) => {

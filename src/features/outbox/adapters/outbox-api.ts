@@ -1,4 +1,4 @@
-/** Public types for the transactional outbox. docs/guides/outbox.md is the guide. */
+/** Public types for the transactional outbox. docs/outbox.md is the guide. */
 import type { BackgroundOptions, BackgroundWork } from "../../../client/background-work.ts";
 import type { PostgresConnection } from "../../../postgres/connection.ts";
 import type { AddOptions, Queue } from "../../queues/api.ts";

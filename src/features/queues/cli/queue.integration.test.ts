@@ -77,6 +77,7 @@ test("the CLI and the metrics show a queue, and the CLI administers it", { timeo
   assert.doesNotMatch(await scrape(), /mail/, "unauthenticated clients do not learn the names of queues");
 });
 
+/** @guarantee jobs */
 test("a handler that blocks the event loop for longer than the TTL keeps its job", { timeout: 120_000 }, async (context) => {
   const { engine } = await open(context);
   const queue = engine.queue("q");

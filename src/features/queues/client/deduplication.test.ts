@@ -3,6 +3,7 @@ import { test } from "node:test";
 import type { AddResult } from "../../../client/transaction.ts";
 import { openCluster, until, untilAborted, untilCount } from "../test/queue-fixture.ts";
 
+/** @guarantee jobs */
 test("a unique key is taken until its job finishes, and only its own job frees it", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -77,6 +78,7 @@ test("a debounce replaces the payload whole, and waits at most maxWaitMs", async
   assert.deepEqual(runs, [[5], [7]]);
 });
 
+/** @guarantee jobs */
 test("debounced adds during a run leave one successor, which runs last and does not overlap", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue<number>("q");
@@ -98,6 +100,7 @@ test("debounced adds during a run leave one successor, which runs last and does 
   await assert.rejects(queue.retry(first.id), { code: "REJECTED" });
 });
 
+/** @guarantee jobs */
 test("a newer payload replaces a debounced job that backs off or snoozes, even if it arrived during the run", async (context) => {
   const cluster = await openCluster(context);
   const debounce = { key: "k", delayMs: 100 };
@@ -122,6 +125,7 @@ test("a newer payload replaces a debounced job that backs off or snoozes, even i
   }
 });
 
+/** @guarantee jobs */
 test("a canceled job deduplicates no new one by its key or ID, even while its handler is ending", async (context) => {
   const cluster = await openCluster(context);
   for (const options of [{ unique: { key: "k" } }, { throttle: { key: "k", windowMs: 3_600_000 } }, { id: "a" }]) {

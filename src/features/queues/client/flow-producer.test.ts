@@ -6,6 +6,7 @@ import { openCluster, until, untilCount } from "../test/queue-fixture.ts";
 const IGNORE_ERRORS = { onError: () => {} };
 const ONE_ATTEMPT = { defaults: { maxAttempts: 1 } };
 
+/** @guarantee jobs */
 test("a parent starts after its descendants in any queue, and reads results that their queues do not retain", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const sums = engine.queue<number, number>("sums");
@@ -61,6 +62,53 @@ test("a parent sees the failure of a child that it ignores, and fails if a child
   }
 });
 
+/**
+ * @guarantee jobs
+ *
+ * A queued job is never lost, has one owner at a time, and completes once.
+ *
+ * - A job has one owner at a time, whose fencing token is higher than that of every earlier owner. The owner's
+ *   signal aborts before another worker can claim the job.
+ * - The writes that a handler passes to `stage` commit with the job's completion, and are therefore applied
+ *   exactly once.
+ * - A dead worker's jobs are requeued once. After `maxStalls` such deaths, a job fails, and that is reported. A
+ *   job that may be their cause runs alone. A blocked event loop does not cost a worker its jobs until
+ *   `maxAppLagMs` has passed.
+ * - Jobs are claimed by priority, and in commit order within a priority. Delays use the cluster's clock.
+ *   `globalConcurrency` and `rateLimit` hold across the cluster.
+ * - Groups take turns, and their limits hold across the cluster. At concurrency 1, a group's jobs run in the
+ *   order in which they became due.
+ * - The newest payload of a debounced key runs last, and never beside an earlier one.
+ * - A job that has been canceled neither starts again nor commits its staged writes.
+ * - A flow is added atomically, and a parent starts only after its children have ended.
+ * - With BullMQ, an add or an outcome is durable when its promise resolves, a failover fails no call, and a
+ *   worker that has lost its job cannot complete it. The jobs of a process that exits move within 1.5 s.
+ *   Otherwise a job stays with its worker for as long as its lock lasts.
+ * - The calls of one BullMQ object take effect in order. Failed jobs are deleted for space only after caches and
+ *   completed jobs, and never in silence.
+ * - An import from Redis stores each job once, also after a kill and from several processes.
+ * - A committed row of an outbox becomes exactly one job, and a rolled-back row none, unless either side is
+ *   restored. It does so only in its own deployment.
+ * - Jobs create no revisions. Idle workers write nothing but keep-alives, and a new job causes at most one claim
+ *   per member.
+ * - No queue can exhaust the space of keys, locks or other queues. Workers can drain a queue even when the store
+ *   is full. An invalid payload affects only its own job, and an unstorable result does not fail it.
+ *
+ * Exceptions:
+ *
+ * - With `thread: "inline"`, a blocked event loop also blocks the keep-alives.
+ * - If another client revokes a worker's lease, that worker and the others are notified at about the same time.
+ * - Finished jobs are removed before their retention ends if they exceed their minimum and a quarter of the
+ *   space that is free.
+ * - Handlers that all resume from one promise and then block the thread count as one long block toward
+ *   `maxAppLagMs`.
+ * - For workers that use HTTP or gRPC, a poison job does not run alone, and a new job can cause one claim per
+ *   server thread. Up to 20 claims that expire before their first heartbeat do not count toward `maxStalls`,
+ *   unless that is 0.
+ * - A poison job waits at most 30 s for the worker's other jobs to end, and keeps new ones out for at most 30 s.
+ *   These waits repeat for each poison job, and other jobs wait meanwhile. A write outage can stall healthy jobs
+ *   twice, so a queue of long jobs may take minutes to recover.
+ */
 test("a flow is added whole or not at all, and only once if it has an ID", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const [queue, full] = [engine.queue("q"), engine.queue("full", { maxBacklog: 1 })];

@@ -4,6 +4,7 @@ import type { JobInfo } from "../api.ts";
 import type { EngineError } from "../../../errors.ts";
 import { numberedJobs, openCluster, until, untilAborted, untilCount, workerLeases } from "../test/queue-fixture.ts";
 
+/** @guarantee jobs */
 test("canceling on another member aborts the handler, holds its slot, and discards its writes", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const queue = cluster.engine("n1").queue("q", { globalConcurrency: 1 });
@@ -54,6 +55,7 @@ test("a handler that returns before it learns of its cancellation commits nothin
   assert.deepEqual([await engine.get("key"), errors], [undefined, []]);
 });
 
+/** @guarantee jobs */
 test("a canceled job whose worker dies does not run again, unless it is retried", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -70,6 +72,7 @@ test("a canceled job whose worker dies does not run again, unless it is retried"
   assert.equal(await queue.waitForResult("a"), "done");
 });
 
+/** @guarantee jobs */
 test("progress is followed across a failover until the result, and is the next attempt's checkpoint", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const { name: leader } = await cluster.leader();

@@ -4,6 +4,7 @@ import { openCluster, until, untilAborted, untilCount, workerLeases } from "../t
 
 const NO_BACKOFF = { delayMs: 0 };
 
+/** @guarantee jobs */
 test("groups take turns with each other and with the jobs that have none, and listings include their jobs", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue<string>("q");
@@ -28,6 +29,7 @@ test("groups take turns with each other and with the jobs that have none, and li
   assert.deepEqual((await queue.listGroups()).groups, []);
 });
 
+/** @guarantee jobs */
 test("neither a group with long jobs nor the jobs without a group get more slots than the others", async (context) => {
   const cluster = await openCluster(context);
   for (const [slow, fast] of [
@@ -51,6 +53,7 @@ test("neither a group with long jobs nor the jobs without a group get more slots
   }
 });
 
+/** @guarantee jobs */
 test("one group's backlog leaves space for the others, and its share returns as its jobs end", async (context) => {
   const queue = (await openCluster(context)).engine("n1").queue("q", { maxBacklog: 32 });
   const fill = async (group?: string, delayMs = 0): Promise<number> => {
@@ -64,6 +67,7 @@ test("one group's backlog leaves space for the others, and its share returns as 
   assert.equal(await fill("a"), 16);
 });
 
+/** @guarantee jobs */
 test("a group's concurrency holds across the cluster, does not starve others, and changes at run time", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const queues = ["n1", "n2", "n3"].map((name) => cluster.engine(name).queue("q", { groupConcurrency: 2 }));
@@ -82,6 +86,7 @@ test("a group's concurrency holds across the cluster, does not starve others, an
   assert.equal((await queue.getCounts()).active, 8);
 });
 
+/** @guarantee jobs */
 test("at concurrency 1, a group is FIFO across retries, snoozes and crashes, and within a transaction", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -150,6 +155,7 @@ test("removing, canceling or replacing a job that holds back its group lets the 
   assert.deepEqual(runs, ["removed", "canceled", "last"]);
 });
 
+/** @guarantee jobs */
 test("a group's rate limit and pause outlast its jobs, and then it leaves nothing behind", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q", { groupRateLimit: { max: 2, windowMs: 10_000 } });

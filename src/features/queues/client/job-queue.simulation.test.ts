@@ -12,6 +12,7 @@ const NUMBER: DocumentSchema<number> = {
   },
 };
 
+/** @guarantee jobs */
 test("jobs run by priority, in FIFO order within one, and not before their delay", async (context) => {
   const cluster = await openCluster(context);
   const remote = await cluster.connect();
@@ -44,6 +45,7 @@ test("jobs run by priority, in FIFO order within one, and not before their delay
   }
 });
 
+/** @guarantee jobs */
 test("more delayed jobs than one step promotes all run when they are due", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue<number>("q");
@@ -57,6 +59,7 @@ test("more delayed jobs than one step promotes all run when they are due", async
   await untilCount(cluster, queue, "completed", 900);
 });
 
+/** @guarantee jobs */
 test("an ID deduplicates a job until the job is removed", async (context) => {
   const queue = (await openCluster(context)).engine("n1").queue("q");
   const added = await Promise.all([
@@ -89,6 +92,7 @@ test("an ID deduplicates a job until the job is removed", async (context) => {
   assert.equal(await queue.waitForResult("a"), 5);
 });
 
+/** @guarantee jobs */
 test("a failing job backs off exponentially with jitter, fails with its errors, and can be retried", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q", { defaults: { maxAttempts: 4, backoff: { delayMs: 400, jitter: 0.5 } } });
@@ -111,6 +115,7 @@ test("a failing job backs off exponentially with jitter, fails with its errors, 
   assert.deepEqual([worker.stats.retried, worker.stats.failed, worker.stats.completed], [3, 1, 1]);
 });
 
+/** @guarantee jobs */
 test("an attempt that times out is aborted, and its late writes are discarded", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -128,6 +133,7 @@ test("an attempt that times out is aborted, and its late writes are discarded", 
   assert.deepEqual([reasons, await engine.get("n")], [["TimeoutError", "TimeoutError"], undefined]);
 });
 
+/** @guarantee jobs */
 test("a job is added atomically with the caller's write, and completes atomically with the handler's", async (context) => {
   const engine = (await openCluster(context)).engine("n1").namespace("app/");
   const queue = engine.queue("q", { maxBacklog: 2, defaults: { backoff: { delayMs: 0 } } });
@@ -150,6 +156,7 @@ test("a job is added atomically with the caller's write, and completes atomicall
   assert.equal((await engine.get("n"))?.text(), String((await queue.getCounts()).completed));
 });
 
+/** @guarantee jobs */
 test("a paused queue accepts jobs but runs none until it is resumed", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");
@@ -191,6 +198,7 @@ test("list() pages through the jobs of all states, and its last page has no curs
     await assert.rejects(queue.list(options as never), { code: "INVALID_ARGUMENT" });
 });
 
+/** @guarantee jobs */
 test("an invalid payload is rejected on add, and one that is not JSON fails only its own job", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const queue = engine.queue("q", { schema: NUMBER });
@@ -209,6 +217,7 @@ test("an invalid payload is rejected on add, and one that is not JSON fails only
   assert.equal((await queue.get("garbage"))?.attemptsMade, 1);
 });
 
+/** @guarantee jobs */
 test("a worker whose schema rejects a job leaves it to a newer worker, and fails it after about an hour", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -229,6 +238,7 @@ test("a worker whose schema rejects a job leaves it to a newer worker, and fails
   assert.ok(minutes > 50 && minutes < 70, String(minutes));
 });
 
+/** @guarantee jobs */
 test("a handler whose result cannot be stored runs once, and completes with a warning", async (context) => {
   const warnings: string[] = [];
   const cluster = await openCluster(context, { nodes: 1, engine: { log: ({ message }) => void warnings.push(message) } });
@@ -260,6 +270,7 @@ test("payloads of any size reach their handlers, and a completed job keeps all b
   }
 });
 
+/** @guarantee jobs */
 test("jobs create no revision, and a job that is not retained frees its ID at once but delivers its result", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const engine = cluster.engine("n2");
@@ -294,6 +305,7 @@ test("settings are stored with the queue, and deleting the queue removes them wi
   assert.throws(() => other.work({ globalConcurrency: 1 } as never, () => {}), /pass it to queue\(name, options\)/);
 });
 
+/** @guarantee jobs */
 test("finished jobs are removed by count and by age, and leave nothing behind", async (context) => {
   const cluster = await openCluster(context, {
     nodes: 1,
@@ -316,6 +328,7 @@ test("finished jobs are removed by count and by age, and leave nothing behind", 
   assert.equal((await engine.maintenance.status()).dataBytes, 0);
 });
 
+/** @guarantee jobs */
 test("by default, a backlog is rejected before it takes the space that locks need", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const remote = await cluster.connect();
@@ -355,6 +368,7 @@ test("a store that keys have filled says so when it rejects a job", async (conte
   await assert.rejects(engine.queue("q").add("x".repeat(30_000)), { message: /other data takes most of the storage quota/ });
 });
 
+/** @guarantee jobs */
 test("retained results give way to other queues' results, to new jobs and to keys", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 4 << 20 } } });
   const engine = cluster.engine("n1");
@@ -375,6 +389,7 @@ test("retained results give way to other queues' results, to new jobs and to key
   await until(cluster, async () => (await hog.getCounts()).completed <= 1);
 });
 
+/** @guarantee jobs */
 test("the errors of a full backlog do not take the space that locks need", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 18 } } });
   const engine = cluster.engine("n1");
@@ -393,6 +408,7 @@ test("the errors of a full backlog do not take the space that locks need", async
 });
 
 for (const limit of ["quota", "prefix limit"]) {
+  /** @guarantee jobs */
   test(`a worker that starts in a store that is at its ${limit} drains the queue`, async (context) => {
     const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 18 }, history: "forever" } });
     const engine = cluster.engine("n1");
@@ -430,6 +446,7 @@ for (const limit of ["quota", "prefix limit"]) {
   });
 }
 
+/** @guarantee jobs */
 test("a permission on a single key does not allow a queue there, whose jobs would escape the user's limits", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   await engine.auth.addRole({ name: "key" });
@@ -440,6 +457,7 @@ test("a permission on a single key does not allow a queue there, whose jobs woul
   await assert.rejects(engine.as("ann").txn({ success: [queue.addOp(null)] }), { code: "PERMISSION_DENIED" });
 });
 
+/** @guarantee jobs */
 test("a wait for a result ends when its permission is revoked", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -455,6 +473,7 @@ test("a wait for a result ends when its permission is revoked", async (context) 
   await denied;
 });
 
+/** @guarantee jobs */
 test("permissions on a queue's prefix suffice, and other queues stay closed", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");

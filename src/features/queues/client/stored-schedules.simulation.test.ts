@@ -6,6 +6,7 @@ import type { LogRecord } from "../../../client/settings.ts";
 
 const SECOND = { everyMs: 1_000 };
 
+/** @guarantee jobs */
 test("a schedule adds one job per occurrence through a failover, however many replicas upsert it", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const queues = ["n1", "n2", "n3"].map((name) => cluster.engine(name).queue("q"));
@@ -58,6 +59,7 @@ test("without a worker, jobs pile up only on request, and a full queue skips occ
   assert.deepEqual((await cluster.engine("n1").inspect.listQueues()).queues, []);
 });
 
+/** @guarantee jobs */
 test("after an outage, a schedule follows its misfire policy, even if it is upserted again at startup", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const policies = ["all", "latest", "skip"] as const;
@@ -102,6 +104,7 @@ test("more schedules than one entry advances all fire at the same time", async (
   assert.equal(new Set((await queue.list({ limit: 500 })).jobs.map(({ id }) => id.split("@")[1])).size, 1);
 });
 
+/** @guarantee jobs */
 test("schedules write nothing while the disk is full, and resume by themselves", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -124,6 +127,7 @@ test("schedules write nothing while the disk is full, and resume by themselves",
   assert.ok((await queue.getCounts()).waiting > waiting);
 });
 
+/** @guarantee jobs */
 test("the jobs of a schedule count toward the limits of the user who stored it", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -140,6 +144,7 @@ test("the jobs of a schedule count toward the limits of the user who stored it",
   assert.equal((await queue.getSchedule("s"))!.lastSkipReason, "full");
 });
 
+/** @guarantee jobs */
 test("a hung job's skipped occurrences are logged and counted, and canceling it resumes the schedule", async (context) => {
   const warnings: LogRecord[] = [];
   const log = (record: LogRecord): void => void (record.level === "warn" && warnings.push(record));
@@ -184,6 +189,7 @@ test("a paused schedule drops its occurrences although it is upserted, and can b
     await assert.rejects(queue[method]("typo"), { code: "NOT_FOUND" });
 });
 
+/** @guarantee jobs */
 test("overlapping releases keep each other's schedules, and those of the release that remains prevail", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");

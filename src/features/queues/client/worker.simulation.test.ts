@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { test } from "node:test";
 import { numberedJobs, openCluster, until, untilAborted, untilCount, workerLeases } from "../test/queue-fixture.ts";
 
+/** @guarantee jobs */
 test("the concurrency and rate limits hold across the cluster", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const starts: number[] = [];
@@ -24,6 +25,7 @@ test("the concurrency and rate limits hold across the cluster", async (context) 
   assert.ok(Math.min(...windows) >= 980 && Math.max(...windows) < 1_300, String(windows));
 });
 
+/** @guarantee jobs */
 test("idle workers write nothing, a job causes at most one claim per member, and few are wasted", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
@@ -74,6 +76,7 @@ test("a handler does not run in the asynchronous context of the request that has
   assert.equal(await queue.waitForResult(id), "worker");
 });
 
+/** @guarantee jobs */
 test("a partitioned worker's job is aborted before it is requeued once, with a higher token", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -106,6 +109,7 @@ test("a partitioned worker's job is aborted before it is requeued once, with a h
   assert.deepEqual([requeues, (await queue.get(id))?.stalls, (await engine.get("n"))?.text()], [1, 1, "1"]);
 });
 
+/** @guarantee jobs */
 test("a job that keeps crashing its worker ends up failed, and is reported", async (context) => {
   const cluster = await openCluster(context);
   const { id } = await cluster.engine("n1").queue("q").add(null, { maxStalls: 2 });
@@ -126,6 +130,7 @@ test("a job that keeps crashing its worker ends up failed, and is reported", asy
 });
 
 for (const crashAfterMs of [500, 35_000]) {
+  /** @guarantee jobs */
   test(`a job that crashes its process after ${crashAfterMs} ms does not take its neighbors with it`, async (context) => {
     const cluster = await openCluster(context);
     const names = ["images", "mail"];
@@ -155,6 +160,7 @@ for (const crashAfterMs of [500, 35_000]) {
   });
 }
 
+/** @guarantee jobs */
 test("a job that close() interrupts uses no stall, even if its handler ignores the signal", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");
@@ -181,6 +187,7 @@ test("more callers wait for results than a connection has slots for calls", asyn
   );
 });
 
+/** @guarantee jobs */
 test("jobs whose claim was applied but whose response was lost are run by the same worker, once", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");
@@ -202,6 +209,7 @@ test("jobs whose claim was applied but whose response was lost are run by the sa
   assert.ok((await queue.list({ state: "completed" })).jobs.every(({ stalls }) => stalls === 0));
 });
 
+/** @guarantee jobs */
 test("a hung worker delays a job only briefly", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue("q");
@@ -214,6 +222,7 @@ test("a hung worker delays a job only briefly", async (context) => {
   cluster.heal();
 });
 
+/** @guarantee jobs */
 test("a closing worker finishes its jobs, and requeues those that outlast the timeout without counting them", async (context) => {
   const cluster = await openCluster(context);
   const queue = cluster.engine("n1").queue<number>("q");
@@ -235,6 +244,7 @@ test("a closing worker finishes its jobs, and requeues those that outlast the ti
   }
 });
 
+/** @guarantee jobs */
 test("a worker whose lease is revoked aborts its jobs without waiting for its next keep-alive", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");

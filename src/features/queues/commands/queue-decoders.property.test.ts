@@ -37,6 +37,7 @@ test("a corrupt command is either rejected, or decoded to one with the same enco
   }
 });
 
+/** @guarantee jobs */
 test("corrupt commands or records of queues cause no exception, endless maintenance or divergence", () => {
   for (const target of FUZZ_TARGETS) for (let seed = 1; seed <= 2; seed++) simulate({ seed, steps: 200, target });
 });

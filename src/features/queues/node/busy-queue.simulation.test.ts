@@ -117,6 +117,7 @@ for (const [nodes, seed] of [[1, 21], ...seeds([8]).map((each) => [3, each])]) {
 }
 
 for (const seed of seeds(1)) {
+  /** @guarantee slow-or-full-disks */
   test(`a follower whose disk fills up long before the others catches up once the backlog is drained, seed ${seed}`, async () => {
     await using cluster = await createTestCluster({ seed });
     const engine = await cluster.leader();

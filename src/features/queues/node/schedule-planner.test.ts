@@ -47,6 +47,7 @@ function assertPlanningEnds(machine: KvMachine, nowMs: number, message: string):
   }
 }
 
+/** @guarantee jobs */
 test("no timetable or step from a raw client makes the leader throw or plan without end", () => {
   const timetables = [
     ...["", "null", "[]", "{}", '{"cron":7}', '{"cron":"0 0 31 2 *"}', '{"everyMs":0}', '{"everyMs":"1000"}', '{"everyMs":1000}'],

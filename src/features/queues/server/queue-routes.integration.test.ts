@@ -84,6 +84,7 @@ void test("cancellation, timeouts and disabled retries end a run as they do in N
   assert.equal((await post("jobs/none", "GET")).status, 404);
 });
 
+/** @guarantee jobs */
 void test("heartbeats keep a claim, and one whose response is lost expires", async (context) => {
   const { engine, address } = await startServed(context);
   const post = poster(address);
@@ -225,6 +226,7 @@ void test("a user shares queues and limiters with Node.js, within its limits and
   });
 });
 
+/** @guarantee jobs */
 void test("an unconfirmed claim uses no stall, unless it is one of many or the job allows none", async (context) => {
   const { engine, address } = await startServed(context);
   const [post, queue] = [poster(address), engine.queue("q")];
@@ -295,6 +297,7 @@ void test("a report ends its attempt, whatever its message or the size of its re
   }
 });
 
+/** @guarantee jobs */
 void test("a repeated report returns its outcome, even if the job is gone or runs elsewhere", async (context) => {
   const { engine, address } = await startServed(context);
   const post = poster(address);

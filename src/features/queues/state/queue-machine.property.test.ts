@@ -96,6 +96,7 @@ test("a lower rate limit wakes the workers as soon as it allows a claim", () => 
   assert.equal(machine.nextMaintenanceAt(), 1_000);
 });
 
+/** @guarantee jobs */
 test("a runaway queue leaves space for the other queues and for keys", () => {
   const machine = openQueue(4 * MIB);
   const payload = new Uint8Array(10_000);
@@ -106,6 +107,7 @@ test("a runaway queue leaves space for the other queues and for keys", () => {
   assert.ok(machine.usedBytes <= 4 * MIB * (RECORDS_QUOTA_SHARE - 5 / 64), "the minimums of the other kinds stay free");
 });
 
+/** @guarantee jobs */
 test("results that arrive faster than they are evicted take no space from keys or other queues", () => {
   const machine = openQueue(4 * MIB);
   addJobs(machine, 100);
@@ -126,6 +128,7 @@ test("completed jobs give way to new ones in a crowded store", () => {
   assert.ok(counts(machine).completed > 0);
 });
 
+/** @guarantee jobs */
 test("the workers that a full store admits do not take the space of keys", () => {
   const machine = openQueue(MIB);
   const prefixes = Array.from({ length: 20 }, (_, at) => `${at}/`.padEnd(2_000, "x"));

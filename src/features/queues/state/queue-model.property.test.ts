@@ -14,6 +14,7 @@ const COST_SEEDS = 4;
 const STEPS = 800;
 const MUTANT_SEEDS_MAX = 40;
 
+/** @guarantee jobs */
 test("queues agree with the reference model in long runs, which reach every outcome", () => {
   const outcomes = new Set<string>();
   const run = (seed: number): void => {
@@ -46,6 +47,7 @@ test("queues agree with the reference model in long runs, which reach every outc
   assert.deepEqual(listMissing(), []);
 });
 
+/** @guarantee jobs */
 test("flows, and workers with leases and with locks on one queue, agree with the reference model", () => {
   const commands = ["update", "detach", "log", "removeKey", "renewLock", "stall", "holdClaims", "publish", "trimEvents"];
   const declined = ["lockMissing", "lockMismatch", "pendingChildren", "failedChildren", "noPendingChild", "canceling"];
@@ -73,11 +75,13 @@ test("flows, and workers with leases and with locks on one queue, agree with the
   assert.deepEqual([...missing], []);
 });
 
+/** @guarantee jobs */
 test("the fuzzer finds no entry whose cost is far above its size", () => {
   for (const seed of seeds(COST_SEEDS)) assert.doesNotThrow(() => fuzzCosts({ seed, steps: STEPS }), `seed ${seed}`);
 });
 
 for (const target of FUZZ_TARGETS) {
+  /** @guarantee jobs */
   test(`queues survive many corrupt ${target}`, () => {
     for (let seed = 1; seed <= FUZZ_SEEDS; seed++) assert.doesNotThrow(() => fuzz({ seed, steps: 300, target }), `seed ${seed}`);
   });

@@ -114,6 +114,7 @@ test("a throttler's block starts at the first hit over the current limit, and la
   assert.equal(await blockSeconds("lowered", [2]), 0);
 });
 
+/** @guarantee rate-limits */
 test("a flood of keys denies only new keys of its own route, throttler or key prefix, without an error", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const app = await openFastify(engine, { maxKeys: 3 });
@@ -154,6 +155,7 @@ test("a flood of keys denies only new keys of its own route, throttler or key pr
   assert.ok((await computed.increment("b")).totalHits > 1e6);
 });
 
+/** @guarantee rate-limits */
 test("denied hits are counted exactly by their own client, and reach the others in batches", async (context) => {
   const { engines } = await openCluster(context, { nodes: 2 });
   for (const [limit, exactHits] of [

@@ -14,6 +14,7 @@ async function logLength(client: Client): Promise<number> {
   return (await client.maintenance.status()).appliedIndex;
 }
 
+/** @guarantee rate-limits */
 test("concurrent requests on all replicas and a remote client get exactly the limit in each window", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const limiters = [...cluster.engines, await cluster.connect()].map((client) => client.rateLimiter("api", LIMIT));
@@ -35,6 +36,7 @@ test("concurrent requests on all replicas and a remote client get exactly the li
   assert.equal((await cluster.engine("n1").maintenance.status()).revision, 1, "hits create no revision");
 });
 
+/** @guarantee rate-limits */
 test("a request takes one call, and a key that is over its limit costs no log entry", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -102,6 +104,7 @@ test("the largest limit and windows of every magnitude are stored accurately", a
   }
 });
 
+/** @guarantee rate-limits */
 test("a flood of long keys fills only its own limiter, stops writing, and leaves space for locks", async (context) => {
   const warnings: string[] = [];
   const log = ({ message }: { readonly message: string }): void => void warnings.push(message);
@@ -134,6 +137,7 @@ test("a flood of long keys fills only its own limiter, stops writing, and leaves
   assert.equal(await flood(2), counts[0]);
 });
 
+/** @guarantee rate-limits */
 test("in a full store, counted keys are still served and new ones are denied without an error", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const engine = cluster.engine("n1");
@@ -213,6 +217,7 @@ test("a token bucket allows a burst, refills continuously, and denies without wr
   assert.equal(await bucket.get("ann"), undefined);
 });
 
+/** @guarantee rate-limits */
 test("callers on all replicas wait for evenly spaced turns, in order, with one write each", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const before = await logLength(await cluster.leader());
@@ -288,6 +293,7 @@ test("a replica with eventual reads does not deny a key that has been reset", as
   assert.ok((await limiter.consume("ann")).allowed);
 });
 
+/** @guarantee rate-limits */
 test("a limiter works in a namespace with the documented permissions", async (context) => {
   const engine = (await openCluster(context)).engine("n1");
   const permissions = [

@@ -10,11 +10,14 @@ import { RateLimiterDEngine } from "../adapters/rate-limiter-flexible.ts";
 
 const logLength = async (client: Client): Promise<number> => (await client.maintenance.status()).appliedIndex;
 
+/** @guarantee rate-limits */
 test("a key exceeds its limit by at most the tolerance, however many replicas are cut off and killed", () =>
   staysWithinTolerance(createTestCluster, 1));
 
+/** @guarantee rate-limits */
 test("a limiter with a tolerance never denies a key early", () => neverDeniesEarly(createTestCluster, 1));
 
+/** @guarantee rate-limits */
 test("a replica that is cut off allows hits only until their window ends", () => endsWithItsWindow(createTestCluster, 1));
 
 test("after a key's first hit, its hits take no time and are reported together", async (context) => {
@@ -32,6 +35,7 @@ test("after a key's first hit, its hits take no time and are reported together",
   assert.equal((await cluster.engine("n2").rateLimiter("api", TOLERANT).get("user7"))?.used, 4);
 });
 
+/** @guarantee rate-limits */
 test("a client that has not hit a key for seconds sees what the others have consumed", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const busy = cluster.engine("n1").rateLimiter("api", TOLERANT);
@@ -56,6 +60,7 @@ test("a hit after a pause needs no quorum", async (context) => {
   assert.equal((await limiter.consume("ann", { timeoutMs: 300 })).used, 2);
 });
 
+/** @guarantee rate-limits */
 test("a limit that is too small to share stays exact", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const limiters = cluster.engines.map((engine) => engine.rateLimiter("logins", { max: 5, windowMs: 60_000, tolerance: 0.5 }));

@@ -46,6 +46,7 @@ test("a limiter keeps the promises of its tolerance with more seeds", async () =
 });
 
 for (const { name, scenario, ...edit } of unlessShort(MUTANTS)) {
+  /** @guarantee rate-limits */
   test(`the scenarios detect the mutant: ${name}`, async (context) => {
     const { file, close } = await buildEdited([edit], "src/testing/test-cluster.ts");
     context.after(close);

@@ -107,6 +107,41 @@ function agreesWithModel(sequence: readonly Step[], mutate: (machine: KvMachine)
   assert.deepEqual([machine.unversioned.bytes, machine.revision], [0, 1], "everything expires, and no revision is created");
 }
 
+/**
+ * @guarantee rate-limits
+ *
+ * A rate limiter never allows more than its limit.
+ *
+ * - Within one window, a key can consume at most `max` across all replicas. A window lasts at least `windowMs`
+ *   as measured by the cluster's clock, regardless of the replicas' wall clocks, and then expires automatically.
+ * - A request takes one round trip. Once a client has seen that a key is exhausted, it denies requests for that
+ *   key without writing to the log.
+ * - With a `tolerance`, a key can consume at most that fraction more per window, under any partition or crash,
+ *   and is never denied early. A limit that is too small to share stays exact. Unless a replica is cut off,
+ *   `remaining` lags by about two seconds at most.
+ * - In any span of time, a token bucket gives a key at most `maxBurst` tokens plus those that the span adds.
+ *   Waiting callers get their turns in commit order.
+ * - Requests create no revision. A flood of distinct keys of any length fills only its own limiter, leaves space
+ *   for other limiters and for locks, and causes neither errors nor a log entry per request.
+ * - Where the memory and Redis stores of a library agree, one client of our store for that library agrees with
+ *   them.
+ *
+ * Exceptions:
+ *
+ * - A request that fails with `mayHaveApplied` may have consumed its cost, and an aborted `wait` leaves its turn
+ *   unused.
+ * - After `set()` or `reset()`, other clients may still use up their shares of the old window's tolerance.
+ * - Concurrent requests that all find the last tokens free are all logged, although only some are allowed.
+ * - A restore counts the time since the backup by the wall clock.
+ * - After n flooded limiters of one user, or of the application, the next gets a shrinking part of their space:
+ *   half as much each time, and about 1/n² once it is scarce. Another user's are not affected beyond the three
+ *   quarters that one user may take, unless both names have the same 16-bit hash. The routes of one NestJS
+ *   throttler share a limiter.
+ * - An Express store whose `limit` is a function is approximate above 1,000 hits per key and window.
+ * - Our stores follow the memory stores in two cases: a throttler's key starts afresh when its block ends, and a
+ *   permanent key of rate-limiter-flexible stays permanent. After Redis has done otherwise, ours need not match
+ *   where the two agree by chance.
+ */
 test("limiters agree with a model, through snapshots, and leave nothing behind", async () => {
   await fc.assert(
     fc.property(steps, (sequence) => agreesWithModel(sequence)),

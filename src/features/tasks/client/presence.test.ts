@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { hasErrorCode } from "../../../client/test/error-code.ts";
 import { Replicas } from "../../../client/test/replicas.ts";
 
+/** @guarantee tasks */
 test("moleculer 918: a key returns after a pause unless it is taken, and ends with its process", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;

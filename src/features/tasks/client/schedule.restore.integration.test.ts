@@ -6,6 +6,7 @@ import { until } from "../../../host/test/until.ts";
 import { Engine } from "../../../index.ts";
 import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
 
+/** @guarantee tasks */
 test("runs that occurred after a backup are not repeated when it is restored", { timeout: 120_000 }, async (context) => {
   const when = { everyMs: 200 };
   const options = { ifMissed: "all", onError: assert.ifError } as const;

@@ -41,6 +41,7 @@ async function startSchedule(
   return { sim, jobs, events };
 }
 
+/** @guarantee tasks */
 test("nestjs/schedule 28, node-cron 93: replicas run an occurrence once, even if clocks go back", async (context) => {
   const { sim, jobs, events } = await startSchedule(context, NIGHTLY);
   assert.deepEqual(jobs[2]!.nextAt, new Date("2025-03-01T03:00Z"));
@@ -53,6 +54,7 @@ test("nestjs/schedule 28, node-cron 93: replicas run an occurrence once, even if
   assert.deepEqual(events, ["03-01T03:00:00 n1"]);
 });
 
+/** @guarantee tasks */
 test("a failover at 03:00 does not drop the nightly job", async (context) => {
   const { sim, events } = await startSchedule(context, NIGHTLY);
   sim.crash(sim.node("n1"));
@@ -60,6 +62,7 @@ test("a failover at 03:00 does not drop the nightly job", async (context) => {
   assert.deepEqual(events, ["03-01T03:00:00 n2"]);
 });
 
+/** @guarantee tasks */
 test("the latest, none or all of the missed occurrences run, and onSkipped reports the rest", async (context) => {
   for (const [ifMissed, expected] of [
     [undefined, "missed missed n1"],
@@ -76,6 +79,7 @@ test("the latest, none or all of the missed occurrences run, and onSkipped repor
   }
 });
 
+/** @guarantee tasks */
 test("each of thousands of missed occurrences is reported once", async (context) => {
   const { sim, events } = await startSchedule(context, { everyMs: 60_000 });
   sim.setWallClocks("2025-03-03T03:00:10Z");
@@ -84,6 +88,7 @@ test("each of thousands of missed occurrences is reported once", async (context)
   assert.deepEqual([events.length, new Set(events.filter((line) => line.endsWith("missed"))).size], [2_880, 2_880]);
 });
 
+/** @guarantee tasks */
 test("an occurrence during a run is skipped unless overlap is allowed", async (context) => {
   for (const [ifOverlapping, expected] of [
     [undefined, "n1 overlap n1"],
@@ -97,12 +102,14 @@ test("an occurrence during a run is skipped unless overlap is allowed", async (c
   }
 });
 
+/** @guarantee tasks */
 test("an occurrence whose replica dies right after claiming it is reported and not restarted", async (context) => {
   const { sim, events } = await startSchedule(context, NIGHTLY, {}, (replicas) => replicas.kill(replicas.node("n1")));
   await sim.advance(15_000);
   assert.deepEqual(events, ["03-01T03:00:00 n1", "03-01T03:00:00 unconfirmed"]);
 });
 
+/** @guarantee tasks */
 test("an occurrence whose claim is in flight when its job closes runs on the next replica", async (context) => {
   const { sim, jobs, events } = await startSchedule(context, NIGHTLY);
   await sim.advance(1_601);
@@ -117,6 +124,7 @@ test("an occurrence whose claim is in flight when its job closes runs on the nex
   );
 });
 
+/** @guarantee tasks */
 test("an occurrence whose claim response arrives too late still runs once", async (context) => {
   const { sim, events } = await startSchedule(context, NIGHTLY, { leaseTtlMs: 60_000 });
   await sim.advance(1_500);
@@ -128,6 +136,7 @@ test("an occurrence whose claim response arrives too late still runs once", asyn
   assert.deepEqual(events, ["03-01T03:00:00 n1"]);
 });
 
+/** @guarantee tasks */
 test("function errors, a clock far behind the last occurrence, and a foreign record are reported", async (context) => {
   const { sim, events } = await startSchedule(context, NIGHTLY, {}, () => Promise.reject(new Error("its own")));
   await sim.advance(5_000);
@@ -145,6 +154,7 @@ test("function errors, a clock far behind the last occurrence, and a foreign rec
   assert.match(events.at(-1)!, /its own/, "the advice to delete the key lets the job run again");
 });
 
+/** @guarantee tasks */
 test("a changed expression or time zone takes effect from its deployment, and an unchanged one catches up", async (context) => {
   for (const [when, options, expected] of [
     ["0 4 * * *", {}, "03-03T04:00:00"],
@@ -169,6 +179,7 @@ test("a changed expression or time zone takes effect from its deployment, and an
   }
 });
 
+/** @guarantee tasks */
 test("an occurrence runs late only within misfireGraceMs", async (context) => {
   for (const [options, expected] of [
     [{ misfireGraceMs: 8 * HOUR_MS }, "missed missed missed"],
@@ -182,6 +193,7 @@ test("an occurrence runs late only within misfireGraceMs", async (context) => {
   }
 });
 
+/** @guarantee tasks */
 test("catching up after a year takes two writes and reports the remaining misfires as one span", async (context) => {
   const sim = await Replicas.open(context);
   sim.setWallClocks("2025-03-01T00:00:01Z");
@@ -206,6 +218,7 @@ test("catching up after a year takes two writes and reports the remaining misfir
   assert.equal((await sim.wait(sim.engines[0].get("job.__d-engine-lock/last-run")))?.version, 3);
 });
 
+/** @guarantee tasks */
 test("runs that hang past maxHoldMs remove no replica from the schedule", async (context) => {
   const { sim, jobs, events } = await startSchedule(
     context,

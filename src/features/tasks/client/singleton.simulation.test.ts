@@ -4,6 +4,7 @@ import { createTestCluster } from "../../../testing/test-cluster.ts";
 import { whenAborted, createLatch } from "../../../client/test/wait-helpers.ts";
 import { Replicas } from "../../../client/test/replicas.ts";
 
+/** @guarantee tasks */
 test("a singleton fails over when its host dies, and immediately when its host closes", async () => {
   await using cluster = await createTestCluster({ seed: 1, nodes: 5 });
   const running = new Set<string>();
@@ -26,6 +27,7 @@ test("a singleton fails over when its host dies, and immediately when its host c
   assert.equal(new Set([first, second, await hostAfter(100)]).size, 3);
 });
 
+/** @guarantee tasks */
 test("the backoff after failures doubles up to a minute, and more replicas do not shorten restartDelayMs", async (context) => {
   const sim = await Replicas.open(context);
   const failed: number[] = [];
@@ -39,6 +41,7 @@ test("the backoff after failures doubles up to a minute, and more replicas do no
   assert.deepEqual(gaps(returned), [10, 10, 10, 10]);
 });
 
+/** @guarantee tasks */
 test("bull 308 and 484: maxHoldMs moves a hung job and notifies its host, which can still close", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
@@ -74,6 +77,7 @@ test("a run's signal aborts when its function settles, stopping anything that it
   assert.equal(signals[0]?.aborted, true);
 });
 
+/** @guarantee tasks */
 test("a job that can never acquire its lock reports why, and its signal closes it", async (context) => {
   const sim = await Replicas.open(context);
   const stop = new AbortController();

@@ -34,6 +34,7 @@ class Singletons {
 
 const namesOf = (count: number): string[] => Array.from({ length: count }, (_, at) => `jobs/${at}`);
 
+/** @guarantee shared-ownership */
 test("singletons spread over the replicas, and only those that must move are restarted", async (context) => {
   const sim = await Replicas.open(context);
   const jobs = new Singletons();
@@ -58,6 +59,7 @@ test("singletons spread over the replicas, and only those that must move are res
   );
 });
 
+/** @guarantee shared-ownership */
 test("more singletons than a client watches still spread", async (context) => {
   const sim = await Replicas.open(context);
   const jobs = new Singletons();
@@ -69,6 +71,7 @@ test("more singletons than a client watches still spread", async (context) => {
   assert.deepEqual([jobs.loads, jobs.starts], [[50, 50, 50], 250]);
 });
 
+/** @guarantee shared-ownership */
 test("a lone singleton stays, as do those that opt out or run once", async (context) => {
   const sim = await Replicas.open(context);
   const jobs = new Singletons();
@@ -83,6 +86,7 @@ test("a lone singleton stays, as do those that opt out or run once", async (cont
   assert.deepEqual([jobs.loads, jobs.starts], [[6, 1, 1], 8]);
 });
 
+/** @guarantee shared-ownership */
 test("a job that no other replica accepts stops moving", async (context) => {
   const sim = await Replicas.open(context);
   const jobs = new Singletons();
@@ -145,6 +149,7 @@ test("in a full store, a replica keeps a job that it would otherwise pass on", a
   assert.equal(jobs.hosts.size, names.length);
 });
 
+/** @guarantee shared-ownership */
 test("schedules in namespaces spread between runs, without aborting or missing one", async (context) => {
   const sim = await Replicas.open(context);
   const hosts = new Map<string, number>();

@@ -14,6 +14,24 @@ async function addUser(engine: Engine, prefixes: readonly string[]): Promise<Cli
   return engine.as("ann");
 }
 
+/**
+ * @guarantee locks
+ *
+ * A lock has one holder, who learns of its loss first.
+ *
+ * - Before the cluster grants the lock to the next waiter, `remainingMs()` is 0 and the signal has aborted.
+ * - Calling `close()` on a lease, lock or leadership never rejects.
+ *
+ * Exceptions:
+ *
+ * - If another client deletes the key or revokes the lease, the holder and the next waiter are notified at about
+ *   the same time. The holder is notified no earlier than 10 ms after it acquired the lock. Its `txn()` and the
+ *   result of `withLock` are accurate regardless.
+ *
+ * When a process exits, the leases of its locks, tasks and jobs are revoked. If it has child processes, their
+ * signals abort first. Stopping a process (docs/lifecycle.md#when-the-process-exits) and the guide to
+ * locks (docs/locks.md#if-the-lock-holder-crashes) list the cases in which the TTL applies instead.
+ */
 test("only candidates are under the name of a lock or task, and the permission for that prefix suffices", async () => {
   await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
   const engine = cluster.engine("n1");

@@ -15,6 +15,7 @@ function nextThree(options: Parameters<typeof parseTimetable>[0], after: string)
 
 const timeZone = "Europe/Berlin";
 
+/** @guarantee tasks */
 test("a local time skipped by DST runs at the transition", () => {
   assert.equal(nextThree({ cron: "30 2 * * *", timeZone }, "2025-03-29T00:00Z"), "29T01:30 30T01:00 31T00:30");
   assert.equal(nextThree({ cron: "15,30 2,14 * * *", timeZone }, "2025-03-30T00:00Z"), "30T01:00 30T12:15 30T12:30");
@@ -25,6 +26,7 @@ test("a local time skipped by DST runs at the transition", () => {
   );
 });
 
+/** @guarantee tasks */
 test("a local time repeated by DST runs once", () => {
   assert.equal(nextThree({ cron: "30 2 * * *", timeZone }, "2025-10-25T00:00Z"), "25T00:30 26T00:30 27T01:30");
   assert.equal(nextThree({ cron: "30 2,14 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T13:30 27T01:30");
@@ -35,6 +37,7 @@ test("a local time repeated by DST runs once", () => {
   );
 });
 
+/** @guarantee tasks */
 test("hourly and faster jobs keep their pace across both DST transitions", () => {
   for (const [zone, ...transitions] of [
     [timeZone, "2025-10-26T01:00Z", "2025-03-30T01:00Z"],
@@ -79,6 +82,7 @@ test("the last occurrence in an interval matches the one found by iterating", ()
   }
 });
 
+/** @guarantee tasks */
 test("occurrences depend on neither the machine's time zone nor when a replica starts", (context) => {
   const original = process.env["TZ"];
   context.after(() => (original === undefined ? delete process.env["TZ"] : (process.env["TZ"] = original)));
@@ -88,6 +92,7 @@ test("occurrences depend on neither the machine's time zone nor when a replica s
   assert.equal(nextThree({ everyMs: 900_000 }, "2025-03-08T00:07Z"), "08T00:15 08T00:30 08T00:45");
 });
 
+/** @guarantee tasks */
 test("a schedule that is invalid or never fires is rejected", () => {
   const crons = ["", "* * *", "61 * * * *", "0 0 30 2 *", "2030-01-01T00:00:00"].map((cron) => ({ cron }));
   const others = [

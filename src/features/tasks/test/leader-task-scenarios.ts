@@ -56,6 +56,7 @@ const SCENARIOS = {
     await assertFenced(sim, runs.slice(1));
   },
 
+  /** @guarantee tasks */
   "after a transfer, the successor waits until the old function has settled": async (context) => {
     const { sim, runs } = await start(context, 2_000);
     await sim.wait(sim.engines[2].cluster.moveLeader(sim.engines[0].memberId));
@@ -83,6 +84,7 @@ const SCENARIOS = {
     assert.ok(runs[1]!.startedAt >= runs[0]!.endedAt!, "the runs do not overlap");
   },
 
+  /** @guarantee tasks */
   "a paused leader wakes up fenced": async (context) => {
     const { sim, runs } = await start(context);
     sim.pause(sim.node("n3"));

@@ -8,6 +8,7 @@ import { whenAborted, createLatch, waitForQueueLength } from "../../../client/te
 
 export const jobSuite: readonly ClientCase[] = [
   {
+    /** @guarantee tasks */
     name: "a singleton is transferred only after its function settles, and can write until then",
     run: async (client) => {
       const cleanup = createLatch();
@@ -33,6 +34,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee tasks */
     name: "a singleton restarts after returning, throwing or losing its lock, and each error is reported once",
     run: async (client) => {
       const errors: unknown[] = [];
@@ -51,6 +53,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee tasks */
     name: "a job's error becomes a process warning if onError is missing or also fails",
     run: async (client) => {
       const causes: unknown[] = [];
@@ -69,6 +72,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee tasks */
     name: "each scheduled occurrence is started once or reported, even across a job transfer",
     run: async (client) => {
       const occurrences: number[] = [];
@@ -92,6 +96,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee tasks */
     name: "a registered key is restored with its latest value after it or its lease is removed",
     run: async (client) => {
       const presence = await client.register("service/a", "one");
@@ -110,6 +115,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
+    /** @guarantee tasks */
     name: "a registered key is never reclaimed from another process",
     run: async (client) => {
       const oldest = await client.register("shared", "oldest");

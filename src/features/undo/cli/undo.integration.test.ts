@@ -60,6 +60,7 @@ test("revert asks first, keeps a key that changes meanwhile, and needs permissio
   await app.expectFailure("import", EXIT.rejected, /permission denied/, { stdin: '{"key":"c","value":""}' });
 });
 
+/** @guarantee history-and-revert */
 test("history and export reveal neither the keys nor the authors of a range that the user cannot read", async (context) => {
   const { address, engine } = await startServerWithUsers(context, { prefix: "app/" });
   const [app, root] = [createCliClient(address, APP), createCliClient(address, `root:${ROOT_CREDENTIALS.password}`)];
@@ -74,6 +75,7 @@ test("history and export reveal neither the keys nor the authors of a range that
   await assert.rejects(engine.as("app").scanHistory({ all: true })[Symbol.asyncIterator]().next(), { code: "PERMISSION_DENIED" });
 });
 
+/** @guarantee history-and-revert */
 test("revert reads a namespace from a continuous backup, also in a cluster that was restored from it", async (context) => {
   const directory = temporaryDirectory();
   const from = { url: pathToFileURL(path.join(directory, "bucket")).href, encryptionKey: "k".repeat(32) };
@@ -124,19 +126,15 @@ test("the commands of the undo guide restore the deleted prefix and copy it", as
     while (((await engine.maintenance.status()).backup?.restorableRevision ?? 0) < revision) await sleep(20);
   };
   await waitForBackup(1);
-  const guide = readText("docs/guides/undo.md")
+  const guide = readText("docs/backups.md")
     .replaceAll(/\\\n +/g, "")
     .replaceAll(/^```[^]*?^```$/gm, "");
   for (const [, command] of guide.matchAll(/^ {4}(\S.*)$/gm)) {
-    const [program, ...args] = command!
+    const [, ...args] = command!
       .match(/"[^"]*"|\S+/g)!
       .map((word) =>
         /\.(db|jsonl|key)$/.test(word) ? path.join(directory, word) : word.replaceAll('"', "").replace(/^s3:.*/, backup.url),
       );
-    if (program === "sleep") {
-      await sleep(1_000 * Number(args[0]));
-      continue;
-    }
     if (args.includes(backup.url)) await waitForBackup(3);
     const output = args.at(-2) === ">" ? args.splice(-2)[1] : undefined;
     const { code, stdout, stderr } = await run(args, { environment: { D_ENGINE_ENDPOINTS: address } });

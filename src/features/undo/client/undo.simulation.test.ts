@@ -48,6 +48,7 @@ for (const [name, parent] of Object.entries({ embedded: engine, remote })) {
   });
 }
 
+/** @guarantee history-and-revert */
 test("revert neither resurrects nor releases a lock, and leaves queues alone", async () => {
   const client = engine.namespace("recipes/");
   const released = await client.lock("locks/a");
@@ -64,6 +65,7 @@ test("revert neither resurrects nor releases a lock, and leaves queues alone", a
   await held.close();
 });
 
+/** @guarantee history-and-revert */
 test("an import restores the bytes of an export, however it is chunked, and overwrites only on request", async () => {
   const [source, target] = [engine.namespace("source/"), remote.namespace("target/")];
   await Promise.all([source.put(BINARY, BINARY), source.put("a/bom", "\uFEFFé\n"), source.put("a/empty", "")]);
@@ -93,6 +95,7 @@ test("an import joins a character that is split between chunks, and rejects a li
   await assert.rejects(client.import(JSON.stringify({ key: "k".repeat(40_000), value: "" })), /line 1 .* got 40000/);
 });
 
+/** @guarantee history-and-revert */
 test("a revert that races with writers loses none of their writes", async () => {
   const [client, writer] = [remote.namespace("race/"), engine.namespace("race/")];
   const keys = Array.from({ length: 200 }, (_, i) => `a/${i}`);
@@ -115,6 +118,7 @@ test("a revert that races with writers loses none of their writes", async () => 
   );
 });
 
+/** @guarantee history-and-revert */
 test("a revert adapts to a low request limit, and a value at the limit does not block the other keys", async (context) => {
   const small = await createTestCluster({ seed: 1, nodes: 1, engine: { limits: { maxRequestBytes: 65_536 } } });
   context.after(() => small.close());

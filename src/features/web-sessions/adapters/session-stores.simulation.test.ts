@@ -46,14 +46,17 @@ async function countRevivals(context: TestContext, copy: (loaded: Data) => Data)
   return seen.revivals;
 }
 
+/** @guarantee sessions */
 test("no replica sees a session after its logout, while leaders are isolated and paused", async (context) => {
   assert.equal(await countRevivals(context, (loaded) => loaded), 0);
 });
 
+/** @guarantee sessions */
 test("that simulation detects saves that are unconditional", async (context) => {
   assert.ok((await countRevivals(context, structuredClone)) > 0);
 });
 
+/** @guarantee sessions */
 test("a flood of sessions logs nobody out, and stops no lock, queue, limiter or other store", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 2 << 20 } } });
   const engine = cluster.engine("n1");
@@ -79,6 +82,7 @@ test("a flood of sessions logs nobody out, and stops no lock, queue, limiter or 
   assert.deepEqual([await store.length(), await openStore(engine, { name: "other" }).length()], [0, 1]);
 });
 
+/** @guarantee sessions */
 test("users stay logged in and can log out while keys have taken the quota", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 16 << 20 } } });
   const engine = cluster.engine("n1");

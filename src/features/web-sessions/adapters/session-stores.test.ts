@@ -19,6 +19,7 @@ const SLOW_HEARTBEATS = { nodes: 1, engine: { heartbeatMs: 20_000, electionTimeo
 
 const logLength = (cluster: TestCluster): number => cluster.inspect("n1")!.lastIndex;
 
+/** @guarantee sessions */
 test("a logout takes effect on a lagging replica at once, and no late save or touch undoes it", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
@@ -41,6 +42,7 @@ test("a logout takes effect on a lagging replica at once, and no late save or to
   assert.deepEqual(await near.get("b"), created, "a copy under another ID is a new session");
 });
 
+/** @guarantee sessions */
 test("a read waits for its replica's pending save, as after a redirect that Express sent before it", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   for (const client of [...cluster.engines, await cluster.connect()]) {
@@ -57,6 +59,7 @@ test("a read waits for its replica's pending save, as after a redirect that Expr
   }
 });
 
+/** @guarantee sessions */
 test("a save that repeats another request's change is acknowledged only once every replica sees that", async (context) => {
   for (const consistency of ["lease", "linearizable"] as const) {
     const cluster = await openCluster(context, { nodes: 3 });
@@ -81,6 +84,7 @@ test("a save that repeats another request's change is acknowledged only once eve
   }
 });
 
+/** @guarantee sessions */
 test("a logout is not undone by a save that overlaps the first one, or follows a copy under another ID", async (context) => {
   const cluster = await openCluster(context);
   const engine = cluster.engine("n1");
@@ -97,6 +101,7 @@ test("a logout is not undone by a save that overlaps the first one, or follows a
   assert.equal(await store.length(), 0);
 });
 
+/** @guarantee sessions */
 test("a failed first save can be repeated only if it was certainly not applied", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
@@ -129,6 +134,7 @@ test("IDs that are long as JSON do not fail the reads that share their lookup", 
   assert.deepEqual(await Promise.all(["ann", ...others].map((id) => store.get(id))), [session(), ...others.map(() => null)]);
 });
 
+/** @guarantee sessions */
 test("page views keep a session alive with one write per tenth of its TTL, and create no history", async (context) => {
   const cluster = await openCluster(context);
   const stores = [openStore(cluster.engine("n1")), openStore(await cluster.connect())];
@@ -151,6 +157,7 @@ test("page views keep a session alive with one write per tenth of its TTL, and c
   assert.equal((await cluster.engine("n1").maintenance.status()).revision, 1);
 });
 
+/** @guarantee sessions */
 test("Fastify's save on every request writes nothing, and reports a regeneration that it has lost against", async (context) => {
   const cluster = await openCluster(context);
   const app = fastify();
@@ -233,6 +240,7 @@ test("any string is an ID, and errors reach the callback or the log", async (con
 const userOf = (data: object): string | undefined => (data as { user?: string }).user;
 const cookieOf = (maxAge: number): Data => ({ originalMaxAge: maxAge, expires: new Date(Date.now() + maxAge).toJSON() });
 
+/** @guarantee sessions */
 test("a slow Express request that changes nothing undoes no change of the data, the cookie or the deadline", async (context) => {
   const cluster = await openCluster(context, SLOW_HEARTBEATS);
   const store = openStore(cluster.engine("n1"));
@@ -252,6 +260,7 @@ test("a slow Express request that changes nothing undoes no change of the data, 
     }
 });
 
+/** @guarantee sessions */
 test("an extension loses against a change that commits between its read and its write", async (context) => {
   const cluster = await openCluster(context, { nodes: 3 });
   const leader = await cluster.leader();
@@ -297,6 +306,7 @@ async function openFastify(client: Client, options?: SessionStoreOptions, pause 
   return { store, createBrowser };
 }
 
+/** @guarantee sessions */
 test("a slow Fastify request that changes nothing, or only its cookie, undoes no other change", async (context) => {
   const cluster = await openCluster(context, SLOW_HEARTBEATS);
   let meanwhile = "";
@@ -324,6 +334,7 @@ test("with disableTouch, page views extend no session", async (context) => {
   assert.deepEqual([await store.get("a"), (await visit())["user"]], [null, undefined]);
 });
 
+/** @guarantee sessions */
 test("a flood of empty sessions prevents no login, even of an evicted session, and logs nobody out", async (context) => {
   for (const limit of ["quota", "prefix"]) {
     const maxDataBytes = limit === "quota" ? 1 << 19 : 1 << 30;
@@ -354,6 +365,7 @@ test("a flood of empty sessions prevents no login, even of an evicted session, a
   }
 });
 
+/** @guarantee sessions */
 test("a user's sessions are listed and ended without reading anyone else's, and for good", async (context) => {
   const cluster = await openCluster(context);
   let examined = 0;

@@ -11,6 +11,7 @@ import { EXIT } from "../../../cli/exit.ts";
 import { run } from "../../../cli/test/run-cli.ts";
 import { temporaryDirectory } from "../../../../test/support/temporary-directory.ts";
 
+/** @guarantee sessions */
 test("operators can measure, restore and clear a session store, and see no session", { timeout: 120_000 }, async (context) => {
   const directory = temporaryDirectory();
   const at = (name: string): string => path.join(directory, name);

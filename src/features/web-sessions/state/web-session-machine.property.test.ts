@@ -155,6 +155,28 @@ const agreesWithModel = (mutate: (command: WebSessionCommand) => WebSessionComma
     assert.deepEqual([machine.unversioned.bytes, machine.revision], [0, 1], "everything expires, and no revision is created");
   });
 
+/**
+ * @guarantee sessions
+ *
+ * A logout ends a web session on all replicas, for good.
+ *
+ * - Once a session store (docs/sessions.md) has acknowledged a logout, no replica finds the session, and
+ *   no save or touch of a request that had loaded it restores it.
+ * - A read that begins after a save was acknowledged reflects it. A replica reads sessions from its own memory,
+ *   under a lease.
+ * - So does a read on the same client that begins while the save is pending. A save that repeats another
+ *   request's change is acknowledged only once every replica sees that.
+ * - A save or logout waits for the other replicas for at most half a second. Besides writes to caches, only
+ *   changes to users and roles do so too.
+ * - A session never outlasts its TTL. Touches write at most once per tenth of it. Sessions create no revision.
+ *
+ * Exceptions:
+ *
+ * - A read can be stale if clock rates differ by more than 10%, or if a wall clock is set back while its machine
+ *   is suspended. A store with `consistency: "linearizable"` relies on no clock.
+ * - Until a save or logout is acknowledged, replicas may disagree about it. After a failure with
+ *   `mayHaveApplied`, that can last half a second.
+ */
 test("web sessions agree with a model, through snapshots, and leave nothing behind", async () => {
   await fc.assert(agreesWithModel(), propertyRuns(50));
 });

@@ -132,6 +132,7 @@ async function propose(
   return currentProposal(coordinator);
 }
 
+/** @guarantee wiped-voters */
 test("the coordinator generates a fresh cluster ID each time, and the others adopt it", async () => {
   const ids = new Set<string>();
   for (let time = 0; time < 2; time++) {
@@ -152,6 +153,7 @@ test("the coordinator generates a fresh cluster ID each time, and the others ado
   assert.equal(ids.size, 8, "no ID is reused");
 });
 
+/** @guarantee wiped-voters */
 test("a member has at most one request in flight per address", () => {
   const [, b] = openAll();
   for (let i = 0; i < 5; i++) {
@@ -166,6 +168,7 @@ test("a member has at most one request in flight per address", () => {
   assert.equal(b.pending.filter(({ to }) => to === "a").length, 1, "a was heard from, so the request is retried immediately");
 });
 
+/** @guarantee wiped-voters */
 test("the coordinator generates a new ID when a disk changes, voiding acknowledgments of the first cluster", async () => {
   const [a, b, c] = openAll();
   const first = await propose(a, b, c);

@@ -76,6 +76,7 @@ for (const stop of ["close", "crash"] as const) {
   });
 }
 
+/** @guarantee corruption-detection */
 test("a corrupt member keeps its files in place until a quorum of the others admits its replacement", async () => {
   const { cluster, leader, damaged, lagging, logs, until, call, allReady, files, quarantined } = await afterCorruption(
     "replace",
@@ -100,6 +101,7 @@ test("a corrupt member keeps its files in place until a quorum of the others adm
   assert.equal((await call(damaged, (client) => client.get("key", { consistency: "eventual" })))?.text(), VALUE);
 });
 
+/** @guarantee corruption-detection */
 test("a power failure at any step of the replacement loses no file, and the next start finishes it", async () => {
   for (let operations = 0, lostPower = true; lostPower; operations++) {
     const { cluster, leader, damaged, lagging, until, allReady, files, quarantined } = await afterCorruption("replace", "close");

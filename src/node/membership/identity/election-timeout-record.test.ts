@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { FaultyCluster } from "../../../testing/test/faulty-cluster.ts";
 
+/** @guarantee lease-reads */
 test("members restarted with a lower election timeout keep their earlier promises, and then record the new timeout", async () => {
   const electionTimeoutsMs = [4_000, 4_000, 4_000];
   const cluster = new FaultyCluster({ seed: 1, nodes: 3, engine: { heartbeatMs: 30 }, electionTimeoutsMs });

@@ -17,6 +17,7 @@ test("a restore starts at the time in microseconds, however recently its source 
   assert.deepEqual(choose(5, 9, Date.UTC(2248, 0, 1)), [Date.UTC(2248, 0, 1) * 1_000, 0]);
 });
 
+/** @guarantee snapshots */
 test("with a wrong clock, a restore warns, and still starts far above its source's revision and sequence", () => {
   assert.deepEqual(choose(NOW * 1_000, 9, NOW - 1), [NOW * 1_000 + RECOVERY_REVISION_BUMP, 1]);
   assert.deepEqual(choose(5, NOW * 1_000, NOW - 1), [NOW * 1_000 + RECOVERY_REVISION_BUMP, 1]);

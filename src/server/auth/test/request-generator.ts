@@ -1,6 +1,6 @@
 /**
  * Generates random requests for every entry point. Each has two forms: the required permissions
- * that the real code derives after an encoding round trip, and the accesses that docs/auth.md
+ * that the real code derives after an encoding round trip, and the accesses that docs/security.md
  * specifies, as input for auth-model.ts.
  */
 import { ByteWriter, mapKeyToBytes, type KeyInterval } from "../../../core/bytes.ts";

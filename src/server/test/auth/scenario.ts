@@ -11,7 +11,7 @@ import { AuthFixture } from "./auth-fixture.ts";
 import { RpcTransports, type Call, type ClientTls } from "./transports.ts";
 import { readText } from "../../../../test/support/paths.ts";
 
-const COMPATIBILITY_DOC = readText("docs/compatibility.md").replaceAll(/\s+/g, " ");
+const COMPATIBILITY_DOC = readText("docs/etcd.md").replaceAll(/\s+/g, " ");
 
 /** One server and its failed expectations, which are all reported at the end. */
 export class AuthScenario extends AuthFixture {
@@ -28,12 +28,12 @@ export class AuthScenario extends AuthFixture {
   }
 
   /**
-   * Returns the expected behavior for this server. `documentedAs` is how docs/compatibility.md describes
+   * Returns the expected behavior for this server. `documentedAs` is how docs/etcd.md#differences-from-etcd describes
    * the difference.
    */
   differs<T>(documentedAs: string, { etcd, ours }: { readonly etcd: T; readonly ours: T }): T {
     if (this.isOurs && !COMPATIBILITY_DOC.includes(documentedAs))
-      this.failures.push(`docs/compatibility.md does not contain "${documentedAs}"`);
+      this.failures.push(`docs/etcd.md does not contain "${documentedAs}"`);
     return this.isOurs ? ours : etcd;
   }
 

@@ -1,5 +1,5 @@
 /**
- * Imports BullMQ's queues from Redis. docs/guides/importing-jobs.md is the guide.
+ * Imports BullMQ's queues from Redis. docs/bullmq.md#4-import-your-jobs is the guide.
  *
  * Redis is read twice, first to check and then to write, so memory holds only IDs and one page of jobs. Adding the jobs again
  * through BullMQ would lose their IDs, attempts and due times.
