@@ -28,7 +28,10 @@ test("every link to a document resolves, in documents and in code", () => {
 });
 
 test("a missing page and a missing heading are detected", () => {
-  const markdown = findLinks("docs/keys.md", "[a](locks.md#fence-a-write) [b](nowhere.md) [c](#nothing) [d](https://example.com)");
+  const markdown = findLinks(
+    "docs/keys.md",
+    "[a](locks.md#fence-a-write) [b](nowhere.md) [c](#nothing) [d](https://example.com)",
+  );
   const inCode = findLinks("src/a.ts", `// See ${markdown.join(", and ")}.`);
   assert.deepEqual(inCode, markdown);
   assert.deepEqual(markdown.map(isBroken), [false, true, true]);

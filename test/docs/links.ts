@@ -9,7 +9,9 @@ const PATH_OF_PAGE = /(?<![\w/])docs\/[\w/-]+\.md(?:#[\w-]+)?/g;
 export function findLinks(file: string, text: string): readonly string[] {
   const links = file.endsWith(".md") ? [...text.matchAll(MARKDOWN_LINK)] : [];
   return [
-    ...links.map(([, target, anchor = ""]) => (target === "" ? file : path.posix.join(path.posix.dirname(file), target!)) + anchor),
+    ...links.map(
+      ([, target, anchor = ""]) => (target === "" ? file : path.posix.join(path.posix.dirname(file), target!)) + anchor,
+    ),
     ...(text.match(PATH_OF_PAGE) ?? []),
   ];
 }

@@ -344,13 +344,11 @@ unary("v3lockpb.Lock", "Unlock", "without a key", {});
 const leader = { name: bytes("E"), key: bytes("E/11"), lease: LEASE };
 unary("v3electionpb.Election", "Leader", "an election without a leader", { name: bytes("E") });
 unary("v3electionpb.Election", "Campaign", "", { name: bytes("E"), lease: LEASE, value: bytes("1") });
-unary(
-  "v3electionpb.Election",
-  "Campaign",
-  "a second time, with another value",
-  { name: bytes("E"), lease: LEASE, value: bytes("2") },
-  { differs: "the header has the latest revision" },
-);
+unary("v3electionpb.Election", "Campaign", "a second time, with another value", {
+  name: bytes("E"),
+  lease: LEASE,
+  value: bytes("2"),
+});
 unary("v3electionpb.Election", "Leader", "", { name: bytes("E") });
 unary("v3electionpb.Election", "Proclaim", "from a caller that is not the leader", {
   leader: { ...leader, rev: 1 },
