@@ -119,7 +119,7 @@ export async function measureCacheFlood({ directoryPrefix, quick, print, goals, 
     await cluster.start();
     await cluster.leader();
     // This fills the cache, so that every later write evicts.
-    await run(FLOOD_WRITES_PER_SECOND, 20_000);
+    await run(FLOOD_WRITES_PER_SECOND, 70_000);
     const lockMs = { idle: [] as number[], flooded: [] as number[] };
     for (let turn = 0; turn < (quick ? 3 : 12); turn++) {
       lockMs.idle.push(...(await run(0, 5_000)).flatMap((result) => result.lockMs));

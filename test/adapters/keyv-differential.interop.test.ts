@@ -128,7 +128,8 @@ async function compareSizes(comparison: Comparison): Promise<void> {
   await comparison.compareAndClear();
   const { maxBytes } = EXEMPT["Large values"];
   await comparison.run(["set", "large", "v".repeat(maxBytes - '{"value":""}'.length)], ["get", "large"]);
-  await comparison.ours.set("large", "v".repeat(maxBytes));
+  assert.equal(await comparison.ours.set("large", "v".repeat(maxBytes)).catch(() => false), false);
+  assert.match(comparison.errors.splice(0).join(), /exceeds 8 MiB/);
   assert.equal(await comparison.ours.has("large"), false);
   await comparison.run(["clear"]);
 }

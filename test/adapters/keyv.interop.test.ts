@@ -165,7 +165,7 @@ test("cacheable serves no invalidated page after the cache has overflowed", { sk
   assert.equal(await cache.get("page"), "old");
   await cache.tags.invalidateTag("news");
   await cluster.clock.advance(5_000);
-  for (let at = 0; at < 50; at++) await cache.set(`other${at}`, "x".repeat(10_000));
+  for (let at = 0; at < 150; at++) await cache.set(`other${at}`, "x".repeat(10_000));
   assert.equal(await cache.get("page"), undefined);
 });
 

@@ -145,7 +145,7 @@ const ARGUMENTS: Readonly<
   ],
   changeDelay: [DELAYS, (app, delay) => change(app, (job) => job.changeDelay(delay))],
   changePriority: [["2", "0", null, 3_000_000], (app, priority) => change(app, (job) => job.changePriority({ priority }))],
-  progress: [[undefined, null, "", Number.NaN], (app, progress) => change(app, (job) => job.updateProgress(progress))],
+  progress: [[undefined, null, ""], (app, progress) => change(app, (job) => job.updateProgress(progress))],
   "a log row": [[7, null, undefined, { a: 1 }, "\ud800"], (app, row) => change(app, (job) => job.log(row))],
   keepLogs: [
     ["2", null, 0, ""],

@@ -159,7 +159,7 @@ test("failed jobs outlast caches and completed jobs, and their deletion is print
   const run = async (name: string, count: number): Promise<void> => {
     for (let i = 0; i < count; i++) await Promise.all([once(worker, name), queue.add(name, data)]);
   };
-  const keys = Array.from({ length: 20 }, (_, at) => `page ${at}`);
+  const keys = Array.from({ length: 100 }, (_, at) => `page ${at}`);
   for (const key of keys) await cache.set(key, data);
   await run("completed", 20);
   await run("failed", 80);
@@ -393,6 +393,30 @@ test("a scheduler continues in a full queue, and our API does not stop it in sil
   await native.promote(next!.id!);
   native.work(() => {});
   await waitUntil("our worker warns", () => fixture.logs.some((message) => message.includes("upsert it again")));
+});
+
+test("the jobs of a full queue store progress and log rows until its reserve is used up, and then learn that", async (context) => {
+  const fixture = new Fixture(context);
+  const queue = fixture.on(await fixture.open({ limits: { maxDataBytes: MIB } })).queue();
+  const jobs = [];
+  for (let job; (job = await queue.add("job", "x".repeat(10_000)).catch(() => undefined));) jobs.push(job);
+  const text = "x".repeat(16_000);
+  await Promise.all([jobs[0]!.updateProgress(text), jobs[0]!.log(text)]);
+  await assert.rejects(Promise.all(jobs.map((job) => job.updateProgress(text))), { code: "NO_SPACE" });
+  await assert.rejects(jobs[0]!.log(text), { code: "NO_SPACE" });
+});
+
+test("a value that JSON would change is rejected, and fails its job without a retry", async (context) => {
+  const fixture = new Fixture(context);
+  const bullmq = fixture.on(await fixture.open());
+  const queue = bullmq.queue();
+  const job = await queue.add("job", {}, { attempts: 3 });
+  await assert.rejects(job.updateData({ ids: new Set() }), /a Set at ids would be lost/);
+  await assert.rejects(job.updateProgress(Number.NaN), /NaN would be lost/);
+  bullmq.worker(async () => new Map());
+  await waitUntil("the job has failed", () => job.isFailed());
+  const { attemptsMade, failedReason } = (await queue.getJob(job.id!))!;
+  assert.deepEqual([attemptsMade, /a Map would be lost/.test(failedReason!)], [1, true]);
 });
 
 test("the results of one flow's children leave space for other queues", async (context) => {

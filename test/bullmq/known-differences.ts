@@ -31,36 +31,42 @@ export const LIMITS: Readonly<Record<string, Limit>> = {
   "a return value": {
     sizes: [MIB, MIB + 1],
     use: async (app, size) => {
-      const job = await app.process(async () => textOf(size));
-      return [await job!.getState(), job!.returnvalue?.length];
+      const { id } = await app.queue.add("job", {});
+      const worker = app.worker(async () => textOf(size));
+      await new Promise((resolve) => worker.on("completed", resolve).on("failed", resolve));
+      const job = await app.queue.getJob(id!);
+      return [await job!.getState(), job!.returnvalue?.length, job!.failedReason];
     },
-    beyond: /\["completed",null\].*its return value exceeds/,
+    beyond: /\["failed",null,".*the result cannot be stored.*exceeds/,
   },
   "a progress value": {
     sizes: [64 * KIB, 64 * KIB + 1],
     use: async (app, size) => {
       const job = await app.process((each) => each.updateProgress(textOf(size)));
-      return [await job!.getState(), job!.progress];
+      return [await job!.getState(), job!.progress, job!.failedReason];
     },
-    beyond: /\["completed",0\].*dropped a job's progress/,
+    beyond: /\["failed",0,".*the progress cannot be stored.*exceeds/,
   },
   "one row of a log": {
     sizes: [16 * KIB, 16 * KIB + 2],
-    use: (app, size) => app.process((job) => job.log("é".repeat(size / 2))).then(() => app.queue.getJobLogs("1")),
-    beyond: /é\.\.\."\].*has cut a row/,
+    use: async (app, size) => [
+      (await app.process((job) => job.log("é".repeat(size / 2))))!.failedReason,
+      await app.queue.getJobLogs("1"),
+    ],
+    beyond: /logRow: may take 16384 bytes.*"count":0/,
   },
   "a job's whole log": {
     sizes: [64, 70],
     use: async (app, rows) => {
-      await app.process((job) => Promise.all(repeat(rows, (row) => job.log(String(row).padEnd(16_000)))));
-      return (await app.queue.getJobLogs("1")).logs.map(Number);
+      const ended = await app.process((job) => Promise.all(repeat(rows, (row) => job.log(String(row).padEnd(16_000)))));
+      return [(await app.queue.getJobLogs("1")).logs.map(Number), ended!.failedReason];
     },
-    beyond: /\[6,7,.*,69\].*dropped the oldest rows/,
+    beyond: /\[0,1,.*,63\].*log would exceed/,
   },
   "an error's message": {
     sizes: [15 * KIB, 16 * KIB],
     use: async (app, size) => (await app.process(() => Promise.reject(new Error(textOf(size)))))!.failedReason,
-    beyond: /x\.\.\.".*has cut/,
+    beyond: /x\.\.\. \[truncated\]".*has cut/,
   },
   "a job's stack traces": {
     sizes: [64 * KIB - 2, 64 * KIB],
@@ -97,6 +103,8 @@ export const LIMITS: Readonly<Record<string, Limit>> = {
 
 /** By their sentences in the guide. Each has another outcome than on Redis. */
 export const DIFFERENCES: Readonly<Record<string, Scenario>> = {
+  "A return value, progress or updateData() that JSON would change, such as a Map or NaN, is rejected": async (app) =>
+    await (await app.queue.add("job", {})).updateProgress(Number.NaN),
   "A flow is added whole or rejected, where Redis skips a child that already has another parent": async (app) => {
     const children = [{ name: "child", queueName: app.name, opts: { jobId: "child" } }];
     const flows = app.flows();

@@ -51,7 +51,7 @@ const steps = {
   },
   /** Fills the cache, and then saves 100,000 sessions of 200 bytes. Resolves with how many the store has, and the quota. */
   async logIn(): Promise<readonly number[]> {
-    for (let i = 0; i < 200; i++) await engine.cache("pages").set(String(i), FILLER);
+    for (let i = 0; i < 420; i++) await engine.cache("pages").set(String(i), FILLER);
     const store = createExpressSessionStore(engine);
     const set = promisify(store.set.bind(store));
     const cookie = { originalMaxAge: DAY_MS, secure: true, httpOnly: true, path: "/", sameSite: "lax" } as const;

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { describeStoredError } from "../stored-error.ts";
 import { openCluster, until } from "../../features/queues/test/queue-fixture.ts";
-import { toStoredError } from "./error-serializer.ts";
+import { parseStoredError, toStoredError } from "./error-serializer.ts";
 
 test("jobs and runs store an error's name, code, causes and nested errors, and nothing else", async (context) => {
   const cluster = await openCluster(context);
@@ -59,4 +59,16 @@ test("any thrown value gets a message, within a bounded size", () => {
   for (let depth = 0; depth < 100; depth++)
     deep = new AggregateError([new Error("e".repeat(9_999))], "m".repeat(9_999), { cause: deep });
   assert.ok(JSON.stringify(toStoredError(deep)).length < 2_000);
+});
+
+test("an error that is stored in part says so, and reading it changes nothing", () => {
+  const many = new AggregateError(
+    Array.from({ length: 100 }, () => new Error("one")),
+    "many",
+  );
+  for (const thrown of [new Error("m".repeat(9_999)), many]) {
+    const stored = toStoredError(thrown);
+    assert.match(stored.message, /^m\w+\.\.\. \[truncated\]$/);
+    assert.deepEqual(parseStoredError(stored), stored);
+  }
 });

@@ -1,7 +1,7 @@
 /** Converts thrown values to StoredErrors of bounded size. */
 import { inspect } from "node:util";
 import { serializeError } from "serialize-error";
-import type { StoredError } from "../stored-error.ts";
+import { truncate, type StoredError } from "../stored-error.ts";
 import { bestEffort } from "../../host/best-effort.ts";
 
 /**
@@ -45,22 +45,24 @@ function select(value: unknown, budget: Budget): StoredError {
   budget.errors--;
   const fields = (typeof value === "object" && value !== null ? value : { message: String(value) }) as Record<string, unknown>;
   const toLabel = (text: unknown): string | undefined =>
-    typeof text === "string" && text !== "" ? text.slice(0, STORED_ERROR.maxLabelLength) : undefined;
+    typeof text === "string" && text !== "" ? truncate(text, STORED_ERROR.maxLabelLength) : undefined;
   const name = toLabel(fields["name"]) ?? "Error";
   const code = Number.isFinite(fields["code"]) ? (fields["code"] as number) : toLabel(fields["code"]);
   const text = typeof fields["message"] === "string" ? fields["message"] : describeFields(fields);
   // A long message leaves half of the budget to its causes.
-  const message = text.slice(0, Math.max(STORED_ERROR.maxLabelLength, budget.characters / 2));
-  budget.characters -= message.length;
+  const maxLength = Math.max(STORED_ERROR.maxLabelLength, Math.floor(budget.characters / 2));
+  budget.characters -= Math.min(text.length, maxLength);
   const cause = fields["cause"] === undefined || budget.errors === 0 ? undefined : select(fields["cause"], budget);
   const errors: StoredError[] = [];
-  for (const nested of Array.isArray(fields["errors"]) ? fields["errors"] : []) {
+  const allErrors: readonly unknown[] = Array.isArray(fields["errors"]) ? fields["errors"] : [];
+  for (const nested of allErrors) {
     if (budget.errors === 0) break;
     errors.push(select(nested, budget));
   }
+  const isPartial = errors.length < allErrors.length || (cause === undefined && fields["cause"] !== undefined);
   return {
     name,
-    message: message || (toLabel((errors[0] ?? cause)?.message) ?? name),
+    message: truncate(text || (toLabel((errors[0] ?? cause)?.message) ?? name), maxLength, isPartial),
     ...(code === undefined ? {} : { code }),
     ...(cause === undefined ? {} : { cause }),
     ...(errors.length === 0 ? {} : { errors }),
@@ -75,5 +77,5 @@ function describeFields(fields: object): string {
 /** Returns the start of a thrown value's stack trace, if it has one. Never throws. */
 export function stackOf(thrown: unknown): string | undefined {
   const stack = bestEffort(() => (thrown as Error).stack);
-  return typeof stack === "string" ? stack.slice(0, STORED_ERROR.maxStackLength) : undefined;
+  return typeof stack === "string" ? truncate(stack, STORED_ERROR.maxStackLength) : undefined;
 }

@@ -44,10 +44,10 @@ export interface CachePage<T = unknown> extends Page {
  * A cache that all replicas share, and that an engine reads from its own memory. Once a write is acknowledged, no replica returns
  * the older value. Any entry may be evicted at any time, and a restore from a backup starts with none.
  *
- * A value is a string, a Uint8Array or anything that JSON can encode, and is returned as a copy of the same kind. A key has at
- * most 1,024 bytes, and a longer one is rejected with INVALID_ARGUMENT. A value above 8 MiB, or one for which there is no space,
- * counts as evicted at once, and causes a warning. Without a quorum, calls reject with TIMEOUT or UNAVAILABLE. Writes require
- * permission to read and write the cache's prefix.
+ * A value is a string, a Uint8Array or JSON, and is returned as a copy of the same kind. A write rejects with INVALID_ARGUMENT if
+ * JSON would change its value, such as a Map or NaN, if the value exceeds 8 MiB, or if the key exceeds 1,024 bytes. It rejects with
+ * NO_SPACE, and evicts the older value, if the new one does not fit. Without a quorum, calls reject with TIMEOUT or UNAVAILABLE.
+ * Writes require permission to read and write the cache's prefix.
  *
  * @example
  * const prices = client.cache<number>("prices", { ttlMs: 60_000 });
@@ -64,7 +64,8 @@ export interface Cache<T = unknown> {
    * Resolves with the cached value, or else with that of `load`, which runs on one replica at a time. If that replica dies or is
    * cut off for four seconds, another takes over. The result is stored unless it is undefined, or the key has been written or
    * deleted since the load began. Every caller gets it as stored, so a Date becomes a string. Rejects with what `load` throws,
-   * and like set(): a result that JSON cannot encode is an INVALID_ARGUMENT for all callers that share it.
+   * and like set(): a result that JSON cannot encode is an INVALID_ARGUMENT for all callers that share it. A result that is too
+   * large to cache is still returned, with a warning.
    */
   getOrLoad<Loaded extends T | undefined>(key: string, load: CacheLoader<Loaded>): Promise<T | Loaded>;
   getOrLoad<Loaded extends T | undefined>(key: string, options: CacheLoadOptions, load: CacheLoader<Loaded>): Promise<T | Loaded>;

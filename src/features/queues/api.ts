@@ -211,7 +211,7 @@ export interface QueueJobContext {
   /**
    * Stores JSON of at most 64 KiB as the job's progress, or throws INVALID_VALUE. Calls are coalesced, and need not be awaited.
    * The promise resolves once this value or a later one is durable, and rejects if the attempt no longer owns the job.
-   * While the queue is out of space, progress is dropped with a warning.
+   * It rejects with NO_SPACE once a full queue has also used up its reserve for progress.
    */
   setProgress(progress: unknown): Promise<void>;
   /**
@@ -225,8 +225,8 @@ export interface QueueJobContext {
 }
 
 /**
- * The return value is stored as the job's result. If it exceeds 64 KiB, or JSON would change it (see Queue), the job completes
- * without a result, and a warning is logged.
+ * The return value is stored as the job's result. If it exceeds 1 MiB, or JSON would change it (see Queue), the job fails with
+ * INVALID_VALUE, and is not retried.
  */
 export type QueueHandler<Data = unknown, Result = unknown> = (
   job: QueueJob<Data>,

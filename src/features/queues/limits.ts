@@ -8,7 +8,7 @@ export const WORKER_OWNER_LENGTH_MAX = 75;
 export const QUEUE_WAIT_MS = 20_000;
 /** A deduplication key with its mode, a separator and its group. Replicated. */
 export const JOB_KEY_BYTES_MAX: number = 2 * JOB_ID_BYTES_MAX + 2;
-/** It leaves space for the rest of the command within the default request size. Replicated. */
+/** Maximum size of a payload or a result. It leaves space for the rest of the command within the default request size. Replicated. */
 export const JOB_PAYLOAD_BYTES_MAX: number = 1 << 20;
 /** A larger value of a job, such as its payload, has a record of its own, so that a claim does not rewrite it. Replicated. */
 export const JOB_INLINE_BYTES_MAX = 1_024;
@@ -16,7 +16,6 @@ export const JOB_INLINE_BYTES_MAX = 1_024;
 export const JOB_OPTIONS_BYTES_MAX = 512;
 /** Maximum size of a job's name as a JSON string, with its quotes. The other options can take 260 bytes. */
 export const JOB_NAME_BYTES_MAX = 240;
-export const JOB_RESULT_BYTES_MAX = 65_536;
 /** Maximum size of an error, and of a stack trace. It allows for 2,000 characters that JSON must escape. Replicated. */
 export const JOB_ERROR_BYTES_MAX = 16_384;
 /** Maximum size of a job's progress. Replicated. */

@@ -43,9 +43,9 @@ interface Keyv {
 const LOCK_NAMES = 1_000;
 /** All replicas overwrite these several times a second, which would expose a stale read. */
 const HOT_CACHE_KEYS = 5;
-/** These take about four times the capacity of the caches, which they fill within a minute or two. */
-const COLD_CACHE_KEYS = 4_000;
-const COLD_VALUE_BYTES_MAX = 40_000;
+/** These take about four times the capacity of the caches, which they fill within a few minutes. */
+const COLD_CACHE_KEYS = 8_000;
+const COLD_VALUE_BYTES_MAX = 80_000;
 const PLANNED_FAILURE = new Error("the first attempt fails");
 
 const report = (event: SoakEvent): void => tell(event);

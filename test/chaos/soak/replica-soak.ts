@@ -26,7 +26,7 @@ const WAIT_MS_MAX = 120_000;
 const FAILURES_MAX = 20;
 const INCIDENTS_MAX = 100;
 /** A shorter soak may not fill the cache. */
-const EVICTION_MS_MIN = 180_000;
+const EVICTION_MS_MIN = 400_000;
 const KEYV_LIBRARIES = findPeer("KEYV_LIBRARIES", "keyv");
 
 /** Returns why the soak cannot run here, or false. */

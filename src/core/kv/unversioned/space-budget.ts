@@ -4,6 +4,7 @@
  * Records leave the last eighth of the quota free for keys. Each kind of record has a minimum, which neither keys nor other kinds
  * can take. Any kind may use what is left, the *pool*. Evictable kinds only borrow it, up to three quarters together, so
  * they shrink as the others grow. Failed jobs may borrow all of that, and the other two kinds share what they leave.
+ * From feature level 2, caches may also fill whatever else is unused (features/cache/state/cache-space.ts).
  */
 import type { UnversionedStore } from "./unversioned-store.ts";
 import { BORROWED_POOL_SHARE } from "../../limits.ts";

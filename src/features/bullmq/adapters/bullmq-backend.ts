@@ -2,17 +2,18 @@
 import { EventEmitter } from "node:events";
 import { Job, type IQueueBackend, type JobJson, type JobsOptions, type MinimalQueue, type WorkerOptions } from "bullmq";
 import type { Client } from "../../../client/client.ts";
+import { stringifyLossless } from "../../../client/lossless-json.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
 import { describeValue } from "../../../client/validation.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { invalidArgument } from "../../../errors.ts";
+import { blameArgument, invalidArgument } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { raceTimer } from "../../../host/time/clock.ts";
 import { randomUuid } from "../../../host/node-builtins.ts";
 import { decodeJson } from "../../../host/text.ts";
 import { workerOwner } from "../../queues/client/dispatcher.ts";
-import { decodeId, encodeValue, NO_BYTES } from "../../queues/client/job-codec.ts";
+import { decodeId, encodeProgress, NO_BYTES } from "../../queues/client/job-codec.ts";
 import type { PackedJobs } from "../../queues/client/producer.ts";
 import type { QueueContext } from "../../queues/client/queue-context.ts";
 import { QUEUE_COMMAND_SET } from "../../queues/commands/queue-codecs.generated.ts";
@@ -341,8 +342,8 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
     ...[job, returned, removeOnComplete, token, fetchNext]: Args<"moveToCompleted">
   ): Result<"moveToCompleted"> {
     const retention = toRetention(removeOnComplete ?? this.#options.removeOnComplete);
-    let value = encodeValue(returned);
-    if (value.length > limits.JOB_PAYLOAD_BYTES_MAX) value = outputs.dropReturnValue(await this.#queue());
+    const queue = this.#opened?.queue ?? (await this.#queue());
+    const value = outputs.encodeReturnValue(queue, job.id!, returned);
     const ending = { command: "moveToFinished", outcome: "complete", value, retention, startedAt: job.processedOn } as const;
     return await this.#finish(job, "completed", token, ending, fetchNext);
   }
@@ -469,7 +470,11 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async updateData(...[{ id }, data]: Args<"updateData">): Promise<void> {
-    const payload = json.toText(JSON.stringify(data), "data", limits.JOB_PAYLOAD_BYTES_MAX);
+    const payload = json.toText(
+      blameArgument("data", () => stringifyLossless(data)),
+      "data",
+      limits.JOB_PAYLOAD_BYTES_MAX,
+    );
     await this.#change("updateData", id!, { kind: "update", id: toIdBytes(id!), payload });
   }
 
@@ -484,7 +489,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   async updateProgress(...[jobId, progress]: Args<"updateProgress">): Promise<void> {
-    const value = encodeValue(progress);
+    const value = encodeProgress(this.toKey(jobId), progress);
     await this.#writeJob(jobId, (queue) => outputs.saveProgress(queue, jobId, value), weightOf(value.length));
   }
 

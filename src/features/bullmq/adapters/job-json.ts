@@ -1,5 +1,6 @@
 /** Converts between BullMQ's description of a job and our commands and records. */
 import type { JobJson, JobsOptions, ParentKeys } from "bullmq";
+import { truncate } from "../../../client/stored-error.ts";
 import { equalBytes } from "../../../core/bytes.ts";
 import { WALL_MS_MAX } from "../../../core/limits.ts";
 import { invalidArgument } from "../../../errors.ts";
@@ -144,12 +145,12 @@ export function toErrorFields(
   let value = encode(reason);
   if (value.length > limits.JOB_ERROR_BYTES_MAX) onCut();
   for (let length = reason.length; value.length > limits.JOB_ERROR_BYTES_MAX;)
-    value = encode(`${reason.slice(0, (length = Math.min(length >> 1, limits.JOB_ERROR_BYTES_MAX)))}...`);
+    value = encode(truncate(reason, (length = Math.min(length >> 1, limits.JOB_ERROR_BYTES_MAX))));
   let stack: Uint8Array = Buffer.from(typeof stacktrace === "string" ? stacktrace : "");
   if (stack.length <= limits.JOB_TEXT_BYTES_MAX) return { value, stack };
   onCut();
   let stacks = (JSON.parse(stacktrace as string) as unknown[]).map((each) =>
-    String(each).slice(0, limits.JOB_TEXT_BYTES_MAX / 8),
+    truncate(String(each), limits.JOB_TEXT_BYTES_MAX / 8),
   );
   while ((stack = encodeValue(stacks)).length > limits.JOB_TEXT_BYTES_MAX) stacks = stacks.slice(1);
   return { value, stack };

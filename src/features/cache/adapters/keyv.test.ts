@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { test } from "node:test";
 import { shortened } from "../../../client/scope/record-names.ts";
 import { openCluster } from "../../queues/test/queue-fixture.ts";
@@ -18,16 +17,15 @@ test("no key collides with the hash of a long one, and the iterator yields all k
   assert.deepEqual(listed, keys);
 });
 
-test("a value that cannot be cached causes a warning, and does not leave the old one to be served", async (context) => {
+test("a value that cannot be cached is rejected, and does not leave the old one to be served", async (context) => {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const store = createKeyvStore(cluster.engine("n1"));
   for (const [bytes, reason] of [
     [CACHE_VALUE_BYTES_MAX + 1, /exceeds 8 MiB/],
-    [500_000, /too little space/],
+    [600_000, /too little space/],
   ] as const) {
     await store.set("page", "old");
-    const [[warning]] = await Promise.all([once(process, "warning"), store.set("page", "x".repeat(bytes))]);
-    assert.match(String(warning), reason);
+    await assert.rejects(store.set("page", "x".repeat(bytes)), reason);
     assert.equal(await store.get("page"), undefined);
   }
 });
@@ -61,7 +59,7 @@ test("during an outage, the calls that wait their turn fail within a few timeout
 });
 
 test("of many entries that are read together, the later ones are not evicted before the earlier", async (context) => {
-  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 4 << 20 } } });
+  const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: 1 << 20 } } });
   const store = createKeyvStore(cluster.engine("n1"));
   const [pages = [], tags = []] = ["page", "tags"].map((kind) => Array.from({ length: 300 }, (_, at) => `${kind}${at}`));
   await store.setMany([...pages, ...tags].map((key) => ({ key, value: "x".repeat(700) })));

@@ -23,7 +23,7 @@ export interface KeyvStore {
   getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]>;
   has(key: string): Promise<boolean>;
   hasMany(keys: readonly string[]): Promise<boolean[]>;
-  /** A value that cannot be cached deletes the key, and causes a warning. */
+  /** If the value cannot be cached, it deletes the key and rejects. */
   set(key: string, value: unknown, expiry?: number): Promise<boolean>;
   setMany(entries: readonly { key: string; value: unknown; ttl?: number; expires?: number }[]): Promise<boolean[]>;
   delete(key: string): Promise<boolean>;
@@ -216,8 +216,7 @@ class CacheStore implements KeyvStore {
           : cache.delete(key, this.#call).then(() => true);
       } catch (error) {
         // Keyv turns the rejection into an event, so the older value would still be served.
-        if (EngineError.is(error, "INVALID_ARGUMENT"))
-          return cache.discard(key, error.message, this.#call).then(() => Promise.reject(error));
+        if (EngineError.is(error, "INVALID_ARGUMENT")) return cache.delete(key, this.#call).then(() => Promise.reject(error));
         throw error;
       }
     });

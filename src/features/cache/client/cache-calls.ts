@@ -12,7 +12,7 @@ import { HEADER_BYTES, readHeader } from "../../../core/kv/unversioned/record-fo
 import { EngineError, withOverallTimeout } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { CACHE_COMMAND_SET } from "../commands/cache-codecs.generated.ts";
-import { SET_EVICTED, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
+import { type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
 import { CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 import { readCacheLookup, type CacheLookup, type CacheLookupResult } from "../state/cache-lookups.ts";
 import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "../state/cache-records.ts";
@@ -55,12 +55,7 @@ export class CacheCalls {
     return `the server limits a request to ${maxRequestBytes} bytes; raise its maxRequestBytes`;
   }
 
-  /** Takes the result of a "set". */
-  warnIfEvicted({ number }: CacheResult): void {
-    if (number === SET_EVICTED) this.warnOfUncached("the caches have too little space for it; raise limits.maxDataBytes");
-  }
-
-  /** It names no key, which may be a secret. */
+  /** For getOrLoad(), whose callers get the loaded value either way. It names no key, which may be a secret. */
   warnOfUncached(reason: string): void {
     const host = this.#host;
     if (!warnings.has(host)) warnings.set(host, new FailureLog(host.clock, host.log));
@@ -118,6 +113,11 @@ export class CacheCalls {
     const options = { signal: call?.signal, timeoutMs: call?.timeoutMs, consistency: "lease" } as const;
     return readCacheLookup(await this.#calls.lookUp(this.#prefix, query, options)) ?? malformedLookupError();
   }
+}
+
+export function cacheFullError(): EngineError {
+  const message = "the caches have too little space for the value; raise limits.maxDataBytes";
+  return new EngineError("NO_SPACE", message, { resource: "quota", used: 0, max: 0 });
 }
 
 function decodeRecord({ value, clusterMs }: LeasedRecord): CacheItem | undefined {

@@ -15,9 +15,10 @@ import { nextBackoff } from "../../../host/time/backoff.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { CacheLoader } from "../api.ts";
+import { SET_EVICTED } from "../commands/cache-command.ts";
 import { CACHE_CLAIM_MS, LOAD_POLL_MS } from "../limits.ts";
 import type { CacheItem } from "../state/cache-records.ts";
-import type { CacheCalls } from "./cache-calls.ts";
+import { cacheFullError, type CacheCalls } from "./cache-calls.ts";
 import { encodeCacheValue } from "./cache-values.ts";
 
 const RENEWAL_INTERVAL_MS = CACHE_CLAIM_MS / 4;
@@ -141,7 +142,8 @@ export class CacheLoads {
       const excess = this.#calls.describeExcess(load.name, bytes);
       if (excess !== undefined) this.#calls.warnOfUncached(excess);
       else if (isClaimed()) {
-        await this.#calls.run(command, undefined, (result) => this.#calls.warnIfEvicted(result));
+        const { number } = await this.#calls.run(command, undefined, (result) => result);
+        if (number === SET_EVICTED) this.#calls.warnOfUncached(cacheFullError().message);
         isStored = true;
       }
       return { format, bytes };

@@ -1,5 +1,6 @@
 /** Converts the keys and values of a cache. */
 import { types } from "node:util";
+import { stringifyLossless } from "../../../client/lossless-json.ts";
 import { toBytes, toValue } from "../../../client/calls/arguments.ts";
 import { describeValue } from "../../../client/validation.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
@@ -31,7 +32,7 @@ export function encodeCacheValue(value: unknown): CacheValue {
   // Only JSON can represent a lone surrogate.
   const isText = typeof value === "string" && value.isWellFormed();
   const format = isText ? "text" : types.isUint8Array(value) ? "bytes" : "json";
-  const source = format === "json" ? blameArgument("value", () => JSON.stringify(value)) : (value as string | Uint8Array);
+  const source = format === "json" ? blameArgument("value", () => stringifyLossless(value)) : (value as string | Uint8Array);
   if (source === undefined)
     throw invalidArgument("value", `must be a string, a Uint8Array or a JSON value, got ${describeValue(value)}`);
   return { format, value: toValue(source) };

@@ -20,7 +20,7 @@ async function compareWithLru(context: TestContext, skew: number, quotaBytes: nu
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: quotaBytes } } });
   const engine = cluster.engine("n1");
   const cache = engine.cache("c");
-  const lru = new LRUCache<string, true>({ max: Math.floor(quotaBytes / 5 / (VALUE.length + ENTRY_OVERHEAD_BYTES)) });
+  const lru = new LRUCache<string, true>({ max: Math.floor((quotaBytes * 7) / 8 / (VALUE.length + ENTRY_OVERHEAD_BYTES)) });
   let total = 0;
   const cumulative = Array.from({ length: 10 * lru.max }, (_, rank) => (total += (rank + 1) ** -skew));
   const random = new SimRandom(1);
@@ -57,7 +57,7 @@ for (const [skew, shifts] of [
   ] as const),
 ])
   test(`the hit rate is at least 0.95 of an LRU cache's, with a Zipf exponent of ${skew}${shifts ? " and a shift" : ""}`, (context) =>
-    compareWithLru(context, skew, 2 << 20, shifts));
+    compareWithLru(context, skew, MIB / 2, shifts));
 
 /** @guarantee caches */
 test("a flooded cache takes no space from keys, and never fails once they have taken it all", async (context) => {
@@ -83,15 +83,26 @@ test("a flooded cache takes no space from keys, and never fails once they have t
 });
 
 test("a cache has its minimum even if keys have filled the quota to the last kilobytes", async (context) => {
-  const { engine } = await openSmallEngine(context);
+  const { engine } = await openSmallEngine(context, 0);
   await engine.put("large", "x".repeat(MIB - 1_500));
   await engine.cache("c").set("a", VALUE.repeat(5));
   assert.equal(await engine.cache("c").get("a"), VALUE.repeat(5));
 });
 
+test("a cache evicts nothing while the quota has free space, and shrinks when keys need it", async (context) => {
+  const { engine } = await openSmallEngine(context, 0);
+  const cache = engine.cache("c");
+  assert.equal(await fill(cache, 600), 600);
+  await engine.put("large", "x".repeat(700_000));
+  await engine.put("next", "");
+  assert.ok((await fill(cache, 20)) < 200);
+  await assert.rejects(cache.set("large", VALUE.repeat(200)), { code: "NO_SPACE", mayHaveApplied: false });
+});
+
 /** All caches together hold about 150 values. */
-async function openSmallEngine(context: TestContext) {
+async function openSmallEngine(context: TestContext, ballastBytes = 700_000) {
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB } } });
+  await cluster.engine("n1").put("ballast", "x".repeat(ballastBytes));
   return { cluster, engine: cluster.engine("n1") };
 }
 
@@ -224,11 +235,11 @@ test("evicting an entry before its TTL causes one warning a day, and an expiry n
   const log = ({ message }: { readonly message: string }): void => void (message.includes("evicts") && warnings.push(message));
   const cluster = await openCluster(context, { nodes: 1, engine: { limits: { maxDataBytes: MIB }, log } });
   const cache = cluster.engine("n1").cache("payloads");
-  for (let at = 0; at < 400; at++) {
+  for (let at = 0; at < 1_000; at++) {
     await cache.set(`brief ${at}`, VALUE, { ttlMs: 100 });
     await cluster.clock.advance(10);
   }
   assert.deepEqual(warnings, []);
-  for (let at = 0; at < 400; at++) await cache.set(`lasting ${at}`, VALUE, { ttlMs: 3_600_000 });
+  for (let at = 0; at < 1_000; at++) await cache.set(`lasting ${at}`, VALUE, { ttlMs: 3_600_000 });
   assert.deepEqual(warnings, ['cache "payloads" evicts entries before their TTL, because the caches are full']);
 });

@@ -55,9 +55,11 @@ test("long keys and large values work through a server, and invalid ones are rej
   await Promise.all(keys.map((key, at) => cache.set(key, values[at])));
   assert.deepEqual([await cache.getMany(keys), await keysOf(cache, "", 100)], [values, keys]);
   const tooLarge = large.repeat(2);
-  assert.deepEqual([await cache.set(keys[2]!, tooLarge, { ifAbsent: true }), await cache.get(keys[2]!)], [false, 2]);
-  assert.deepEqual([await cache.set(keys[2]!, tooLarge), await cache.get(keys[2]!)], [true, undefined]);
   for (const call of [
+    cache.set("a", tooLarge),
+    cache.set("a", tooLarge, { ifAbsent: true }),
+    cache.set("a", { limits: new Map() }),
+    cache.getOrLoad("b", () => [Number.NaN]),
     cache.get(`${keys[0]}x`),
     cache.get("\ud800"),
     cache.get(1 as never),

@@ -9,7 +9,7 @@ import * as validation from "../../../client/validation.ts";
 import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
 import type * as api from "../api.ts";
-import { SET_STORED, takenName, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
+import { SET_EVICTED, SET_STORED, takenName, type CacheCommand, type CacheResult } from "../commands/cache-command.ts";
 import {
   CACHE_KEY_BYTES_MAX,
   CACHE_LOOKUP_ENTRIES_MAX,
@@ -20,7 +20,7 @@ import {
 } from "../limits.ts";
 import type { CacheUsage } from "../state/cache-machine.ts";
 import type { CacheItem } from "../state/cache-records.ts";
-import { CacheCalls } from "./cache-calls.ts";
+import { CacheCalls, cacheFullError } from "./cache-calls.ts";
 import { CacheLoads } from "./cache-loads.ts";
 import { decodeCacheValue, encodeCacheValue, keyOfName, toName } from "./cache-values.ts";
 import { ReadReporter } from "./read-reporter.ts";
@@ -113,11 +113,7 @@ export class NamedCache<T> implements api.Cache<T> {
     this.#reporter.onWrite();
     const { format, value: bytes } = encodeCacheValue(value);
     const excess = this.#calls.describeExcess(name, bytes);
-    if (excess !== undefined && !ifAbsent) return this.discard(key, excess, options);
-    if (excess !== undefined) {
-      this.#calls.warnOfUncached(excess);
-      return Promise.resolve(this.#calls.records.read(name, options)).then((item) => !hasValue(item));
-    }
+    if (excess !== undefined) throw invalidArgument("value", excess);
     const command = {
       kind: "set",
       key: mapKeyToBytes(name),
@@ -129,17 +125,10 @@ export class NamedCache<T> implements api.Cache<T> {
       value: bytes,
     } as const;
     return this.#write(name, command, options, (result) => {
-      this.#calls.warnIfEvicted(result);
+      if (result.number === SET_EVICTED) throw cacheFullError();
       if (isDone(result)) this.#reporter.onWritten(result.number !== SET_STORED);
       return isDone(result);
     });
-  }
-
-  /** Stands in for a set() whose value cannot be cached, as if that had been evicted at once. */
-  async discard(key: string, reason: string, options: CallOptions | undefined): Promise<true> {
-    this.#calls.warnOfUncached(reason);
-    await this.delete(key, { signal: options?.signal, timeoutMs: options?.timeoutMs });
-    return true;
   }
 
   async delete(key: string, options?: CallOptions): Promise<boolean> {
@@ -183,6 +172,7 @@ export class NamedCache<T> implements api.Cache<T> {
     } as const;
     return await this.#write(name, command, options, (result) => {
       if (isDone(result)) return result.number;
+      if (result.outcome === "missed") throw cacheFullError();
       throw invalidValue(key, [{ message: "the value of a counter, and the sum, must be safe integers" }]);
     });
   }

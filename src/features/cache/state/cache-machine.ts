@@ -92,7 +92,7 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
       const recency = this.#order.find(prefix, name);
       if (recency !== 0) store.delete(recency);
     });
-    this.#capacity = new CacheCapacity(context.data);
+    this.#capacity = new CacheCapacity(context);
     const excessBytes = (): number => store.bytes - this.#capacity.bytes;
     this.maintenance = {
       get isPending() {
@@ -151,8 +151,8 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
         if (!this.#isLive(ref, records.VALUES)) return MISSED;
         const copy = this.#copy(ref);
         if (copy === undefined) return AGAIN;
-        this.#write(prefix, key, ref, { ...copy, position: records.VALUES, deadline: this.#deadlineOf(command.ttlMs) });
-        return DONE;
+        const entry = { ...copy, position: records.VALUES, deadline: this.#deadlineOf(command.ttlMs) };
+        return this.#write(prefix, key, ref, entry) || this.#context.featureLevel < 2 ? DONE : MISSED;
       }
       case "take":
         return this.#take(prefix, key, ref);
@@ -174,8 +174,8 @@ export class CacheMachine implements FeatureMachine<CacheCommand> {
     const sum = (header === undefined ? 0 : parseInteger(this.#bodyOf(ref))) + by;
     if (!Number.isSafeInteger(sum)) return INVALID;
     const { rank: deadline = this.#deadlineOf(ttlMs), flags = CACHE_FORMATS.indexOf("json") } = header ?? {};
-    this.#write(prefix, key, ref, { position: records.VALUES, deadline, flags, body: mapKeyToBytes(String(sum)) });
-    return { outcome: "done", number: sum };
+    const entry = { position: records.VALUES, deadline, flags, body: mapKeyToBytes(String(sum)) };
+    return this.#write(prefix, key, ref, entry) || this.#context.featureLevel < 2 ? { outcome: "done", number: sum } : MISSED;
   }
 
   #claim(prefix: Uint8Array, ref: RecordRef, key: Uint8Array, renewed: number): CacheResult {

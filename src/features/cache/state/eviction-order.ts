@@ -15,6 +15,8 @@ import { CACHE_ENTRIES, RECENCY, TAG_RECENCY, TYPE_RECENCY } from "./cache-recor
  * large one, which then gives way slowly. Replicated.
  */
 const SAMPLED_CACHES = 8;
+/** The same, for a write that would otherwise evict itself, and thus fail. Replicated. */
+const WIDELY_SAMPLED_CACHES = 64;
 /** A cache that has been unused for this long goes first, or an abandoned one would keep its share forever. Replicated. */
 const IDLE_MS = 3_600_000;
 
@@ -70,19 +72,31 @@ export class EvictionOrder {
 
   /** Returns the position of the entry to evict, or 0 if there is none. */
   next(write?: CacheWrite): RecordRef {
+    const own = write && this.#candidateOf(write.list, write);
+    const other = this.#sample(SAMPLED_CACHES, write);
+    if (own === undefined || (other !== undefined && goesBefore(other, own))) return other?.recency ?? 0;
+    if (this.#context.featureLevel < 2 || this.#store.countOf(write!.list + RECENCY) > 1) return own.recency;
+    // The cache has only the new entry. That may displace any other, except those of a user who holds less.
+    const substitute = this.#sample(WIDELY_SAMPLED_CACHES, write);
+    const mayDisplace = substitute !== undefined && (substitute.isIdle || substitute.userBytes >= own.userBytes);
+    return mayDisplace ? substitute.recency : own.recency;
+  }
+
+  /** Returns the first to be evicted among so many caches, other than the writer's. */
+  #sample(count: number, write: CacheWrite | undefined): Candidate | undefined {
     const store = this.#store;
     const caches = store.countOf(CACHE_ENTRIES.timers);
-    if (caches === 0) return 0;
-    let victim = write && this.#candidateOf(write.list, write);
+    if (caches === 0) return undefined;
+    let victim: Candidate | undefined;
     // Every cache has a timer. All members start at the same pseudorandom one.
     let head = store.seekOffset(CACHE_ENTRIES.timers, -Infinity, (Math.imul(store.sequence, 0x9e37_79b1) >>> 8) % caches);
-    for (let left = Math.min(caches, SAMPLED_CACHES); left > 0; left--) {
+    for (let left = Math.min(caches, count); left > 0; left--) {
       const { rank, tiebreak: id } = store.header(head);
       const candidate = firstListOf(id) === write?.list ? undefined : this.#candidateOf(firstListOf(id));
       if (candidate !== undefined && (victim === undefined || goesBefore(candidate, victim))) victim = candidate;
       head = store.seek(CACHE_ENTRIES.timers, rank, id + 1) || store.seek(CACHE_ENTRIES.timers);
     }
-    return victim?.recency ?? 0;
+    return victim;
   }
 
   #candidateOf(list: number, write?: CacheWrite): Candidate | undefined {

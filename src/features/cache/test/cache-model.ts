@@ -185,7 +185,10 @@ function runSteps(steps: readonly (typeof step extends fc.Arbitrary<infer Step> 
   assert.deepEqual(backupOf(replay), backupOf(machine), "nothing else depends on the cache");
 
   apply(machine, () => {});
-  assert.ok(machine.data.evictable.bytes <= cacheCapacityBytes(machine.data), "the cache gives way to other data");
+  assert.ok(
+    machine.data.evictable.bytes <= cacheCapacityBytes({ data: machine.data, featureLevel: FEATURE_LEVEL }),
+    "the cache gives way to other data",
+  );
   for (const prefix of PREFIXES)
     apply(machine, (batch) =>
       batch.record(CACHE_COMMAND_SET, mapKeyToBytes(prefix), { kind: "deletePrefix", key: new Uint8Array(0) }),

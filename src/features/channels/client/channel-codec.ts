@@ -1,6 +1,7 @@
 /** Encodes, decodes and validates the messages of a channel. */
 import { types } from "node:util";
 import type { ChannelEvent, ChannelOptions } from "../api.ts";
+import { stringifyLossless } from "../../../client/lossless-json.ts";
 import { messageOf } from "../../../errors.ts";
 import { toValueIssues, checkSchema, checkCodec, type SchemaResult } from "../../../client/schema.ts";
 import { decodeUtf8OrThrow } from "../../../client/decoded-kv.ts";
@@ -33,7 +34,7 @@ export class ChannelCodec<T> {
   /** Returns JSON text or bytes. Throws whatever the codec throws. */
   encode(message: unknown): string | Buffer {
     if (message instanceof Promise) throw new TypeError("it is a promise; await it first");
-    const encoded: unknown = this.#codec === undefined ? JSON.stringify(message) : this.#codec.encode(message);
+    const encoded: unknown = this.#codec === undefined ? stringifyLossless(message) : this.#codec.encode(message);
     if (this.#codec === undefined && typeof encoded === "string") return encoded;
     // A codec may reuse its buffer for the next message.
     if (types.isUint8Array(encoded)) return Buffer.from(encoded);

@@ -1,5 +1,6 @@
 /** Encodes and decodes a collection's documents, validating in both directions. */
 import { types } from "node:util";
+import { stringifyLossless } from "../../../client/lossless-json.ts";
 import { invalidArgument, invalidValue, messageOf, type ValueIssue } from "../../../errors.ts";
 import { decodeText, encodeText } from "../../../host/text.ts";
 import type { CollectionOptions, Item, ItemEvent } from "../api.ts";
@@ -19,7 +20,7 @@ type EncodedDocument<T> = { readonly bytes: Uint8Array; readonly value: T };
 export type DecodedDocument<T> = Item<T> | { readonly id: string; readonly issues: readonly ValueIssue[] };
 
 const JSON_CODEC: Codec = {
-  encode: (value) => encodeText(JSON.stringify(value)),
+  encode: (value) => encodeText(stringifyLossless(value) ?? ""),
   decode: (bytes) => JSON.parse(decodeUtf8OrThrow(bytes, "value")) as unknown,
 };
 

@@ -24,7 +24,8 @@ void test("queue work takes a job's outcome from its program, and kills that on 
     hang: HANG,
     json: "console.log(JSON.stringify(['ID', 'NAME', 'ATTEMPT', 'TOKEN'].map((name) => process.env['D_ENGINE_JOB_' + name])))",
     text: "console.log('plain text')",
-    flood: "console.log('x'.repeat(1e6))",
+    flood: "console.log('x'.repeat(2e6))",
+    binary: "process.stdout.write(Uint8Array.of(255))",
     retried: "console.error('out of paper'); process.exitCode = 1",
     final: "process.exitCode = 65",
   };
@@ -32,7 +33,8 @@ void test("queue work takes a job's outcome from its program, and kills that on 
   const cli = new CliProcess(context, ["queue", "work", "q", "--endpoints", address, "--concurrency", "3", "--", ...PROGRAM]);
   assert.match(String(await queue.waitForResult("json")), /^json,script,1,\d+$/);
   assert.equal(await queue.waitForResult("text"), "plain text");
-  assert.equal(await queue.waitForResult("flood"), undefined);
+  await assert.rejects(queue.waitForResult("flood"), /output cannot be stored.* exceeds/);
+  await assert.rejects(queue.waitForResult("binary"), /output cannot be stored.* not UTF-8/);
   for (const id of ["retried", "final"]) await assert.rejects(queue.waitForResult(id), { code: "REJECTED" });
   const messages = (await queue.get("retried"))!.errors.map(({ message }) => message);
   assert.deepEqual(messages, Array(2).fill("the command exited with status 1\nout of paper"));

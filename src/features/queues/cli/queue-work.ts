@@ -7,11 +7,12 @@ import { onAbort } from "../../../host/async/cancellation.ts";
 import { TIMER_MS_MAX } from "../../../host/time/clock.ts";
 import { describeSpawnError, signalCommand, spawnCommand } from "../../../cli/child-command.ts";
 import { withClient, TTL_OPTION, NAMESPACE_OPTION, TTL_SECONDS_DEFAULT, type ClientUse } from "../../../cli/client.ts";
-import { parseInteger, type CliCommand, type ProcessIo } from "../../../cli/command.ts";
+import { parseInteger, type CliCommand } from "../../../cli/command.ts";
 import { EXIT, usageError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatCell } from "../../../cli/output.ts";
 import { queueOf } from "./queue-arguments.ts";
-import { JOB_RESULT_BYTES_MAX } from "../limits.ts";
+import { decodeText } from "../../../host/text.ts";
+import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { serverCommand } from "../../../cli/connection.ts";
 import { jsonTextOf, decodeValue } from "../client/job-codec.ts";
 import { GRACE_MS_DEFAULT } from "../../../client/limits.ts";
@@ -31,7 +32,7 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
   .notes(
     "COMMAND reads the payload as JSON from stdin. D_ENGINE_JOB_ID, D_ENGINE_JOB_NAME, D_ENGINE_JOB_GROUP, " +
       "D_ENGINE_JOB_ATTEMPT and D_ENGINE_JOB_TOKEN are set.",
-    "Status 0 completes the job, with up to 64 KiB of stdout as its result: as JSON if it is valid, and otherwise as a string.",
+    "Status 0 completes the job, with up to 1 MiB of stdout as its result: as JSON if it is valid, and otherwise as a string.",
     "Status 65 fails the job at once. Any other status fails the attempt, with the end of stderr as its error.",
     "If the job is canceled, times out or is lost, or --grace ends, COMMAND and its descendants receive SIGTERM, and SIGKILL",
     "half a second later. On Windows, they are terminated at once. For example: d-engine queue work mail -- python3 send.py",
@@ -74,7 +75,7 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
       const child = spawnCommand(file, args, { env: { ...io.environment, ...variables }, detached: HAS_PROCESS_GROUPS });
       children.add(child);
       try {
-        return await waitForResult(child, input, context, io);
+        return await waitForResult(child, input, context);
       } catch (error) {
         if (!["ENOENT", "EACCES"].includes((error as NodeJS.ErrnoException).code ?? "")) throw error;
         // A mistyped command must not use up the attempts of every job.
@@ -97,13 +98,13 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
     return await withClient(line, io, work, { maxOutageMs: TIMER_MS_MAX }).finally(() => process.off("exit", killAll));
   });
 
-async function waitForResult(child: ChildProcess, input: string, context: QueueJobContext, io: ProcessIo): Promise<unknown> {
+async function waitForResult(child: ChildProcess, input: string, context: QueueJobContext): Promise<unknown> {
   const chunks: Buffer[] = [];
   let outputBytes = 0;
   let errorTail = Buffer.alloc(0);
   // A program need not read its input.
   child.stdin?.on("error", () => {}).end(input);
-  child.stdout?.on("data", (chunk: Buffer) => (outputBytes += chunk.length) <= JOB_RESULT_BYTES_MAX && chunks.push(chunk));
+  child.stdout?.on("data", (chunk: Buffer) => (outputBytes += chunk.length) <= JOB_PAYLOAD_BYTES_MAX && chunks.push(chunk));
   child.stderr?.on("data", (chunk: Buffer) => {
     errorTail = Buffer.concat([errorTail, chunk]).subarray(-JOB_STDERR_TAIL_BYTES);
     // Waiting for the write slows down a program that logs faster than stderr is read.
@@ -123,11 +124,13 @@ async function waitForResult(child: ChildProcess, input: string, context: QueueJ
   if (status === NO_RETRY_STATUS) context.disableRetries();
   const ending = status === null ? `was killed by ${signal}` : `exited with status ${status}`;
   if (status !== 0) throw new Error(`the command ${ending}\n${errorTail.toString()}`.trimEnd());
-  const result = parseOutput(Buffer.concat(chunks).toString().trimEnd());
-  if (Math.max(outputBytes, Buffer.byteLength(typeof result === "string" ? JSON.stringify(result) : "")) <= JOB_RESULT_BYTES_MAX)
-    return result;
-  io.printStderr(`d-engine: a job completed without a result, because its output exceeds ${JOB_RESULT_BYTES_MAX} bytes`);
-  return undefined;
+  const isWhole = outputBytes <= JOB_PAYLOAD_BYTES_MAX;
+  const text = isWhole ? decodeText(Buffer.concat(chunks)) : undefined;
+  if (text !== undefined) return parseOutput(text.trimEnd());
+  // The command has had its effects.
+  context.disableRetries();
+  const problem = isWhole ? "is not UTF-8" : `exceeds ${JOB_PAYLOAD_BYTES_MAX} bytes`;
+  throw new Error(`the command's output cannot be stored as the job's result, because it ${problem}; write it elsewhere`);
 }
 
 function parseOutput(text: string): unknown {

@@ -1,5 +1,5 @@
 /** Runs a handler for one claimed job and records the outcome. */
-import { EngineError, invalidArgument, invalidValue, messageOf } from "../../../errors.ts";
+import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { dateOf, withUnrefTimers } from "../../../host/time/clock.ts";
 import { inSpan } from "../../../host/telemetry/tracing.ts";
@@ -8,16 +8,15 @@ import type { QueueJob, QueueJobContext } from "../api.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { checkNumber, checkOptions } from "../../../client/validation.ts";
 import { isCausedByAbort, isLeaseMissing, isOutage } from "../../../client/scope/feature-errors.ts";
-import { maxAckBytes, workerOwner, type WorkerContext } from "./dispatcher.ts";
+import { maxAckBytes, maxResultBytes, workerOwner, type WorkerContext } from "./dispatcher.ts";
 import * as codec from "./job-codec.ts";
 import { retryDelayMs } from "./retry-backoff.ts";
 import { startProcessSpan } from "./queue-spans.ts";
-import { JOB_DELAY_RANGE, JOB_PROGRESS_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
+import { JOB_DELAY_RANGE } from "../limits.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import { toValueIssues } from "../../../client/schema.ts";
 import type { Claim } from "./claimed-job.ts";
 import { type AckResult, isDeclined } from "../commands/ack-and-claim-result.ts";
-import { encodeLossless } from "./lossless-json.ts";
 import { canceledRunId } from "../state/records/queue-records.ts";
 import { ProgressReporter } from "./progress-reporter.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
@@ -115,7 +114,7 @@ export class Attempt {
     switch (outcome.kind) {
       case "returned":
         if (this.#snoozeMs !== undefined) return void (await this.#acknowledge("release", this.#snoozeMs));
-        return await this.#complete(this.#encodeResult(outcome.result));
+        return await this.#complete(outcome.result);
       case "threw":
         return await this.#fail(outcome.error);
       case "mismatch":
@@ -216,24 +215,17 @@ export class Attempt {
     return await timeout.race(Promise.resolve(call())).finally(undo);
   }
 
-  /** The handler has had its effects, and running it again would not make its result storable. */
-  #encodeResult(result: unknown): Uint8Array {
-    let problem: string;
-    try {
-      const bytes = encodeLossless(result);
-      const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxAckBytes(this.#worker.queue));
-      if (bytes.length <= maxBytes) return bytes;
-      problem = `it exceeds ${maxBytes} bytes of JSON`;
-    } catch (error) {
-      problem = `it cannot be encoded as JSON (${messageOf(error).split("\n", 1)[0]})`;
-    }
-    this.#worker.warn(`completed without a result, because ${problem}; return only what you need`, { jobId: this.id });
-    return codec.NO_BYTES;
-  }
-
-  async #complete(result: Uint8Array): Promise<void> {
-    if (this.#staged === undefined) return void (await this.#acknowledge("complete", 0, result));
+  async #complete(returned: unknown): Promise<void> {
     const { queue } = this.#worker;
+    let result: Uint8Array;
+    try {
+      result = codec.encodeResult(queue.prefix + this.id, returned, maxResultBytes(queue));
+    } catch (error) {
+      // The handler has had its effects, and running it again would not make its result storable.
+      this.#mayRetry = false;
+      return await this.#fail(error);
+    }
+    if (this.#staged === undefined) return void (await this.#acknowledge("complete", 0, result));
     const acks = [this.#toAck("complete", 0, result, codec.NO_BYTES)];
     const ackAndClaim = { lease: this.#tenure.lease.id, acks, maxJobs: 0, maxBytes: 0, line: "ready" } as const;
     const { compare, success } = this.#staged;
@@ -326,14 +318,7 @@ export class Attempt {
   }
 
   #setProgress(progress: unknown): Promise<void> {
-    const { queue } = this.#worker;
-    let value: Uint8Array;
-    try {
-      value = encodeLossless(progress);
-      if (value.length > JOB_PROGRESS_BYTES_MAX) throw new Error(`it exceeds ${JOB_PROGRESS_BYTES_MAX} bytes`);
-    } catch (error) {
-      throw invalidValue(queue.prefix + this.id, [{ message: `the progress cannot be stored as JSON: ${messageOf(error)}` }]);
-    }
+    const value = codec.encodeProgress(this.#worker.queue.prefix + this.id, progress);
     // A timer that outlives its handler must not crash the process.
     if (this.#hasEnded && !this.cancellation.isCancelled()) return Promise.resolve();
     return (this.#progress ??= new ProgressReporter((latest) => this.#sendProgress(latest))).report(value);
@@ -345,7 +330,7 @@ export class Attempt {
     this.#throwIfLost();
     try {
       if (await this.#retry(() => queue.calls.run({ kind: "progress", lease: this.#tenure.lease.id, id, token, value }))) return;
-      this.#worker.warn("dropped its progress, because the queue is out of space", { jobId: this.id });
+      throw codec.outputNoSpaceError("progress");
     } catch (error) {
       const reason = EngineError.is(error, "REJECTED") ? error.details.reason : undefined;
       if (reason === "jobCanceled") this.markCanceled();

@@ -12,6 +12,7 @@ import { encodeValue } from "./job-codec.ts";
 import type { QueueContext } from "./queue-context.ts";
 import { PoisonJobIsolation } from "./poison-job-isolation.ts";
 import {
+  JOB_PAYLOAD_BYTES_MAX,
   QUEUE_CLAIM_BYTES_MAX,
   QUEUE_CLAIM_BYTES_MIN,
   QUEUE_BATCH_JOBS_MAX,
@@ -71,9 +72,14 @@ interface PendingAck {
 }
 
 /** Returns how many bytes of results and errors fit into one request. */
-export function maxAckBytes({ scope }: QueueContext): number {
+export function maxAckBytes(queue: QueueContext): number {
+  return Math.min(QUEUE_ACK_BYTES_MAX, maxResultBytes(queue));
+}
+
+/** Returns the size limit of one job's result. */
+export function maxResultBytes({ scope }: QueueContext): number {
   const { maxRequestBytes } = scope.host;
-  return Math.min(QUEUE_ACK_BYTES_MAX, Math.max(maxRequestBytes / 2, maxRequestBytes - QUEUE_REQUEST_MARGIN_BYTES));
+  return Math.min(JOB_PAYLOAD_BYTES_MAX, Math.max(maxRequestBytes / 2, maxRequestBytes - QUEUE_REQUEST_MARGIN_BYTES));
 }
 
 export function workerOwner(): string {

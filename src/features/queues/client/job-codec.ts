@@ -2,7 +2,8 @@
  * The parts of a job that only clients interpret: its options, payload, result and errors, all JSON. Whoever may write
  * to a queue can store anything, so parsing never throws.
  */
-import { EngineError } from "../../../errors.ts";
+import { stringifyLossless } from "../../../client/lossless-json.ts";
+import { EngineError, invalidValue, messageOf } from "../../../errors.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { dateOf } from "../../../host/time/clock.ts";
 import { decodeJson, decodeText } from "../../../host/text.ts";
@@ -14,7 +15,7 @@ import { checkPolicy } from "./queue-options.ts";
 import { KEY_GROUP_SEPARATOR } from "./deduplication-options.ts";
 import type { FoundJob } from "../state/reads/queue-lookups.ts";
 import { CANCELING, decodeErrors, isWaitingForChildren, listOf, BLOCKED } from "../state/records/queue-records.ts";
-import { JOB_ERROR_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
+import { JOB_ERROR_BYTES_MAX, JOB_PROGRESS_BYTES_MAX, WORKER_OWNER_LENGTH_MAX } from "../limits.ts";
 
 export interface JobOptions extends Pick<JobPolicy, "backoff" | "attemptTimeoutMs"> {
   /** Read it with jobNameOf(). */
@@ -39,10 +40,43 @@ export class EncodedValue {
 }
 
 /** No bytes stand for undefined. Throws if the value cannot be encoded. */
-export function encodeValue(value: unknown): Uint8Array {
+export function encodeValue(value: unknown, stringify: (value: unknown) => string | undefined = JSON.stringify): Uint8Array {
   if (value instanceof EncodedValue) return value.bytes;
-  const json = JSON.stringify(value) as string | undefined;
+  const json = stringify(value);
   return json === undefined ? NO_BYTES : Buffer.from(json);
+}
+
+/** Encodes a value of the application's. Throws TypeError if JSON would change it. */
+export function encodeLossless(value: unknown): Uint8Array {
+  return encodeValue(value, stringifyLossless);
+}
+
+/** `key` names the job. Throws INVALID_VALUE. */
+export function encodeResult(key: string, result: unknown, maxBytes: number): Uint8Array {
+  // Handlers often end with a Promise.all() of calls that return nothing, which is no reason to fail finished work.
+  return encodeOutput(key, "result", maxBytes, () => encodeValue(result, (value) => stringifyLossless(value, true)));
+}
+
+/** `key` names the job. Throws INVALID_VALUE. */
+export function encodeProgress(key: string, progress: unknown): Uint8Array {
+  return encodeOutput(key, "progress", JOB_PROGRESS_BYTES_MAX, () => encodeLossless(progress));
+}
+
+export function outputNoSpaceError(output: "progress" | "log row"): EngineError {
+  const message = `the job's ${output} was not stored, because its queue is out of space; raise limits.maxDataBytes`;
+  return new EngineError("NO_SPACE", message, { resource: "quota", used: 0, max: 0 });
+}
+
+function encodeOutput(key: string, name: string, maxBytes: number, encode: () => Uint8Array): Uint8Array {
+  let problem: string;
+  try {
+    const bytes = encode();
+    if (bytes.length <= maxBytes) return bytes;
+    problem = `it exceeds ${maxBytes} bytes; store large values elsewhere`;
+  } catch (error) {
+    problem = messageOf(error);
+  }
+  throw invalidValue(key, [{ message: `the ${name} cannot be stored as JSON: ${problem}` }]);
 }
 
 /** Returns undefined if the bytes are not JSON. With `keepsJson`, the value is an EncodedValue. */

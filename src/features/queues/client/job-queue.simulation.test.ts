@@ -239,17 +239,18 @@ test("a worker whose schema rejects a job leaves it to a newer worker, and fails
 });
 
 /** @guarantee jobs */
-test("a handler whose result cannot be stored runs once, and completes with a warning", async (context) => {
-  const warnings: string[] = [];
-  const cluster = await openCluster(context, { nodes: 1, engine: { log: ({ message }) => void warnings.push(message) } });
+test("a handler whose result cannot be stored runs once, and fails its job", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1 });
   const queue = cluster.engine("n1").queue<number>("q");
   const cycle: Record<string, unknown> = {};
-  const results = [Object.assign(cycle, { cycle }), { id: 17n }, "x".repeat(70_000)];
-  const added = await queue.addBulk(numberedJobs(results.length));
+  const largest = "x".repeat((1 << 20) - 2);
+  const results = [largest, [undefined], Object.assign(cycle, { cycle }), { id: 17n }, `${largest}x`];
+  const [whole, blank, ...others] = await queue.addBulk(numberedJobs(results.length));
   let runs = 0;
-  queue.work(({ data }) => (runs++, results[data]));
-  for (const { id } of added) assert.equal(await queue.waitForResult(id), undefined);
-  assert.deepEqual([runs, warnings.filter((text) => text.includes("completed without a result")).length], [3, 3]);
+  queue.work({ onError: () => {} }, ({ data }) => (runs++, results[data]));
+  assert.deepEqual([await queue.waitForResult(whole!.id), await queue.waitForResult(blank!.id)], [largest, [null]]);
+  for (const { id } of others) await assert.rejects(queue.waitForResult(id), /the result cannot be stored/);
+  assert.equal(runs, results.length);
 });
 
 test("payloads of any size reach their handlers, and a completed job keeps all but a large payload", async (context) => {

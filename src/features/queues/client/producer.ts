@@ -7,14 +7,13 @@ import { CALL_OPTIONS, checkOptions, checkTimeout } from "../../../client/valida
 import type { AddOptions, JobPolicy } from "../api.ts";
 import type { AddResult, JobOp } from "../../../client/transaction.ts";
 import type { FeatureHost } from "../../../client/scope/scope.ts";
-import { decodeValue, encodeOptions, NO_BYTES, type JobOptions } from "./job-codec.ts";
+import { decodeValue, encodeLossless, encodeOptions, NO_BYTES, type JobOptions } from "./job-codec.ts";
 import { checkAddOptions, KNOWN_ADD, splitBulk, type JobInput } from "./queue-options.ts";
 import type { QueueContext } from "./queue-context.ts";
 import { toKeyArguments } from "./deduplication-options.ts";
 import { checkNotNamed } from "./misplaced-arguments.ts";
 import { JOB_PAYLOAD_BYTES_MAX, QUEUE_ATTEMPTS_DEFAULT, QUEUE_STALLS_MAX_DEFAULT } from "../limits.ts";
 import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
-import { encodeLossless } from "./lossless-json.ts";
 import { QUEUE_COMMAND_SET } from "../commands/queue-codecs.generated.ts";
 import type { AddCommand } from "../commands/job-commands.ts";
 import type { JobTemplate } from "../commands/job-layouts.ts";

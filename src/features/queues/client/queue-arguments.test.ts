@@ -12,7 +12,7 @@ async function openQueue(context: TestContext): Promise<{ readonly queue: Queue;
 }
 
 test("a payload, result or progress that JSON would change is rejected, and a Date becomes its ISO string", async (context) => {
-  const { queue, warnings } = await openQueue(context);
+  const { queue } = await openQueue(context);
   class Hidden {
     readonly #value = 1;
     get value(): number {
@@ -45,8 +45,7 @@ test("a payload, result or progress that JSON would change is rejected, and a Da
     assert.throws(() => setProgress(new Set()), { code: "INVALID_VALUE" });
     return { sent: new Set() };
   });
-  assert.equal(await queue.waitForResult(id), undefined);
-  assert.match(warnings.join(), /completed without a result.*a Set at sent would be lost/);
+  await assert.rejects(queue.waitForResult(id), /the result cannot be stored.*a Set at sent would be lost/);
 });
 
 test("calls in the signatures of BullMQ, pg-boss and schedule() are rejected instead of being misread", async (context) => {

@@ -187,7 +187,7 @@ export interface AddedJob {
 export interface LogResult {
   readonly status: JobStatus;
   readonly rows: number;
-  /** Whether the log has lost rows to its size limit that `maxRows` would have kept. */
+  /** Whether the log has lost rows to its size limit that `maxRows` would have kept. With "noSpace", whether it is full. */
   readonly isTruncated: boolean;
 }
 

@@ -15,11 +15,11 @@ import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";
 import * as codec from "../client/job-codec.ts";
 import type { QueueContext } from "../client/queue-context.ts";
 import { retryDelayMs } from "../client/retry-backoff.ts";
-import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX, JOB_RESULT_BYTES_MAX } from "../limits.ts";
+import { JOB_ID_BYTES_MAX, JOB_DELAY_MS_MAX, QUEUE_CLAIM_BYTES_MAX } from "../limits.ts";
 import { type Claim, decodeClaim } from "../client/claimed-job.ts";
 import { type AckResult, isDeclined } from "../commands/ack-and-claim-result.ts";
 import { assert } from "../../../core/assert.ts";
-import { maxAckBytes } from "../client/dispatcher.ts";
+import { maxAckBytes, maxResultBytes } from "../client/dispatcher.ts";
 import { toWorkerInfo } from "../client/queue-pages.ts";
 import type { Ack } from "../commands/run-commands.ts";
 
@@ -51,7 +51,6 @@ type Ending = Pick<Ack, "outcome"> & Partial<Ack>;
 
 interface ReportResponse {
   readonly outcome: string;
-  readonly warning?: string;
 }
 
 /** The outcome of the report that leads to each result. */
@@ -221,7 +220,8 @@ export async function heartbeat(queue: QueueContext, run: ClaimHandle, progress?
     const confirmed = isUnconfirmed === true ? queue.calls.run({ kind: "confirm", lease, isConfirmed: true }) : undefined;
     const { rootClient } = queue.scope;
     await Promise.all([rootClient.leases.renew(lease), confirmed]);
-    if (progress !== undefined) await queue.calls.run({ kind: "progress", lease, id, token, value: progress });
+    if (progress !== undefined && !(await queue.calls.run({ kind: "progress", lease, id, token, value: progress })))
+      throw codec.outputNoSpaceError("progress");
   } catch (error) {
     if (EngineError.is(error, "REJECTED") && error.details.reason === "jobCanceled") return true;
     throw isLeaseMissing(error) ? claimEnded() : error;
@@ -229,15 +229,11 @@ export async function heartbeat(queue: QueueContext, run: ClaimHandle, progress?
   return canceled.includes(token);
 }
 
-/** As in a Node.js worker, a result that is too large is dropped. */
+/** Rejects with INVALID_ARGUMENT if the result is too large. The claim then still holds. */
 export async function completeRun(queue: QueueContext, run: ClaimHandle, value: Uint8Array): Promise<ReportResponse> {
-  const maxBytes = Math.min(JOB_RESULT_BYTES_MAX, maxAckBytes(queue));
-  const fits = value.length <= maxBytes;
-  const response = await acknowledge(queue, run, { outcome: "complete", ...(fits && { value }) });
-  if (fits || response.outcome !== "completed") return response;
-  const warning = `completed without a result, because it exceeds ${maxBytes} bytes of JSON; return only what you need`;
-  warnOfJob(queue, run, `a job of queue ${queue.name} ${warning}`);
-  return { ...response, warning };
+  const maxBytes = maxResultBytes(queue);
+  if (value.length > maxBytes) throw invalidArgument("result", `must be at most ${maxBytes} bytes of JSON, got ${value.length}`);
+  return await acknowledge(queue, run, { outcome: "complete", value });
 }
 
 /** Ends a run, or returns the outcome of the same report again. Rejects with REJECTED if something else has ended the claim. */

@@ -7,7 +7,6 @@ import {
   JOB_PAYLOAD_BYTES_MAX,
   JOB_PRIORITY_MAX,
   JOB_PROGRESS_BYTES_MAX,
-  JOB_RESULT_BYTES_MAX,
   QUEUE_WAIT_MS,
   WORKER_OWNER_LENGTH_MAX,
 } from "../limits.ts";
@@ -31,8 +30,8 @@ const TIME: Schema = { type: "string", format: "date-time" };
 const DELAY = integer(0, JOB_DELAY_MS_MAX);
 const DURATION = integer(1, JOB_DELAY_MS_MAX);
 const data = json(JOB_PAYLOAD_BYTES_MAX);
+const result = json(JOB_PAYLOAD_BYTES_MAX);
 const progress = json(JOB_PROGRESS_BYTES_MAX);
-const result: Schema = { description: `Any JSON value. It is not stored if it exceeds ${JOB_RESULT_BYTES_MAX} bytes.` };
 const priority = described(integer(-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX), "Lower numbers run first.");
 const HEARTBEAT = object({ isCanceling: described(FLAG, "If true, stop working, and complete or fail the job.") });
 const ACK = object(
@@ -143,7 +142,7 @@ export const QUEUE_OPERATIONS: OperationTable<QueueOperationName> = {
   ),
   Heartbeat: onClaim("Confirm a claim, and restart its TTL.", "heartbeat", object({}), HEARTBEAT),
   SetProgress: onClaim("Store a job's progress. This counts as a heartbeat.", "progress", object({ progress }), HEARTBEAT),
-  Complete: onClaim("Complete a job.", "complete", object({}, { result }), ACK, {}),
+  Complete: onClaim("Complete a job.", "complete", object({}, { result }), ACK),
   Fail: onClaim(
     "Fail an attempt. The job is retried after its backoff if it has attempts left.",
     "fail",

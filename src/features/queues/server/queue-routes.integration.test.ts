@@ -262,7 +262,7 @@ void test("a report ends its attempt, whatever its message or the size of its re
     [{ message: null, name: null, stack: null }, /no reason/],
     [{ message: { status: 402 }, stack: ["a"] }, /^\{"status":402\}$/],
     [{ message: "\uD800\0" }, /^.{2}$/],
-    [{ message: large, stack: large }, /^x{500}$/],
+    [{ message: large, stack: large }, /^x{485}\.\.\. \[truncated\]$/],
     [{ message: huge }, /too large/],
   ] as const) {
     const { id, claim } = await start();
@@ -280,20 +280,22 @@ void test("a report ends its attempt, whatever its message or the size of its re
   assert.equal((await queue.get(latin1.id))!.errors[0]?.message, "\uFFFD");
   const session = connectHttp2(`http://${address}`);
   context.after(() => session.destroy());
-  const senders: readonly ((claim: string) => Promise<any>)[] = [
-    (claim) => post(`claims/${claim}/complete`, { result: large }),
-    (claim) => post(`claims/${claim}/complete`, { result: huge }),
-    (claim) => client.call("d_engine.queues.Queues", "Complete", { queue: "q", claim, result: `"${large}"` }),
-    async (claim) => {
+  const senders: readonly ((claim: string, result: string) => Promise<any>)[] = [
+    (claim, result) => post(`claims/${claim}/complete`, { result }),
+    (claim, result) =>
+      client
+        .call("d_engine.queues.Queues", "Complete", { queue: "q", claim, result: JSON.stringify(result) })
+        .catch((error: Error) => ({ error: error.message })),
+    async (claim, result) => {
       const stream = session.request({ ":method": "POST", ":path": `/v1/queues/q/claims/${claim}/complete` });
-      return JSON.parse(await readAll(stream.end(JSON.stringify({ result: huge }))));
+      return JSON.parse(await readAll(stream.end(JSON.stringify({ result }))));
     },
   ];
   for (const send of senders) {
     const { id, claim } = await start();
-    const { outcome, warning } = await send(claim);
-    assert.deepEqual([outcome, await queue.waitForResult(id)], ["completed", undefined]);
-    assert.match(warning, /send only|return only/);
+    assert.match((await send(claim, huge)).error, /exceeds|larger|at most/);
+    assert.equal((await send(claim, large)).outcome, "completed");
+    assert.equal(await queue.waitForResult(id), large);
   }
 });
 

@@ -228,7 +228,8 @@ test("any string is an ID, and errors reach the callback or the log", async (con
   const invalid = { code: "INVALID_ARGUMENT" };
   const large = session({ padding: "x".repeat(WEB_SESSION_BYTES_MAX) });
   await assert.rejects(store.set("a", large), invalid);
-  await assert.rejects(store.set("a", session({ count: 1n })), TypeError);
+  for (const count of [1n, new Set([1]), Number.NaN])
+    await assert.rejects(store.set("a", session({ count })), { code: "INVALID_ARGUMENT" });
   for (const options of [{ name: "" }, { defaultTtlMs: 0 }, { ttl: 1 }])
     assert.throws(() => createExpressSessionStore(engine, options), invalid);
   const careless = createExpressSessionStore(engine);

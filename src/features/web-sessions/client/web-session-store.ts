@@ -1,7 +1,8 @@
 /** What the session stores of all frameworks, and the CLI, share. */
+import { stringifyLossless } from "../../../client/lossless-json.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
-import { invalidArgument, overLimitError, EngineError } from "../../../errors.ts";
+import { blameArgument, invalidArgument, overLimitError, EngineError } from "../../../errors.ts";
 import { decodeJson, decodeText, encodeText } from "../../../host/text.ts";
 import type { Lister, ListRequest } from "../../../client/listings/lister.ts";
 import { encodeKey, toRecordName, toRecordPrefix, shortened } from "../../../client/scope/record-names.ts";
@@ -127,7 +128,9 @@ export class WebSessionStore {
   encode(session: WebSession): EncodedWebSession {
     const { cookie, ...data } = session;
     const { serializer } = this.#settings;
-    const encoded = encodePart(serializer === undefined ? JSON.stringify(data) : serializer.stringify(session));
+    const encoded = encodePart(
+      serializer === undefined ? blameArgument("session", () => stringifyLossless(data)!) : serializer.stringify(session),
+    );
     const { contents, user } = this.#labelOf(session);
     return { cookie: encodeCookie(cookie), data: encoded, contents, user };
   }

@@ -1,5 +1,5 @@
 /** Converts what was read from Redis to the commands that store it. Each function throws INVALID_ARGUMENT. */
-import { encodeValue, NO_BYTES } from "../../../queues/client/job-codec.ts";
+import { NO_BYTES } from "../../../queues/client/job-codec.ts";
 import {
   IMPORTED_LOG_ROWS_MAX,
   type ImportCommand,
@@ -66,7 +66,7 @@ export function toJobCommands(target: ImportTarget, job: RedisJob, state: Import
     stalls: json.stalledCounter,
     // Its worker then fails it, if it has stalled too often.
     wasStalled: job.state !== "failed" && json.deferredFailure !== undefined && failedChild === undefined,
-    progress: toProgress(queue, json.progress),
+    progress: json.progress === 0 ? NO_BYTES : toText(JSON.stringify(json.progress), "progress", limits.JOB_PROGRESS_BYTES_MAX),
     error,
     stack,
     parent: original.parent?.reference ?? NO_BYTES,
@@ -94,13 +94,6 @@ function remainingWindowMs({ json, deduplicationTtlMs }: RedisJob, { keyWindowMs
   if (keyWindowMs === 0 || json.opts.deduplication?.keepLastIfActive) return 0;
   const sinceAddMs = Math.min(keyWindowMs, Math.ceil(json.timestamp + keyWindowMs - processClock.wallNow()));
   return Math.max(1, deduplicationTtlMs ?? sinceAddMs);
-}
-
-function toProgress(queue: QueueClient, progress: unknown): Uint8Array {
-  const bytes = progress === 0 ? NO_BYTES : encodeValue(progress);
-  if (bytes.length <= limits.JOB_PROGRESS_BYTES_MAX) return bytes;
-  queue.warn(`imports a job without its progress, which is larger than ${limits.JOB_PROGRESS_BYTES_MAX} bytes`);
-  return NO_BYTES;
 }
 
 function toRows(queue: QueueClient, log: readonly string[]): { readonly row: Uint8Array }[] {

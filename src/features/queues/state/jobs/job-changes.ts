@@ -14,7 +14,7 @@ import {
 } from "../../commands/job-commands.ts";
 import { QUEUE_MAINTENANCE_STEP_JOBS } from "../../limits.ts";
 import type { JobTransitions } from "./job-transitions.ts";
-import { admitsGrowth } from "../policies/queue-budget.ts";
+import { admitsOutput } from "../policies/queue-budget.ts";
 import type { JobRecord } from "../records/queue-records.ts";
 import type { QueueStore, StoredQueue } from "../records/queue-store.ts";
 
@@ -164,11 +164,10 @@ export class JobChanges {
     if (isCharged) shares.charge(queue, id, job);
   }
 
-  /** Progress that does not fit is only reported, because a full queue must not fail the jobs that drain it. */
   #setProgress(queue: StoredQueue, ref: RecordRef, job: JobRecord, value: Uint8Array): JobStatus {
     const store = this.#store;
+    if (!admitsOutput(store, queue, { keys: 0, bytes: value.length - job.progress.length })) return "noSpace";
     store.emit(queue, "progress", ref, { value });
-    if (!admitsGrowth(store, queue, { keys: 0, bytes: value.length - job.progress.length })) return "noSpace";
     store.saveProgress(queue, ref, job, value);
     return "done";
   }

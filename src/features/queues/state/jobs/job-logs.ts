@@ -11,7 +11,7 @@ import { HEADER_BYTES, recordBytes, recordKey } from "../../../../core/kv/unvers
 import type { LogChange, LogResult } from "../../commands/job-commands.ts";
 import { JOB_LOG_BYTES_MAX } from "../../limits.ts";
 import { type JobFamilies, rankOfChildren } from "./job-families.ts";
-import { admitsGrowth } from "../policies/queue-budget.ts";
+import { admitsOutput } from "../policies/queue-budget.ts";
 import type { QueueStore, StoredQueue } from "../records/queue-store.ts";
 
 const rowName = new ByteWriter(8);
@@ -33,7 +33,7 @@ export class JobLogs {
     this.#families = families;
   }
 
-  /** A row that does not fit is dropped instead of rejected, because a retry could overtake later rows. */
+  /** A row that does not fit gets a status instead of a rejection, which clients would retry behind later rows. */
   apply(queue: StoredQueue, { id, row, maxRows }: LogChange): LogResult {
     const store = this.#store;
     const ref = store.findJob(queue.prefix, id);
@@ -43,8 +43,10 @@ export class JobLogs {
     const { isEntryFull } = store.context;
     if (isFirst && row === undefined) return { status: "done", rows: 0, isTruncated: false };
     const bytes = row === undefined ? 0 : recordBytes(queue.prefix.length + 2 + 8, HEADER_BYTES + row.length);
-    if (!admitsGrowth(store, queue, { keys: 1, bytes }))
-      return { status: "noSpace", rows: countRows(store, queue, job.log), isTruncated: false };
+    const keepsAll = maxRows === Number.POSITIVE_INFINITY && store.context.featureLevel >= 2;
+    const isFull = keepsAll && !isFirst && this.#families.sizeOf(queue, job.log) + bytes > JOB_LOG_BYTES_MAX;
+    if (isFull || !admitsOutput(store, queue, { keys: 1, bytes }))
+      return { status: "noSpace", rows: countRows(store, queue, job.log), isTruncated: isFull };
     if (isFirst) job.log = this.#families.create(queue);
     if (row !== undefined) this.#append(queue, job.log, row);
     const count = countRows(store, queue, job.log);

@@ -85,10 +85,16 @@ export function isWithinUsageLimits({ data, context }: QueueStore, { prefix }: S
   return data.checkUsageGrowth(recordKey(prefix, records.TAG_QUEUE), growth, context.user) === undefined;
 }
 
-/** Returns whether the quota and the limits of users and prefixes allow a write that is dropped otherwise. */
-export function admitsGrowth(store: QueueStore, queue: StoredQueue, growth: StorageUsage): boolean {
+/** Returns whether the quota and the limits of users and prefixes allow this growth. */
+export function admitsGrowth(store: QueueStore, queue: StoredQueue, growth: StorageUsage, reserveFactor = 1): boolean {
   if (growth.bytes <= 0) return true;
-  return !checkQueueSpace(store.data.budget, store.usedBytes(queue), growth.bytes) && isWithinUsageLimits(store, queue, growth);
+  const usedBytes = store.usedBytes(queue) / reserveFactor;
+  return !checkQueueSpace(store.data.budget, usedBytes, growth.bytes) && isWithinUsageLimits(store, queue, growth);
+}
+
+/** Like admitsGrowth(), for progress and log rows. A job fails if they are rejected, so a full queue still has space for them. */
+export function admitsOutput(store: QueueStore, queue: StoredQueue, growth: StorageUsage): boolean {
+  return admitsGrowth(store, queue, growth, store.context.featureLevel >= 2 ? RESERVE_FACTOR : 1);
 }
 
 export interface QueueSpace {
