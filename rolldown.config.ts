@@ -34,8 +34,9 @@ export const ENTRY_POINTS = {
   cli: { "cli/main": "src/cli/main.ts" },
   /** Threads that need most of the library, and therefore share its chunks. A bundled application runs without them. */
   threads: { "server-thread": "src/server/threads/server-thread.ts", "takeover-thread": "src/sharing/takeover-thread.ts" },
-  /** CommonJS modules that load a dependency lazily. */
+  /** CommonJS modules that load a dependency lazily, or the library itself. */
   loaders: {
+    "commonjs-loader": "src/commonjs-loader.cts",
     "load-aws-credentials": "src/backup/buckets/load-aws-credentials.cts",
     "load-croner": "src/host/time/load-croner.cts",
     "load-opentelemetry": "src/host/telemetry/load-opentelemetry.cts",
@@ -59,7 +60,7 @@ export const ENTRY_POINTS = {
 export const BUNDLED_PACKAGES: readonly string[] = ["cross-spawn", "yaml"];
 
 /**
- * The only user of the ASN.1 packages. It is bundled with them into one file for both module formats. As a chunk, it would also
+ * The only user of the ASN.1 packages. It is bundled with them into one file. As a chunk, it would
  * move the bundler's helpers into a file of their own, which every start would load.
  */
 const X509_MODULE = "src/host/tls/node-x509.ts";
@@ -216,20 +217,6 @@ export function importsOf(sources: readonly string[]): ReadonlySet<string> {
   return new Set([...modules].filter((file) => !entries.includes(file) && !/[\\/]adapters[\\/]/.test(path.relative(root, file))));
 }
 
-/**
- * In CommonJS, each name that one chunk takes from another costs a getter, and only test runners load that format. So it
- * has just two large chunks: what the adapters need, and the rest.
- */
-function commonJsGroups() {
-  const sources = Object.values(ENTRY_POINTS.library);
-  const base = importsOf(sources.filter((source) => source.includes("/adapters/")));
-  const library = importsOf(sources);
-  return [
-    { name: "base", test: (id: string) => base.has(id), priority: 1 },
-    { name: "library", test: (id: string) => library.has(id) },
-  ];
-}
-
 const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
 const external = (id: string): boolean => packages.some((name) => id === name || id.startsWith(`${name}/`));
 
@@ -251,23 +238,6 @@ export default (): BuildOptions[] => [
     makeAbsoluteExternalsRelative: false,
     plugins: [keepCommonJs, useX509Bundle],
     output: { ...shared, format: "esm", codeSplitting },
-  },
-  // For programs that implement their own require(), such as Jest. Node's require() loads the ES modules.
-  {
-    ...INPUT_OPTIONS,
-    input: inputOf(ENTRY_POINTS.library),
-    external,
-    makeAbsoluteExternalsRelative: false,
-    plugins: [keepCommonJs, useX509Bundle],
-    checks: { ineffectiveDynamicImport: false },
-    output: {
-      ...shared,
-      format: "cjs",
-      codeSplitting: { groups: commonJsGroups() },
-      strict: true,
-      entryFileNames: "[name].cjs",
-      chunkFileNames: "[name]-[hash].cjs",
-    },
   },
   // Each worker is self-contained, because an application's bundler copies it as a single file.
   ...Object.entries(ENTRY_POINTS.workers).map(([name, source]): BuildOptions => ({

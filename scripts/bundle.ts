@@ -5,6 +5,7 @@ import path from "node:path";
 import { gzipSync } from "node:zlib";
 import { build, type Plugin } from "rolldown";
 import createConfigs, { DASHBOARD_BUNDLE, ENTRY_POINTS, sourcePath } from "../rolldown.config.ts";
+import { findEdits } from "./commonjs.ts";
 import { readInstrumented } from "./coverage-files.ts";
 import { reachDeclarations, withoutUnused } from "./declarations.ts";
 import { root } from "./prepare.ts";
@@ -32,6 +33,18 @@ function writeTypes(): void {
     write(path.join(directory, path.relative(root, file).replace(/ts$/, "d.ts")), withoutUnused(module));
 }
 
+/** Writes the entry points for programs that implement their own require(), such as Jest. */
+function writeCommonJs(): void {
+  const names = Object.keys(ENTRY_POINTS.library);
+  for (const name of names)
+    write(path.join(dist, `${name}.cjs`), `module.exports = require("./commonjs-loader.cjs")("./${name}.js");\n`);
+  const edits = findEdits(
+    names.map((name) => `./${name}.js`),
+    (id) => readFileSync(path.join(dist, id), "utf8"),
+  );
+  write(path.join(dist, "commonjs-edits.json"), JSON.stringify(edits));
+}
+
 /** Writes the dashboard's static files as a module, in dist/ and for the sources. */
 async function buildDashboard(): Promise<void> {
   const read = (file: string) => readFileSync(path.join(root, file), "utf8");
@@ -56,5 +69,6 @@ await Promise.all([
   buildDashboard(),
 ]);
 for (const name of Object.keys(ENTRY_POINTS.cli)) chmodSync(path.join(dist, `${name}.js`), 0o755);
+writeCommonJs();
 writeTypes();
 for (const name of Object.keys(ENTRY_POINTS.workers)) write(path.join(dist, `types/${name}.d.mts`), "export {};\n");

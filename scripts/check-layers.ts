@@ -11,6 +11,7 @@ import { filesUnder, root } from "./prepare.ts";
 const LAYERS: Readonly<Record<string, string>> = {
   "errors.ts": "",
   "version.ts": "",
+  "commonjs-loader.cts": "",
   "thread-files.ts": "errors.ts version.ts",
   "core/raft": "core",
   "core/kv": "core features/commands.ts features/state.ts",

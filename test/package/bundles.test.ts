@@ -25,18 +25,16 @@ test("only the CLI enables the compile cache", () => {
   assert.deepEqual(filesMatching(/enableCompileCache/), [repoPath("dist/cli/main.js")]);
 });
 
-test("the entry points of each module format share their code", () => {
-  for (const extension of [".js", ".cjs"]) {
-    // A bundled package is a file of its own, with its own copy of the bundler's helpers.
-    const modules = files
-      .filter((file) => file.endsWith(extension))
-      .flatMap((file) => bundledModules(file).slice(/[\\/](?:cross-spawn|x509|yaml)\.cjs$/.test(file) ? 1 : 0));
-    assert.ok(modules.length > 100);
-    assert.deepEqual(
-      modules.filter((name, at) => modules.indexOf(name) !== at),
-      [],
-    );
-  }
+test("the entry points share their code", () => {
+  // A bundled package is a file of its own, with its own copy of the bundler's helpers.
+  const modules = files
+    .filter((file) => !file.endsWith("worker.mjs"))
+    .flatMap((file) => bundledModules(file).slice(/[\\/](?:cross-spawn|x509|yaml)\.cjs$/.test(file) ? 1 : 0));
+  assert.ok(modules.length > 100);
+  assert.deepEqual(
+    modules.filter((name, at) => modules.indexOf(name) !== at),
+    [],
+  );
 });
 
 test("each worker imports only Node's built-in modules", () => {
@@ -73,8 +71,8 @@ test("an adapter is only in its own entry point, and loads no engine", () => {
   const adapters = readdirSync(repoPath("src"), { recursive: true, encoding: "utf8" }).flatMap(
     (name) => /adapters[\\/]([\w-]+)\.ts$/.exec(name)?.[1] ?? [],
   );
-  const entryPoints = files.filter((file) => adapters.some((name) => new RegExp(`[\\\\/]${name}\\.c?js$`).test(file)));
-  assert.equal(entryPoints.length, 20);
+  const entryPoints = files.filter((file) => adapters.some((name) => new RegExp(`[\\\\/]${name}\\.js$`).test(file)));
+  assert.equal(entryPoints.length, 10);
   const loadedBy = (file: string): ReadonlySet<string> => {
     const loaded = new Set([file]);
     for (const each of loaded)
@@ -90,7 +88,7 @@ test("an adapter is only in its own entry point, and loads no engine", () => {
       file,
     );
   }
-  for (const name of ["index", "client", "server", "testing"].flatMap((entry) => [`${entry}.js`, `${entry}.cjs`])) {
+  for (const name of ["index", "client", "server", "testing"].map((entry) => `${entry}.js`)) {
     const modules = [...loadedBy(repoPath(`dist/${name}`))].flatMap(bundledModules);
     assert.ok(modules.length > 50, name);
     assert.deepEqual(

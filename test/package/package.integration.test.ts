@@ -71,6 +71,7 @@ interface Tarball {
   readonly name: string;
   readonly version: string;
   readonly filename: string;
+  readonly unpackedSize: number;
 }
 
 /**
@@ -91,10 +92,13 @@ const { packages: locked } = JSON.parse(readText("package-lock.json")) as {
 };
 const runtime = Object.keys(locked).filter((packagePath) => packagePath !== "" && locked[packagePath]?.dev !== true);
 
+let unpackedBytes: number;
+
 before(() => {
   directory = mkdtempSync(path.join(tmpdir(), "d-engine-package-"));
   const [self, ...others] = [...pack(["."]), ...pack(runtime.map((packagePath) => `./${packagePath}`))];
   assert.ok(self !== undefined && others.length === runtime.length);
+  unpackedBytes = self.unpackedSize;
   const manifest = {
     name: "application",
     version: "1.0.0",
@@ -176,6 +180,10 @@ test("the published package contains the library, types and documentation, but n
 });
 
 /** @guarantee host-isolation */
+test("the package unpacks to at most 10 MB", () => {
+  assert.ok(unpackedBytes <= 10_000_000, `${unpackedBytes} bytes`);
+});
+
 test("the engine loads no dependencies", () => {
   const loadLog = path.join(directory, "seen.txt");
   const hooks =
