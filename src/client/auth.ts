@@ -42,7 +42,13 @@ export interface AuthStatus {
  */
 export type LimitTarget = { readonly user: string } | { readonly prefix: Key };
 
-/** The limits of a user or a prefix. All are integers. An omitted limit has its default, or else is unlimited. */
+/**
+ * The limits of a user or a prefix. All are integers. An omitted limit has its default, or else is unlimited.
+ *
+ * A transaction counts by its net effect. Each key of `getMany` is an operation, a scan is one, and a watch is none. A
+ * prefix with limits has at most 256 bytes. Deleting a user deletes its limits. OpenID Connect callers with a roles
+ * claim have only the limits of prefixes and the defaults.
+ */
 export interface UsageLimits {
   /**
    * Maximum total size of live keys and values. For a prefix this counts the keys under it; for a
@@ -105,6 +111,10 @@ export interface LimitStatus {
  * Every change is replicated through the log and applies to all subsequent writes. All calls reject
  * with NOT_FOUND for a missing user, role or permission, with ALREADY_EXISTS for a name that is
  * taken, and with PERMISSION_DENIED unless the caller is the application or has the "root" role.
+ *
+ * A name has at most 256 characters. There can be 65,536 users with 256 roles each, and 65,536 roles with 4,096
+ * permissions each, within 16 MiB in total. Adjacent ranges of permissions merge. While auth is enabled, `root` cannot
+ * be deleted or lose its role.
  */
 export interface Auth {
   /**

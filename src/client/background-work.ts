@@ -47,7 +47,12 @@ export interface BackgroundOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** This replica's handle on work that continues, through errors and outages, until it is closed. */
+/**
+ * This replica's handle on work that continues, through errors and outages, until it is closed.
+ *
+ * Declaring work again replaces the earlier declaration of the same client, or of another engine of this thread on the
+ * same directory. With NODE_ENV=development, so it does among `connect()` clients with the same endpoints.
+ */
 export interface BackgroundWork extends AsyncDisposable {
   /** The name of the task, distribution or queue, or the presence key. */
   readonly name: string;

@@ -28,7 +28,12 @@ export type KeyRange = { readonly prefix: Key } | { readonly start: Key; readonl
 export type Target = Key | KeyRange;
 
 export interface ReadOptions extends CallOptions {
-  /** Defaults to the engine's `consistency` ("linearizable"). */
+  /**
+   * Defaults to the engine's `consistency` ("linearizable").
+   *
+   * When writes come within 20 ms of each other, the leader combines its commit notifications, which delays a follower's
+   * eventual reads and watches by up to 10 ms.
+   */
   readonly consistency?: Consistency | undefined;
   /**
    * Reads the data as of this past revision. Rejects with COMPACTED or FUTURE_REVISION if it is

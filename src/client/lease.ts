@@ -26,6 +26,9 @@ export interface LeaseOptions extends CallOptions {
   /**
    * The TTL, from 1 to 9,000,000,000,000 ms. With `keepAlive`, it must be at least three times
    * `heartbeatMs`.
+   *
+   * The holder's safety margin is a tenth of the TTL, but at least 50 ms and at most nine tenths. After a restart, the
+   * time since the last write counts as an outage, so a lease in an idle cluster can regain nine tenths of its TTL.
    */
   readonly ttlMs: number;
   /**

@@ -101,6 +101,8 @@ export interface Primitives extends AsyncDisposable {
    * offset), or text such as "10 minutes ago". Rejects with COMPACTED if history starts later, and with
    * UNSUPPORTED against etcd.
    *
+   * It also accepts "now". A relative time, such as "1h30m ago", goes by the caller's clock. The call is linearizable.
+   *
    * @example
    * const before = await client.get("config/port", { revision: await client.getRevisionAt("1 hour ago") });
    */
@@ -108,6 +110,11 @@ export interface Primitives extends AsyncDisposable {
   /**
    * Returns when a revision was written. Timestamps are the same on all members and never go backwards.
    * Resolves with undefined if the revision is compacted, does not exist yet, or was written by etcd.
+   *
+   * A timestamp is within about 50 ms of the leader's clock. A leader whose clock is more than five seconds from the
+   * other voters' uses their time, and warns. At least the last 1,000,000 revisions of the history keep their
+   * timestamps. Those from a clock that was more than a day ahead are dropped once the history is compacted up to the
+   * last jump.
    */
   getRevisionTime(revision: Revision, options?: CallOptions): Promise<Date | undefined>;
   /**

@@ -7,6 +7,10 @@
  *     field can be a start with a step, such as `5/15`. If both the day of the month and the weekday are given, either
  *     may match, unless the weekday starts with `+`. An expression that other libraries read differently causes a warning.
  *   - `{ everyMs }`: at every multiple of this interval since the Unix epoch. At least 10.
+ *
+ * Two expressions that cause the warning are `0 9 1-7 * 1`, of whose days node-cron requires both, and `1/2` as a
+ * weekday, in which BullMQ includes Sunday. `@weekdays`, `@minutely`, `22-2`, `monday`, `L-2` and a step beyond a
+ * field's range are rejected. A task that runs at least hourly keeps its interval across a change of DST.
  */
 export type Recurrence = string | { readonly everyMs: number };
 

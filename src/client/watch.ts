@@ -49,6 +49,8 @@ export type WatchEvent =
 /**
  * All events of a revision arrive in one batch, in operation order, up to 8,192 events and 2 MiB. A
  * larger revision is split into consecutive batches.
+ *
+ * If the consumer stalls for 30 seconds between such batches, the rest of the revision may be compacted.
  */
 export type WatchBatch =
   | {

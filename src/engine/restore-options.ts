@@ -27,6 +27,8 @@ export interface RestoreOptions {
    *
    * By default, the revision advances to the current time in microseconds, which is above those of all
    * earlier clusters if the clocks are right. For a snapshot that etcd wrote, the default is 0, as in etcdutl.
+   *
+   * Even with 0, the fencing tokens of jobs advance.
    */
   readonly bumpRevision?: number | undefined;
   /** Accepts a snapshot whose trailing SHA-256 is missing or wrong, such as a copy of etcd's `member/snap/db`. */

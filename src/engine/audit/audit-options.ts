@@ -34,7 +34,12 @@ export interface AuditRule {
   readonly outcomes?: readonly AuditOutcome[] | undefined;
 }
 
-/** The `audit` option. See docs/security.md for the line format. */
+/**
+ * The `audit` option. See docs/security.md for the line format.
+ *
+ * Lines are not synced to disk, and a write that was retried can appear twice. Denied calls may use half of the
+ * buffer. The `keys` of a transaction are those of the branch that ran.
+ */
 export interface AuditOptions {
   /** Path of the file to append to, or "stdout". */
   readonly to: string;

@@ -141,6 +141,8 @@ export interface EngineOptions {
    * The initial members of a new cluster and their addresses: { n1: "10.0.0.1:2380", ... }. Pass
    * the same list to each. All of them must be up for the initial bootstrap; afterward the option
    * may be kept or omitted. Without it, a new data directory starts a single-member cluster.
+   *
+   * It lists 1 to 64 members, including this one.
    */
   readonly bootstrap?: Readonly<Record<string, string>> | undefined;
   /**
@@ -204,7 +206,12 @@ export interface EngineOptions {
    * "inline" runs it on this thread, for tests and bundles. Every fsync then blocks the application.
    */
   readonly thread?: "worker" | "inline" | undefined;
-  /** Location of the package's worker.mjs, if it was moved. disk-worker.mjs must be in the same directory. */
+  /**
+   * Location of the package's worker.mjs, if it was moved. disk-worker.mjs must be in the same directory.
+   *
+   * So should lease-worker.mjs, which renews the leases of attached processes and of `connect()`, backup-worker.mjs,
+   * which uploads the backup, and password-worker.mjs, which hashes passwords.
+   */
   readonly workerUrl?: string | URL | undefined;
   /** Acknowledges writes without fsync, so a power failure loses acknowledged writes. For tests only. */
   readonly unsafeNoFsync?: boolean | undefined;
@@ -244,6 +251,9 @@ export interface EngineOptions {
   /**
    * Whether that work moves as soon as this process exits, even by an uncaught exception. Its signals abort first if the process
    * has child processes. Pass false if those or requests in flight need the TTL to end. Default: true.
+   *
+   * Nothing is released if another thread terminates the engine's thread, or after an uncaught exception on Deno. An
+   * `exit` listener that needs a lock to be still held must be added with `process.prependListener()`.
    */
   readonly releaseOnExit?: boolean | undefined;
   /**
@@ -299,6 +309,11 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
    * The data directory, created if missing: a path, a file: URL, or "memory:", which persists nothing. Defaults to
    * D_ENGINE_DATA_DIR, or else to ".d-engine-data" in the root of the project or its workspace. Do not store
    * other files in it.
+   *
+   * A process can have 16 engines on one directory, after which Engine.open returns one that has the same options. On a
+   * network file system, the check for a second host needs distinct host names. On Windows, a copy of a directory that
+   * is in use must skip the files named `lock`. If the path is too long for a socket and the system has no /proc, a
+   * symbolic link to it exists for a moment in the temporary directory.
    */
   readonly dataDir?: string | URL | undefined;
   /** If neither this nor a variable sets a peer option, the node forms a single-member cluster. */
@@ -314,6 +329,9 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
    * If the application does listen, it decides when the process ends. The engine moves leadership away, reports that it is not
    * ready, and keeps serving until the exit or close(). Set it for every data directory and client of the process. Defaults to
    * false. See docs/lifecycle.md.
+   *
+   * The deadline starts when Node.js delivers the signal, so a blocked event loop delays it. After a handler of
+   * `process.once()`, a second signal starts d-engine's own stop.
    */
   readonly handleSignals?: boolean | undefined;
   /**

@@ -49,6 +49,12 @@ export interface CachePage<T = unknown> extends Page {
  * NO_SPACE, and evicts the older value, if the new one does not fit. Without a quorum, calls reject with TIMEOUT or UNAVAILABLE.
  * Writes require permission to read and write the cache's prefix.
  *
+ * An attached process or a `connect()` client reads from copies, which it holds under a lease. It keeps up to 8 MiB of
+ * them, of values below 1 MiB, from up to 64 caches and session stores, and frees them after about a minute without
+ * reads. A member keeps track of about 100,000 copies. Beyond these limits, a read takes a round trip. Reads of copies
+ * count toward the hit rate and the order of eviction, but not toward a user's rate limit or the audit log. Any change
+ * to users or roles drops the copies of all `connect()` clients.
+ *
  * @example
  * const prices = client.cache<number>("prices", { ttlMs: 60_000 });
  * console.log(await prices.getOrLoad("tea", () => 3));
@@ -66,6 +72,8 @@ export interface Cache<T = unknown> {
    * deleted since the load began. Every caller gets it as stored, so a Date becomes a string. Rejects with what `load` throws,
    * and like set(): a result that JSON cannot encode is an INVALID_ARGUMENT for all callers that share it. A result that is too
    * large to cache is still returned, with a warning.
+   *
+   * A second loader can also start after the key was deleted or evicted. Only one result is stored.
    */
   getOrLoad<Loaded extends T | undefined>(key: string, load: CacheLoader<Loaded>): Promise<T | Loaded>;
   getOrLoad<Loaded extends T | undefined>(key: string, options: CacheLoadOptions, load: CacheLoader<Loaded>): Promise<T | Loaded>;

@@ -3,7 +3,12 @@ import type { BackgroundOptions, BackgroundWork } from "../../client/background-
 import type { CallOptions } from "../../client/kv.ts";
 import type { HoldOptions, LockContext } from "../locks/api.ts";
 
-/** `leaseTtlMs` and `maxAppLagMs` apply to one lease, under which this replica owns all of its items. */
+/**
+ * `leaseTtlMs` and `maxAppLagMs` apply to one lease, under which this replica owns all of its items.
+ *
+ * Two replicas that restart together may swap items. A function that ignores its signal keeps its item, unless its
+ * replica is cut off. It then has a tenth of `leaseTtlMs` to stop.
+ */
 export interface DistributeOptions extends Omit<HoldOptions, "maxHoldMs">, BackgroundOptions {
   /**
    * How long the number of replicas must stay changed before items are rebalanced. Until then, the

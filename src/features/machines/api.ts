@@ -56,6 +56,9 @@ export interface MachineDefinition<State extends object = object, Commands = obj
   /**
    * Commands see the state through proxies, which record their changes. With false they get the state itself, as classes
    * with private fields require, and a command that throws keeps the changes that it has made. Defaults to true.
+   *
+   * `isDeepStrictEqual()` cannot compare proxied maps and sets. A loop over a large collection is several times slower
+   * through the proxies.
    */
   readonly rollback?: boolean | undefined;
 }
@@ -137,6 +140,8 @@ export interface ExecuteOptions extends CallOptions {
    * Makes the call safe to repeat, from any process. A repetition gets the first result or error, and is rejected with
    * INVALID_ARGUMENT if its command or input differs. Up to 256 characters. A machine remembers a key for 24 hours, but at
    * most the last 100,000 keys and 16 MiB of results.
+   *
+   * A repeated error is a plain `Error` with the same `name`, `message` and `code`.
    */
   readonly idempotencyKey?: string | undefined;
 }

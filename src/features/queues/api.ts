@@ -484,6 +484,8 @@ export interface Queue<In = unknown, Result = unknown, Out = In> {
   /**
    * Cancels an unfinished job, or resolves with false. If it is active, its handler's signal aborts, and it is canceled once
    * the handler ends, whatever that returns. Its staged writes are discarded.
+   *
+   * A new job can use its ID or key at once and, unless it is debounced, may run beside the canceled handler.
    */
   cancel(id: string, options?: CallOptions): Promise<boolean>;
   /** Makes a delayed job due now, or resolves with false. A debounced job still waits for its predecessor. */
@@ -546,6 +548,8 @@ export interface Queue<In = unknown, Result = unknown, Out = In> {
    * declares any more. Call it once per queue at startup. The declaration lasts until it or its client closes, and the schedules
    * outlast it. Where replicas disagree about one, the newest wins. Other schedules, from upsertSchedule(), are left alone.
    * It requires read and write permission. Errors after it has resolved go to `onError`.
+   *
+   * It removes no paused schedule, and none at all while no replica is running.
    *
    * @experimental
    * @example

@@ -66,6 +66,8 @@ export interface RateLimitResult extends RateLimitWindow {
  * A fixed-window rate limiter that all replicas share. A key is any string. A key longer than 128 bytes is
  * stored as its SHA-256 hash.
  *
+ * With auth, all limiters of one user together get three quarters of the limiters' space.
+ *
  * @example
  * const logins = client.rateLimiter("logins", { max: 5, windowMs: 60_000 });
  * const { allowed, retryAfterMs } = await logins.consume(user);

@@ -16,6 +16,9 @@ export interface TaskOptions extends HoldOptions, BackgroundOptions {
    * Whether the task may move to another replica to even out the load. Moving a singleton restarts it, and
    * happens only on a replica that runs more than its share of singletons. A schedule moves between runs.
    * Defaults to true, or to false with `ifReturned: "stop"`.
+   *
+   * Each replica runs at most its share, rounded up, so four tasks on three replicas can end as two, two and none. A
+   * lone singleton never moves, and the runs of one schedule do not take turns.
    */
   readonly rebalance?: boolean | undefined;
 }

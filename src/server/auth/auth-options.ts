@@ -10,7 +10,14 @@ import { isLoopback } from "../../host/network/address.ts";
 import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
 import { TOKEN_TTL_MS_RANGE, TOKEN_TTL_MS_DEFAULT } from "../limits.ts";
 
-/** An external OpenID Connect token issuer. */
+/**
+ * An external OpenID Connect token issuer.
+ *
+ * A token needs `exp` and `iat`, and is rejected if its `email` is unverified. One with an unknown key waits up to
+ * five seconds for the keys to be refreshed. While the issuer is unreachable, cached keys last for a day, after which
+ * calls fail with UNAVAILABLE. Requests to the issuer follow up to five redirects, and honor HTTPS_PROXY, HTTP_PROXY
+ * and NO_PROXY.
+ */
 export interface OidcOptions {
   /**
    * The issuer, exactly as it appears in the `iss` claim. Unless `jwksUrl` or `jwksFile` is set, it
@@ -37,6 +44,9 @@ export interface OidcOptions {
   /**
    * The claim that lists the roles. If set, callers need no local user and are named "oidc:NAME".
    * If omitted, the user claim names a local user, whose roles apply.
+   *
+   * The claim may be a string, a list, or an object whose values are `true` or objects. Of more than 256 roles, only
+   * those that exist count. Entra omits `groups` above 200 groups, and such a token is rejected.
    */
   readonly rolesClaim?: string | undefined;
   /** Honors the root role for this issuer's tokens. Default false. */
@@ -53,20 +63,32 @@ export interface AuthOptions {
   /**
    * Token TTL in milliseconds, from 1,000 to one year. Default 300,000. Measured from the last use
    * of a simple token, and from the issue time of a signed one.
+   *
+   * On other members, a simple token can expire a quarter of the TTL early. A member keeps the newest 100,000 simple
+   * tokens, and at most 10,000 per user.
    */
   readonly tokenTtlMs?: number | undefined;
   /** Issues signed tokens (JWT). Default: etcd's simple tokens. */
   readonly signedTokens?: SignedTokenOptions | undefined;
   /** Also accepts tokens from this issuer. */
   readonly oidc?: OidcOptions | undefined;
-  /** bcrypt cost for passwords that clients set, from 4 to 31. Default 10. */
+  /**
+   * bcrypt cost for passwords that clients set, from 4 to 31. Default 10.
+   *
+   * An attempt that would wait more than five seconds for its hash fails with `too many requests`. An unknown user takes
+   * as long as a wrong password only if the stored hashes have this cost.
+   */
   readonly bcryptCost?: number | undefined;
   /**
    * Source of the user name for a call with a verified certificate and no token: the common name,
    * the first subject alternative name of the given type, or none. Default "cn".
    */
   readonly certificateUser?: (typeof CERTIFICATE_USERS)[number] | undefined;
-  /** Terminates a stream with UNAVAILABLE when its token expires. Default false, as in etcd. */
+  /**
+   * Terminates a stream with UNAVAILABLE when its token expires. Default false, as in etcd.
+   *
+   * With it, a simple token expires one TTL after the stream opened.
+   */
   readonly endStreamsWithToken?: boolean | undefined;
 }
 

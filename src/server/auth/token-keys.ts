@@ -43,7 +43,12 @@ export type TokenAlgorithm = keyof typeof KEY_TYPES;
 /** Algorithm names, as spelled in tokens and in etcd's `sign-method`. */
 export const TOKEN_ALGORITHMS = Object.keys(KEY_TYPES) as readonly TokenAlgorithm[];
 
-/** Token signing settings. A key is a path, PEM text or bytes. Files are reloaded every 5 seconds. */
+/**
+ * Token signing settings. A key is a path, PEM text or bytes. Files are reloaded every 5 seconds.
+ *
+ * The algorithms are RS, PS, ES and HS with 256, 384 or 512 bits, and EdDSA. An RSA key needs 2,048 bits. For HMAC,
+ * the whole file is the secret, and members reject each other's tokens while it is being replaced.
+ */
 export interface SignedTokenOptions {
   /** Tokens with any other algorithm are rejected. */
   readonly algorithm: TokenAlgorithm;

@@ -11,6 +11,10 @@ export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 /**
  * Creates a store that all replicas share. Each middleware of express-rate-limit or express-slow-down needs its own.
  *
+ * If `limit` is a function, or with `delayAfter`, a limit above 1,000 can be exceeded by about 3% per replica. A
+ * denied request costs no write, unless `limit` is a function or `skipFailedRequests` or `skipSuccessfulRequests` is
+ * set. While the limiter is full, express-slow-down does not delay new clients.
+ *
  * @example
  * app.use(rateLimit({ limit: 100, windowMs: 60_000, store: createExpressRateLimitStore(engine, { name: "api" }) }));
  */

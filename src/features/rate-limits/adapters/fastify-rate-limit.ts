@@ -23,6 +23,9 @@ type Callback = Parameters<FastifyRateLimitStore["incr"]>[1];
 /**
  * Creates the class of a store that all replicas share.
  *
+ * Limits that are created after the first request share their counters if their `max` and `timeWindow` are equal. With
+ * `continueExceeding`, other replicas may admit a blocked client an eighth of the window early.
+ *
  * @example
  * await app.register(rateLimit, { max: 100, timeWindow: 60_000, store: createFastifyRateLimitStore(app.engine) });
  */

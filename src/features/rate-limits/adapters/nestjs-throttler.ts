@@ -9,6 +9,9 @@ export type { RateLimitStoreOptions } from "./rate-limit-store-options.ts";
 /**
  * Creates storage that all replicas share.
  *
+ * It counts in fixed windows of `ttl` milliseconds. The first request over the limit blocks its key for
+ * `blockDuration`, after which the count restarts.
+ *
  * @example
  * ThrottlerModule.forRootAsync({
  *   inject: [D_ENGINE],

@@ -19,6 +19,9 @@ const StoreBase: typeof RateLimiterStoreAbstract = untypedStoreBase as typeof Ra
 /**
  * A limiter that all replicas share. Limiters that are given the same `keyPrefix` share their counters.
  *
+ * It rounds fractional points up, and treats a `duration` of 0 as ten years. After `block(key, 0)` a key stays
+ * blocked, whereas in Redis its next request gives the block an expiry.
+ *
  * @example
  * const limiter = new RateLimiterDEngine({ storeClient: engine, keyPrefix: "logins", points: 5, duration: 60 });
  */

@@ -22,6 +22,9 @@ export type ExpressSessionStore = Store &
  * Creates a store that all replicas share. A logout takes effect on all of them at once, and a request that was in flight
  * cannot undo it. Throws INVALID_ARGUMENT.
  *
+ * While it holds a response back until the session is saved, it wraps that response's `write()` and `flushHeaders()`,
+ * and its socket's `uncork()`.
+ *
  * @example
  * app.use(session({ store: createExpressSessionStore(engine), secret, resave: false, saveUninitialized: false }));
  */

@@ -2,7 +2,11 @@
 import type { ConnectionOptions } from "bullmq";
 
 export interface RedisImportOptions {
-  /** The `connection` with which BullMQ has used Redis: its options, or a client, which stays open. */
+  /**
+   * The `connection` with which BullMQ has used Redis: its options, or a client, which stays open.
+   *
+   * The client may be that of a Redis Cluster. Jobs keep the number of their database.
+   */
   readonly connection: ConnectionOptions;
   /** BullMQ's `prefix`, or all of those that you use. Defaults to "bull". */
   readonly prefix?: string | readonly string[] | undefined;

@@ -35,6 +35,15 @@ const KNOWN: ReadonlySet<string> = new Set(["connection", "prefix", "queues", "d
  * UNAVAILABLE if Redis cannot be read. Once an earlier call has completed, it instead warns, imports what it can, and returns the
  * `problems`. Also rejects with INVALID_ARGUMENT or ABORTED.
  *
+ * A job that was active when its worker died waits again. Deduplication IDs keep their remaining TTL, except those of
+ * finished jobs. Schedulers keep their next run and their count. Only the first import copies a queue's pause and
+ * limits, and a change in Redis after a job's import has no effect. Of a long log, the newest 4,000 rows or 256 KiB
+ * arrive.
+ *
+ * If Redis denies `CLIENT LIST`, a worker counts as connected for one `stalledInterval`. The check for space knows
+ * only the quota, so `maxBacklog` or a user's limit can stop an import midway. The next call continues it. After a
+ * complete import, an unreachable Redis costs each start `timeoutMs` and a warning.
+ *
  * @experimental
  * @example
  * const { jobs } = await importFromRedis(engine, { connection: { url: process.env.REDIS_URL } });
