@@ -34,6 +34,7 @@ const SECTIONS = [
       "reference/client",
       ["reference/options", "Options"],
       "reference/errors",
+      "reference/messages",
       ["reference/cli", "CLI"],
       "reference/metrics",
       "reference/etcd-calls",

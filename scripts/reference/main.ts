@@ -7,6 +7,7 @@ import { renderCli } from "./cli.ts";
 import { renderErrors } from "./errors.ts";
 import { renderEtcdCalls } from "./etcd-calls.ts";
 import { renderGuaranteeTests } from "./guarantee-tests.ts";
+import { renderMessages } from "./messages.ts";
 import { renderMetrics } from "./metrics.ts";
 import { renderOptions } from "./options.ts";
 
@@ -15,6 +16,7 @@ const PAGES: Readonly<Record<string, () => string | Promise<string>>> = {
   "errors.md": renderErrors,
   "etcd-calls.md": renderEtcdCalls,
   "guarantee-tests.md": renderGuaranteeTests,
+  "messages.md": renderMessages,
   "metrics.md": renderMetrics,
   "options.md": renderOptions,
 };

@@ -18,6 +18,12 @@ export function whenOpen<T extends object>(client: Client | PromiseLike<Client>,
   const created = Promise.resolve(client as PromiseLike<Client>).then(accept);
   // The rejection now counts as handled, and some libraries take a failed call for a miss.
   created.catch((cause: unknown) => {
+    /**
+     * @message an adapter of d-engine could not be opened
+     * @message can never run a job, because d-engine failed to open
+     * `Engine.open` has rejected. The adapter's calls fail, and a BullMQ worker ends its process. Fix the error at the end
+     * of the message, and restart.
+     */
     const message = `an adapter of d-engine could not be opened, so all of its calls fail: ${messageOf(cause)}`;
     emitProcessWarning(new Error(message, { cause }));
   });

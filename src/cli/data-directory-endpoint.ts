@@ -22,6 +22,10 @@ export async function withDataDirectoryEndpoint<T>(
   if (line.has("endpoints")) throw usageError("--data-dir and --endpoints cannot be used together");
   if (dataDir === "") throw usageError("--data-dir must not be empty");
   const engine = await openGuestEngine(dataDir, parseTimeoutMs(line));
+  /**
+   * @message no application responds on
+   * No running process has opened that directory. Check the path, and run the CLI as the application's user.
+   */
   if (engine === undefined)
     throw new ExitError(
       EXIT.unavailable,

@@ -20,6 +20,10 @@ export function callLogger(log: LogOption | undefined, record: LogRecord): void 
   (async () => toLogFunction(log)(record))().catch(() => {
     if (hasLoggerFailed) return;
     hasLoggerFailed = true;
+    /**
+     * @message has thrown, so records are being lost
+     * Your `log` option threw, usually because a method lost its `this`. Pass `logger` instead of `logger.info`.
+     */
     emitProcessWarning(invalidArgument("log", "has thrown, so records are being lost; pass the logger, not one of its methods"));
   });
 }
@@ -29,6 +33,11 @@ export function warnIfTtlIsShort(leaseTtlMs: number, electionTimeoutMs: number, 
   const safeMs = SAFE_TTL_ELECTION_TIMEOUTS * electionTimeoutMs;
   if (leaseTtlMs >= safeMs) return;
   const risk = "healthy holders would lose their locks and jobs";
+  /**
+   * @message may not outlast a failover
+   * `leaseTtlMs` is so short that healthy processes can lose their locks and jobs during an election. Use at least the value
+   * in the message.
+   */
   const reason = `${leaseTtlMs} may not outlast a failover, in which ${risk}; use at least ${safeMs}`;
   const warning = invalidArgument("leaseTtlMs", reason);
   if (log === undefined) emitProcessWarning(warning);

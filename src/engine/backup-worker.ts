@@ -36,6 +36,12 @@ import { watchBlockedLeader } from "./blocked-leader.ts";
 
 /** If the application's thread takes longer than this to supply credentials, it may be blocked, and the last ones are used. */
 const CREDENTIALS_WAIT_MS = 250;
+/**
+ * @message the backup thread cannot load the PostgreSQL driver
+ * @message transferring the leadership, because the application's event loop is blocked
+ * The store is reached through your thread, so blocking code delays backups and failover. Give the store as a URL, and
+ * install the driver beside your bundle.
+ */
 const DRIVER_WARNING =
   "the backup thread cannot load the PostgreSQL driver, so the store depends on the application's event loop; " +
   "install the driver beside the bundle";

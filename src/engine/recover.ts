@@ -174,6 +174,11 @@ function toRecoveryCandidate(directory: string, source: SurvivingMember): Recove
 }
 
 function getRecoveryWarning({ isDiverged, removedFrom }: Identity): string | undefined {
+  /**
+   * @message its data has diverged from the majority
+   * @message it was removed from its cluster
+   * The directory that you are recovering from may be wrong or outdated. Prefer another survivor.
+   */
   if (isDiverged === true) return "its data has diverged from the majority";
   return removedFrom === undefined ? undefined : "it was removed from its cluster";
 }

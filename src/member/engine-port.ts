@@ -77,6 +77,12 @@ export abstract class ReconnectingPort {
 
   protected outageError(mayHaveApplied: boolean): EngineError {
     if (this.failure !== undefined) return nodeStoppedError(this.failure, mayHaveApplied);
+    /**
+     * @message this member is reopening, because
+     * The node has failed or its cluster has ended, and another is being opened
+     * (docs/lifecycle.md#when-the-member-fails). Retry the call. If this lasts, the message names the cause, such
+     * as a disk that still fails.
+     */
     const message = `this member is reopening, because ${this.reopenReason ?? "its node was lost"}`;
     return new EngineError("UNAVAILABLE", message, { reason: "starting" }, { mayHaveApplied });
   }

@@ -210,6 +210,10 @@ export class RunningNode extends NodeClient {
 
   /** Uploads the last writes, and verifies the chain. */
   async #flushBackup(backup: RunningBackup, timeoutMs: number): Promise<void> {
+    /**
+     * @message closing before the backup is known to have the latest writes
+     * The last writes may be only in the data directory, so keep it. See docs/troubleshooting.md#the-backup-was-not-sealed.
+     */
     if ((await raceTimer(this.context.clock, timeoutMs, backup.flush())) === undefined)
       this.status.log("warn", "closing before the backup is known to have the latest writes", {});
     backup.stop();

@@ -263,10 +263,19 @@ export class Node {
     const { options, storage } = this.#context;
     this.#iterationNow = this.#environment.clock.now();
     for (const { kind, ...fields } of storage.recovered.discarded ?? []) {
+      /**
+       * @message discarded a torn write
+       * A crash interrupted a write before it was acknowledged. You need not do anything.
+       */
       const message = `discarded a torn write at the end of the ${kind}; no acknowledged write depends on it`;
       this.#context.log("warn", message, fields);
     }
     if (storage.hasFallbackLock === true) {
+      /**
+       * @message exclusive open does not work in the data directory
+       * The file system or runtime lacks the lock that keeps two nodes apart, and a suspended process can lose the
+       * substitute. Use Node.js and a local disk.
+       */
       const message =
         "exclusive open does not work in the data directory, so it has a weaker lock, " +
         "which a suspended process can lose; use Node.js and a local disk";

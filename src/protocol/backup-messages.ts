@@ -71,5 +71,9 @@ export function unencryptedBackupWarning({
   isEncrypted,
 }: Pick<EncodedBackupStatus, "url" | "isEncrypted">): string | undefined {
   if (isEncrypted || url.startsWith("file:")) return undefined;
+  /**
+   * @message is not encrypted, although it contains every value
+   * Anyone who can read the store can read your data. Set `backup.encryptionKey`.
+   */
   return `the backup to ${url} is not encrypted, although it contains every value and password hash; set an encryption key`;
 }

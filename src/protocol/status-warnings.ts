@@ -29,6 +29,10 @@ export function collectWarnings(
   return warnings;
 }
 
+/**
+ * @message this member cannot serve as the leader
+ * The member was started without the `discovery` option that its cluster depends on. Restart it with that option.
+ */
 export const NEEDS_DISCOVERY: string =
   'this member cannot serve as the leader, because its cluster is new, has one voter, or uses ifQuorumLost: "recover". ' +
   "Restart it with the cluster's `discovery` option";

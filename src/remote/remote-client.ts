@@ -130,6 +130,12 @@ class RemotePort implements RouterListener {
   onUnreachable(error: EngineError): void {
     if (this.#connectTimer === undefined) return;
     if (this.#hasTimedOut || error.code === "UNAUTHENTICATED") return this.#reject(error);
+    /**
+     * @message waiting for a server
+     * @message connection lost
+     * A `connect()` (docs/server.md#connect-from-nodejs) client has no server, and keeps trying while calls wait. If
+     * that lasts, check the endpoints and the servers.
+     */
     if (this.#lastError === undefined && this.#settings.waitForServerMs > 0)
       this.#settings.log({ level: "warn", message: "waiting for a server", fields: { reason: error.message } });
     this.#lastError = error;

@@ -116,6 +116,12 @@ export class Listeners {
   #logRejection(socket: Socket, error: string): void {
     const ip = socket.remoteAddress ?? "unknown";
     const times = this.#rejectionLogLimiter.record(`${ip} ${error}`, performance.now());
+    /**
+     * @message rejected connection on client endpoint
+     * @message rejected OpenID Connect token
+     * A client was denied, and the record says why. If the client is yours, fix its TLS settings or credentials
+     * (docs/security.md).
+     */
     if (times > 0) this.#parts.log("warn", "rejected connection on client endpoint", { ip, error, times });
   }
 

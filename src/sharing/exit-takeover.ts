@@ -23,6 +23,10 @@ export function* takeOverAtExit(exit: Exit, directory: string, options: EngineOp
   for (const locked of [dataDir, directory]) releaseLocksAtExit(locked);
   const failure = yield* runThread(exit, directory, { ...options, dataDir, log: undefined, signal: undefined, audit: undefined });
   if (failure === undefined) return;
+  /**
+   * @message this process is exiting while it starts the node
+   * The last writes may be only in the data directory, so keep it. See docs/troubleshooting.md#the-backup-was-not-sealed.
+   */
   exit.warn(
     `this process is exiting while it starts the node of ${dataDir}, and failed to close it (${failure}). ` +
       "Unless another process takes over, the backup may be incomplete. A start with this data directory loses nothing",

@@ -103,6 +103,10 @@ export function compareNodeOptions(own: OptionsOfProcess, host: OptionsOfProcess
         "pass the same options, or stop every process before you change them",
     );
   if (differing.length === 0) return undefined;
+  /**
+   * @message options differ from those of the process that runs the node
+   * The listed options have no effect until this process takes over. Pass the same options everywhere.
+   */
   const message = "options differ from those of the process that runs the node, and apply only after a takeover";
   return { level: "warn", message, fields: { options: differing.join(", "), pid } };
 }

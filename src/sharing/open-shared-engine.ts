@@ -270,6 +270,12 @@ async function openOrAttach(
  */
 async function openUnshared(resolved: ResolvedOptions, cause: unknown): Promise<EmbeddedEngine> {
   const engine = await openResolvedEngine(resolved);
+  /**
+   * @message other processes cannot share the data directory
+   * @message failed to accept other processes on the data directory
+   * The socket in the directory does not work. This process runs, but other processes and the CLI cannot attach. Check the
+   * directory's permissions, and use a local file system.
+   */
   internalsOf(engine)!.status.log("warn", "other processes cannot share the data directory", { reason: messageOf(cause) });
   return engine;
 }
@@ -332,6 +338,10 @@ function warnIfAlone(engine: Engine, options: EngineOptions, directory: string, 
 function warnIfWatched(directory: string | undefined, log: EngineOptions["log"]): void {
   // oxlint-disable-next-line node/no-process-env -- pm2 exports its settings
   if (directory === undefined || !restartsOnWrite(process.env, directory)) return;
+  /**
+   * @message pm2 restarts this process after every write
+   * pm2 watches the data directory, which causes a restart loop. Add the directory to `ignore_watch`.
+   */
   const message = `pm2 restarts this process after every write to ${directory}, unless you add it to ignore_watch`;
   logOrWarn(log, { level: "warn", message, fields: {} }, message);
 }

@@ -96,6 +96,12 @@ export class ProcessLeaseIds {
   }
 
   #writeRecord(secret: string): void {
+    /**
+     * @message if this process dies, its locks and tasks keep their TTL
+     * @message failed to release the locks and tasks of dead processes
+     * A crashed process's work may move only when its time to live (TTL) is over, ten seconds by default. That is slower,
+     * but safe. `reason` names the obstacle, such as an unreadable `/proc`.
+     */
     const warn = (reason: string): void =>
       this.#status.log("warn", "if this process dies, its locks and tasks keep their TTL", { reason });
     const identity = ownProcessIdentity();

@@ -322,6 +322,11 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
 
   #warnIfTakeoverIsSlow(): void {
     const { signal, directory, log } = this.#options;
+    /**
+     * @message the takeover of ... is slow
+     * The process that ran the node has ended, and its successor is not ready after five seconds. Calls without a timeout
+     * wait for up to two minutes. With much data that is normal. Otherwise, check the CPU load and the other replicas.
+     */
     const message =
       `the takeover of ${dirname(directory)} is slow, ` +
       `and calls without a timeout wait for up to ${TAKEOVER_WAIT_MS_MAX / 1_000} seconds; ` +
@@ -336,6 +341,12 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
     const { signal, log } = this.#options;
     const shortage = successor.findShortage();
     if (shortage !== undefined) {
+      /**
+       * @message waiting for a process with more memory to take over the node
+       * @message lowering the storage quota to what this process has the memory for
+       * This process has less memory than the one before it. In the first case, calls wait. In the second, completed jobs
+       * and cache entries may be evicted. Give each process enough memory (docs/processes.md).
+       */
       const message = "waiting for a process with more memory to take over the node";
       if (!this.#hasReportedShortage) log({ level: "error", message, fields: { reason: shortage.message } });
       this.#hasReportedShortage = true;
@@ -353,6 +364,10 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
     } catch (error) {
       if (signal.aborted) return false;
       if (isPermanent(error)) throw error;
+      /**
+       * @message failed to take over the node; retrying
+       * The successor cannot open the store, and calls wait meanwhile. Fix the cause in `reason`.
+       */
       log({ level: "error", message: "failed to take over the node; retrying", fields: { reason: messageOf(error) } });
       await new Promise<void>((resolve) => this.#clock.setTimer(TAKEOVER_RETRY_MS, resolve));
       throw asEngineError(error);

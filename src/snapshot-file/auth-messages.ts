@@ -21,6 +21,10 @@ export function userRecordText(message: Uint8Array, warn: (text: string) => void
     else reader.skip(tag);
   });
   const hasPassword = !hasNoPassword && isPasswordHash(hash);
+  /**
+   * @message has no valid bcrypt hash
+   * That user cannot authenticate by password until you set a new one.
+   */
   if (!hasNoPassword && !hasPassword)
     warn(`user ${JSON.stringify(user)} has no valid bcrypt hash, and is imported without a password`);
   return asciiJson({ user, hash: hasPassword ? hash : undefined, since: 1, roles });

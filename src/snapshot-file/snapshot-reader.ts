@@ -312,6 +312,12 @@ class SnapshotLoader {
       throw formatVersionError("the snapshot", { found: stored.version, supported: format.SNAPSHOT_FILE_VERSION });
     if (isTrusted) checkFeatureLevel("the snapshot", stored.featureLevel, stored.writtenBy);
     const hasExtra = this.#database.has(format.EXTRA_BUCKET);
+    /**
+     * @message the data has changed since d-engine wrote it
+     * @message etcd does not run jobs
+     * etcd has used this snapshot in the meantime. Set your usage limits again, and check for restored jobs that should no
+     * longer run.
+     */
     if (hasExtra && !isTrusted)
       this.#warn(
         "the data has changed since d-engine wrote it, so its usage limits, authors, timestamps and exact TTLs are ignored",
@@ -331,6 +337,10 @@ class SnapshotLoader {
         };
     let kv = await this.#buildState(description, isTrusted, contentDigest, scalars);
     if (kv === undefined && !isTrusted) {
+      /**
+       * @message has a gap or a conflicting change
+       * The current values were imported from etcd, but not their history. Start watches from the current revision.
+       */
       // etcd tolerates gaps between revisions, and a transaction can put and delete the same key.
       this.#warn(`the history at byte ${this.#offset} has a gap or a conflicting change, so only the latest revision is kept`);
       description = { ...description, compactRevision: revision };

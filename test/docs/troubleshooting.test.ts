@@ -1,4 +1,4 @@
-/** Users search docs/troubleshooting.md for the text that they see, so a reworded message must be reworded there too. */
+/** Users search the manual for the text that they see, so a reworded message must be reworded there too. */
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import path from "node:path";
@@ -13,8 +13,9 @@ const sources = readdirSync(repoPath("src"), { recursive: true, encoding: "utf8"
   .filter((file) => file.endsWith(".ts") && !file.endsWith(".test.ts") && !file.split(path.sep).includes("test"))
   .map((file) => readText(`src/${file}`).replaceAll(COMMENT_LINE, "").replaceAll(JOINT_OF_LITERALS, ""));
 
-/** The page quotes a message as bold code, with "..." for a part that varies. */
-const quotes = [...readText("docs/troubleshooting.md").matchAll(/\*\*`([^`]+)`\*\*/g)].map(([, quote]) => quote!);
+/** A page quotes a message as bold code, with "..." for a part that varies. */
+const pages = readText("docs/troubleshooting.md") + readText("docs/reference/messages.md");
+const quotes = [...pages.matchAll(/\*\*`([^`]+)`\*\*/g)].map(([, quote]) => quote!);
 
 function isInOneFile(parts: readonly string[]): boolean {
   return sources.some((source) => parts.every((part) => source.includes(part)));
@@ -27,8 +28,8 @@ function isInSource(quote: string): boolean {
   return start !== undefined && isInOneFile([`\`${start} \${`, `"${rest}`]);
 }
 
-test("every message that the troubleshooting page quotes is in the source", () => {
-  assert.ok(quotes.length > 50);
+test("every message that the manual quotes is in the source", () => {
+  assert.ok(quotes.length > 150);
   assert.deepEqual(
     quotes.filter((quote) => !isInSource(quote)),
     [],

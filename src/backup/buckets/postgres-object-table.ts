@@ -112,6 +112,11 @@ export class ObjectTable {
       await this.#database.query(`SELECT ${TIMELINE}`, [], options);
     } catch (error) {
       if (!isWithheld(error)) throw error;
+      /**
+       * @message each restart of the database is treated as a failover
+       * The database withholds the functions that tell the two apart, so d-engine assumes the worse case. Grant the listed
+       * functions if your provider allows it.
+       */
       this.limitation =
         `${messageOf(error)}. Without pg_control_system(), pg_current_wal_lsn() and pg_walfile_name(), ` +
         "each restart of the database is treated as a failover";

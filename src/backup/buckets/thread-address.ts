@@ -9,6 +9,11 @@ export type ThreadAddress =
   | BucketAddress
   | { readonly kind: "postgres"; readonly url: string; readonly variables: Variables; readonly hasPg: boolean };
 
+/**
+ * @message pg.defaults has connection settings
+ * Those settings exist only on your thread, so blocking code delays backups and failover. Move them into the URL, for
+ * example as `sslmode=verify-full&sslrootcert=FILE`.
+ */
 const DEFAULTS_WARNING =
   "pg.defaults has connection settings, so the store depends on the application's event loop; move them into the URL";
 

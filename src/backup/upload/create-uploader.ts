@@ -11,6 +11,10 @@ import type { Bucket } from "../buckets/bucket.ts";
 const BACKUP_PART_MEMORY_DIVISOR = 128;
 /** So are reads of the log. Each is copied on several threads, and `malloc` keeps many times its size for each of them. */
 const BACKUP_READ_MEMORY_DIVISOR = 512;
+/**
+ * @message the backup's server does not implement conditional writes
+ * Restores still work, but `discovery` needs another server (docs/discovery.md).
+ */
 const UNCONDITIONAL_WARNING =
   "the backup's server does not implement conditional writes, so a repeated upload may overwrite its object. " +
   "Restores do not depend on them, but discovery cannot use this server";

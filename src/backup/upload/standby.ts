@@ -76,6 +76,12 @@ export class Standby {
     if (isReachable && stall.wasReachable && stall === this.#stall) {
       this.#tookOverAt = clock.now();
       this.#delayMs = nextBackoff(this.#delayMs, BACKUP_PROBE_MS_MIN, BACKUP_PROBE_MS_MAX);
+      /**
+       * @message requesting leadership, because this member can write to the backup
+       * @message failed to take over the backup
+       * Only the leader uploads, and it cannot, so another member tries to replace it. Check the leader's backup settings
+       * and network.
+       */
       const message = "requesting leadership, because this member can write to the backup and the leader cannot";
       log({ level: "warn", message, fields: { reason: stall.report.status.error! } });
       await source.moveLeader(candidate).catch((error: unknown) => {

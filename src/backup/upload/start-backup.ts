@@ -221,6 +221,12 @@ class BackupThread implements RunningBackup, StoreThread {
   }
 
   #onFailed(error: unknown): void {
+    /**
+     * @message backup thread failed; restarting it
+     * @message server thread exited; restarting
+     * @message lease renewal thread exited
+     * An internal thread has failed. d-engine recovers by itself.
+     */
     this.#host.log({ level: "error", message: "backup thread failed; restarting it", fields: { reason: messageOf(error) } });
     this.#restart = this.#host.clock.setTimer(BACKUP_THREAD_RESTART_MS, () => this.#spawn());
     this.#restart.unref?.();

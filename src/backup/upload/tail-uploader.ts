@@ -48,6 +48,12 @@ export class TailUploader {
       } catch (error) {
         if (tail === undefined && EngineError.is(error) && !error.isRetryable) return;
         if (tail !== undefined && delayMs === 0 && !this.#isStopped) {
+          /**
+           * @message failed to back up the latest writes
+           * A new cluster, or a replica that is alone, acknowledges only writes that the backup has. Writes therefore wait
+           * until you make the store writable again. If discovery still works, they go on after a few seconds, with the next
+           * warning.
+           */
           const message = "failed to back up the latest writes; in a new cluster and on the only voter, they wait for the backup";
           log({ level: "warn", message, fields: { reason: messageOf(error) } });
         }

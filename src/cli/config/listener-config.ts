@@ -41,6 +41,10 @@ export function parseClientListeners(settings: SettingsReader): {
   if (listen.length === 0) throw usageError("listen-client-urls: at least one URL is required");
   const advertised = parseUrls("advertise-client-urls");
   const tls = parseClientTls(settings, [...listen, ...metrics]);
+  /**
+   * @message allowed-origins is ... any website can read and modify all data
+   * With `*`, every web page can call the server through its visitor's browser. List your own origins instead.
+   */
   if (settings.list("allowed-origins")?.includes("*") === true)
     settings.warn("allowed-origins is *: unless auth is enabled, any website can read and modify all data. List your origins");
   return {
@@ -91,6 +95,12 @@ function parseClientTls(settings: SettingsReader, urls: readonly ListenUrl[]): S
   if (secure === undefined) {
     // Reject the setting, or an operator could wrongly assume that the listener verifies certificates.
     if (settingNeedingCa !== undefined) throw usageError(`${settingNeedingCa} requires an https URL in listen-client-urls`);
+    /**
+     * @message is ignored because
+     * @message the variable is ignored, as in etcd
+     * @message it applies only to new data directories
+     * The setting has no effect. Remove it, or correct the setting that overrides it.
+     */
     if (isSelfSigned) settings.warn("auto-tls is ignored because listen-client-urls has no https URL");
     if (cert !== undefined) settings.warn("cert-file is ignored because listen-client-urls has no https URL");
     return undefined;

@@ -142,6 +142,10 @@ function unknownVariables(environment: ProcessIo["environment"]): readonly Notic
     if (!hasKnownPrefix || NON_SETTING_VARIABLES.has(name) || known.includes(name) || isServiceLink(name)) return [];
     const ours = name.replace(/^ETCD_/, "D_ENGINE_");
     const suggestion = known.includes(ours) ? ours : closestMatch(name, known);
+    /**
+     * @message unrecognized environment variable
+     * A variable is probably misspelled, and has no effect. Use the name that the message suggests.
+     */
     return [{ level: "warn", text: `unrecognized environment variable ${name}${didYouMean(suggestion)}` }];
   });
 }

@@ -83,6 +83,10 @@ function withEtcdDefaultDir({ config, notices }: NoticedConfig): NoticedConfig {
   const etcdDir = `${String(config.get("name")?.value ?? "default")}.etcd`;
   if (source !== DEFAULT_SOURCE || !hasData(etcdDir)) return { config, notices };
   if (readMemberIdentity(String(value)) !== undefined) {
+    /**
+     * @message set data-dir to the one that has your data
+     * Both d-engine's and etcd's default directories exist, and etcd's is not used. Choose one with `--data-dir`.
+     */
     const text = `using ./${String(value)} and ignoring etcd's ./${etcdDir}; set data-dir to the one that has your data`;
     return { config, notices: [...notices, { level: "warn", text }] };
   }

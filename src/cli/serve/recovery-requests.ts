@@ -29,6 +29,11 @@ export async function pollRecoveryRequests(
       await recoverRoot(engine, directory, log);
       loggedError = undefined;
     } catch (error) {
+      /**
+       * @message rejected auth recover request
+       * @message auth recover failed
+       * The reset did not complete. Fix the cause in `reason`, and run the command again.
+       */
       // Don't let a file that cannot be removed flood the log.
       if (loggedError !== messageOf(error)) log.write("error", "rejected auth recover request", { reason: messageOf(error) });
       loggedError = messageOf(error);

@@ -120,6 +120,11 @@ async function forceNewCluster({ engine }: NodeConfig, log: ServerLog, signal: A
     throw new ExitError(EXIT.rejected, `force-new-cluster requires member data, but ${directory} contains none`);
   const { warnings = [], leftOut: _, writtenAt: _writtenAt, ...recovered } = await recoverEngine({ from: directory, signal });
   for (const warning of warnings) log.write("warn", warning);
+  /**
+   * @message force-new-cluster created a new single-member cluster
+   * @message force-new-cluster is ignored
+   * The recovery is done. Remove the flag, because any other member that gets it becomes a separate cluster.
+   */
   log.write("warn", "force-new-cluster created a new single-member cluster. Remove the setting", { ...recovered });
 }
 

@@ -74,6 +74,10 @@ function openOutput(output: string, io: ProcessIo): LogOutput {
     // A full disk must not crash the server, so report the error on stderr.
     file.on("error", (error: NodeJS.ErrnoException) => {
       isBroken ||= error.code === "EPIPE";
+      /**
+       * @message failed to write log to
+       * The server runs, but its log is incomplete. Check that file's disk.
+       */
       io.printStderr(`failed to write log to ${output}: ${error.message}`);
     });
     return { write: (line) => void (isBroken || file.write(`${line}\n`)), reopen: () => void (isBroken || file.reopen()) };

@@ -51,6 +51,10 @@ export function announceStartup(io: ProcessIo, log: ServerLog, info: StartupInfo
       ...(metrics.length === 0 ? {} : { metrics: metrics.join(", ") }),
     });
     if (hasFewerThreads) log.write("info", SINGLE_THREAD_NOTICE);
+    /**
+     * @message fsync is disabled
+     * A power failure can lose acknowledged writes. Use `--unsafe-no-fsync` only in tests.
+     */
     if (settings.engine.unsafeNoFsync === true)
       log.write("warn", "fsync is disabled: acknowledged writes are lost on power failure");
     return;

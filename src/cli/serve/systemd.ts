@@ -21,6 +21,10 @@ export function notifyReady({ environment }: ProcessIo, log: ServerLog): void {
     const caveat = process.getuid?.() === 0 ? "" : "; a server that does not run as root requires NotifyAccess=all in its unit";
     if (error === null) return log.write("info", `notified systemd of readiness${caveat}`);
     const reason = error.code === "ENOENT" ? "systemd-notify not found" : error.message.trim();
+    /**
+     * @message failed to notify systemd of readiness
+     * systemd will consider the start failed. Install `systemd-notify`, and set `NotifyAccess=all` in the unit.
+     */
     log.write("error", "failed to notify systemd of readiness", { reason });
   });
 }

@@ -310,6 +310,11 @@ export class Scope implements WorkControl {
     if (deadline === undefined) return options;
     if (deadline.startedAt === undefined && this.#work.size > 0 && deadline.isExceededBy(options.graceMs)) {
       const remedy = "raise closeTimeoutMs if the platform allows more";
+      /**
+       * @message graceMs is limited to
+       * Work gets less time than you asked for, because the stop has one overall deadline. Raise `closeTimeoutMs` and your
+       * platform's timeout together.
+       */
       const message = `graceMs is limited to ${deadline.graceMs} to close in time; ${remedy}`;
       warnApplication(this.host.log, message);
     }

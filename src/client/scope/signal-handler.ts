@@ -23,6 +23,10 @@ const ABORT_WAIT_PARTS = 3;
 const WATCH_ABORT_WAIT_MS = 150;
 /** The grace period under a file watcher. */
 const WATCH_GRACE_MS = 50;
+/**
+ * @message the onShutdown functions did not run
+ * Your own signal handler ended the process. Call those functions from that handler.
+ */
 const SKIPPED_CLEANUP =
   "the onShutdown functions did not run, because the application's own signal handler ended the process; call them from there";
 
@@ -177,6 +181,10 @@ export class SignalHandler implements Stoppable, SignalHandling {
   }
 
   async #closeServer(close: () => unknown): Promise<void> {
+    /**
+     * @message a server has not closed within the grace period
+     * A long request or a WebSocket is still open, and will be cut off. End such connections when the stop begins.
+     */
     const undo = this.#graceOver.onCancel(() => printAtExit("a server has not closed within the grace period"));
     try {
       await close();
@@ -192,6 +200,11 @@ export class SignalHandler implements Stoppable, SignalHandling {
       await cleanup({ signal });
     } catch (error) {
       const isAbort = signal.aborted && (error === signal.reason || (error as Error | undefined)?.cause === signal.reason);
+      /**
+       * @message an onShutdown function failed
+       * @message failed to close a server
+       * Your cleanup threw, and the stop went on without it. Fix the error that follows.
+       */
       if (!isAbort) printAtExit(`an onShutdown function failed: ${describeError(error)}`);
     }
   }

@@ -43,6 +43,12 @@ export class FailureLog {
 }
 
 export function describeSubject({ kind, name, jobId, item }: Subject): string {
+  /**
+   * @message job ... of queue ... failed
+   * Your handler threw, or the worker lost the job. The job is retried if it has attempts left. Tasks and other background
+   * work report their failures in the same form. Fix the error that follows, or pass `onError`
+   * (docs/lifecycle.md#background-work) to report it yourself.
+   */
   if (kind === "queue") return `${jobId === undefined ? "worker" : `job ${jobId}`} of queue ${name}`;
   if (kind === "scheduleSet") return `declaration of the schedules of queue ${name}`;
   return `${item === undefined ? "" : `item ${item} of `}${kind} ${name}`;

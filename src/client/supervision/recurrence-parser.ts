@@ -70,5 +70,10 @@ export function warnIfAmbiguous(host: FeatureHost, name: string, { cron }: Timet
   const ambiguity = cron === undefined ? undefined : describeAmbiguity(cron);
   if (ambiguity === undefined) return;
   if (!ambiguityLogs.has(host)) ambiguityLogs.set(host, new FailureLog(host.clock, host.log));
+  /**
+   * @message has the cron expression
+   * Other cron libraries read this expression differently, so it may run on days that you do not expect. Rewrite it as the
+   * message suggests.
+   */
   ambiguityLogs.get(host)!.warn(`has the cron expression "${cron}", which ${ambiguity}`, { kind: "schedule", name });
 }

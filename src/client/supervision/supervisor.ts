@@ -208,6 +208,11 @@ export abstract class Supervisor implements BackgroundWork {
 
   #reportUnsettledCalls(): void {
     if (this.#unsettledCalls === 0) return;
+    /**
+     * @message a function is still running after the grace period
+     * @message an onShutdown function has not finished in time
+     * The exit may cut that function off. Make it return when its `signal` aborts.
+     */
     const message = "a function is still running after the grace period of close(); it must stop when its signal aborts";
     const timeoutMs = this.scope.host.deadline?.abortWaitMs ?? ABORT_WAIT_MS;
     this.report(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "function" }));

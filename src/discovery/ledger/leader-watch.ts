@@ -170,6 +170,11 @@ export class LeaderWatch {
     // The fence counts only if it is the newest record. Old ones are deleted, so a paused writer can reuse a number.
     await this.#readNewest(ledger);
     if (this.#fence === undefined) return "running";
+    /**
+     * @message fenced a cluster that has had no leader for too long
+     * The old cluster has been barred from serving, so that a successor can start. Find out why its replicas vanished, and
+     * read the following messages for any loss.
+     */
     const message = "fenced a cluster that has had no leader for too long";
     if (isCreated) log({ level: this.isResumable ? "warn" : "error", message, fields: { cluster: clusterId } });
     return "fenced";

@@ -239,6 +239,10 @@ export class LedgerAgent implements Agent {
     if ((await ledger.readTiebreaker(this.generation.clusterId, tiebreaker)) !== winner) return;
     if (this.#isStoreFlawed) return;
     this.#report({ kind: "tiebreak", tiebreaker, winner });
+    /**
+     * @message the store has broken the tie between two voters
+     * Two replicas lost contact, and `winner` continues alone with all data. Restart or reconnect the other one.
+     */
     const message = "the store has broken the tie between two voters; only the winner can continue alone";
     if (this.#logLimiter.record(tiebreaker, this.#clock.now()) > 0) this.#log("warn", message, { winner });
   }
@@ -270,6 +274,10 @@ export class LedgerAgent implements Agent {
     this.ledger = ledger;
     this.#heartbeats.forgetLast();
     this.#tasks.set("claims", { ...this.#tasks.get("claims")!, succeededAt: Number.NEGATIVE_INFINITY });
+    /**
+     * @message the discovery database has failed over
+     * A PostgreSQL standby was promoted. Keep both replicas running for the few seconds that they need to adapt.
+     */
     const message = "the discovery database has failed over; a pair needs both voters until it has a new tiebreaker";
     this.#log("warn", message, { url: ledger.url });
     this.#onMoved();

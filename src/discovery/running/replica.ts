@@ -111,6 +111,10 @@ export class Replica implements Departure {
   }
 
   #onAgentEvent(event: AgentEvent): void {
+    /**
+     * @message its cluster had no leader for too long, and is being replaced
+     * Another replica has fenced this one's cluster. This replica joins the successor by itself.
+     */
     if (event.kind === "moved") this.#updateAgent({ generation: event.generation, epoch: event.epoch });
     else if (event.kind === "lost") this.#step("lost");
     else this.#close("ended", event.reason ?? "its cluster had no leader for too long, and is being replaced");
@@ -210,6 +214,16 @@ export class Replica implements Departure {
       `not finished within closeTimeoutMs (${settings.closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
     const isLast = isOnlyVoter(this.status);
     if (isLast && this.#context.backup !== undefined) throw await reportSealFailure(this.node, reason);
+    /**
+     * @message the last replica is stopping without a sealed backup
+     * The last writes may be only in the data directory, so keep it. See docs/troubleshooting.md#the-backup-was-not-sealed.
+     */
+    /**
+     * @message failed to leave the cluster
+     * @message this replica is exiting without handing over its vote
+     * The other replicas did not respond in time, and treat the stop as a crash. Keep this data directory until the doctor
+     * shows that they have a leader.
+     */
     const message = isLast
       ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
       : "failed to leave the cluster";
@@ -239,6 +253,10 @@ export class Replica implements Departure {
     if (this.#step(event) !== "close") return;
     // A seal removes all learners, which is routine for a replica that is meant to stay one.
     const isRoutine = event === "dismissed" && (this.#context.node.staysLearner || !this.#state.wasReady);
+    /**
+     * @message this replica will rejoin, because
+     * The replica's cluster has ended, or has removed it. It loses its locks, and joins again without your help.
+     */
     this.node.status.log(isRoutine ? "info" : "error", `this replica will rejoin, because ${reason}`, {});
     this.node.dismiss(reason);
   }

@@ -115,6 +115,11 @@ export class WaitReporter {
     this.#bootstrapAdvice = bootstrapAdvice;
     this.#settingsAdvice = settingsAdvice;
     this.#silence = host.clock.setTimer(DISCOVERY_SILENCE_MS_MAX, () => {
+      /**
+       * @message still starting after
+       * The replica is reading the store or loading its data, and is not waiting for you. If it takes minutes, give it more
+       * CPU time.
+       */
       const message =
         `still starting after ${DISCOVERY_SILENCE_MS_MAX / 1_000} seconds, ` +
         `which a busy CPU, a slow store or much data can cause`;

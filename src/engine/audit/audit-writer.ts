@@ -69,6 +69,13 @@ class AuditWriter implements AuditSink {
     this.#removeExitHandler = addExitHandler("members", (exit) => this.#onProcessExit(exit, flush));
     this.#counts = counts;
     this.#deps = deps;
+    /**
+     * @message failed to write audit log
+     * @message dropped audit log lines
+     * @message audit log is incomplete
+     * The audit log's destination is failing or too slow. Requests continue, and lines that do not fit the buffer are lost.
+     * Check its space and permissions.
+     */
     this.#output = new LineOutput(settings.to, {
       onWritten: (bytes) => {
         Atomics.sub(counts, AUDIT_COUNT.waitingBytes, BigInt(bytes));

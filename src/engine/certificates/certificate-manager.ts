@@ -92,6 +92,13 @@ export class CertificateManager {
         this.#reload(watched);
       } catch (error) {
         const reason = messageOf(error);
+        /**
+         * @message failed to reload certificates
+         * @message failed to reload peer certificates
+         * @message a server thread failed to load the new certificates
+         * @message failed to reload token keys
+         * The old ones stay in use. Check that the new files are complete and readable, and belong together.
+         */
         this.#status.log("error", "failed to reload certificates; keeping the current ones", { use: watched.use, reason });
       }
     }
@@ -145,6 +152,12 @@ export class CertificateManager {
       this.#watched.set(watched, status.warning);
       if (status.warning === undefined) continue;
       const expires = new Date(status.expiresAtMs).toISOString();
+      /**
+       * @message certificates need attention
+       * @message failed to renew self-signed certificate
+       * A certificate is invalid or will expire, after which connections fail. Replace its files (docs/security.md),
+       * or make a self-signed one's directory writable.
+       */
       this.#status.log("warn", "certificates need attention", { use: status.use, reason: status.warning, expires });
     }
     const peerPortWarning = this.#isAuthEnabled ? this.#checkPeerPort() : undefined;

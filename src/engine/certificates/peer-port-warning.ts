@@ -25,6 +25,12 @@ const BYPASS_WARNING = "access to it bypasses all permissions";
 
 /** Returns the warning to show while auth is enabled, or undefined if the port is safe. */
 export function getPeerPortWarning(admission: PeerAdmission, cas: TrustedCas): string | undefined {
+  /**
+   * @message authentication is enabled, but the peer port
+   * @message any client certificate from this CA is accepted as a peer
+   * A client could pose as a member, and so bypass its permissions. Give the members a join key, a certificate authority of
+   * their own, or a list of allowed names.
+   */
   if (admission === "anyone")
     return (
       `authentication is enabled, but the peer port does not verify certificates, and ${BYPASS_WARNING}. ` +

@@ -73,10 +73,18 @@ function describeMistake(variable: string): string | undefined {
   const input = variable.slice(variableName("").length).toLowerCase().replaceAll("_", "-");
   if (SERVER_ONLY.includes(input) || input === "insecure") return undefined;
   const overriding = MEMBER_SETTINGS.find(({ aliases }) => aliases?.includes(input));
+  /**
+   * @message is ignored, because ... is set too
+   * A setting is given under both d-engine's name and etcd's, and d-engine's applies. Remove the other.
+   */
   if (overriding !== undefined) return `${variable} is ignored, because ${variableName(overriding.name)} is set too`;
   const names = MEMBER_SETTINGS.flatMap(spellingsOf);
   const option = [...OPTION_NAMES, "handleSignals"].find((name) => settingName(name) === input);
   const longer = MEMBER_SETTINGS.find(({ name }) => name.startsWith(`${input}-`))?.name;
+  /**
+   * @message there is no variable
+   * That option cannot be set in the environment, so the variable has no effect. Pass the option to `Engine.open`.
+   */
   if (option !== undefined && longer === undefined)
     return `there is no variable ${variable}; pass the option ${option} to Engine.open`;
   const match =

@@ -45,6 +45,11 @@ export function warnIfExposed(settings: SettingsReader, setting: string, urls: r
   const optOut = setting === "peer-listen" ? "peer-insecure" : "insecure";
   if (settings.flag(optOut)) return;
   const exposed = urls.filter(isExposedPlaintext).map(({ url }) => url);
+  /**
+   * @message without TLS: any machine that can reach it
+   * @message encrypts peer connections but does not authenticate peers
+   * Anyone on that network can change all data. Set up certificates or a join key (docs/security.md).
+   */
   if (exposed.length > 0)
     settings.warn(
       `${setting} exposes ${exposed.join(", ")} without TLS: any machine that can reach it can read and modify all data. ` +

@@ -49,6 +49,10 @@ export function parsePeerSettings(settings: SettingsReader, members: MemberAddre
   // Certificate rules cannot be enforced without TLS and a configured certificate. Fail rather than silently ignore them.
   if (rule !== undefined && (!enforcesTls || cert === undefined))
     throw new SettingError(`${SETTING_BY_RULE[rule]} requires peer-tls-cert-file and https in peer-listen`);
+  /**
+   * @message is not enforced yet: the peer port accepts plaintext
+   * This is expected midway through enabling TLS. The port is unprotected until you change its URL to `https`.
+   */
   if (!enforcesTls && cert !== undefined)
     settings.warn("peer-tls-cert-file is not enforced yet: the peer port accepts plaintext until peer-listen uses https");
   const advertise = toAddressList(advertisedUrls) || undefined;

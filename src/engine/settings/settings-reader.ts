@@ -32,6 +32,12 @@ export class SettingsReader {
     if (value === undefined) return undefined;
     if (value < min) throw new SettingError(`${name} must be at least ${min}, not ${value}`);
     if (value <= max) return value;
+    /**
+     * @message exceeds the maximum; using
+     * @message bcrypt-cost ... is outside the range
+     * @message from DNS instead of the configured name
+     * The value in the message applies instead of yours. Change your setting to match.
+     */
     this.warn(`${name} ${value} exceeds the maximum; using ${max}`);
     return max;
   }

@@ -55,6 +55,10 @@ const globals = globalThis as { [REGISTRY]?: StopSignals };
 
 /** Adds to the process's only instance, so that it exits once. That exists, and listens, only while it is not empty. */
 export function addStoppable(stoppable: Stoppable): StopSignals {
+  /**
+   * @message handleSignals has no effect in a worker thread
+   * Only the main thread receives signals. Have it notify the worker thread, and call `close()` there.
+   */
   if (!isMainThread) printAtExit("handleSignals has no effect in a worker thread; call close() when the process stops");
   const signals = (globals[REGISTRY] ??= new ProcessStopSignals());
   signals.add(stoppable);
@@ -127,6 +131,11 @@ class ProcessStopSignals implements StopSignals {
   };
 
   #leaveToApplication(signal: NodeJS.Signals): void {
+    /**
+     * @message still serving after
+     * Your application listens for the signal, but has not exited after eight seconds. Unless a long job is finishing, make
+     * your handler call `process.exit()`.
+     */
     const hint = `still serving after ${signal}: the application listens for that signal, so it decides when the process ends`;
     this.#hintTimer = setTimeout(() => printAtExit(hint), STILL_SERVING_HINT_DELAY_MS).unref();
     for (const stoppable of this.#stoppables) stoppable.prepare();

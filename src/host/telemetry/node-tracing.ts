@@ -31,6 +31,10 @@ export function findTracing(): Tracing | undefined {
   const api = (loadOpenTelemetry as () => Api | undefined)();
   if (api !== undefined) return createTracing(api);
   if (!hasWarned) {
+    /**
+     * @message an OpenTelemetry SDK is registered, but d-engine creates no spans
+     * d-engine cannot load `@opentelemetry/api`. Install that package in your application.
+     */
     const warning = new Error(
       "an OpenTelemetry SDK is registered, but d-engine creates no spans: install @opentelemetry/api next to it",
     );

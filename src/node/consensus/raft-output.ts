@@ -144,6 +144,11 @@ export class RaftOutput implements PolledComponent {
 
   #warnLostTail({ member, acknowledgedIndex }: LostTail, raft: Raft): void {
     const name = raft.configuration.members.find(({ id }) => id === member)?.name ?? member;
+    /**
+     * @message member lost log entries that it had acknowledged
+     * A disk reported data as flushed, and then lost it. The leader sends it again, but such disks can lose writes in a
+     * power failure. Check the write cache and `unsafeNoFsync`.
+     */
     const message = "member lost log entries that it had acknowledged; resending them. Check that its disk honors fsync";
     this.#context.log("warn", message, { member: name, acknowledgedIndex });
   }

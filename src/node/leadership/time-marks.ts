@@ -124,6 +124,11 @@ export class TimeMarks implements PolledComponent {
   #reportSkew(skewMs: number): void {
     const isSkewed = Math.abs(skewMs) > WALL_CLOCK_SKEW_MS_MAX;
     if (isSkewed && !this.#isSkewed) {
+      /**
+       * @message this member's clock disagrees with the other voters
+       * The clock is off by more than five seconds. Locks stay safe, but schedules and tokens depend on the time, so
+       * synchronize it with NTP.
+       */
       const message = "this member's clock disagrees with the other voters, so revisions are timestamped by theirs; check NTP";
       this.#context.log("warn", message, { skewMs: Math.round(skewMs) });
     }

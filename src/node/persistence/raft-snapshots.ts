@@ -445,6 +445,11 @@ export class RaftSnapshots implements PolledComponent {
 
   /** The leader keeps offering its snapshot, so nothing else would show why this member does not catch up. */
   #reportInvalid(from: MemberId, reason: string): void {
+    /**
+     * @message rejected the leader's snapshot
+     * The full copy that the leader sent was invalid, so this member stays behind. If that repeats, run the doctor, and
+     * restart the leader.
+     */
     const message = "rejected the leader's snapshot; if this repeats, check the leader with `d-engine doctor`, or restart it";
     const times = this.#logLimiter.record(message, this.#context.environment.clock.now());
     if (times > 0) this.#context.log("error", message, { from, reason, times });

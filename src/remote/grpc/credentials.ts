@@ -84,6 +84,10 @@ export class Credentials {
           : Math.max(TOKEN_REFRESH_INTERVAL_MS_MIN, (expiresAtMs - this.#clock.wallNow()) / 2);
     } catch (cause) {
       const reason = `auth.token function failed: ${messageOf(cause)}`;
+      /**
+       * @message failed to refresh auth token
+       * Your `auth.token` function threw, so calls can fail with UNAUTHENTICATED. Fix the error in `reason`.
+       */
       log({ level: "warn", message: "failed to refresh auth token", fields: { reason } });
       throw new EngineError("UNAUTHENTICATED", reason, { reason }, { cause });
     } finally {

@@ -84,6 +84,10 @@ export class JwksCache {
       this.#refreshedAt = this.#clock.now();
     } catch (error) {
       nextDelayMs = JWKS_RETRY_MS;
+      /**
+       * @message failed to refresh OpenID Connect key set
+       * Tokens with a new signing key are rejected until the server can reach your identity provider again.
+       */
       if (!this.#isClosed) this.#warn("failed to refresh OpenID Connect key set", messageOf(error));
     }
     this.#attemptedAt = this.#clock.now();

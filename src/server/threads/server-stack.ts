@@ -81,6 +81,11 @@ export class ServerStack {
     const onInternalError = (cause: unknown, method: string): void => {
       const error = String((cause as Error | undefined)?.stack ?? cause).slice(0, LOGGED_ERROR_LENGTH_MAX);
       const times = errorThrottle.record(`${method} ${String(cause)}`, performance.now());
+      /**
+       * @message internal error while handling client call
+       * @message dashboard request failed
+       * An internal error has failed only this request. Please report it.
+       */
       if (times > 0) log("error", "internal error while handling client call", { method, error, times });
     };
     const backend = new Backend(engine, thread.serverThreads);

@@ -363,6 +363,10 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
   }
 
   #toErrorFields(fields: Readonly<Record<string, unknown>> | undefined): ReturnType<typeof json.toErrorFields> {
+    /**
+     * @message has cut the long message or the stack traces
+     * The job's error is too long to store whole.
+     */
     const warn = (): void => this.#opened?.queue.warn("has cut the long message or the stack traces of a job's error");
     return json.toErrorFields(fields, workerOwner(), warn);
   }

@@ -33,6 +33,10 @@ export async function appendLogRow(queue: QueueClient, jobId: string, text: stri
       `the job's log would exceed ${JOB_LOG_BYTES_MAX} bytes: set keepLogs to keep only its last rows`,
     );
   if (!checkStatus(status, { command: "addLog", jobId })) throw outputNoSpaceError("log row");
+  /**
+   * @message has dropped the oldest rows of a job's log
+   * The log exceeds 1 MiB. Set `keepLogs`.
+   */
   if (isTruncated)
     queue.warn(`has dropped the oldest rows of a job's log, which exceeds ${JOB_LOG_BYTES_MAX} bytes: set a lower keepLogs`);
   return rows;

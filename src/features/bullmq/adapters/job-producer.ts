@@ -22,6 +22,10 @@ type BulkEntry = Parameters<IQueueBackend["addJobs"]>[0][number];
 type FlowEntry = Parameters<IQueueBackend["addFlow"]>[0][number];
 
 export function toCommand(queue: QueueClient, job: JobJson, jobId: string, options: ParentKeyOpts | undefined): AddCommand {
+  /**
+   * @message ignores a delay that is a string
+   * The job runs without its delay, as it would on Redis. Pass a number.
+   */
   if (typeof job.opts.delay === "string") queue.warn("ignores a delay that is a string, as Redis does: pass a number");
   const command = toAddCommand(queue.namespace, job, jobId);
   return options?.addToWaitingChildren === true ? { ...command, waitsForChildren: true } : command;

@@ -150,6 +150,11 @@ export class JobPuller {
 
   #cutOff(): void {
     if (!this.#hasRuns()) return;
+    /**
+     * @message has jobs that outlasted the grace period
+     * The engine closed during a BullMQ job, which now counts as stalled. Await `worker.close()` in your own signal handler
+     * first.
+     */
     this.#queue.warn(
       "has jobs that outlasted the grace period of the engine's shutdown; they are cut off, and count as stalled. " +
         "To let them finish, await worker.close() first, for example in your own handler of SIGTERM",

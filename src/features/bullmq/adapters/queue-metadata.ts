@@ -52,6 +52,10 @@ export async function changeMetadata(
     else settings[name] = (value ?? "") === "" ? DEFAULT_SETTINGS[name] : toSetting(field, Number(value));
   }
   if ((settings.rateMax ?? settings.rateWindowMs) !== undefined) settings.hasFixedWindow = 1;
+  /**
+   * @message although its streams.events.maxLen is higher
+   * A queue keeps at most 10,000 events.
+   */
   if (Number(changes["opts.maxLenEvents"]) > QUEUE_EVENTS_MAX)
     queue.warn(`keeps only ${QUEUE_EVENTS_MAX} events, although its streams.events.maxLen is higher`);
   if (Object.keys(settings).length > 0) await queue.send({ kind: "configure", ...BULLMQ_OPENING, settings });
@@ -74,6 +78,11 @@ function toSetting(field: string, value: number): number {
 export async function warnOfDefaultRetention(queue: QueueClient): Promise<void> {
   const { completedMaxCount, completedMaxAgeMs, failedMaxCount, failedMaxAgeMs } = await queue.calls.settings();
   if (!includesSettings(DEFAULT_SETTINGS, { completedMaxCount, completedMaxAgeMs, failedMaxCount, failedMaxAgeMs })) return;
+  /**
+   * @message was created by d-engine's own API
+   * This queue deletes finished jobs by default, which BullMQ code does not expect. Set `keepCompleted` and `keepFailed`
+   * with the queue's `configure()`.
+   */
   queue.warn(
     `was created by d-engine's own API, so it keeps only ${completedMaxCount} completed jobs for a day, and ` +
       `${failedMaxCount} failed ones for a week. To change that, set keepCompleted and keepFailed with its configure()`,

@@ -59,6 +59,11 @@ export class CacheCalls {
   warnOfUncached(reason: string): void {
     const host = this.#host;
     if (!warnings.has(host)) warnings.set(host, new FailureLog(host.clock, host.log));
+    /**
+     * @message has not stored a value
+     * A value is too large for the cache, so reading it is a miss. Compress or split the value, or raise the limit that the
+     * message names.
+     */
     warnings.get(host)!.warn(`has not stored a value: ${reason}`, { kind: "cache", name: this.#name });
   }
 

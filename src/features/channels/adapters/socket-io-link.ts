@@ -277,6 +277,11 @@ export class SocketIoLink implements ScopedResource {
   readonly #onError = (error: unknown): void => {
     // A server that shuts down may close its client first.
     if (this.#subscription !== undefined && EngineError.is(error, "CLOSED")) return;
+    /**
+     * @message Socket.IO adapter
+     * A call of the adapter failed, so other servers may have missed a broadcast. Look up the error that follows, or handle
+     * it with the adapter's `onError`.
+     */
     const warn = (cause: unknown): void => emitProcessWarning(new Error(`Socket.IO adapter: ${messageOf(cause)}`, { cause }));
     invokeCallback(() => (this.#options.onError ?? warn)(error), warn);
   };

@@ -366,5 +366,11 @@ export class Checkpointer {
 }
 
 function encodingError(cause: unknown): EngineError {
+  /**
+   * @message the state cannot be encoded, so the log keeps growing
+   * The machine's codec throws, or the state exceeds the limits (docs/state-machines.md#operate) of the default one.
+   * Nothing is lost, but opening takes ever longer. Shrink the state with a command, or release a version with another
+   * codec.
+   */
   return invalidArgument("codec", `the state cannot be encoded, so the log keeps growing: ${messageOf(cause)}`, { cause });
 }

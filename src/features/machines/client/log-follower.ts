@@ -352,6 +352,13 @@ export class LogFollower {
 
   #missingVersionError(version: number): EngineError {
     const { name, newest, versions } = this.#runtime.code;
+    /**
+     * @message still needs the rules of version
+     * @message is at version
+     * @message in its log, which this code of version
+     * This process lacks code that the machine needs. Changing the code (docs/state-machines.md#release-a-second-version)
+     * explains what to deploy.
+     */
     const message =
       `machine ${name} still needs the rules of version ${version}, for a process that runs it or for commands in its log. ` +
       `Pass that definition as previous of version ${version + 1}`;

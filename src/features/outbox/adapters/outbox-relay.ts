@@ -104,6 +104,10 @@ export class OutboxRelay {
     if (done.length > 0 && (await this.#deleteRelayed(done)) < unsent.length - this.#holds.size) {
       // A replica that has taken the turn may have deleted them, too.
       await this.#commit([]);
+      /**
+       * @message shares its rows with another cluster, so jobs run twice
+       * Two separate clusters relay the same rows. Join them into one, or give each outbox its own name.
+       */
       this.#outbox.warn("shares its rows with another cluster, so jobs run twice; join them, or give each its own name", {});
     }
     const held = rows.filter(({ id }) => this.#holds.has(id));

@@ -340,6 +340,11 @@ class PostgresOutbox extends Supervisor implements Outbox {
         if (isFull) await this.#reportStrayRows();
       } catch (error) {
         values = {};
+        /**
+         * @message cannot read its table
+         * @message cannot look for rows that nobody relays
+         * A monitoring query failed, so a backlog could go unnoticed. Check the connection and the role's privileges.
+         */
         if (!stopping.isCancelled()) this.warn(`cannot read its table: ${messageOf(error)}`, {});
       }
       await stopping.sleep(this.#clock, OUTBOX_SAMPLE_MS);
@@ -354,6 +359,10 @@ class PostgresOutbox extends Supervisor implements Outbox {
   }
 
   async #warnIfAbandoned(): Promise<void> {
+    /**
+     * @message is closed and has no relay
+     * The last process with this outbox has closed it. The remaining jobs wait until you start one again.
+     */
     if ((await this.#client.election(this.#electionName).leader()) === undefined)
       this.warn("is closed and has no relay, so its rows wait until a replica opens it", {});
   }

@@ -31,6 +31,10 @@ export class StrayRows {
       const adopt =
         `WITH moved AS (${remove} RETURNING *) INSERT INTO ${own.name} (id, outbox, queue, lane, format, job) ` +
         `SELECT id, ${toLiteral(own.owner)}, queue, lane, format, job FROM moved ORDER BY position`;
+      /**
+       * @message that another deployment or tableSchema has added and not relayed
+       * Nobody runs these jobs. If their deployment is gone for good, adopt or discard them with the SQL in the message.
+       */
       const event = `leaves rows in ${name} alone that another deployment or tableSchema has added and not relayed`;
       this.#outbox.warn(`${event}. If that is gone for good, adopt them with: ${adopt}; or discard them with: ${remove};`, {});
     }

@@ -213,6 +213,11 @@ const configure = namespacedCommand("queue configure <queue> [json]")
     return { json, text: formatRows(Object.entries(json).map(([name, value]) => [name, JSON.stringify(value)])) };
   });
 
+/**
+ * @message queue ... has no worker
+ * Jobs have waited for ten minutes, or half fill the queue, which will reject new jobs once it is full. Start a worker
+ * (docs/troubleshooting.md#jobs-are-added-but-never-run), or pause the queue if its jobs are meant to wait.
+ */
 const destroy = namespacedCommand("queue destroy <queue>")
   .description("Remove all jobs, groups, schedules and settings of a queue that has no workers.")
   .runs(async (client, line) => {

@@ -81,6 +81,11 @@ export class Attempt {
     this.#host = tenure.worker.scope.host;
     this.#options = codec.decodeOptions(claim.options);
     this.#name = codec.jobNameOf(this.id, this.#options);
+    /**
+     * @message is a BullMQ scheduler's, which only BullMQ's Worker continues
+     * One of d-engine's own workers took a scheduler's job, so no next job follows. Use BullMQ's `Worker` on that queue, and
+     * upsert the scheduler again.
+     */
     if (claim.isPinned)
       this.#worker.warn("is a BullMQ scheduler's, which only BullMQ's Worker continues; upsert it again", { jobId: this.id });
   }

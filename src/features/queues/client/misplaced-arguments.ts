@@ -27,6 +27,11 @@ export function checkNotNamed({ scope, name, schema }: QueueContext, data: unkno
   if (schema !== undefined || warnedOfNames.has(scope.host)) return;
   if (!keys.every((key) => AMBIGUOUS_OPTIONS.has(key)) || !JOB_NAME.test(data as string)) return;
   warnedOfNames.add(scope.host);
+  /**
+   * @message stores a string as the payload
+   * You have probably called d-engine's own `add()` with BullMQ's arguments, so the job's name became its data. Call
+   * `add(data, { name })`.
+   */
   const problem = `queue ${name} stores a string as the payload, and takes { ${keys.join(", ")} } as options`;
   const message = `${problem}. ${ADD_ADVICE}. If this is intended, give the queue a schema or use addBulk()`;
   warnApplication(scope.host.log, message);

@@ -41,6 +41,11 @@ export async function takeOverIfDeclared(
   } catch (error) {
     // Replicas must still start in a full store, and a producer may have only the permission to write.
     if (!EngineError.is(error, "NO_SPACE") && !EngineError.is(error, "PERMISSION_DENIED")) throw error;
+    /**
+     * @message its declaration may replace or remove this upsert
+     * A full store or a missing permission kept d-engine from recording that you set this schedule by hand. If you also
+     * declare the schedule, fix that cause and upsert it again.
+     */
     const message = `if schedule ${name} is also declared, its declaration may replace or remove this upsert: ${error.message}`;
     warnApplication(scope.host.log, message, { queue, name });
   }

@@ -192,6 +192,11 @@ async function startRun(queue: QueueContext, lease: string, claim: Claim): Promi
 /** No worker learns of this failure, so it is logged. */
 async function giveUp(queue: QueueContext, run: ClaimHandle, ending: Ending, reason: string): Promise<undefined> {
   await endRun(queue, run, ending);
+  /**
+   * @message a job of queue ... has failed, because
+   * The server could not hand a job to a worker in another language (docs/server.md#queues-from-other-languages). Fix
+   * the cause in the message, and retry the job.
+   */
   warnOfJob(queue, run, `a job of queue ${queue.name} has failed, because ${reason}`);
   return undefined;
 }

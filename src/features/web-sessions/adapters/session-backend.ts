@@ -102,6 +102,11 @@ export class SessionBackend extends WebSessionStore {
     const warnings = new LogRateLimiter();
     this.onUnreportedError = (error) => {
       const times = warnings.record(EngineError.is(error) ? error.code : "other", scope.host.clock.now());
+      /**
+       * @message a call to the session store failed
+       * A session could not be read or saved, usually because the store is full or unavailable. Look up the error
+       * (docs/reference/errors.md) that follows.
+       */
       const message = `a call to the session store failed: ${String(error)}`;
       if (times > 0) warnApplication(scope.host.log, message, { store: name, times });
     };

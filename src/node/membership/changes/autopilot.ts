@@ -151,6 +151,12 @@ export class Autopilot implements PolledComponent {
     const isStalled = goesAlone && this.#ledger.wasPeerStalled;
     const stalled = demoted.filter((id) => isStalled && !this.#liveness.hasFullDisk(id));
     const fields = { voters: voters.length };
+    /**
+     * @message demoting unreachable voters
+     * @message replacing an unreachable voter with a learner
+     * @message removing an unreachable learner
+     * The leader stops relying on a member that does not respond. Restart or replace that member to regain the redundancy.
+     */
     if (!this.#propose(raft, { voters, unreachable: demoted, message: "demoting unreachable voters", fields })) return false;
     const { clock } = this.#context.environment;
     for (const id of stalled) this.#liveness.onStalled(id, clock.now());

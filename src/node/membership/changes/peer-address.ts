@@ -34,6 +34,11 @@ export function announcePeerAddress(
 /** Warns if the configured address belonged to this machine last time but no longer does. */
 function warnIfMoved({ identity: { advertised, name }, environment, log }: NodeContext, peer: PeerListener): void {
   if (peer.advertise !== advertised?.address || !advertised.isLocal || toAdvertised(peer, environment).isLocal) return;
+  /**
+   * @message this member's advertised peer address no longer belongs to this machine
+   * @message the cluster rejected this member's new peer address
+   * The others still dial the old address. Set `peer.advertise` to an address of this machine that no other member uses.
+   */
   const message =
     "this member's advertised peer address no longer belongs to this machine: " +
     "set peer.advertise to the new address, and the member will announce it";

@@ -147,6 +147,12 @@ export class ClusterFormation implements NodeComponent {
     if (this.#context.phase !== "open" || this.#joiner !== undefined) return;
     this.#options.logger.stop();
     const { name, memberId } = this.#context.identity;
+    /**
+     * @message this member's disk was lost
+     * @message the data directory is corrupt
+     * @message moved the corrupt files to a subdirectory
+     * The member is fetching the data again from the others. Keep them running until it is ready, and check its disk.
+     */
     const message = "this member's disk was lost; rejoining the cluster as a new member";
     this.#context.log("warn", message, { name, member: memberId });
     this.#startJoining();

@@ -29,6 +29,12 @@ export interface ImportSetting
 
 export function importError(problems: readonly string[]): EngineError {
   const list = problems.length === 1 ? ` ${problems[0]}` : problems.map((problem) => `\n  * ${problem}`).join("");
+  /**
+   * @message cannot import from Redis
+   * @message another job has that ID
+   * Nothing was imported. The guide (docs/bullmq.md#if-the-import-fails) explains each cause, such as `another
+   * job has that ID`.
+   */
   return new EngineError("REJECTED", `cannot import from Redis:${list}`, { reason: "import" });
 }
 
@@ -118,6 +124,11 @@ export class ImportRun implements ImportContext {
       for (const [{ counts }, isStored] of await this.ledger.commit(batch)) {
         const isDuplicate = !isStored && counts.length > 0;
         this.#count(owner, isDuplicate ? ["duplicates"] : counts);
+        /**
+         * @message already has some of the jobs or schedulers in Redis
+         * The same IDs exist on both sides, and d-engine kept its own. If they are different jobs, add the missing ones
+         * under new IDs.
+         */
         if (isDuplicate) owner.queue.warn("already has some of the jobs or schedulers in Redis, and keeps its own");
       }
     }

@@ -198,6 +198,11 @@ export class QueueImport implements ImportTarget {
    * application from starting again.
    */
   #toRenamedItem(job: RedisJob, fingerprint: string): Promise<ImportItem> {
+    /**
+     * @message imports late jobs whose numbers are taken
+     * The old and the new release have both created this queue after the first import. The old one's job `7` has arrived as
+     * `redis-7`, and runs as usual.
+     */
     this.queue.warn(`imports late jobs whose numbers are taken under IDs that start with ${RENAMED_ID_PREFIX}`);
     return this.#toJobItem({ ...job, id: RENAMED_ID_PREFIX + job.id }, fingerprint);
   }
@@ -225,6 +230,11 @@ export class QueueImport implements ImportTarget {
     const put = toSchedulerPut(this.queue, id, fromFields(isRepeatable ? { ...fields, ic: "1", data: jobData } : fields, next));
     if (isRepeatable) {
       const advice = "if you upsert it under another ID, remove this one with removeJobScheduler(), or it runs twice";
+      /**
+       * @message imports the repeatable job
+       * A repeatable job of BullMQ 5 became a job scheduler. If your code upserts it under another ID, it runs twice until
+       * you call `removeJobScheduler()` for the imported one.
+       */
       this.queue.warn(`imports the repeatable job ${fields["name"]} of BullMQ 5 as the job scheduler ${id}; ${advice}`);
     }
     if ((await this.queue.client.get(put.put)) !== undefined) return toDuplicate(item.fingerprint);

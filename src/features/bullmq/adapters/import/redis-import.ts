@@ -58,6 +58,10 @@ export async function importFromRedis(
   try {
     const database = selectDatabase(opened, options.connection);
     const result = await importNewJobs(database, source, options);
+    /**
+     * @message importFromRedis() keeps the number of the database
+     * Your queues and workers see the imported jobs only if they have the same `connection.db`.
+     */
     if (database !== opened && result.jobs > 0)
       warn(opened, "importFromRedis() keeps the number of the database, so your queues and workers need the same connection.db");
     return result;
@@ -88,6 +92,10 @@ async function importNewJobs(client: Client, source: RedisSource, options: Redis
     // The next call tries again what was left out.
     if (result.problems.length === 0) await client.put(markerKey, versionOf(queues));
     for (const problem of result.problems) warn(client, `importFromRedis() has left an item in Redis: ${problem}`);
+    /**
+     * @message something is still adding jobs to Redis
+     * The newest jobs may have been left behind. Stop the old producer, and import again.
+     */
     if (versionOf(await findQueues()) !== versionOf(queues))
       warn(
         client,
@@ -100,6 +108,10 @@ async function importNewJobs(client: Client, source: RedisSource, options: Redis
   } catch (error) {
     // The application has already moved, so it must start whatever Redis holds.
     if (!isRepeated || dryRun || !EngineError.is(error) || error.code === "ABORTED" || error.code === "CLOSED") throw error;
+    /**
+     * @message An earlier import has completed
+     * Redis is unreachable, so the import was skipped. If you have retired Redis, remove the call.
+     */
     const advice =
       "An earlier import has completed, so this start continues. If Redis is gone, remove the call of importFromRedis()";
     warn(client, `${error.message}. ${advice}`);
@@ -122,6 +134,11 @@ function warnOfMissingQueues(
     ...prefixes.filter((each) => !found.some(({ prefix }) => prefix === each)).map((prefix) => `with the prefix ${prefix}`),
     ...names.filter((each) => !found.some(({ name }) => name === each)).map((name) => `named ${name}`),
   ];
+  /**
+   * @message importFromRedis() has found no queue
+   * Nothing was imported (docs/bullmq.md#4-import-your-jobs) for that name or prefix. Check the options `connection`, `prefix`
+   * and `queues`.
+   */
   if (missing.length > 0)
     warn(
       client,
