@@ -170,13 +170,13 @@ function renderLocks(figures: Figures): string {
   ];
   return `## Locks
 
-Each caller repeatedly acquires and releases a lock of its own, with \`withLock\` on one node or with redis-semaphore. A replicated lock is slower,
-like any [write to three nodes](#keys).
+Each caller repeatedly acquires and releases a lock of its own, with \`withLock\` on one member or with redis-semaphore. A replicated lock is slower,
+like any [write to three members](#keys).
 
 ${figures.compare("locks", "Lock throughput relative to Redis", workloads, EMBEDDED_AND_REMOTE, { "Redis, always": "always", "Redis, everysec": "everysec" })}
 
 A function that uses its \`signal\` gets ${formatRatio(figures.ratio("locks with a signal", "signal", "without"))} of that throughput.
-With [authentication](security.md) enabled, locks are slower than shown, because each one also grants and revokes a lease.
+With [auth](security.md#enabling-auth) enabled, locks are slower than shown, because each one also grants and revokes a lease.
 
 When 100 callers want the same lock, and each holds it for a millisecond, d-engine serves them in order. The Redis libraries poll, so most
 callers are quick, but some starve for most or all of the ten-second run. Here they use \`always\`, and are set to retry forever:
@@ -192,17 +192,17 @@ function renderQueues(figures: Figures): string {
     ["adds, 100 callers", "jobs added", "/s"],
     ["hits, 100 callers", "rate-limit hits", "/s"],
   ];
-  const ours = { ...EMBEDDED_AND_REMOTE, "connect(), three nodes": "connect(), three nodes" };
+  const ours = { ...EMBEDDED_AND_REMOTE, "connect(), three members": "connect(), three nodes" };
   const groups = (side: string): string => figure(figures.median("job groups", side));
   return `## Queues and rate limits
 
-One node is compared with BullMQ and rate-limiter-flexible. Payloads are 200 bytes, handlers are empty, and both keep the last 1,000 completed jobs.
+One member is compared with BullMQ and rate-limiter-flexible. Payloads are 200 bytes, handlers are empty, and both keep the last 1,000 completed jobs.
 In the rows named "jobs", workers process a backlog that was added beforehand. A "hit" is one call to a rate limiter.
 The hits are spread over 10,000 keys, and none is denied.
 
 ${figures.compare("queues", "Throughput of queues and rate limits relative to Redis", workloads, ours, { "Redis, always": "Redis", "Redis, everysec": "Redis, everysec" })}
 
-With 10,000 [groups](queues.md#groups) that each run one job at a time, an embedded node processes ${groups("serial")} jobs per second, against
+With 10,000 [groups](queues.md#groups) that each run one job at a time, an embedded member processes ${groups("serial")} jobs per second, against
 ${groups("none")} without groups, and ${groups("groupmq")} for groupmq on Redis with \`always\`.`;
 }
 
@@ -248,14 +248,14 @@ function renderKeys(figures: Figures): string {
 
 The callers run in the leader's process, with values of 256 bytes. [Concepts](concepts.md) explains the kinds of read.
 
-${table(["", "one node", "p50", "three nodes", "p50"], rows)}
+${table(["", "one member", "p50", "three members", "p50"], rows)}
 
-On one node, a single caller's puts have ${puts("embedded puts")} of the throughput of \`SET\` on Redis with \`always\`, and ${puts("connect() puts")} through \`connect()\`.
+On one member, a single caller's puts have ${puts("embedded puts")} of the throughput of \`SET\` on Redis with \`always\`, and ${puts("connect() puts")} through \`connect()\`.
 
-A million such keys take ${figure(keys("residentMb"))} MB of memory in an embedded node, and ${figure(keys("openMs") / 1_000)} s to open. After a minute of 50,000 overwrites per second, their history raises that to
+A million such keys take ${figure(keys("residentMb"))} MB of memory in an embedded member, and ${figure(keys("openMs") / 1_000)} s to open. After a minute of 50,000 overwrites per second, their history raises that to
 ${figure(figures.median("a million keys, overwritten", "residentMb"))} MB. See [capacity planning](capacity.md).
 
-When three nodes with those keys lost all their disks at 10,000 writes per second, the [continuous backup](backups.md) lacked the last ${disaster("lostMs")} s,
+When three members with those keys lost all their disks at 10,000 writes per second, the [continuous backup](backups.md) lacked the last ${disaster("lostMs")} s,
 and took ${disaster("restoreMs")} s to restore. While writers saturated the CPUs, it fell up to ${disaster("saturatedMs")} s behind. The bucket was in memory on the same machine,
 so a real one adds the time for uploads and downloads.`;
 }
@@ -292,7 +292,7 @@ function renderTakeover(figures: Figures): string {
   });
   return `## Takeover
 
-A process that crashes may hold locks, run jobs, or run a [singleton](leadership.md). The table shows how long that work
+A process that crashes may hold locks, run jobs, or run a [singleton](leadership.md#singletons). The table shows how long that work
 waits for another process after a pair's leader crashes. redlock is set to d-engine's default TTL of ten seconds, and BullMQ has its default settings.
 
 ${table(["after", "lock", "singleton", "job", "redlock", "BullMQ"], rows)}`;
@@ -371,7 +371,7 @@ In the charts, a bar to the right means that d-engine is that many times as fast
 
 * **Embedded** callers run in the member's process. Those that use **\`connect()\`** reach a server over loopback, as the callers of Redis do.
 * With **\`appendfsync always\`**, Redis also syncs before it acknowledges. With **\`everysec\`**, a crash can lose its last second of writes.
-* A **node** is one running member, and a **pair** is a cluster of two.
+* A **pair** is a cluster of two.
 * All servers and clients share one small virtual machine, so three members compete for its cores.
 * The products alternate in short runs, which can differ from their median by half. Tables have the medians, and charts the median ratio of adjacent runs,
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.

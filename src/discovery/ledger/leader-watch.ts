@@ -173,7 +173,7 @@ export class LeaderWatch {
     /**
      * @message fenced a cluster that has had no leader for too long
      * The old cluster has been barred from serving, so that a successor can start. Find out why its replicas vanished, and
-     * read the following messages for any loss.
+     * check the log that follows for any loss.
      */
     const message = "fenced a cluster that has had no leader for too long";
     if (isCreated) log({ level: this.isResumable ? "warn" : "error", message, fields: { cluster: clusterId } });
