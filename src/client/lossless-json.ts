@@ -4,8 +4,8 @@ import { describeValue } from "./validation.ts";
 
 /**
  * Like JSON.stringify(), but throws TypeError for a value such as a Map, a Buffer or NaN. What toJSON() returns, such as the ISO
- * string of a Date, counts as intended, and so does omitting a property that is undefined. With `allowsGaps`, an undefined element
- * of an array may become null.
+ * string of a Date, counts as intended, and so does omitting a property that is undefined. With `allowsGaps`, an
+ * undefined element of an array may become null.
  */
 export function stringifyLossless(value: unknown, allowsGaps = false): string | undefined {
   // This rejects cycles first.

@@ -45,9 +45,9 @@ export interface CachePage<T = unknown> extends Page {
  * the older value. Any entry may be evicted at any time, and a restore from a backup starts with none.
  *
  * A value is a string, a Uint8Array or JSON, and is returned as a copy of the same kind. A write rejects with INVALID_ARGUMENT if
- * JSON would change its value, such as a Map or NaN, if the value exceeds 8 MiB, or if the key exceeds 1,024 bytes. It rejects with
- * NO_SPACE, and evicts the older value, if the new one does not fit. Without a quorum, calls reject with TIMEOUT or UNAVAILABLE.
- * Writes require permission to read and write the cache's prefix.
+ * JSON would change its value, such as a Map or NaN, if the value exceeds 8 MiB, or if the key exceeds 1,024 bytes. It
+ * rejects with NO_SPACE, and evicts the older value, if the new one does not fit. Without a quorum, calls reject with
+ * TIMEOUT or UNAVAILABLE. Writes require permission to read and write the cache's prefix.
  *
  * An attached process or a `connect()` client reads from copies, which it holds under a lease. It keeps up to 8 MiB of
  * them, of values below 1 MiB, from up to 64 caches and session stores, and frees them after about a minute without

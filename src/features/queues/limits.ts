@@ -8,7 +8,7 @@ export const WORKER_OWNER_LENGTH_MAX = 75;
 export const QUEUE_WAIT_MS = 20_000;
 /** A deduplication key with its mode, a separator and its group. Replicated. */
 export const JOB_KEY_BYTES_MAX: number = 2 * JOB_ID_BYTES_MAX + 2;
-/** Maximum size of a payload or a result. It leaves space for the rest of the command within the default request size. Replicated. */
+/** Maximum size of a payload or a result. With the rest of the command, it fits the default request size. Replicated. */
 export const JOB_PAYLOAD_BYTES_MAX: number = 1 << 20;
 /** A larger value of a job, such as its payload, has a record of its own, so that a claim does not rewrite it. Replicated. */
 export const JOB_INLINE_BYTES_MAX = 1_024;

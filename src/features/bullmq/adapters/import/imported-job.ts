@@ -104,7 +104,6 @@ function toRows(queue: QueueClient, log: readonly string[]): { readonly row: Uin
     .map((row) => ({ row: row.subarray(0, limits.JOB_LOG_ROW_BYTES_MAX) }))
     .filter(({ row }, at) => at < IMPORTED_LOG_ROWS_MAX && (bytes += row.length) <= LOG_BYTES_MAX);
   /**
-   * @message imports a job without its progress
    * @message imports only a part of a job's long log
    * The job was imported, but that output was too large. Copy it from Redis if you need it.
    */
