@@ -7,7 +7,7 @@
 type Edit = readonly [start: number, end: number, text: string];
 type ModuleFunction = (load: (id: string) => object, url: string) => object;
 
-// A test may have mocked what require() returns for these.
+/* oxlint-disable no-restricted-globals -- a test may have mocked what require() returns for these */
 const { readFileSync } = process.getBuiltinModule("node:fs");
 const { join } = process.getBuiltinModule("node:path");
 const { pathToFileURL } = process.getBuiltinModule("node:url");
