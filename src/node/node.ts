@@ -174,7 +174,7 @@ export class Node {
       readonly bootId = node.#environment.random.uint32();
       readonly post = post;
       readonly log: NodeContext["log"] = (level, message, fields) => post({ kind: "log", level, message, fields });
-      readonly send: NodeContext["send"] = (to, lane, frame) => node.#membership.relay.send(to, lane, frame);
+      readonly send: NodeContext["send"] = (to, lane, frame) => node.#membership.send(to, lane, frame);
       readonly wake = () => node.#wakeAllComponents();
       readonly defer = defer;
       readonly fail = (error: EngineError) => node.#fail(error);

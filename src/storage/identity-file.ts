@@ -1,4 +1,5 @@
 /** The member identity file. Storage knows only the one field that makes a directory unreadable. */
+import { parsedFields } from "../core/ascii-json.ts";
 import { incompatibleError } from "../errors.ts";
 import { decodeJson } from "../host/text.ts";
 import type { FileSystem } from "../host/files/file-system.ts";
@@ -26,7 +27,7 @@ export function saveIdentity(fileSystem: FileSystem, directory: string, identity
 export function loadIdentity(fileSystem: FileSystem, directory: string): Uint8Array | undefined {
   const identity = loadSmallFile(fileSystem, directory, IDENTITY_FILE);
   // Checked here, because recovery rewrites the log's tail, and a node would then take its commands for malformed ones.
-  if (identity !== undefined && "state" in (decodeJson(identity) ?? {})) throw raftNodeError(directory);
+  if (identity !== undefined && parsedFields(decodeJson(identity))["state"] === "user") throw raftNodeError(directory);
   return identity;
 }
 

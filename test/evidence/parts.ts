@@ -321,7 +321,7 @@ the return to service. It may need an operator only if its recorded facts match 
   {
     name: "upgrades",
     title: "Upgrades",
-    description: `Real processes are upgraded to an imitation of the next version, one at a time under load, as a pair and as three members, and their backups are restored. No call may
+    description: `Real processes are upgraded from the previous release, one at a time under load, as a pair and as three members, and their backups are restored. No call may
 fail, and nothing that was acknowledged may be lost. Other tests add a command, roll back, and crash members meanwhile.`,
     shortSeconds: 430,
     ...testFiles(["release-upgrade.interop", "interop/upgrade.interop", "simulation/upgrade.simulation"], {

@@ -155,7 +155,7 @@ test("large results that were lost with their host are returned in full", TIMEOU
 
 /** @guarantee shared-directories */
 test("a version with another protocol cannot attach, and fails the engines that it strands", TIMEOUT, async (t) => {
-  const newer = await importCopy(NEXT_VERSION, ["protocol: 6,", "protocol: 7,"], ["protocol !== 6", "protocol !== 7"]);
+  const newer = await importCopy(NEXT_VERSION, ["protocol: 7,", "protocol: 8,"], ["protocol !== 7", "protocol !== 8"]);
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
   const message = /process \d+ runs the node with d-engine \S+, which cannot share a data directory with 99\.0\.0/;
@@ -420,7 +420,7 @@ test("the node serves the messages of version 1.0.0, and survives those that it 
   const dataDir = newDirectory();
   const host = await open(t, dataDir);
   await host.put("k", "v");
-  const hello = { kind: "hello", protocol: 6, isSuccessor: false };
+  const hello = { kind: "hello", protocol: 7, isSuccessor: false };
   const client = await RawClient.open(dataDir);
   let call = (await client.request(hello, "opened"))["firstCall"] as number;
   const fresh = { consistency: "linearizable", minRevision: 0, timeoutMs: 60_000 };
@@ -447,7 +447,7 @@ test("the node serves the messages of version 1.0.0, and survives those that it 
   await client.request({ kind: "close" }, "closed");
 
   const newer = await RawClient.open(dataDir);
-  assert.equal((await newer.request({ ...hello, protocol: 7 }, "welcome"))["protocol"], 6);
+  assert.equal((await newer.request({ ...hello, protocol: 8 }, "welcome"))["protocol"], 7);
   await until(() => newer.socket.closed);
   const foreignId = Buffer.concat([
     encodeProcessFrame(hello),

@@ -2,13 +2,16 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { readdirSync, writeFileSync } from "node:fs";
+import { writeFile } from "node:fs/promises";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
+import type * as Package from "d-engine";
 import { Engine, type ConnectOptions, type EngineOptions } from "d-engine";
 import { serve } from "d-engine/server";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
-import { readTree } from "../fixtures/archive.ts";
+import { until } from "../../src/host/test/until.ts";
+import { readTree, type Files } from "../fixtures/archive.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
 import { PostgresServer, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { NodeProcess } from "../support/process-cluster.ts";
@@ -54,8 +57,6 @@ for (const [writer, reader, backend, ending] of [
   [PREVIOUS, CURRENT, "segments", "close"],
   [PREVIOUS, CURRENT, "sqlite", "kill"],
   [PREVIOUS, CURRENT, "module", "close"],
-  [CURRENT, PREVIOUS, "segments", "kill"],
-  [CURRENT, PREVIOUS, "sqlite", "close"],
 ] as const) {
   test(`${reader.name} opens the directory of ${writer.name} on ${backend}, after a ${ending}`, OPTIONS, async (context) => {
     const options = { dataDir: temporaryDirectory(), recordStore: BACKENDS[backend]() };
@@ -75,6 +76,50 @@ for (const [writer, reader, backend, ending] of [
     const second = await start(context, reader, options);
     await second.request({ kind: "check", hasMachines: writer !== RC4 });
     await second.close();
+  });
+}
+
+const openWith = ({ dist }: Release): Promise<typeof Package> => import(pathToFileURL(path.join(dist, "index.js")).href);
+const INCOMPATIBLE = { code: "INCOMPATIBLE" };
+
+/** The files of a member, without those by which processes find each other. */
+const memberFiles = (dataDir: string): Files =>
+  new Map([...readTree(dataDir)].filter(([name]) => !/^(?:processes|lineage|lock)/.test(name)));
+
+for (const [backend, ending] of [
+  ["segments", "kill"],
+  ["sqlite", "close"],
+] as const) {
+  test(`a directory on ${backend} can be rolled back by one release, after a ${ending}`, OPTIONS, async (context) => {
+    const options = { dataDir: temporaryDirectory(), recordStore: BACKENDS[backend]() };
+    await (await start(context, PREVIOUS, options)).close();
+    const upgraded = await start(context, CURRENT, options);
+    await upgraded.request({ kind: "fill" });
+    await upgraded.request({ kind: "write" });
+    await upgraded[ending]();
+    await assert.rejects((await openWith(RC4)).Engine.open({ dataDir: options.dataDir }), INCOMPATIBLE);
+    const rolledBack = await start(context, PREVIOUS, options);
+    await rolledBack.request({ kind: "check", hasMachines: true });
+    await rolledBack.close();
+  });
+
+  test(`earlier releases reject this build's own data on ${backend} as INCOMPATIBLE, and leave it whole`, OPTIONS, async () => {
+    const [dataDir, from] = [temporaryDirectory(), path.join(temporaryDirectory(), "snapshot.db")];
+    const backup = { url: pathToFileURL(temporaryDirectory()).href, encryptionKey: SECRET };
+    {
+      await using engine = await Engine.open({ dataDir, backup, recordStore: BACKENDS[backend]() });
+      await engine.withLock("lock", ({ txn }) => txn({ success: [{ put: "key", value: "value" }] }));
+      await writeFile(from, engine.maintenance.snapshot());
+      await until(() => Engine.restore({ from: backup, dryRun: true, dataDir: temporaryDirectory() }).then(Boolean, () => false));
+    }
+    const before = memberFiles(dataDir);
+    for (const release of [RC4, PREVIOUS]) {
+      const older = (await openWith(release)).Engine;
+      await assert.rejects(older.open({ dataDir }), INCOMPATIBLE);
+      assert.deepEqual(memberFiles(dataDir), before, release.name);
+      await assert.rejects(older.restore({ from, dataDir: temporaryDirectory() }), INCOMPATIBLE);
+      await assert.rejects(older.restore({ from: backup, dataDir: temporaryDirectory() }), INCOMPATIBLE);
+    }
   });
 }
 
@@ -126,15 +171,16 @@ test("a connect() client of the previous release works with this build's server"
   }
 });
 
-test("this build attaches to a process of the previous release, but not to one of 1.0.0-rc.4", OPTIONS, async (context) => {
-  const [shared, refused] = [temporaryDirectory(), temporaryDirectory()];
-  await (await start(context, PREVIOUS, { dataDir: shared })).request({ kind: "write" });
-  await (await start(context, CURRENT, { dataDir: shared })).request({ kind: "check", hasMachines: true });
-
-  const owner = await start(context, RC4, { dataDir: refused });
-  await assert.rejects(Engine.open({ dataDir: refused }), { code: "INCOMPATIBLE", message: /1\.0\.0-rc\.4.*stop it first/ });
-  await owner.request({ kind: "write" });
-  await owner.close();
+test("the processes of an earlier release and of this build never share a directory", OPTIONS, async (context) => {
+  for (const release of [RC4, PREVIOUS]) {
+    const dataDir = temporaryDirectory();
+    const rejection = { ...INCOMPATIBLE, message: /cannot share a data directory.*stop it first/ };
+    const owner = await start(context, release, { dataDir });
+    await assert.rejects(Engine.open({ dataDir }), rejection);
+    await owner.close();
+    await using _ = await Engine.open({ dataDir });
+    await assert.rejects((await openWith(release)).Engine.open({ dataDir }), rejection);
+  }
 });
 
 test("the directory of a RaftNode is refused untouched, with the way out", OPTIONS, async () => {

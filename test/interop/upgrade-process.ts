@@ -1,12 +1,13 @@
 /**
- * Runs a node for upgrade.interop.test.ts. The engine is imported by path so that the test can
- * build it from the sources of the next version.
+ * Runs a node for upgrade.interop.test.ts and rolling-restart.interop.test.ts, on the release whose bundles are in RELEASE_DIST.
  *
  *   node upgrade-process.ts OPTIONS
  *
  * OPTIONS are the options of Engine.open, as JSON.
  */
-import { Engine, type EngineOptions } from "../../src/index.ts";
+import path from "node:path";
+import { pathToFileURL } from "node:url";
+import type * as Package from "d-engine";
 import { serveCommands, tell, type CommonCommand, type Leadership } from "../support/process-cluster.ts";
 
 export type UpgradeCommand =
@@ -17,6 +18,9 @@ export type UpgradeCommand =
   /** Replies with the distinct values of all keys, and the key count. */
   | { readonly kind: "values" }
   | { readonly kind: "hash"; readonly revision: number | undefined }
+  /** Acquires a lock and releases it. Replies with its fencing token. */
+  | { readonly kind: "lock" }
+  | { readonly kind: "put"; readonly timeoutMs: number }
   /** Makes this node the leader. */
   | { readonly kind: "lead" }
   | { readonly kind: "finishUpgrade" }
@@ -30,7 +34,8 @@ export interface WriteTotals {
   readonly errors: readonly string[];
 }
 
-const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
+const { Engine } = (await import(pathToFileURL(path.join(process.env["RELEASE_DIST"]!, "index.js")).href)) as typeof Package;
+const options = JSON.parse(process.argv[2] ?? "{}") as Package.EngineOptions;
 const engine = await serveCommands(() => Engine.open({ ...options, log: tell }), execute);
 
 let isWriting = false;
@@ -79,6 +84,10 @@ async function execute(command: UpgradeCommand): Promise<unknown> {
     }
     case "hash":
       return engine.maintenance.hash({ revision: command.revision });
+    case "lock":
+      return engine.withLock("lock", ({ token }) => token);
+    case "put":
+      return engine.put("key", "written", { timeoutMs: command.timeoutMs });
     case "lead":
       return engine.cluster.moveLeader(engine.memberId);
     case "finishUpgrade":

@@ -138,16 +138,16 @@ export class NodeProcess<Command> {
   }
 
   /**
-   * Resolves when the node is open. Rejects with the process's stderr if it exits first. `program`
-   * allows a node to run different versions over time.
+   * Resolves when the node is open. Rejects with the process's stderr if it exits first. `variables`
+   * are added for this start only.
    */
-  async start(program: URL = this.#options.program): Promise<void> {
-    const { args, env, execArgv = [], launcher = [], onNotification } = this.#options;
+  async start(variables: ProcessOptions["env"] = {}): Promise<void> {
+    const { program, args, env, execArgv = [], launcher = [], onNotification } = this.#options;
     const [execPath, ...launcherArgs] = [...launcher, process.execPath];
     const child = fork(fileURLToPath(program), args, {
       serialization: "advanced",
       stdio: ["ignore", "inherit", "pipe", "ipc"],
-      env: { ...process.env, ...env },
+      env: { ...process.env, ...env, ...variables },
       execPath,
       execArgv: [...launcherArgs, ...execArgv],
     });

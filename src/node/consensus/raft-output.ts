@@ -233,6 +233,6 @@ export class RaftOutput implements PolledComponent {
     // While an acknowledgment waited for the disk, a newer leader may have replaced its entries.
     if (message.kind === "AppendEntriesReply" && message.success && message.term < (this.#context.raft?.term ?? 0)) return;
     const frame = encodeRaftMessage(message);
-    this.#context.transport?.send(message.to, URGENT_KINDS.has(message.kind) ? "urgent" : "bulk", frame);
+    this.#context.send(message.to, URGENT_KINDS.has(message.kind) ? "urgent" : "bulk", frame);
   }
 }

@@ -9,7 +9,7 @@ import type { BackupReport } from "../../protocol/backup-messages.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
-import type { Transport, TransportEvents } from "../../transport/transport.ts";
+import type { Lane, Transport, TransportEvents } from "../../transport/transport.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { LedgerReport, Redundancy } from "../../protocol/ledger-messages.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
@@ -188,6 +188,7 @@ export class Membership {
       this.levels,
       this.#corruptionCheck,
       this.#admission,
+      this.#admission.versions,
     ];
     this.frameHandlers = {
       [FRAME_ANNOUNCE]: (from, bytes, raft) => this.addresses.onAnnounce(from, bytes, raft),
@@ -224,7 +225,7 @@ export class Membership {
   openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown" | "onRedialFailed">): Promise<Transport> {
     const { clock } = this.#context.environment;
     const { twins } = this.#policy;
-    return this.#context.environment.createTransport(() => this.#admission.hello(), {
+    const guarded = this.#admission.versions.guard({
       onFrame: events.onFrame,
       admit: (hello) => this.#admission.admit(hello),
       onUp: (peer, hello) => {
@@ -263,6 +264,12 @@ export class Membership {
         this.#policy.leaderSearch.handleRequest(request, isTrusted) ??
         this.#joinRequests.handleRequest(request, isTrusted),
     });
+    return this.#context.environment.createTransport(() => this.#admission.hello(), guarded);
+  }
+
+  /** Returns false if the frame was dropped here. */
+  send(to: MemberId, lane: Lane, frame: readonly Uint8Array[]): boolean {
+    return this.#admission.versions.canSend(to) && this.relay.send(to, lane, frame);
   }
 
   /** Dials the peers. A node without a log starts to bootstrap or join instead. */

@@ -8,7 +8,7 @@ import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import type { CallKind } from "../call-table.ts";
 import type { FromNode, ToNode } from "../messages.ts";
 
-export const PROCESS_PROTOCOL = 6;
+export const PROCESS_PROTOCOL = 7;
 /** The subdirectory of a data directory through which processes find each other. Only its owner may enter it. */
 export const PROCESSES_DIRECTORY = "processes";
 export const NODE_SOCKET = "node.sock";

@@ -29,9 +29,6 @@ import { INTERNAL_CALL_ID_FIRST } from "../routing/router.ts";
 import { LOCAL_PING_MS } from "../limits.ts";
 import { realTime } from "../../host/time/node-timers.ts";
 
-/** It has this protocol's number, but lacks some of its messages, and applies commands differently. */
-const MISNUMBERED_RELEASE = "1.0.0-rc.4";
-
 /** After this many silent intervals, it stops being ready. The node's thread normally responds within milliseconds. */
 const LOCAL_SILENT_INTERVALS_MAX = 3;
 
@@ -227,8 +224,7 @@ export class ProcessConnection extends ConnectionEmitter implements MemberConnec
     if (message.kind === "welcome") {
       this.host = message;
       this.#socket.unref();
-      if (message.protocol !== PROCESS_PROTOCOL || message.version === MISNUMBERED_RELEASE)
-        this.#onHandshake(incompatibleError(message));
+      if (message.protocol !== PROCESS_PROTOCOL) this.#onHandshake(incompatibleError(message));
     } else if (message.kind === "opened") {
       this.status = message.status;
       this.#firstCall = message.firstCall!;

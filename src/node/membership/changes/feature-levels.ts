@@ -26,7 +26,8 @@ import type { PolledComponent } from "../../context/node-component.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import { PEER_REJECTION_VALID_MS } from "../../limits.ts";
 
-const REJECTION_PREFIX = "level: ";
+/** A member stops once a majority rejects it with this prefix. */
+export const LEVEL_REJECTION_PREFIX = "level: ";
 
 /**
  * Explains why a version that supports only level `supported` cannot take part in a cluster at level
@@ -65,7 +66,7 @@ export class FeatureLevels implements PolledComponent {
     const { raft } = this.#context;
     const required = raft?.configuration.featureLevel ?? FEATURE_LEVEL_MIN;
     if (featureLevel >= required) return undefined;
-    return `${REJECTION_PREFIX}${describeLevelMismatch(required, featureLevel)}`;
+    return `${LEVEL_REJECTION_PREFIX}${describeLevelMismatch(required, featureLevel)}`;
   }
 
   /** Records the level from an accepted handshake. */
@@ -81,13 +82,13 @@ export class FeatureLevels implements PolledComponent {
    */
   onRejected(peer: MemberId, reason: string): void {
     const { raft, environment, fail } = this.#context;
-    if (!reason.startsWith(REJECTION_PREFIX) || raft === undefined) return;
+    if (!reason.startsWith(LEVEL_REJECTION_PREFIX) || raft === undefined) return;
     const now = environment.clock.now();
     this.#rejectedAt.set(peer, now);
     const isRecent = (id: MemberId): boolean =>
       (this.#rejectedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= now - PEER_REJECTION_VALID_MS;
     if (tallyVotes(raft.configuration, isRecent) !== "won") return;
-    const message = `a majority of members rejected this member: ${reason.slice(REJECTION_PREFIX.length)}`;
+    const message = `a majority of members rejected this member: ${reason.slice(LEVEL_REJECTION_PREFIX.length)}`;
     fail(incompatibleError(message, "feature level", "a higher level", String(FEATURE_LEVEL)));
   }
 

@@ -22,12 +22,14 @@ import { isDialOnly } from "../../context/node-options.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { OTHER_PROCESS_REJECTIONS } from "../../../transport/socket-errors.ts";
 import { PEER_REJECTION_VALID_MS } from "../../limits.ts";
+import { VersionCheck } from "./version-check.ts";
 import type { MembershipPolicy } from "../../../discovery/index.ts";
 
 /** Maximum number of admitted peers that are not in the configuration. Above it, the oldest is evicted. */
 const UNKNOWN_PEERS_MAX = 64;
 
 export class Admission implements PolledComponent {
+  readonly versions: VersionCheck;
   readonly #twins: MembershipPolicy["twins"];
   readonly #context: NodeContext;
   readonly #bootstrapLogger: BootstrapLogger;
@@ -58,6 +60,7 @@ export class Admission implements PolledComponent {
     this.#onDialed = onDialed;
     this.#bootstrapLogger = bootstrapLogger;
     this.#featureLevels = levels;
+    this.versions = new VersionCheck(context, () => context.defer(() => this.setPeers()));
   }
 
   hello(): Hello {
@@ -97,7 +100,11 @@ export class Admission implements PolledComponent {
     if (recorded.incarnation !== hello.incarnation) {
       return `incarnation: the cluster has recorded a different data directory for ${hello.name}`;
     }
-    return this.#featureLevels.checkHello(hello) ?? this.#twins.checkHello(hello) ?? this.#recordHello(hello);
+    return this.#checkVersion(hello) ?? this.#twins.checkHello(hello) ?? this.#recordHello(hello);
+  }
+
+  #checkVersion(hello: Hello): string | undefined {
+    return this.#featureLevels.checkHello(hello) ?? this.versions.checkHello(hello);
   }
 
   #describeClusterMismatch(clusterId: string): string {
@@ -120,8 +127,8 @@ export class Admission implements PolledComponent {
   #admitUnknownPeer(hello: Hello, raft: Raft): string | undefined {
     const { memberId, name, peerAddress } = hello;
     if (raft.leader !== undefined && raft.leader !== memberId) return `unknown: ${name} is not a member`;
-    const levelRejection = this.#featureLevels.checkHello(hello);
-    if (levelRejection !== undefined) return levelRejection;
+    const versionRejection = this.#checkVersion(hello);
+    if (versionRejection !== undefined) return versionRejection;
     if (!this.#unknownPeers.has(memberId)) {
       const [oldest] = this.#unknownPeers.keys();
       if (this.#unknownPeers.size >= UNKNOWN_PEERS_MAX) this.#unknownPeers.delete(oldest!);
@@ -143,6 +150,7 @@ export class Admission implements PolledComponent {
   #recordHello(hello: Hello): undefined {
     this.#deniedAt.delete(hello.memberId);
     this.#featureLevels.onHello(hello);
+    this.versions.onHello(hello);
     this.#hellos.set(hello.memberId, hello);
     this.limitLeaderLease();
   }
@@ -228,12 +236,11 @@ export class Admission implements PolledComponent {
 
   setPeers(): void {
     const peers = isDialOnly(this.#context.options) ? this.#withLeader(this.#peers()) : this.#peers();
-    // The feature level may have risen since a peer was admitted. Drop its connections so that it
-    // goes through admission again.
-    const compatible = peers.filter(
-      ({ id }) => !this.#hellos.has(id) || this.#featureLevels.checkHello(this.#hellos.get(id)!) === undefined,
-    );
+    // Since a peer was admitted, the feature level may have risen, or its version become known. Drop its
+    // connections so that it goes through admission again.
+    const compatible = peers.filter(({ id }) => !this.#hellos.has(id) || this.#checkVersion(this.#hellos.get(id)!) === undefined);
     if (compatible.length < peers.length) this.#context.transport?.setPeers(compatible);
+    this.versions.retain(peers);
     this.#context.transport?.setPeers(peers);
   }
 

@@ -13,14 +13,22 @@ import { randomId, type Random } from "../../../host/random.ts";
 import { checkFeatureLevel } from "../../../storage/storage-errors.ts";
 import { formatBootstrapList, isSingleNodeList, listDigest } from "./bootstrap-list.ts";
 
+/** 1.0.0-rc.4 would misread the directory. It rejects an identity with this field as INCOMPATIBLE, and 1.0.0-rc.5 ignores it. */
+const NOT_FOR_RC4 = { state: "kv" } as const;
+
 export function encodeIdentity(identity: Identity): Uint8Array {
   assert(identity.incarnation !== "", "a data directory has an incarnation from its creation");
-  return encodeJson(identity);
+  return encodeJson({ ...identity, ...NOT_FOR_RC4 });
+}
+
+/** Returns whether an earlier release stored this identity, so that it must be stored again. */
+export function isOlderIdentity(bytes: Uint8Array): boolean {
+  return !("state" in (decodeJson(bytes) as Identity));
 }
 
 /** The content is trusted, because storage has verified the file's checksum and version. Throws INCOMPATIBLE. */
 export function decodeIdentity(bytes: Uint8Array): Identity {
-  const identity = decodeJson(bytes) as Identity;
+  const { state: _, ...identity } = decodeJson(bytes) as Identity & Partial<typeof NOT_FOR_RC4>;
   const { bootstrap, initialBase } = identity;
   const level = initialBase?.configuration.featureLevel ?? identity.restored?.featureLevel;
   if (level !== undefined) checkFeatureLevel("the data directory", level);

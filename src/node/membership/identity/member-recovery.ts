@@ -22,6 +22,7 @@ import {
   encodeIdentity,
   createIdentity,
   initialRecord,
+  isOlderIdentity,
   joiningIdentity,
 } from "./identity.ts";
 import type { Identity, RestoredBackup } from "../../context/node-context.ts";
@@ -52,6 +53,8 @@ export async function recoverMember(
   checkDiscovered(identity, log, options);
   if (identity.phase === "active") {
     if (log === undefined) throw incompleteDirectoryError("log", "the member was active, but its log is missing");
+    // On a full disk, storage saves it once there is space. It reports other failures itself.
+    if (isOlderIdentity(bytes!)) await storage.saveIdentity(encodeIdentity(identity)).catch(() => {});
     return { identity, log };
   }
   // The identity says that the member was restored from a backup, but the log does not. A start revision rises in the
