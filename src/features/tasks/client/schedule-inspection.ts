@@ -32,8 +32,8 @@ export function describeSchedules(
 ): Promise<ScheduleInfo[]> {
   const schedules = logs.filter(({ log }) => log.kind === "schedule");
   return mapInBatches(schedules, INSPECT_CONCURRENT_READS, async ({ name, log, isMigrated }) => {
-    const pause = isMigrated ? pausedKey(name) : rc4PausedKey(name);
-    const [lock, paused] = await Promise.all([readLock(lister, name, read), getIfReadable(lister, pause, read)]);
+    const pauseKeys = isMigrated ? [pausedKey(name)] : [rc4PausedKey(name), pausedKey(name)];
+    const [lock, paused] = await Promise.all([readLock(lister, name, read), getFirst(lister, pauseKeys, read)]);
     // The log was read before the lock, so a run that it shows as unfinished may have ended with its tenure since.
     const isStale = log.token !== lock?.holders[0]?.token && log.runs.some(({ outcome }) => outcome === "running");
     const latest = isStale ? parseRunLog((await getIfReadable(lister, runLogKey(name), read))?.value) : undefined;
@@ -119,9 +119,9 @@ export async function readRunLogs(lister: Lister, { prefix, from, limit, read }:
     return key?.endsWith(suffix) === true && key.length - suffix.length >= prefix.length ? [key.slice(0, -suffix.length)] : [];
   });
   const logs = await mapInBatches(names, INSPECT_CONCURRENT_READS, async (name) => {
-    const current = await getIfReadable(lister, runLogKey(name), read);
-    const log = parseRunLog((current ?? (await getIfReadable(lister, rc4RunLogKey(name), read)))?.value);
-    return log === undefined ? [] : [{ name, log, isMigrated: current !== undefined }];
+    const stored = await getFirst(lister, runLogKeys(name), read);
+    const log = parseRunLog(stored?.value);
+    return log === undefined ? [] : [{ name, log, isMigrated: stored!.key === runLogKey(name) }];
   });
   return { logs: logs.flat(), next, isIncomplete };
 }
@@ -144,6 +144,18 @@ export async function readTaskSummaries(lister: Lister, request: ListRequest): P
     if (EngineError.is(error, "UNSUPPORTED")) return { tasks: [] };
     throw error;
   }
+}
+
+/** The current key comes last too, because another client may migrate the task between the first two reads. */
+const runLogKeys = (name: string): readonly string[] => [runLogKey(name), rc4RunLogKey(name), runLogKey(name)];
+
+/** Reads the keys in turn, until one exists. */
+async function getFirst(lister: Lister, keys: readonly string[], read: ListRequest["read"]): Promise<KeyValue | undefined> {
+  for (const key of keys) {
+    const kv = await getIfReadable(lister, key, read);
+    if (kv !== undefined) return kv;
+  }
+  return undefined;
 }
 
 function getIfReadable({ scope }: Lister, key: string, read: ListRequest["read"]): Promise<KeyValue | undefined> {
