@@ -58,7 +58,7 @@ spec:
               app: app
       containers:
         - name: app
-          image: registry.example.com/d-engine-app:1.0.0-rc.5
+          image: registry.example.com/d-engine-app:1.0.0-rc.6
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

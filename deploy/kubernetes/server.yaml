@@ -57,7 +57,7 @@ spec:
               app: d-engine
       containers:
         - name: d-engine
-          image: registry.example.com/d-engine:1.0.0-rc.5
+          image: registry.example.com/d-engine:1.0.0-rc.6
           args: [serve]
           securityContext:
             allowPrivilegeEscalation: false

@@ -38,7 +38,7 @@ export interface ObjectContents {
 export const NO_KEY_ID = "plain";
 
 const MAGIC = Buffer.from("dbko");
-const VERSION = 5;
+export const BACKUP_OBJECT_VERSION = 5;
 const HEADER_BYTES = 8;
 const SALT_BYTES = 32;
 const TAG_BYTES = 16;
@@ -61,7 +61,7 @@ export class ObjectCodec {
 
   constructor(encryptionKey: string | undefined) {
     this.#secret = encryptionKey;
-    this.#header = Buffer.concat([MAGIC, Uint8Array.of(VERSION, Number(encryptionKey !== undefined), 0, 0)]);
+    this.#header = Buffer.concat([MAGIC, Uint8Array.of(BACKUP_OBJECT_VERSION, Number(encryptionKey !== undefined), 0, 0)]);
     this.keyId = encryptionKey === undefined ? NO_KEY_ID : this.#derive(MAGIC, "key ID").toString("hex", 0, 4);
   }
 
@@ -91,7 +91,8 @@ export class ObjectCodec {
     if (bytes.byteLength < HEADER_BYTES + DIGEST_BYTES || !MAGIC.equals(bytes.subarray(0, 4)))
       throw corruptObjectError(name, "a backup object", "other data");
     const version = bytes[4]!;
-    if (version !== VERSION) throw formatVersionError(`backup object ${name}`, { found: version, supported: VERSION });
+    if (version !== BACKUP_OBJECT_VERSION)
+      throw formatVersionError(`backup object ${name}`, { found: version, supported: BACKUP_OBJECT_VERSION });
     const body = this.#header.equals(bytes.subarray(0, HEADER_BYTES))
       ? this.#verify(name, bytes.subarray(HEADER_BYTES))
       : undefined;

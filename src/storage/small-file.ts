@@ -11,7 +11,7 @@ import { withOpenFile, type FileSystem } from "../host/files/file-system.ts";
 import { corruptFileError, formatVersionError } from "./storage-errors.ts";
 
 /** The identity file is read before anything is modified, so this is also the version of the whole data directory. */
-const VERSION = 5;
+export const DIRECTORY_VERSION = 5;
 export const SMALL_FILE_HEADER_BYTES = 16;
 
 export interface SmallFile {
@@ -26,7 +26,7 @@ export function saveSmallFile(fileSystem: FileSystem, directory: string, { name,
   const bytes = new Uint8Array(SMALL_FILE_HEADER_BYTES + content.byteLength);
   const view = new DataView(bytes.buffer);
   view.setUint32(0, magic, true);
-  view.setUint32(4, VERSION, true);
+  view.setUint32(4, DIRECTORY_VERSION, true);
   view.setUint32(8, content.byteLength, true);
   bytes.set(content, SMALL_FILE_HEADER_BYTES);
   view.setUint32(12, checksum(bytes), true);
@@ -45,7 +45,7 @@ export function loadSmallFile(fileSystem: FileSystem, directory: string, kind: S
   if (view.getUint32(8, true) !== bytes.byteLength - SMALL_FILE_HEADER_BYTES) throw corruptError("a length mismatch");
   if (view.getUint32(12, true) !== checksum(bytes)) throw corruptError("a checksum mismatch");
   const version = view.getUint32(4, true);
-  if (version !== VERSION) throw formatVersionError(path, { found: version, supported: VERSION });
+  if (version !== DIRECTORY_VERSION) throw formatVersionError(path, { found: version, supported: DIRECTORY_VERSION });
   return bytes.slice(SMALL_FILE_HEADER_BYTES);
 }
 

@@ -21,7 +21,7 @@ import { crc32OfShort } from "../core/checksum.ts";
 export type FrameLane = "control" | Lane;
 
 export const PEER_FRAME_HEADER_BYTES = 12;
-const FRAME_VERSION = 1;
+export const FRAME_VERSION = 1;
 /** Up to this size, a checksum takes less time than a call of native code. */
 const SHORT_BYTES_MAX = 128;
 

@@ -14,7 +14,7 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import { decodeEntry, type Entry } from "../core/raft/entry.ts";
 import type { Message } from "../core/raft/message.ts";
 
-const MESSAGE_VERSION = 1;
+export const MESSAGE_VERSION = 1;
 
 /** The member at the other end of the connection, and the one that reads the message. */
 export interface MessageRoute {

@@ -111,7 +111,7 @@ export interface Generation extends GenerationClaim {
 }
 
 const GENERATIONS = "discovery/generations/";
-const FORMAT_VERSION = 5;
+export const LEDGER_VERSION = 5;
 
 /** Every method rejects as the bucket does, or with CORRUPT or INCOMPATIBLE for an object that it cannot read. */
 export class Ledger {
@@ -318,7 +318,7 @@ export class Ledger {
   }
 
   #create(name: string, fields: object): Promise<boolean> {
-    return this.bucket.create(name, encodeJson({ version: FORMAT_VERSION, ...fields }));
+    return this.bucket.create(name, encodeJson({ version: LEDGER_VERSION, ...fields }));
   }
 
   async #read(name: string): Promise<Readonly<Record<string, unknown>>> {
@@ -334,8 +334,8 @@ export class Ledger {
     const fields = decodeFields(bytes);
     const { version } = fields;
     if (!isCount(version)) throw this.#corruptError(name);
-    if (version === FORMAT_VERSION) return fields;
-    throw formatVersionError(`${this.url}/${name}`, { found: version, supported: FORMAT_VERSION });
+    if (version === LEDGER_VERSION) return fields;
+    throw formatVersionError(`${this.url}/${name}`, { found: version, supported: LEDGER_VERSION });
   }
 
   #corruptError(name: string): EngineError {
