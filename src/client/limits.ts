@@ -132,3 +132,7 @@ export const VIEW_PROGRESS_INTERVAL_MS = 20;
  * of compaction.
  */
 export const WATCH_PROGRESS_INTERVAL_MS_DEFAULT = 10_000;
+
+// Shared by features
+/** Maximum number of items in one bulk call. All are converted before the first is sent, at up to a kilobyte of heap each. */
+export const BULK_ITEMS_MAX = 100_000;

@@ -76,6 +76,12 @@ export function checkSubscribeOptions(options: { readonly signal?: AbortSignal |
   return signal;
 }
 
+/** Call it before converting any element, so that an oversized list costs nothing. */
+export function checkList(list: unknown, argument: string, maxLength: number): void {
+  if (!Array.isArray(list)) throw invalidArgument(argument, `must be an array, got ${describeValue(list)}`);
+  if (list.length > maxLength) throw invalidArgument(argument, `must have at most ${maxLength} elements, got ${list.length}`);
+}
+
 export function checkFlag(value: boolean | undefined, argument: string): void {
   if (value !== undefined && typeof value !== "boolean")
     throw invalidArgument(argument, `must be a boolean, got ${describeValue(value)}`);

@@ -27,7 +27,7 @@ import type {
 import { withUserOrRoleName } from "../calls/auth-errors.ts";
 import { toInterval, toKey } from "../calls/arguments.ts";
 import type { CommandCall, SenderContext } from "../calls/client-context.ts";
-import { checkChoice, checkNumber, checkOptions, describeValue, isKey } from "../validation.ts";
+import { checkList, checkChoice, checkNumber, checkOptions, describeValue, isKey } from "../validation.ts";
 import type { CallOptions, Target } from "../kv.ts";
 import { hashPassword } from "./passwords.ts";
 import { LIMIT_NAMES, USER_LIMIT_NAMES } from "../../core/kv/auth/usage-limits.ts";
@@ -79,7 +79,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, async () => {
       checkOptions(user ?? null, KNOWN_USER, "user");
       const name = checkUserOrRoleName(user.name, "name");
-      const roles = checkList(user.roles, "roles", USER_ROLES_MAX).map((role) => checkUserOrRoleName(role, "roles"));
+      const roles = copyList(user.roles, "roles", USER_ROLES_MAX).map((role) => checkUserOrRoleName(role, "roles"));
       const hash = user.password === undefined ? undefined : await this.#hashPassword(user.password);
       return { kind: "addUser", user: name, roles, hash };
     });
@@ -114,7 +114,7 @@ export class AuthCalls implements Auth {
   addRole(role: Parameters<Auth["addRole"]>[0], options?: CallOptions): Promise<void> {
     return this.#change(options, () => {
       checkOptions(role ?? null, KNOWN_ROLE, "role");
-      const grants = checkList(role.permissions, "permissions", ROLE_GRANTS_MAX).map(toGrant);
+      const grants = copyList(role.permissions, "permissions", ROLE_GRANTS_MAX).map(toGrant);
       return { kind: "addRole", role: checkUserOrRoleName(role.name, "name"), grants };
     });
   }
@@ -196,10 +196,10 @@ function userAndRole(user: string, role: string): { readonly user: string; reado
   return { user: checkUserOrRoleName(user, "name"), role: checkUserOrRoleName(role, "role") };
 }
 
-function checkList<T>(list: readonly T[] | undefined, argument: string, maxLength: number): readonly T[] {
+function copyList<T>(list: readonly T[] | undefined, argument: string, maxLength: number): readonly T[] {
   if (list === undefined) return [];
-  if (Array.isArray(list) && list.length <= maxLength) return [...(list as readonly T[])];
-  throw invalidArgument(argument, `must be an array of at most ${maxLength} elements`);
+  checkList(list, argument, maxLength);
+  return [...list];
 }
 
 function byName(a: { readonly name: string }, b: { readonly name: string }): number {

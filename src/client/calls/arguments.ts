@@ -10,6 +10,8 @@ import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
 import type { Key, KeyRange, LeaseId, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
+import { CommandError } from "../../core/kv/rejections.ts";
+import { packingError } from "./rejection-errors.ts";
 
 /**
  * ASCII keys up to this length are encoded into cached buffer views, because creating a view costs
@@ -79,6 +81,12 @@ function toTransientBytes(value: string | Uint8Array, argument: string, scratch:
   if (typeof value !== "string" || value.length * 3 > scratch.byteLength) return toBytes(value, argument);
   if (!value.isWellFormed()) throw invalidArgument(argument, "string contains a lone surrogate and cannot be encoded as UTF-8");
   return scratch.subarray(0, scratch.write(value, 0, "utf8"));
+}
+
+/** Returns the value. It saves encoding a string that cannot fit, which has at least as many bytes as characters. */
+export function checkValueSize(value: Value, { maxRequestBytes }: { readonly maxRequestBytes: number }): Value {
+  if (typeof value !== "string" || value.length <= maxRequestBytes) return value;
+  throw packingError(new CommandError("requestBytes", maxRequestBytes));
 }
 
 /** The result is valid only until the next call. */

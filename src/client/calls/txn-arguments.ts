@@ -3,6 +3,7 @@
  * once, so mutating them later has no effect.
  */
 import { types } from "node:util";
+import type { TxnBudget } from "./txn-budget.ts";
 import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
@@ -34,15 +35,19 @@ const OP_KIND_ERROR = "must have exactly one of get, range, put, increment, dele
 const MATCHES: Readonly<Record<string, CompareResult>> = { not: "not", lessThan: "less", greaterThan: "greater" };
 
 /** Throws INVALID_ARGUMENT. */
-export function toTxnCommand(input: unknown, depth = 1): TxnCommand {
+export function toTxnCommand(input: unknown, budget: TxnBudget, depth = 1): TxnCommand {
   if (depth > TXN_DEPTH_MAX) throw invalidArgument("txn", `transactions can be nested at most ${TXN_DEPTH_MAX} levels deep`);
   if (typeof input !== "object" || input === null)
     throw invalidArgument("txn", `must be { compare, success, failure }, got ${describeValue(input)}`);
   checkOptions(input, KNOWN_TXN, "txn");
   const { compare, success, failure } = input as { compare?: unknown; success?: unknown; failure?: unknown };
   const comparisons: TxnCompare[] = [];
-  for (const item of checkArray(compare, "compare")) addCompare(item, comparisons);
-  return { compare: comparisons, success: toOps(success, "success", depth), failure: toOps(failure, "failure", depth) };
+  for (const item of budget.takeItems(checkArray(compare, "compare"))) addCompare(item, comparisons, budget);
+  return {
+    compare: comparisons,
+    success: toOps(success, "success", budget, depth),
+    failure: toOps(failure, "failure", budget, depth),
+  };
 }
 
 function checkArray(input: unknown, argument: string): readonly unknown[] {
@@ -52,9 +57,9 @@ function checkArray(input: unknown, argument: string): readonly unknown[] {
 }
 
 /** Rejects sparse arrays. */
-function toOps(input: unknown, argument: string, depth: number): readonly TxnCommandOp[] {
+function toOps(input: unknown, argument: string, budget: TxnBudget, depth: number): readonly TxnCommandOp[] {
   const ops: TxnCommandOp[] = [];
-  for (const op of checkArray(input, argument)) ops.push(toOp(op, depth));
+  for (const op of budget.takeItems(checkArray(input, argument))) ops.push(toOp(op, budget, depth));
   return ops;
 }
 
@@ -66,7 +71,7 @@ function toOwnKey(key: unknown): Uint8Array {
   return bytes;
 }
 
-function addCompare(input: unknown, comparisons: TxnCompare[]): void {
+function addCompare(input: unknown, comparisons: TxnCompare[], budget: TxnBudget): void {
   if (typeof input !== "object" || input === null)
     throw invalidArgument("compare", `must be an object, got ${describeValue(input)}`);
   const compare = input as Record<string, unknown>;
@@ -81,7 +86,9 @@ function addCompare(input: unknown, comparisons: TxnCompare[]): void {
     const expected = compare[field];
     // An accidentally omitted comparison would always succeed.
     if (expected === undefined) throw invalidArgument(`compare.${field}`, "must not be undefined; omit it or provide a value");
-    comparisons.push(field === "exists" ? toExistsCompare(where, expected) : toCompare(where, field as CompareTarget, expected));
+    comparisons.push(
+      field === "exists" ? toExistsCompare(where, expected) : toCompare(where, field as CompareTarget, expected, budget),
+    );
   }
   if (comparisons.length === initialLength) throw invalidArgument("compare", `must have at least one of ${COMPARE_FIELD_LIST}`);
 }
@@ -91,10 +98,17 @@ function toExistsCompare(where: Uint8Array | KeyInterval, expected: unknown): Tx
   return { where, target: "version", result: expected ? "greater" : "equal", number: 0, value: EMPTY, lease: undefined };
 }
 
-function toCompare(where: Uint8Array | KeyInterval, target: CompareTarget, expected: unknown): TxnCompare {
+function toCompare(where: Uint8Array | KeyInterval, target: CompareTarget, expected: unknown, budget: TxnBudget): TxnCompare {
   const { result, operand } = parseMatch(target, expected);
   if (target === "value")
-    return { where, target, result, number: 0, value: toBytes(operand as Value, "compare.value"), lease: undefined };
+    return {
+      where,
+      target,
+      result,
+      number: 0,
+      value: toBytes(budget.takeBytes(operand as Value), "compare.value"),
+      lease: undefined,
+    };
   if (target === "lease") return { where, target, result, number: 0, value: EMPTY, lease: parseLeaseOperand(operand) };
   if (!Number.isSafeInteger(operand))
     throw invalidArgument(`compare.${target}`, `must be an integer, got ${describeValue(operand)}`);
@@ -120,7 +134,7 @@ function parseLeaseOperand(operand: unknown): string | undefined {
   return lease;
 }
 
-function toOp(input: unknown, depth: number): TxnCommandOp {
+function toOp(input: unknown, budget: TxnBudget, depth: number): TxnCommandOp {
   if (typeof input !== "object" || input === null) throw invalidArgument("op", `must be an object, got ${describeValue(input)}`);
   const op = input as Record<string, unknown>;
   let kind: string | undefined;
@@ -138,18 +152,18 @@ function toOp(input: unknown, depth: number): TxnCommandOp {
       checkNumber(op["revision"] as number | undefined, "revision", { min: 1 });
       return { kind: "range", request: createRangeRequest(toInterval(op["range"] as KeyRange), op as RangeOptions, false) };
     case "put":
-      return toPut(op);
+      return toPut(op, budget);
     case "increment":
       return toIncrement(op);
     case "job":
-      return toRecordOp(op["job"]);
+      return toRecordOp(op["job"], budget);
     case "delete": {
       const target = op["delete"] as Target;
       const prevKv = parseFlag(op, "prevKv");
       return { kind: "delete", where: isKey(target) ? toOwnKey(target) : toInterval(target), prevKv };
     }
     default:
-      return { kind: "txn", txn: toTxnCommand(op["txn"], depth + 1) };
+      return { kind: "txn", txn: toTxnCommand(op["txn"], budget, depth + 1) };
   }
 }
 
@@ -172,21 +186,21 @@ function toIncrement(op: Readonly<Record<string, unknown>>): TxnCommandOp {
   return { kind: "increment", key: toOwnKey(op["increment"]), by: by ?? 1, lease, ttlMs: parseTtl(op) };
 }
 
-function toRecordOp(job: unknown): TxnCommandOp {
+function toRecordOp(job: unknown, budget: TxnBudget): TxnCommandOp {
   const { key, command: packed } = (job ?? {}) as { readonly key?: unknown; readonly command?: unknown };
-  const command = types.isUint8Array(packed) ? TXN_COMMAND_SET.read(packed) : undefined;
+  const command = types.isUint8Array(packed) ? TXN_COMMAND_SET.read(budget.takeBytes(packed, true)) : undefined;
   if (command === undefined || !types.isUint8Array(key))
     throw invalidArgument("op", "must be passed as Queue.addOp() returned it");
   return { kind: "record", key, command };
 }
 
-function toPut(op: Readonly<Record<string, unknown>>): TxnCommandOp {
+function toPut(op: Readonly<Record<string, unknown>>, budget: TxnBudget): TxnCommandOp {
   const ignoreValue = parseFlag(op, "ignoreValue");
   if (ignoreValue === Object.hasOwn(op, "value")) throw invalidArgument("put", "must have either a value or ignoreValue: true");
   return {
     kind: "put",
     key: toOwnKey(op["put"]),
-    value: ignoreValue ? EMPTY : toBytes(op["value"] as Value, "value"),
+    value: ignoreValue ? EMPTY : toBytes(budget.takeBytes(op["value"] as Value), "value"),
     lease: toLeaseId(op["lease"] as LeaseId | Lease | undefined),
     ttlMs: parseTtl(op),
     ignoreValue,

@@ -6,7 +6,6 @@
 import type { KeyInterval } from "../../core/bytes.ts";
 import { SUSPENSION_MS, POINT_READS_MAX } from "../../core/limits.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
-import { invalidArgument } from "../../errors.ts";
 import {
   SHARED_AUTH_VERSION,
   SHARED_SINGLE_MEMBER,
@@ -23,7 +22,7 @@ import {
   type Consistency,
 } from "../../protocol/messages.ts";
 import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
-import { checkOptions } from "../validation.ts";
+import { checkList, checkOptions } from "../validation.ts";
 import { toInterval, toKey, encodeShortKey, shortKeyBuffer } from "../calls/arguments.ts";
 import { READ_OPTIONS, type SenderContext } from "../calls/client-context.ts";
 import type { RangeReply, ReadWaiter, Freshness } from "../calls/call-sender.ts";
@@ -234,8 +233,6 @@ export class LocalReads {
 
   /** Reads the keys at one revision (0 for the current one), in a batch of their own. */
   async #getAll(keys: Uint8Array[], revision: number, read: Freshness, signal?: AbortSignal): Promise<(KeyValue | undefined)[]> {
-    if (keys.length > POINT_READS_MAX)
-      throw invalidArgument("keys", `cannot read more than ${POINT_READS_MAX} keys at one revision`);
     const batch = new ReadBatch();
     for (const key of keys) batch.get(key);
     const { call, reply } = this.#context.calls.request<"read">(read.timeoutMs, (id) => {
@@ -251,7 +248,7 @@ export class LocalReads {
 
   async getMany(keys: readonly Key[], options: ReadOptions = {}): Promise<readonly (KeyValue | undefined)[]> {
     const read = this.#context.checkRead(options, READ_OPTIONS);
-    if (!Array.isArray(keys)) throw invalidArgument("keys", "must be an array of keys");
+    checkList(keys, "keys", POINT_READS_MAX);
     if (keys.length === 0) return [];
     const bytes = Array.from(keys, (key) => new Uint8Array(toKey(key as Key)));
     return await this.#getAll(bytes, options.revision ?? 0, read, options.signal);

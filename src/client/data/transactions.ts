@@ -14,11 +14,8 @@ import { writeResultTooLargeError, packingError, withPrefixNames } from "../call
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { CallOptions, KeyValue } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
-import { COMMAND_BYTES_MAX } from "../../core/limits.ts";
+import { maxTxnBytes, TxnBudget } from "../calls/txn-budget.ts";
 import { toTxnCommand } from "../calls/txn-arguments.ts";
-
-/** By default, each job of a flow of 10,000 can then take about 750 bytes with its IDs and options. */
-const JOBS_REQUEST_FACTOR = 5;
 
 /** An untyped transaction result. The public type is more precise. */
 interface AnyTxnResult {
@@ -31,16 +28,16 @@ interface AnyTxnResult {
 export function runTransaction(context: SenderContext, input: unknown, options?: CallOptions): Promise<AnyTxnResult> {
   try {
     const call = options === undefined ? undefined : context.checkCall(options);
-    return send(context, toTxnCommand(input), call?.timeoutMs ?? context.defaultTimeout, call?.signal);
+    const txn = toTxnCommand(input, new TxnBudget(context.settings));
+    return send(context, txn, call?.timeoutMs ?? context.defaultTimeout, call?.signal);
   } catch (error) {
     return Promise.reject(packingError(error) as Error);
   }
 }
 
-/** One job can nearly fill a request. A flow has many, and a scheduler or an import stores more with its job. */
-function maxBytesOf({ success }: TxnCommand, { maxRequestBytes, isRemote }: SenderContext["settings"]): number {
-  const hasJobs = isRemote !== true && success.some((op) => op.kind === "record" && "id" in op.command);
-  return Math.min(hasJobs ? JOBS_REQUEST_FACTOR * maxRequestBytes : maxRequestBytes, COMMAND_BYTES_MAX);
+function maxBytesOf({ success }: TxnCommand, settings: SenderContext["settings"]): number {
+  const hasJobs = success.some((op) => op.kind === "record" && "id" in op.command);
+  return maxTxnBytes(settings, hasJobs);
 }
 
 function send(

@@ -7,7 +7,7 @@ import { writePermissions } from "../../core/kv/commands/command-permissions.ts"
 import { rejectWithCallerStack } from "../../host/async/caller-stack.ts";
 import { withDeniedKeys } from "../calls/auth-errors.ts";
 import { CALL_OPTIONS, checkFlag, checkNumber, checkOptions, isKey } from "../validation.ts";
-import { toLeaseId, withKeyName, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
+import { checkValueSize, toLeaseId, withKeyName, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
 import type { SenderContext, CommandCall } from "../calls/client-context.ts";
 import { writeResultTooLargeError, packingError } from "../calls/rejection-errors.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
@@ -37,7 +37,7 @@ export class LocalWrites {
       if (options !== undefined) return this.#putWithOptions(key, value, options);
       const { calls, defaultTimeout } = this.#context;
       const keyBytes = toKey(key);
-      const valueBytes = toValue(value!);
+      const valueBytes = toValue(checkValueSize(value!, this.#context.settings));
       calls.beginWrite(defaultTimeout).put(keyBytes, valueBytes);
       const waiter = new PutWaiter(key);
       calls.finishWrite(waiter);
@@ -56,7 +56,7 @@ export class LocalWrites {
     if (ignoreValue === true && value !== undefined)
       throw invalidArgument("value", "must be undefined with ignoreValue, which keeps the current value");
     const keyBytes = toKey(key);
-    const valueBytes = ignoreValue === true ? EMPTY : toValue(value!);
+    const valueBytes = ignoreValue === true ? EMPTY : toValue(checkValueSize(value!, this.#context.settings));
     const add = (batch: CommandBatch): void =>
       batch.put(keyBytes, valueBytes, { ttlMs: call.ttlMs, prevKv, lease: call.lease, ignoreLease, ignoreValue });
     return this.#context.command(call, add, (result) => {
@@ -118,8 +118,9 @@ export class LocalWrites {
       const call = this.#checkKeyWrite(key, options, KNOWN_SWAP);
       const { ttlMs, lease } = call;
       const keyBytes = toKey(key);
-      const expectedBytes = expected === undefined ? undefined : toBytes(expected, "expected");
-      const valueBytes = toValue(value);
+      const expectedBytes =
+        expected === undefined ? undefined : toBytes(checkValueSize(expected, this.#context.settings), "expected");
+      const valueBytes = toValue(checkValueSize(value, this.#context.settings));
       const add = (batch: CommandBatch): void => batch.compareAndSwap(keyBytes, expectedBytes, valueBytes, { ttlMs, lease });
       return this.#context.command(call, add, (result) => result.succeeded);
     } catch (error) {

@@ -1,4 +1,5 @@
 /** Adds a prefix to the keys in requests and strips it from the keys in responses. */
+import type { TxnBudget } from "../calls/txn-budget.ts";
 import { prefixEnd } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import { toBytes, toInterval, toKey } from "../calls/arguments.ts";
@@ -42,21 +43,22 @@ export class KeyPrefix {
   }
 
   /** Returns a copy with prefixed keys. Malformed parts are passed through for the client to reject. */
-  txn(txn: Txn, depth = 1): Txn {
+  txn(txn: Txn, budget: TxnBudget, depth = 1): Txn {
     if (depth > NAMESPACE_TXN_DEPTH_MAX) throw invalidArgument("txn", "transactions are nested too deeply");
     if (typeof txn !== "object" || txn === null) return txn;
-    const map = (list: unknown): unknown => (Array.isArray(list) ? list.map((part) => this.#prefixPart(part, depth)) : list);
+    const map = (list: unknown): unknown =>
+      Array.isArray(list) ? budget.takeItems(list).map((part) => this.#prefixPart(part, budget, depth)) : list;
     return { ...txn, compare: map(txn.compare), success: map(txn.success), failure: map(txn.failure) } as Txn;
   }
 
   /** Like txn(), for a comparison or operation. */
-  #prefixPart(input: unknown, depth: number): unknown {
+  #prefixPart(input: unknown, budget: TxnBudget, depth: number): unknown {
     if (typeof input !== "object" || input === null) return input;
     const part: Record<string, unknown> = { ...input };
     for (const field of ["key", "get", "put", "increment"]) if (field in part) part[field] = this.key(part[field] as Key);
     if ("range" in part) part["range"] = this.range(part["range"] as KeyRange);
     if ("delete" in part) part["delete"] = this.target(part["delete"] as Target);
-    if ("txn" in part) part["txn"] = this.txn(part["txn"] as Txn, depth + 1);
+    if ("txn" in part) part["txn"] = this.txn(part["txn"] as Txn, budget, depth + 1);
     return part;
   }
 

@@ -3,6 +3,9 @@
  * Features are built on the primitives, so locks, tasks and views stay under the prefix
  * automatically.
  */
+import { TxnBudget } from "../calls/txn-budget.ts";
+import { POINT_READS_MAX } from "../../core/limits.ts";
+import { checkList } from "../validation.ts";
 import { EngineError } from "../../errors.ts";
 import { withKeyName } from "../calls/arguments.ts";
 import { checkSubscribeOptions } from "../validation.ts";
@@ -109,7 +112,8 @@ export class Namespace implements Client {
   }
 
   async getMany(keys: readonly Key[], ...rest: [ReadOptions?]): Promise<readonly (KeyValue | undefined)[]> {
-    const prefixed = Array.isArray(keys) ? Array.from(keys, (key: Key) => this.#prefix.key(key)) : keys;
+    checkList(keys, "keys", POINT_READS_MAX);
+    const prefixed = Array.from(keys, (key: Key) => this.#prefix.key(key));
     return (await this.#parent.getMany(prefixed, ...rest)).map((kv) => this.#prefix.kv(kv));
   }
 
@@ -142,7 +146,7 @@ export class Namespace implements Client {
   }
 
   async txn<S extends readonly Op[], F extends readonly Op[]>(txn: Txn<S, F>, ...rest: [CallOptions?]): Promise<TxnResult<S, F>> {
-    const prefixed = this.#prefix.txn(txn);
+    const prefixed = this.#prefix.txn(txn, new TxnBudget(this.#scope.host));
     return this.#prefix.txnResult(prefixed, await this.#parent.txn(prefixed, ...rest)) as TxnResult<S, F>;
   }
 

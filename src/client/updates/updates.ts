@@ -7,7 +7,7 @@ import { mapKey } from "../../core/bytes.ts";
 import { EngineError, invalidArgument, withOverallTimeout, overLimitError } from "../../errors.ts";
 import { stepTimeoutMs, timeoutClock, type Clock, type Timer } from "../../host/time/clock.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../host/limits.ts";
-import { toLeaseId, toBytes, toKey } from "../calls/arguments.ts";
+import { checkValueSize, toLeaseId, toBytes, toKey } from "../calls/arguments.ts";
 import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue, timeoutError } from "../validation.ts";
 import type { Features } from "../client.ts";
 import { createKeyValueWithKey } from "../decoded-kv.ts";
@@ -133,7 +133,7 @@ class QueuedUpdate {
     for (;;) {
       const newValue = await this.#cancellation.race(Promise.resolve(change(current)));
       if (newValue === undefined) return undefined;
-      const value = new Uint8Array(toBytes(newValue, "value"));
+      const value = new Uint8Array(toBytes(checkValueSize(newValue, this.#scope.host), "value"));
       // A nonexistent key has no lease to keep.
       const ignoreLease = this.#options.ignoreLease === true && current !== undefined;
       const compare = [{ key, modRevision: current?.modRevision ?? 0 }];

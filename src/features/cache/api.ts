@@ -64,7 +64,7 @@ export interface Cache<T = unknown> {
   readonly name: string;
   /** Resolves with undefined if there is no entry. It waits for this client's pending writes to the key, such as a clear(). */
   get(key: string, options?: CallOptions): Promise<T | undefined>;
-  /** Like get() for each key. The values need not be from the same moment. */
+  /** Like get() for each of up to 100,000 keys. The values need not be from the same moment. */
   getMany(keys: readonly string[], options?: CallOptions): Promise<(T | undefined)[]>;
   /**
    * Resolves with the cached value, or else with that of `load`, which runs on one replica at a time. If that replica dies or is

@@ -286,7 +286,7 @@ export interface JobInfo<Result = unknown> {
   /** The `name` with which it was added, or that of its schedule. */
   readonly name?: string | undefined;
   readonly state: JobState;
-  /** The stored payload, not validated. A payload larger than 1 KiB is discarded when the job completes. */
+  /** The stored payload, not validated. */
   readonly data: unknown;
   readonly priority: number;
   readonly addedAt: Date;
@@ -433,7 +433,7 @@ export interface Queue<In = unknown, Result = unknown, Out = In> {
    * only if the job has an `id`. `signal` and `timeoutMs` apply to this call, not to the job.
    */
   add(data: In, options?: AddOptions & CallOptions): Promise<AddResult>;
-  /** Validates all jobs, then adds them in order. It is not atomic: after an error, some may have been added. */
+  /** Validates up to 100,000 jobs, then adds them in order. It is not atomic: after an error, some may have been added. */
   addBulk(jobs: readonly (AddOptions & { readonly data: In })[], options?: CallOptions): Promise<readonly AddResult[]>;
   /**
    * Returns an operation that adds the job as part of a transaction. Its result is an AddResult. If the backlog is full,

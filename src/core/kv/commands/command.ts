@@ -321,10 +321,10 @@ export class CommandBatch {
     shape.expectedBytes = expected.length;
     shape.ttlMs = ttlMs ?? 0;
     shape.lease = lease;
-    const rejection = checkCommand(shape, this.#featureLevel);
-    if (rejection !== undefined) throw new CommandError(rejection);
     if (length > this.#maxRequestBytes && op !== header.OP_TXN && commandSetOf(op)?.declaration.hasOwnSizeLimit !== true)
       throw new CommandError("requestBytes", this.#maxRequestBytes);
+    const rejection = checkCommand(shape, this.#featureLevel);
+    if (rejection !== undefined) throw new CommandError(rejection);
     this.#reserve(length);
     const buffer = this.#buffer;
     const view = this.#view;

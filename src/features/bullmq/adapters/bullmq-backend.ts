@@ -475,7 +475,7 @@ export class BullmqBackend extends EventEmitter implements IQueueBackend {
 
   async updateData(...[{ id }, data]: Args<"updateData">): Promise<void> {
     const payload = json.toText(
-      blameArgument("data", () => stringifyLossless(data)),
+      blameArgument("data", () => stringifyLossless(data, limits.JOB_PAYLOAD_BYTES_MAX)),
       "data",
       limits.JOB_PAYLOAD_BYTES_MAX,
     );

@@ -2,7 +2,7 @@
 import type { IQueueBackend, JobJson, ParentKeyOpts } from "bullmq";
 import { EngineError } from "../../../errors.ts";
 import { decodeId } from "../../queues/client/job-codec.ts";
-import { addAtomically } from "../../queues/client/flow-producer.ts";
+import { addAtomically, checkFlowLength } from "../../queues/client/flow-producer.ts";
 import { bullmqError, toAddError } from "./bullmq-errors.ts";
 import { toAddCommand } from "./job-json.ts";
 import { formatJobKey } from "./job-keys.ts";
@@ -128,6 +128,7 @@ function halveFlows(queueOf: (entry: FlowEntry) => QueueClient, entries: readonl
 /** Redis would skip a child that already has another parent. */
 async function addTogether(queueOf: (entry: FlowEntry) => QueueClient, entries: readonly FlowEntry[]): Promise<string[]> {
   if (entries.length === 0) return [];
+  checkFlowLength(entries.length);
   const parentKeys = new Map<string, string | undefined>();
   const jobs = entries.map((entry) => {
     const queue = queueOf(entry);

@@ -1,8 +1,9 @@
 /** d-engine/keyv: a store for Keyv 5 and 6, and thus for cache-manager and @nestjs/cache-manager. */
+import { BULK_ITEMS_MAX } from "../../../client/limits.ts";
 import { whenOpen, type WhenOpen } from "../../../adapters/when-open.ts";
 import type { Client } from "../../../client/client.ts";
 import { shortened } from "../../../client/scope/record-names.ts";
-import { checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
+import { checkList, checkOptions, checkTimeout, describeValue } from "../../../client/validation.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import type { NamedCache } from "../client/named-cache.ts";
 import { CACHE_KEY_BYTES_MAX, CACHE_TTL_MS_MAX } from "../limits.ts";
@@ -107,7 +108,7 @@ class CacheStore implements KeyvStore {
   }
 
   getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
-    return this.#read((cache) => Promise.all(keys.map((key) => this.#get(cache, key))) as Promise<(Value | undefined)[]>);
+    return this.#read((cache) => inBulk(keys, (key) => this.#get(cache, key)) as Promise<(Value | undefined)[]>);
   }
 
   async has(key: string): Promise<boolean> {
@@ -115,7 +116,7 @@ class CacheStore implements KeyvStore {
   }
 
   hasMany(keys: readonly string[]): Promise<boolean[]> {
-    return this.#read((cache) => Promise.all(keys.map((key) => this.#has(cache, key))));
+    return this.#read((cache) => inBulk(keys, (key) => this.#has(cache, key)));
   }
 
   set(key: string, value: unknown, expiry?: number): Promise<boolean> {
@@ -123,9 +124,7 @@ class CacheStore implements KeyvStore {
   }
 
   setMany(entries: Parameters<KeyvStore["setMany"]>[0]): Promise<boolean[]> {
-    return this.#use((cache) =>
-      Promise.all(entries.map(({ key, value, ttl, expires }) => this.#set(cache, key, value, expires ?? ttl))),
-    );
+    return this.#use((cache) => inBulk(entries, ({ key, value, ttl, expires }) => this.#set(cache, key, value, expires ?? ttl)));
   }
 
   delete(key: string): Promise<boolean> {
@@ -133,7 +132,7 @@ class CacheStore implements KeyvStore {
   }
 
   async deleteMany(keys: readonly string[]): Promise<boolean[]> {
-    const deleted = await this.#use((cache) => Promise.all(keys.map((key) => this.#delete(cache, key))));
+    const deleted = await this.#use((cache) => inBulk(keys, (key) => this.#delete(cache, key)));
     return this.#isKeyv6 ? deleted : (deleted.includes(true) as never);
   }
 
@@ -251,6 +250,11 @@ class CacheStore implements KeyvStore {
     if (Number.isNaN(ttlMs)) throw invalidArgument("ttl", `must be a number of milliseconds, got ${describeValue(expiry)}`);
     return ttlMs > CACHE_TTL_MS_MAX ? Number.POSITIVE_INFINITY : ttlMs;
   }
+}
+
+function inBulk<Item, Result>(items: readonly Item[], call: (item: Item) => Result): Promise<Awaited<Result>[]> {
+  checkList(items, "keys", BULK_ITEMS_MAX);
+  return Promise.all(items.map(call));
 }
 
 function toHashedEntry(key: string, value: unknown): HashedEntry {

@@ -16,6 +16,7 @@ import { type CacheCommand, type CacheResult } from "../commands/cache-command.t
 import { CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 import { readCacheLookup, type CacheLookup, type CacheLookupResult } from "../state/cache-lookups.ts";
 import { CACHE_ENTRIES, readCacheItem, type CacheItem } from "../state/cache-records.ts";
+import { OVERSIZED_VALUE_REASON } from "./cache-values.ts";
 
 /** These delete more entries per round trip than a cluster can write, and delay other writes by milliseconds. */
 const DELETE_STEPS_IN_FLIGHT_MAX = 8;
@@ -49,7 +50,7 @@ export class CacheCalls {
 
   /** Returns why a value is too large to be cached, if it is. */
   describeExcess(name: string, { length }: Uint8Array): string | undefined {
-    if (length > CACHE_VALUE_BYTES_MAX) return `it exceeds ${CACHE_VALUE_BYTES_MAX >> 20} MiB; compress or split it`;
+    if (length > CACHE_VALUE_BYTES_MAX) return OVERSIZED_VALUE_REASON;
     const { isRemote, maxRequestBytes } = this.#host;
     if (isRemote !== true || this.#prefix.length + name.length + length + SET_OVERHEAD_BYTES <= maxRequestBytes) return undefined;
     return `the server limits a request to ${maxRequestBytes} bytes; raise its maxRequestBytes`;

@@ -136,7 +136,11 @@ export class CacheLoads {
       cover();
       const value = await this.#runLoader(load, ended);
       if (value === undefined) return undefined;
-      const { format, value: transient } = blameArgument("load", () => encodeCacheValue(value), "cannot cache its result");
+      const { format, value: transient } = blameArgument(
+        "load",
+        () => encodeCacheValue(value, Number.POSITIVE_INFINITY),
+        "cannot cache its result",
+      );
       const bytes = new Uint8Array(transient);
       const command = { kind: "set", key, holder, claim, ifAbsent: false, ttlMs: load.ttlMs, format, value: bytes } as const;
       const excess = this.#calls.describeExcess(load.name, bytes);

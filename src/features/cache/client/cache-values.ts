@@ -7,8 +7,10 @@ import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { blameArgument, invalidArgument, invalidValue } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import type { SetCommand } from "../commands/cache-command.ts";
-import { CACHE_KEY_BYTES_MAX } from "../limits.ts";
+import { CACHE_KEY_BYTES_MAX, CACHE_VALUE_BYTES_MAX } from "../limits.ts";
 import type { CacheItem } from "../state/cache-records.ts";
+
+export const OVERSIZED_VALUE_REASON: string = `it exceeds ${CACHE_VALUE_BYTES_MAX >> 20} MiB; compress or split it`;
 
 export type CacheValue = Pick<SetCommand, "format" | "value">;
 
@@ -28,11 +30,13 @@ export function keyOfName(name: string): string {
 }
 
 /** The bytes are valid only until the next call. Throws INVALID_ARGUMENT. */
-export function encodeCacheValue(value: unknown): CacheValue {
+export function encodeCacheValue(value: unknown, maxBytes: number): CacheValue {
+  if (typeof value === "string" && value.length > maxBytes) throw invalidArgument("value", OVERSIZED_VALUE_REASON);
   // Only JSON can represent a lone surrogate.
   const isText = typeof value === "string" && value.isWellFormed();
   const format = isText ? "text" : types.isUint8Array(value) ? "bytes" : "json";
-  const source = format === "json" ? blameArgument("value", () => stringifyLossless(value)) : (value as string | Uint8Array);
+  const source =
+    format === "json" ? blameArgument("value", () => stringifyLossless(value, maxBytes)) : (value as string | Uint8Array);
   if (source === undefined)
     throw invalidArgument("value", `must be a string, a Uint8Array or a JSON value, got ${describeValue(value)}`);
   return { format, value: toValue(source) };

@@ -1,4 +1,5 @@
 /** Implements Cache. */
+import { BULK_ITEMS_MAX } from "../../../client/limits.ts";
 import type { SenderContext } from "../../../client/calls/client-context.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { cursorOf, positionOf, type Lister, type ListRequest } from "../../../client/listings/lister.ts";
@@ -14,6 +15,7 @@ import {
   CACHE_KEY_BYTES_MAX,
   CACHE_LOOKUP_ENTRIES_MAX,
   CACHE_TTL_MS_MAX,
+  CACHE_VALUE_BYTES_MAX,
   CACHES_PREFIX,
   LOAD_MS_DEFAULT,
   PAGE_ENTRIES_DEFAULT,
@@ -69,7 +71,7 @@ export class NamedCache<T> implements api.Cache<T> {
 
   async getMany(keys: readonly string[], options?: CallOptions): Promise<(T | undefined)[]> {
     this.#check(options, CALL_OPTIONS);
-    if (!Array.isArray(keys)) throw invalidArgument("keys", `must be an array, got ${validation.describeValue(keys)}`);
+    validation.checkList(keys, "keys", BULK_ITEMS_MAX);
     const names = Array.from(keys, (key) => toName(key as string));
     const items = await Promise.all(names.map(async (name) => this.#calls.records.read(name, options)));
     return items.map((item, at) => this.#onRead(names[at]!, item));
@@ -111,7 +113,7 @@ export class NamedCache<T> implements api.Cache<T> {
     const ttlMs = this.#ttlOf(options);
     const ifAbsent = options?.ifAbsent === true;
     this.#reporter.onWrite();
-    const { format, value: bytes } = encodeCacheValue(value);
+    const { format, value: bytes } = encodeCacheValue(value, CACHE_VALUE_BYTES_MAX);
     const excess = this.#calls.describeExcess(name, bytes);
     if (excess !== undefined) throw invalidArgument("value", excess);
     const command = {

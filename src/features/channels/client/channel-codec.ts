@@ -5,6 +5,7 @@ import { stringifyLossless } from "../../../client/lossless-json.ts";
 import { messageOf } from "../../../errors.ts";
 import { toValueIssues, checkSchema, checkCodec, type SchemaResult } from "../../../client/schema.ts";
 import { decodeUtf8OrThrow } from "../../../client/decoded-kv.ts";
+import { CHANNEL_MESSAGE_BYTES_MAX } from "../../../protocol/channel-batch.ts";
 
 /** A promise only if the schema is asynchronous. */
 export type DecodedMessage<T> = ChannelEvent<T> | Promise<ChannelEvent<T>>;
@@ -34,7 +35,8 @@ export class ChannelCodec<T> {
   /** Returns JSON text or bytes. Throws whatever the codec throws. */
   encode(message: unknown): string | Buffer {
     if (message instanceof Promise) throw new TypeError("it is a promise; await it first");
-    const encoded: unknown = this.#codec === undefined ? stringifyLossless(message) : this.#codec.encode(message);
+    const encoded: unknown =
+      this.#codec === undefined ? stringifyLossless(message, CHANNEL_MESSAGE_BYTES_MAX) : this.#codec.encode(message);
     if (this.#codec === undefined && typeof encoded === "string") return encoded;
     // A codec may reuse its buffer for the next message.
     if (types.isUint8Array(encoded)) return Buffer.from(encoded);

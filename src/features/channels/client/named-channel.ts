@@ -1,4 +1,5 @@
 /** Implements Channel. A channel has a key, which is never stored, so that permissions and limits on keys apply to it. */
+import { JsonTooLargeError } from "../../../client/lossless-json.ts";
 import { timeoutClock } from "../../../host/time/clock.ts";
 import type { Channel, ChannelEvent, ChannelOptions, SubscribeOptions, Subscription } from "../api.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
@@ -87,6 +88,7 @@ export class NamedChannel<In, Out> implements Channel<In, Out> {
     try {
       encoded = this.#codec.encode(message);
     } catch (error) {
+      if (error instanceof JsonTooLargeError) throw invalidArgument("message", error.message);
       throw invalidValue(this.#key, [{ message: messageOf(error) }]);
     }
     const bytes = Buffer.byteLength(encoded);

@@ -1,6 +1,6 @@
 /** Encodes and decodes a collection's documents, validating in both directions. */
 import { types } from "node:util";
-import { stringifyLossless } from "../../../client/lossless-json.ts";
+import { JsonTooLargeError, stringifyLossless } from "../../../client/lossless-json.ts";
 import { invalidArgument, invalidValue, messageOf, type ValueIssue } from "../../../errors.ts";
 import { decodeText, encodeText } from "../../../host/text.ts";
 import type { CollectionOptions, Item, ItemEvent } from "../api.ts";
@@ -19,17 +19,18 @@ type EncodedDocument<T> = { readonly bytes: Uint8Array; readonly value: T };
 /** A stored document or its validation issues. */
 export type DecodedDocument<T> = Item<T> | { readonly id: string; readonly issues: readonly ValueIssue[] };
 
-const JSON_CODEC: Codec = {
-  encode: (value) => encodeText(stringifyLossless(value) ?? ""),
+const createJsonCodec = (maxBytes: number): Codec => ({
+  encode: (value) => encodeText(stringifyLossless(value, maxBytes) ?? ""),
   decode: (bytes) => JSON.parse(decodeUtf8OrThrow(bytes, "value")) as unknown,
-};
+});
 
 export class DocumentCodec<In, Out> {
   readonly #schema: DocumentSchema<In, Out>;
   readonly #codec: Codec;
   readonly #prefix: KeyPrefix;
 
-  constructor({ schema, codec = JSON_CODEC }: CollectionOptions<In, Out>, prefix: KeyPrefix) {
+  constructor(options: CollectionOptions<In, Out>, prefix: KeyPrefix, maxBytes: number) {
+    const { schema, codec = createJsonCodec(maxBytes) } = options;
     checkSchema(schema);
     checkCodec(codec);
     this.#schema = schema;
@@ -136,6 +137,7 @@ export class DocumentCodec<In, Out> {
       const { value, issues } = await this.#schema["~standard"].validate(getInput());
       return issues === undefined ? { value: value as Out } : { issues: toValueIssues(issues) };
     } catch (error) {
+      if (error instanceof JsonTooLargeError) throw invalidArgument("value", `${error.message} (limits.maxRequestBytes)`);
       return { issues: [{ message: messageOf(error) }] };
     }
   }

@@ -39,7 +39,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
     this.#scope = scope;
     this.#prefixText = options.prefix ?? `${name}/`;
     this.#prefix = new KeyPrefix(this.#prefixText);
-    this.#codec = new DocumentCodec(options, this.#prefix);
+    this.#codec = new DocumentCodec(options, this.#prefix, scope.host.maxRequestBytes);
   }
 
   key(id: string): string {

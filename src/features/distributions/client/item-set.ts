@@ -1,6 +1,6 @@
 /** Reads and changes a distribution's items. See the Distribution interface. */
-import { invalidArgument, overLimitError } from "../../../errors.ts";
-import { CALL_OPTIONS, checkOptions, describeValue, checkName, checkSegment } from "../../../client/validation.ts";
+import { overLimitError } from "../../../errors.ts";
+import { CALL_OPTIONS, checkOptions, checkList, checkName, checkSegment } from "../../../client/validation.ts";
 import type { Distribution, DistributionStatus, ItemOwner } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Op } from "../../../client/transaction.ts";
@@ -92,9 +92,7 @@ export async function applyList(scope: Scope, name: string, list: readonly strin
 
 /** Returns a copy without duplicates. Throws INVALID_ARGUMENT. */
 export function toItems(items: readonly string[]): string[] {
-  if (!Array.isArray(items)) throw invalidArgument("items", `must be an array of strings, got ${describeValue(items)}`);
-  if (items.length > DISTRIBUTION_ITEMS_MAX)
-    throw invalidArgument("items", `must have at most ${DISTRIBUTION_ITEMS_MAX} elements, got ${items.length}`);
+  checkList(items, "items", DISTRIBUTION_ITEMS_MAX);
   for (const item of items) checkName(item, "items");
   return [...new Set<string>(items)];
 }

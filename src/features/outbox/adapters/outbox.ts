@@ -5,7 +5,8 @@ import { closedError, isOutage, rejectIfEtcd } from "../../../client/scope/featu
 import { shortened } from "../../../client/scope/record-names.ts";
 import { scopeOf, usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
 import { BACKGROUND_OPTIONS, Supervisor } from "../../../client/supervision/supervisor.ts";
-import { checkOptions, checkSegment, describeValue } from "../../../client/validation.ts";
+import { BULK_ITEMS_MAX } from "../../../client/limits.ts";
+import { checkList, checkOptions, checkSegment, describeValue } from "../../../client/validation.ts";
 import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { invalidArgument, messageOf, EngineError } from "../../../errors.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
@@ -157,6 +158,7 @@ class PostgresOutbox extends Supervisor implements Outbox {
   }
 
   async addBulk(transaction: OutboxTransaction, queue: unknown, jobs: readonly unknown[]): Promise<{ id: string }[]> {
+    checkList(jobs, "jobs", BULK_ITEMS_MAX);
     return await this.#add(transaction, queue, isBullmqQueue(queue) ? (jobs as JobInput[]) : splitBulk(jobs as never));
   }
 

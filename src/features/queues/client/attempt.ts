@@ -1,4 +1,5 @@
 /** Runs a handler for one claimed job and records the outcome. */
+import { TxnBudget } from "../../../client/calls/txn-budget.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { dateOf, withUnrefTimers } from "../../../host/time/clock.ts";
@@ -364,9 +365,11 @@ export class Attempt {
         this.cancellation.throwIfCancelled();
         if (this.#hasEnded) throw invalidArgument("stage", "must be called before the handler returns");
         checkOptions(writes, KNOWN_TXN, "writes");
+        const { compare = [], success = [] } = writes;
+        const budget = new TxnBudget(this.#host);
         this.#staged ??= { compare: [], success: [] };
-        this.#staged.compare.push(...(writes.compare ?? []));
-        this.#staged.success.push(...(writes.success ?? []));
+        this.#staged.compare.push(...budget.takeItems(compare));
+        this.#staged.success.push(...budget.takeItems(success));
       },
       // V8 adds the properties after a computed one slowly.
       [CANCELLATION]: this.cancellation,

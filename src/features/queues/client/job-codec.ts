@@ -2,7 +2,7 @@
  * The parts of a job that only clients interpret: its options, payload, result and errors, all JSON. Whoever may write
  * to a queue can store anything, so parsing never throws.
  */
-import { stringifyLossless } from "../../../client/lossless-json.ts";
+import { JsonTooLargeError, stringifyLossless } from "../../../client/lossless-json.ts";
 import { EngineError, invalidValue, messageOf } from "../../../errors.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { dateOf } from "../../../host/time/clock.ts";
@@ -46,20 +46,21 @@ export function encodeValue(value: unknown, stringify: (value: unknown) => strin
   return json === undefined ? NO_BYTES : Buffer.from(json);
 }
 
-/** Encodes a value of the application's. Throws TypeError if JSON would change it. */
-export function encodeLossless(value: unknown): Uint8Array {
-  return encodeValue(value, stringifyLossless);
+/** Encodes a value of the application's. See stringifyLossless(). Throws JsonTooLargeError or TypeError. */
+export function encodeLossless(value: unknown, maxBytes: number, allowsGaps = false): Uint8Array {
+  const bytes = encodeValue(value, () => stringifyLossless(value, maxBytes, allowsGaps));
+  if (bytes.length <= maxBytes) return bytes;
+  throw new JsonTooLargeError(`must be at most ${maxBytes} bytes of JSON`);
 }
 
 /** `key` names the job. Throws INVALID_VALUE. */
 export function encodeResult(key: string, result: unknown, maxBytes: number): Uint8Array {
-  // Handlers often end with a Promise.all() of calls that return nothing, which is no reason to fail finished work.
-  return encodeOutput(key, "result", maxBytes, () => encodeValue(result, (value) => stringifyLossless(value, true)));
+  return encodeOutput(key, "result", result, maxBytes);
 }
 
 /** `key` names the job. Throws INVALID_VALUE. */
 export function encodeProgress(key: string, progress: unknown): Uint8Array {
-  return encodeOutput(key, "progress", JOB_PROGRESS_BYTES_MAX, () => encodeLossless(progress));
+  return encodeOutput(key, "progress", progress, JOB_PROGRESS_BYTES_MAX);
 }
 
 export function outputNoSpaceError(output: "progress" | "log row"): EngineError {
@@ -67,16 +68,15 @@ export function outputNoSpaceError(output: "progress" | "log row"): EngineError 
   return new EngineError("NO_SPACE", message, { resource: "quota", used: 0, max: 0 });
 }
 
-function encodeOutput(key: string, name: string, maxBytes: number, encode: () => Uint8Array): Uint8Array {
-  let problem: string;
+function encodeOutput(key: string, name: "result" | "progress", value: unknown, maxBytes: number): Uint8Array {
   try {
-    const bytes = encode();
-    if (bytes.length <= maxBytes) return bytes;
-    problem = `it exceeds ${maxBytes} bytes; store large values elsewhere`;
+    // Handlers often end with a Promise.all() of calls that return nothing, which is no reason to fail finished work.
+    return encodeLossless(value, maxBytes, name === "result");
   } catch (error) {
-    problem = messageOf(error);
+    const isTooLarge = error instanceof JsonTooLargeError;
+    const problem = isTooLarge ? `it exceeds ${maxBytes} bytes; store large values elsewhere` : messageOf(error);
+    throw invalidValue(key, [{ message: `the ${name} cannot be stored as JSON: ${problem}` }]);
   }
-  throw invalidValue(key, [{ message: `the ${name} cannot be stored as JSON: ${problem}` }]);
 }
 
 /** Returns undefined if the bytes are not JSON. With `keepsJson`, the value is an EncodedValue. */

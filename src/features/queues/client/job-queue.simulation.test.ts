@@ -253,7 +253,7 @@ test("a handler whose result cannot be stored runs once, and fails its job", asy
   assert.equal(runs, results.length);
 });
 
-test("payloads of any size reach their handlers, and a completed job keeps all but a large payload", async (context) => {
+test("payloads of any size reach their handlers, and a completed job keeps its payload", async (context) => {
   const cluster = await openCluster(context);
   const queue = (await cluster.connect()).queue<string>("q");
   const sizes = [0, 1_022, 1_023, 6_000, 200, 70_000, 70_000, 200_000, (1 << 20) - 2, 5];
@@ -265,9 +265,9 @@ test("payloads of any size reach their handlers, and a completed job keeps all b
   );
   queue.work({ concurrency: 20 }, ({ data }) => data.length);
   assert.deepEqual(await Promise.all(added.map(({ id }) => queue.waitForResult(id))), sizes);
-  for (const [at, { id, addedAt, data }] of before.entries()) {
+  for (const { id, addedAt, data } of before) {
     const after = (await queue.get(id))!;
-    assert.deepEqual([after.addedAt, after.priority, after.data], [addedAt, 3, sizes[at]! <= 1_022 ? data : undefined]);
+    assert.deepEqual([after.addedAt, after.priority, after.data], [addedAt, 3, data]);
   }
 });
 

@@ -1,4 +1,5 @@
 /** Validates new jobs and adds them. */
+import { JsonTooLargeError } from "../../../client/lossless-json.ts";
 import { EngineError, invalidArgument, invalidValue, messageOf, withOverallTimeout } from "../../../errors.ts";
 import { randomId } from "../../../host/random.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
@@ -20,6 +21,8 @@ import type { JobTemplate } from "../commands/job-layouts.ts";
 
 /** Limits on the jobs that addBulk() has in flight. */
 const QUEUE_BULK = { maxJobs: 1_000, maxBytes: 1_048_576 };
+/** Maximum size of the payloads of one addBulk(), which are all encoded before the first is sent. */
+const BULK_PAYLOAD_BYTES_MAX = 256 << 20;
 /** Counts are stored as u32, and no job reaches more. */
 const COUNT_MAX = 0xffff_ffff;
 
@@ -74,7 +77,7 @@ export class Producer {
     checkTimeout(timeoutMs);
     const { clock } = this.#queue.scope.host;
     const startedAt = clock.now();
-    const jobs = splitBulk(inputs).map((job) => this.#prepare(job.data, job.options));
+    const jobs = this.#prepareAll(splitBulk(inputs));
     for (const { validation } of jobs) if (validation !== undefined) await validation;
     const results: AddResult[] = [];
     while (results.length < jobs.length) {
@@ -107,7 +110,7 @@ export class Producer {
 
   /** Validates jobs that are added later, and encodes them without the queue's settings. */
   pack(inputs: readonly JobInput[]): PackedJobs {
-    const prepared = inputs.map(({ data, options }) => this.#prepare(data, options));
+    const prepared = this.#prepareAll(inputs);
     const validations = prepared.flatMap(({ validation }) => validation ?? []);
     const validation = validations.length === 0 ? undefined : Promise.all(validations);
     const encode = (command: AddCommand): Uint8Array => QUEUE_COMMAND_SET.pack({ ...command, settings: undefined }).slice();
@@ -138,6 +141,15 @@ export class Producer {
     return added.then((result) => {
       queue.unsavedSettings = undefined;
       return result;
+    });
+  }
+
+  #prepareAll(inputs: readonly JobInput[]): PreparedJob[] {
+    let bytes = 0;
+    return inputs.map(({ data, options }) => {
+      const job = this.#prepare(data, options);
+      if ((bytes += job.command.payload.length) <= BULK_PAYLOAD_BYTES_MAX) return job;
+      throw invalidArgument("jobs", `their payloads may take ${BULK_PAYLOAD_BYTES_MAX} bytes together; add fewer at a time`);
     });
   }
 
@@ -195,15 +207,11 @@ function toPayload(data: unknown, prefix: string, id: string): Uint8Array {
   // JSON.stringify() would drop it silently.
   if (typeof data === "function")
     throw invalidArgument("data", "must be a JSON value, got a function; pass a handler to work() instead");
-  let payload: Uint8Array;
   try {
-    payload = encodeLossless(data);
+    return encodeLossless(data, JOB_PAYLOAD_BYTES_MAX);
   } catch (error) {
+    if (error instanceof JsonTooLargeError)
+      throw invalidArgument("data", `a job may take ${JOB_PAYLOAD_BYTES_MAX} bytes: store the payload elsewhere`);
     throw invalidValue(prefix + id, [{ message: `cannot be encoded as JSON: ${messageOf(error)}` }]);
   }
-  if (payload.length <= JOB_PAYLOAD_BYTES_MAX) return payload;
-  throw invalidArgument(
-    "data",
-    `a job may take ${JOB_PAYLOAD_BYTES_MAX} bytes, got ${payload.length}: store the payload elsewhere`,
-  );
 }

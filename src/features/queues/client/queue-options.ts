@@ -1,6 +1,8 @@
 /** Validates the options of queues, jobs and workers, and applies defaults. All functions throw INVALID_ARGUMENT. */
+import { BULK_ITEMS_MAX } from "../../../client/limits.ts";
 import { invalidArgument } from "../../../errors.ts";
 import {
+  checkList,
   CALL_OPTIONS,
   checkCallback,
   checkLeaseTiming,
@@ -146,8 +148,8 @@ export interface JobInput {
 
 /** Separates each job's payload from its options in the argument of addBulk(). Throws INVALID_ARGUMENT. */
 export function splitBulk(inputs: readonly (AddOptions & { readonly data: unknown })[]): JobInput[] {
-  if (!Array.isArray(inputs)) throw invalidArgument("jobs", `must be an array, got ${describeValue(inputs)}`);
-  return Array.from(inputs as readonly (typeof inputs)[number][], (input) => {
+  checkList(inputs, "jobs", BULK_ITEMS_MAX);
+  return Array.from(inputs, (input) => {
     if (typeof input !== "object" || input === null || !("data" in input))
       throw invalidArgument("jobs", `each must be { data, ...options }, got ${describeValue(input)}`);
     const { data, ...options } = input;

@@ -51,7 +51,6 @@ export interface ModelJob {
   errors: string[];
   result: string;
   readonly metadata: string;
-  readonly keepsPayload: boolean;
   readonly isPinned: boolean;
   delayMs: number;
   attemptsStarted: number;
@@ -129,7 +128,6 @@ export function createModelJob(id: string, added: NewJob, addedAt: number): Mode
     errors: [],
     result: "",
     metadata: mapKey(added.metadata ?? EMPTY_BYTES),
-    keepsPayload: added.keepsPayload === true,
     isPinned: added.isPinned === true,
     delayMs: added.delayMs,
     attemptsStarted: 0,

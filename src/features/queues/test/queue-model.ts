@@ -34,7 +34,6 @@ import { GroupModel, type Line } from "./group-model.ts";
 import type { AddCommand, JobCommand, ProgressReport } from "../commands/job-commands.ts";
 import type { Ack, AckAndClaim, RunCommand, RunRetention } from "../commands/run-commands.ts";
 import type { JobPlacement } from "../commands/job-layouts.ts";
-import { JOB_INLINE_BYTES_MAX } from "../limits.ts";
 import { AFTER_CHILDREN } from "../state/records/queue-records.ts";
 
 interface ModelWorker {
@@ -402,7 +401,6 @@ export class QueueModel {
     if (outcome !== "giveUp" || value.length > 0) job.attemptsMade++;
     if (outcome === "complete") {
       job.result = mapKey(value);
-      if (job.payload.length > JOB_INLINE_BYTES_MAX && !job.keepsPayload && job.lock === undefined) job.payload = "";
       return this.finish(job, "completed", retention);
     }
     if (value.length > 0) job.errors.push(mapKey(value));

@@ -129,7 +129,9 @@ export class WebSessionStore {
     const { cookie, ...data } = session;
     const { serializer } = this.#settings;
     const encoded = encodePart(
-      serializer === undefined ? blameArgument("session", () => stringifyLossless(data)!) : serializer.stringify(session),
+      serializer === undefined
+        ? blameArgument("session", () => stringifyLossless(data, WEB_SESSION_BYTES_MAX)!)
+        : serializer.stringify(session),
     );
     const { contents, user } = this.#labelOf(session);
     return { cookie: encodeCookie(cookie), data: encoded, contents, user };

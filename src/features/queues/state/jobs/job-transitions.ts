@@ -29,8 +29,8 @@ export function maxAgeMs({ settings }: StoredQueue, list: number): number {
 }
 
 /** Returns whether the job loses its payload if it completes now. Whoever holds a lock may run a completed job again. */
-export function dropsPayload({ payload, keepsPayload, lockedUntil }: JobRecord): boolean {
-  return payload.length > JOB_INLINE_BYTES_MAX && !keepsPayload && lockedUntil === 0;
+export function dropsPayload({ payload, keepsPayload, lockedUntil }: JobRecord, featureLevel: number): boolean {
+  return featureLevel < 2 && payload.length > JOB_INLINE_BYTES_MAX && !keepsPayload && lockedUntil === 0;
 }
 
 /** `workerId` is 0 if the run has only a lock. */
@@ -141,7 +141,7 @@ export class JobTransitions {
     if (job.isCharged) this.shares.refund(queue, store.nameOf(queue, ref), job);
     job.failedChild = EMPTY_BYTES;
     job.familyBytes = this.flows.families.chargeOf(queue, job);
-    if (list === records.COMPLETED && dropsPayload(job)) job.payload = EMPTY_BYTES;
+    if (list === records.COMPLETED && dropsPayload(job, store.context.featureLevel)) job.payload = EMPTY_BYTES;
     this.#moveTo(job, queue.id + list);
     job.finishedAt = store.jobClockMs;
     job.holdsSlot = false;

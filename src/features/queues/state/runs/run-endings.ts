@@ -93,7 +93,7 @@ export class RunEndings {
 
   #finish(queue: StoredQueue, ref: RecordRef, job: JobRecord, list: number, retention: RunRetention | undefined): void {
     const store = this.#store;
-    const bytes = job.result.length - (dropsPayload(job) ? job.payload.length : 0);
+    const bytes = job.result.length - (dropsPayload(job, store.context.featureLevel) ? job.payload.length : 0);
     const fits = bytes <= 0 || (admitsResult(store.data.budget, bytes) && isWithinUsageLimits(store, queue, { keys: 0, bytes }));
     this.#jobs.finish(queue, ref, job, list, fits && retention?.maxCount !== 0);
     if (!fits && retention?.maxCount !== 0 && maxRetained(queue, list) > 0) store.noteEviction(queue, list);
