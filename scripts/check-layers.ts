@@ -66,10 +66,11 @@ const LAZY_DISCOVERY = "discovery/lazy-parts.ts";
 const ROLES: Readonly<Record<string, readonly [roles: string, layers: string]>> = {
   limits: ["", "core"],
   api: ["", "errors.ts client"],
+  format: ["", "errors.ts core host"],
   commands: ["limits", "core core/kv"],
   state: ["limits commands", "core core/kv features/commands.ts"],
-  node: ["limits commands state", "errors.ts core core/raft core/kv host protocol node"],
-  client: ["limits api commands state", "errors.ts core core/kv host protocol client"],
+  node: ["limits format commands state", "errors.ts core core/raft core/kv host protocol node"],
+  client: ["limits api format commands state", "errors.ts core core/kv host protocol client"],
   metrics: ["limits api state client", "core client engine"],
   server: ["limits api commands state client", "errors.ts version.ts core core/kv host rpc protocol client engine wire server"],
   dashboard: ["limits api client", "errors.ts core core/kv host client engine dashboard"],

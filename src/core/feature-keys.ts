@@ -21,6 +21,9 @@ export const RC4_RUN_LOG_SUFFIX: string = `/${RESERVED_SEGMENT}runs`;
 /** In data of 1.0.0-rc.4, follows the key of a candidate in that of its stamp. */
 export const RC4_STAMP_SUFFIX = ".held";
 
+/** Follows the reserved segment in the keys of state machines. */
+export const MACHINES_DIRECTORY = "machines/";
+
 /** Follows the name of a state machine in the key of its manifest. */
 export const MACHINE_MANIFEST_SUFFIX = "/control/machine-manifest";
 

@@ -41,6 +41,7 @@ export interface Finding {
     | "backup"
     | "quota"
     | "queue"
+    | "machine"
     | "event-loop";
   /** "critical" if the cluster is failing requests or risking data, or is about to. */
   readonly severity: "warning" | "critical";

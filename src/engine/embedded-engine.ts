@@ -126,6 +126,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       clusterId: () => this.clusterId,
       discoveryLocation: settings.discoveryLocation,
       ancestorId: () => status.node.ancestorId ?? this.clusterId,
+      featureLevel: () => context.calls.featureLevel,
       processRef: context.processRef,
       deadline: new CloseDeadline(clock, settings),
       ...settings.localWork,

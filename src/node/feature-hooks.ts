@@ -18,6 +18,8 @@ export interface NodeFeature extends UsageSource {
   readonly listings?: Readonly<Record<string, Listing>>;
   /** Set if its entries are leased records. Each table has one such kind. */
   readonly leasedRecords?: { readonly table: RecordTableName; readonly entries: ExpiringKind };
+  /** Like FeatureLookups.diagnose(), for a feature without lookups. */
+  readonly diagnose?: (context: LookupContext) => readonly FeatureFinding[];
   /** Called once per node. */
   readonly createLookups?: (context: LookupContext) => FeatureLookups;
   /** Called once per node. */

@@ -100,7 +100,7 @@ export interface MemberReport {
   readonly backupLagMs?: number;
   /** Problems with the application's work, such as a queue without a worker. Only the leader reports them. */
   readonly findings?: readonly {
-    readonly check: "queue" | "quota";
+    readonly check: "queue" | "quota" | "machine";
     readonly severity: "warning" | "critical";
     readonly message: string;
     readonly advice: string;

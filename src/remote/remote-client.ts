@@ -241,6 +241,7 @@ class RemotePort implements RouterListener {
       cheapestConsistency: "eventual",
       clusterId: () => this.#router.clusterId,
       ancestorId: () => this.#router.ancestorId,
+      featureLevel: () => context.calls.featureLevel,
       deadline,
       processRef: context.processRef,
     };

@@ -22,8 +22,6 @@ const CLOSING_METHODS: ReadonlySet<string | symbol> = new Set<keyof (Client & Sc
   "closeWork",
   Symbol.asyncDispose,
 ]);
-/** More than fit in a millisecond. A test may have stopped the clock. */
-const CLOCK_READS_MAX = 100_000;
 
 export interface DrivenEngine<C extends Client = Engine> {
   readonly engine: C;
@@ -37,15 +35,8 @@ function rethrowToCaller(error: unknown): PromiseLike<never> {
   throw error;
 }
 
-function awaitClockTick(): void {
-  // oxlint-disable-next-line no-restricted-globals -- this is the clock that a command must not read
-  const readClock = (): number => Date.now();
-  const startedAt = readClock();
-  for (let reads = 0; reads < CLOCK_READS_MAX && readClock() === startedAt;) reads++;
-}
-
 export function createDrivenEngine<C extends Client>(target: C, driver: TimeDriver): DrivenEngine<C> {
-  scopeOf(target).host.awaitClockTick = awaitClockTick;
+  scopeOf(target).host.checksEveryCommand = true;
   const rejects = new Set<(error: Error) => void>();
   let hasCrashed = false;
   const crashError = (): EngineError => new EngineError("CLOSED", "the machine crashed", {}, { mayHaveApplied: true });

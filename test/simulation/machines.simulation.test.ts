@@ -2,13 +2,16 @@
 import { test } from "node:test";
 import { seeds } from "../support/depth.ts";
 import { SCENARIOS } from "./machine-scenarios.ts";
-import { testMutants } from "./scenario-tests.ts";
+import { SCENARIOS as STATE_SCENARIOS } from "./machine-state-scenarios.ts";
+import { testMutants, testScenarios } from "./scenario-tests.ts";
 
 for (const [faults, run] of Object.entries(SCENARIOS))
   for (const seed of seeds(1))
     /** @guarantee state-machines */
     test(`commands and queries are linearizable through faults, snapshots and changes of version: ${faults}, seed ${seed}`, () =>
       run(seed));
+
+testScenarios(STATE_SCENARIOS);
 
 const CLIENT = "features/machines/client";
 
@@ -29,18 +32,43 @@ testMutants("test/simulation/machine-scenarios.ts", [
     "a command that throws keeps its changes",
     "crashes",
     /exactly once/,
-    [`${CLIENT}/machine-replica.ts`, "journal?.rollBack();", ""],
+    [
+      `${CLIENT}/machine-replica.ts`,
+      "if (hasThrown) journal?.rollBack();",
+      "if (hasThrown) journal?.prepare(), journal?.commit();",
+    ],
   ],
   [
     "new code applies old commands by its own rules",
     "crashes",
     /replicas equal|versions/,
-    [`${CLIENT}/machine-replica.ts`, "this.#rules.commands.get(name)!", "this.#code.newest.commands.get(name)!"],
+    [`${CLIENT}/machine-replica.ts`, "commands.get(logged[0])!", "this.#code.newest.commands.get(logged[0])!"],
   ],
   [
     "the tail is replayed in the order of its keys",
     "crashes",
     /replicas equal|exactly once/,
     [`${CLIENT}/machine-snapshots.ts`, "tail.toSorted((a, b) => a.modRevision - b.modRevision)", "tail"],
+  ],
+]);
+
+testMutants("test/simulation/machine-state-scenarios.ts", [
+  [
+    "the votes so far decide",
+    "slow processes",
+    /minority has overruled/,
+    [`${CLIENT}/electorate.ts`, "> voters.length / 2", "> digests.length / 2"],
+  ],
+  [
+    "a process loads the chunks of a delta that has not taken effect",
+    "kills",
+    /a snapshot with the hash/,
+    [`${CLIENT}/machine-snapshots.ts`, "chunks.length < manifest!.chunks", "true"],
+  ],
+  [
+    "a delta lacks the objects that are new",
+    "kills",
+    /another state|Cannot read properties of undefined/,
+    [`${CLIENT}/change-log.ts`, "first: since?.nextId ?? 1", "first: since === undefined ? 1 : this.nextId"],
   ],
 ]);

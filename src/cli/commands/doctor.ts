@@ -14,7 +14,7 @@ const doctor = clientCommand("doctor")
   .description("Check every member for problems, and say what to do about each.")
   .notes(
     "Checks the quorum, disks, clocks, event loops, file descriptors, " +
-      "certificates, DNS, voter placement, the backup, the quota, and queues without workers.",
+      "certificates, DNS, voter placement, the backup, the quota, queues without workers, and state machines that hang.",
     ACCESS_NOTE,
   )
   .addOption(

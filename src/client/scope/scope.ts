@@ -53,6 +53,8 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   clusterId(): string;
   /** Like clusterId(), but only a restore that may have lost writes changes it. A start from a sealed backup does not. */
   ancestorId(): string;
+  /** Returns the highest feature level that the client has seen its cluster at. */
+  featureLevel(): number;
   /** Set if the client knows where its cluster is discovered. See EngineSettings. */
   readonly discoveryLocation?: string | undefined;
   /** Returns whether auth is enabled or, for a remote client, whether it has credentials. */
@@ -67,8 +69,8 @@ export interface FeatureHost extends Pick<ClientSettings, "maxTxnOps" | "maxRequ
   readonly newLeaseId?: () => LeaseId | undefined;
   /** Shared by the clients whose declarations replace each other. By default, each client has its own. */
   readonly declarations?: Declarations | undefined;
-  /** Set by a test cluster, which checks state machines for determinism. Returns once the real clock has advanced. */
-  awaitClockTick?: () => void;
+  /** Set by a test cluster, in which state machines check every command for determinism, and not only a sample. */
+  checksEveryCommand?: boolean;
   readonly deadline?: CloseDeadline;
   readonly processRef: ProcessRef;
 }

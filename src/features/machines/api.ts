@@ -5,7 +5,7 @@ import type { DocumentSchema } from "../../client/schema.ts";
 
 /** What a command may use in place of the clock and `Math.random()`. Every process sees the same values. */
 export interface MachineContext {
-  /** The cluster's time when the command was sent. It never goes backwards within a machine. */
+  /** The cluster's time when the command was sent. It goes backwards only to correct a clock that was over ten seconds ahead. */
   readonly sentAt: Date;
   /** The command's position in the log. Commands that were sent together share it. */
   readonly revision: Revision;
@@ -17,6 +17,15 @@ export interface MachineContext {
 
 /** Changes `state` in place, and returns the caller's result. It must be synchronous and deterministic. */
 export type MachineCommand<State, Input> = (state: State, input: Input, context: MachineContext) => unknown;
+
+/** What the compiler asks for in place of a command that returns a promise. */
+export type SynchronousCommands<Commands> = {
+  readonly [Name in keyof Commands]: 0 extends 1 & ResultOf<Commands[Name]>
+    ? unknown
+    : [Extract<ResultOf<Commands[Name]>, PromiseLike<unknown>>] extends [never]
+      ? unknown
+      : "a command must be synchronous";
+};
 
 export type MachineSchemas = { readonly [name: string]: DocumentSchema };
 
@@ -51,7 +60,7 @@ export interface MachineDefinition<State extends object = object, Commands = obj
   readonly previous?: (MachineDefinition & { readonly initial: Previous }) | undefined;
   /** Converts the state of the version before. It must be deterministic, and may change and return its argument. */
   readonly migrate?: ((state: Previous) => NoInfer<State>) | undefined;
-  /** By default, a state may contain primitives, big integers, plain objects, arrays, maps, sets, dates and typed arrays. */
+  /** Without one, a state may have primitives, big integers, plain objects, arrays, maps, sets, dates and bytes. */
   readonly codec?: MachineCodec<NoInfer<State>> | undefined;
   /**
    * Commands see the state through proxies, which record their changes. With false they get the state itself, as classes
@@ -164,15 +173,18 @@ export interface Machine<D extends AnyDefinedMachine = AnyDefinedMachine> extend
   readonly name: string;
   /** The version in effect. It is below the definition's while processes with older code have the machine open. */
   readonly version: number;
-  /** The position that this process has applied. It includes every command whose execute() has settled here. */
+  /**
+   * The position that this process has applied. It includes every command whose execute() has settled here. Inside a query, it
+   * is the position of the state that the query sees.
+   */
   readonly revision: Revision;
   /**
    * Replicates a command, and resolves with a copy of its result once this process has applied it. The calls of one handle
    * are applied in the order in which they were made. The input is copied at once, and must fit in `limits.maxRequestBytes`.
    *
    * Rejects with what the command throws, with INVALID_VALUE if the input does not match its schema, with UNSUPPORTED if
-   * the version in effect lacks the command, and with the errors of any write. Beyond 100,000 waiting calls or 64 MiB of
-   * their inputs, it rejects with OVERLOADED.
+   * the version in effect lacks the command, with INVALID_ARGUMENT if the command is found not to be deterministic, and with
+   * the errors of any write. Beyond 100,000 waiting calls or 64 MiB of their inputs, it rejects with OVERLOADED.
    *
    * @example
    * const balance = await machine.execute("deposit", { account: "ann", amount: 100 });
@@ -183,7 +195,8 @@ export interface Machine<D extends AnyDefinedMachine = AnyDefinedMachine> extend
   ): Promise<D["~types"]["calls"][Name]["result"]>;
   /**
    * Calls `read` once the local state is as recent as the consistency requires, and resolves with a copy of its result.
-   * `read` must be synchronous, and must neither change nor keep the state. Rejects with what it throws.
+   * `read` must be synchronous, and must neither change nor keep the state. Rejects with what it throws, and with
+   * INVALID_ARGUMENT if it is found to change the state.
    *
    * @example
    * const balance = await machine.query((state) => state.balances.get("ann"));
@@ -208,7 +221,7 @@ export interface MachineInfo {
   readonly version: number;
   /** The position of the last entry in the machine's log. */
   readonly revision: Revision;
-  /** The size of the encoded state in the latest snapshot. */
+  /** The size of the encoded state in the latest snapshot, including its deltas. */
   readonly stateBytes: number;
   /** What the snapshot and the log take in the store, compressed and without history. */
   readonly storedBytes: number;

@@ -1,9 +1,13 @@
 /** The defaults, intervals and shared limits of state machines. */
 
-/** Follows the reserved segment in the keys of machines. */
-export const MACHINES_DIRECTORY = "machines/";
 /** Queries that wait, calls that wait, and consumers of watchCommands(), each per handle. */
 export const MACHINE_WAITERS_MAX = 100_000;
+/** Long work yields to the event loop after this time. */
+export const MACHINE_SLICE_MS = 5;
+/** Up to this size, encoding the whole state is cheap enough for a digest, or to check a query or a command without rollback. */
+export const SMALL_STATE_BYTES_MAX: number = 256 << 10;
+/** A command that no process has got past for this long probably never returns. */
+export const MACHINE_HUNG_MS = 10_000;
 
 // client/checkpointer.ts
 /** Minimum time between two comparisons of digests. It grows with their cost, and with the number of processes. */

@@ -47,6 +47,17 @@ export function dateOf(time: number | string): Date {
   return new Date(time);
 }
 
+/** More than fit in a millisecond. A test may have stopped the clock. */
+const CLOCK_READS_MAX = 100_000;
+
+/** Spins until the real wall clock has advanced, so that code which reads it gets another value. It returns no reading. */
+export function awaitClockTick(): void {
+  // oxlint-disable-next-line no-restricted-globals -- this is the clock that deterministic code must not read
+  const readClock = (): number => Date.now();
+  const startedAt = readClock();
+  for (let reads = 0; reads < CLOCK_READS_MAX && readClock() === startedAt;) reads++;
+}
+
 /** Settles like `work`, or resolves with undefined if that takes longer than `ms`. The work is not canceled. */
 export function raceTimer<T>(clock: Clock, ms: number, work: Promise<T>): Promise<T | undefined> {
   return new Promise((resolve, reject) => {

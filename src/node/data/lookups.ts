@@ -81,7 +81,8 @@ export class Lookups implements LookupContext {
   diagnose(now: number): readonly FeatureFinding[] {
     if (this.machine.applying) return this.#findings;
     const findings = this.#features.flatMap((feature) => feature.diagnose?.(now) ?? []);
-    this.#findings = [...findings, ...diagnoseSpace(this.machine, NODE_FEATURES)];
+    const others = NODE_FEATURES.flatMap(({ diagnose }) => diagnose?.(this) ?? []);
+    this.#findings = [...findings, ...others, ...diagnoseSpace(this.machine, NODE_FEATURES)];
     return this.#findings;
   }
 

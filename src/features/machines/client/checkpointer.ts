@@ -3,28 +3,31 @@
  * There is no permanent coordinator. Whoever finds a *round* due takes the lock, which another process can take over.
  *
  * 1. It appends a check. Every process computes a digest at that position, and publishes it as its vote.
- * 2. It appends the verdict: the most frequent digest or, in a tie, that of the oldest process. A process that differs
- *    reloads. The verdict stays in the log, so that a later replay by changed code is noticed too.
- * 3. If a snapshot is due and its own digest has won, it stores the state that it encoded at the check, and truncates the log.
+ * 2. It appends the verdict, which is the digest of a majority (electorate.ts). A process that differs reloads. The verdict
+ *    stays in the log, so that a later replay by changed code is noticed too.
+ * 3. If a snapshot is due and its own digest has won, it stores the state as of the check, and truncates the log.
  *
- * A digest of the state makes all processes encode it at the same moment. For a large state, they compare the hashes of
- * their commands' writes instead, so that only the process that stores the snapshot is held up.
+ * A digest is the hash of the commands' writes, which costs nothing more. Only a small state is also encoded for it.
  */
 import type { Revision } from "../../../client/kv.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
-import { asEngineError, EngineError, invalidArgument, messageOf } from "../../../errors.ts";
+import { asEngineError, EngineError } from "../../../errors.ts";
 import { Wakeup } from "../../../host/async/wakeup.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
-import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_CHECK_INTERVAL_MS } from "../limits.ts";
-import { migrationError, type AppliedCheck, type LogFollower } from "./log-follower.ts";
+import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_CHECK_INTERVAL_MS, SMALL_STATE_BYTES_MAX } from "../limits.ts";
+import { countVotes, votersOf, type Tally } from "./electorate.ts";
+import { encodingError, migrationError, type CheckRequest, type LogFollower } from "./log-follower.ts";
+import { FORMAT_COMMAND, MACHINE_FORMAT, MACHINE_FORMAT_LEVEL, type MachineLogEntry } from "../format.ts";
 import type { MachineReplica } from "./machine-replica.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
-import { writeMachineSnapshot } from "./machine-snapshots.ts";
+import { writeMachineSnapshot, type SnapshotContents } from "./machine-snapshots.ts";
 import type { ProcessRegistry } from "./process-registry.ts";
 
-/** Up to this size and this time to encode it, processes compare the whole state. */
-const SMALL_STATE = { maxBytes: 1 << 20, maxEncodeMs: 200 };
-/** A snapshot is due once the tail is `factor` times as large as the state, within these limits, but at least as large. */
+/** A state that takes longer to encode is not encoded by all processes at once, however small it is. */
+const SMALL_STATE_ENCODE_MS_MAX = 20;
+/** A snapshot below this size is always written as a base, which is as cheap as a delta. */
+const DELTA_BASE_BYTES_MIN = 16 << 10;
+/** A snapshot is due once the tail is `factor` times the size of the state, within these limits. A base waits for its size. */
 const TAIL_BYTES = { factor: 32, min: 256 << 10, max: 8 << 20 };
 /** It is also due once the tail has taken `factor` times as long to apply as the state to encode, and at least `min`. */
 const TAIL_MS = { factor: 10, min: 500 };
@@ -34,9 +37,11 @@ const CHECK_TIME_SHARE = 0.02;
 const STATE_CHECK_TIME_SHARE = 0.002;
 /** A check follows a command this soon, and each younger process leaves the older ones this much time to start it. */
 const CHECK_DELAY_MS = 100;
-/** A process that is blocked or has died delays a verdict by this much, unless a majority agrees without it. */
-const VOTE_TIMEOUT_MS = 1_000;
-/** A lock that has been held for this long, plus the expected time of a snapshot, is taken over. */
+/** A round that has no majority after this long ends without a verdict. */
+const VOTE_TIMEOUT_MS = 30_000;
+/** How long close() waits for one. */
+const FINAL_VOTE_TIMEOUT_MS = 1_000;
+/** A lock that has not been renewed for this long, plus the expected time of encoding, is taken over. */
 const LOCK_PATIENCE_MS = 5_000;
 /** How long close() waits for the lock, in case the cluster has already lost its quorum. */
 const FINAL_LOCK_TIMEOUT_MS = 1_000;
@@ -50,7 +55,9 @@ export class Checkpointer {
   readonly #wakeup: Wakeup;
   readonly #onRoundEnd: () => void;
   #quotaBytes = Number.POSITIVE_INFINITY;
-  #isInRound = false;
+  #isStoring = false;
+  /** The stored snapshot, if the state has since turned out not to be small. */
+  #outgrownRevision = 0;
   #isClosing = false;
   #hasFailedToClose = false;
   /** When this process first saw a command that no verdict covers. */
@@ -88,18 +95,25 @@ export class Checkpointer {
     const wasChecked = this.#uncheckedSince === undefined;
     if (last.commands <= last.verified) this.#uncheckedSince = undefined;
     else this.#uncheckedSince ??= this.#runtime.host.clock.now();
-    if (replica !== undefined && (wasChecked || this.#isTailLong(replica))) this.notify();
+    if (replica !== undefined && (wasChecked || this.#follower.needsConfirmation || this.#isTailLong(replica))) this.notify();
   }
 
   /** Whether this process's commands must wait for its snapshot, so that they cannot outrun it. */
   get holdsCommands(): boolean {
     const { replica } = this.#follower;
-    return this.#isInRound && replica !== undefined && this.#tailBytes(replica) > 2 * this.#maxTailBytes;
+    return this.#isStoring && replica !== undefined && this.#tailBytes(replica) > 2 * this.#maxTailBytes;
   }
 
-  /** Whether every process supports a later version, and no attempt to reach it has failed. */
+  /** Whether every process supports a later version or format, and no attempt to reach it has failed. */
   get isUpgrading(): boolean {
-    return this.upgradeError === undefined && this.#canUpgrade;
+    return this.upgradeError === undefined && (this.#canUpgrade || this.#canRaiseFormat);
+  }
+
+  get #canRaiseFormat(): boolean {
+    const { serving } = this.#follower;
+    if (serving === undefined || serving.position.format === MACHINE_FORMAT || !this.#registry.isRegistered) return false;
+    const isSupported = this.#registry.others.every(({ format = 1 }) => format >= MACHINE_FORMAT);
+    return isSupported && this.#runtime.host.featureLevel() >= MACHINE_FORMAT_LEVEL;
   }
 
   get #canUpgrade(): boolean {
@@ -118,12 +132,20 @@ export class Checkpointer {
     if (serving === undefined || !isRegistered) return;
     const isStored = (): boolean => (this.#registry.manifest?.revision ?? 0) >= revision;
     const isOver = (): boolean =>
-      isStored() || this.#hasFailedToClose || this.#follower.serving === undefined || !this.#registry.isRegistered;
-    const timeoutMs = FINAL_LOCK_TIMEOUT_MS + VOTE_TIMEOUT_MS + this.#expectedSnapshotMs(manifest) * 2 + this.#tailWriteMs;
-    await this.#runtime.waits.until(isOver, timeoutMs).catch(() => {});
+      isStored() ||
+      this.#hasFailedToClose ||
+      this.#follower.serving === undefined ||
+      this.#follower.split !== undefined ||
+      !this.#registry.isRegistered;
+    const timeoutMs = FINAL_LOCK_TIMEOUT_MS + FINAL_VOTE_TIMEOUT_MS + this.#expectedSnapshotMs(manifest) * 2 + this.#tailWriteMs;
+    // Each chunk of a snapshot renews the lock, and one that makes progress is waited for.
+    for (let seen = -1; !isOver() && !this.#runtime.stopped.isCancelled() && seen < this.#registry.lockRenewals;) {
+      seen = this.#registry.lockRenewals;
+      await this.#runtime.waits.until(isOver, timeoutMs).catch(() => {});
+    }
     if (isStored()) return;
     this.#runtime.warn(
-      "closed without a snapshot of its last commands, which needs a quorum and free space. " +
+      "closed without a snapshot of its last commands, which needs a quorum, free space and a majority of its processes. " +
         `Unless another process stores one, the next version needs version ${serving.position.version} as previous`,
     );
   }
@@ -142,11 +164,10 @@ export class Checkpointer {
   async #step(): Promise<void> {
     const { clock } = this.#runtime.host;
     const { replica, serving } = this.#follower;
-    const upgradeAt = this.#canUpgrade ? this.#upgradeRetry.at : Number.POSITIVE_INFINITY;
+    const upgradeAt = this.#canUpgrade || this.#canRaiseFormat ? this.#upgradeRetry.at : Number.POSITIVE_INFINITY;
     if (upgradeAt <= clock.now()) return await this.#upgrade(replica!);
     const roundAt = serving === undefined ? Number.POSITIVE_INFINITY : this.#nextRoundAt(serving);
     if (roundAt > clock.now()) return await this.#wakeup.wait(Math.min(roundAt, upgradeAt) - clock.now());
-    this.#isInRound = true;
     try {
       await this.#runRound(serving!);
     } catch (error) {
@@ -154,8 +175,9 @@ export class Checkpointer {
       // This process may have lost only its permission to write.
       throw EngineError.is(error, "PERMISSION_DENIED") ? new Error(error.message, { cause: error }) : error;
     } finally {
-      this.#isInRound = false;
-      this.#follower.capture = undefined;
+      this.#isStoring = false;
+      this.#follower.request = undefined;
+      serving!.release();
       this.#onRoundEnd();
       this.#runtime.waits.notify();
     }
@@ -165,11 +187,16 @@ export class Checkpointer {
     const { manifest, lock, serving, isRegistered, others } = this.#registry;
     const { session } = this.#runtime.log;
     if (manifest === undefined || !isRegistered) return Number.POSITIVE_INFINITY;
-    const patienceMs = (LOCK_PATIENCE_MS + this.#expectedSnapshotMs(manifest)) * 2 ** this.#currentBaseline.takeovers;
-    const isAlone = others.length === 0;
-    const freeAt = lock === undefined || lock.session === session || isAlone ? 0 : lock.seenAt + patienceMs;
-    if (this.#isSnapshotDue(replica)) return freeAt;
-    if (this.#uncheckedSince === undefined) return Number.POSITIVE_INFINITY;
+    const patienceMs = (LOCK_PATIENCE_MS + 2 * manifest.encodeMs) * 2 ** this.#currentBaseline.takeovers;
+    const isHeld = lock !== undefined && lock.session !== session && this.#registry.processes.has(lock.session);
+    const freeAt = isHeld ? lock.seenAt + patienceMs : 0;
+    const { split, last, needsConfirmation } = this.#follower;
+    if (others.some(({ status, updatedAt }) => status === "joining" && updatedAt > last.verified)) return freeAt;
+    // Only another electorate can end a split.
+    if (split !== undefined) return String(votersOf(this.#registry)) === String(split.voters) ? Number.POSITIVE_INFINITY : freeAt;
+    if (this.#isSnapshotDue(replica) || (needsConfirmation && last.commands > last.verified)) return freeAt;
+    // In format 1, each check makes every process encode the state.
+    if (this.#uncheckedSince === undefined || (replica.position.format === 1 && !this.#wasSmall)) return Number.POSITIVE_INFINITY;
     const rank = Math.max(
       0,
       serving.findIndex(([each]) => each === session),
@@ -188,7 +215,18 @@ export class Checkpointer {
     const { revision } = this.#registry.manifest!;
     const { commands, milestone } = this.#follower.last;
     if (milestone > revision || (this.#isClosing && commands > revision) || this.#isTailLong(replica)) return true;
-    return this.#registry.others.some(({ needsRevision = 0 }) => needsRevision > revision);
+    return this.#registry.others.some(({ needsRevision = 0 }) => needsRevision > revision) || this.#isOutweighed;
+  }
+
+  /** A base is due once the deltas outweigh it. close() leaves that to a process that lives longer, but not forever. */
+  get #isOutweighed(): boolean {
+    const { totalBytes, baseBytes } = this.#registry.manifest!;
+    return totalBytes > (this.#isClosing ? 4 : 2) * baseBytes;
+  }
+
+  get #wasSmall(): boolean {
+    const { stateBytes, encodeMs, modRevision } = this.#registry.manifest!;
+    return stateBytes <= SMALL_STATE_BYTES_MAX && encodeMs <= SMALL_STATE_ENCODE_MS_MAX && modRevision !== this.#outgrownRevision;
   }
 
   #isTailLong(replica: MachineReplica): boolean {
@@ -210,11 +248,12 @@ export class Checkpointer {
   }
 
   get #maxTailBytes(): number {
-    const { stateBytes = 0, encodeMs = 0 } = this.#registry.manifest ?? {};
-    // The idempotency keys are not part of `stateBytes`, but they are of `encodeMs`.
-    const costBytes = Math.max(stateBytes, encodeMs * 10_000);
-    const bytes = Math.max(TAIL_BYTES.min, Math.min(TAIL_BYTES.factor * costBytes, TAIL_BYTES.max), stateBytes);
-    return Math.min(bytes, Math.max(stateBytes / 4, this.#quotaBytes / 16));
+    const { totalBytes = 0, encodeMs = 0, revision = 0 } = this.#registry.manifest ?? {};
+    const costBytes = Math.max(totalBytes, encodeMs * 10_000);
+    // A delta costs no more than its tail.
+    const minBytes = this.#follower.replica?.hasChangesSince(revision) === true ? 0 : totalBytes;
+    const bytes = Math.max(TAIL_BYTES.min, Math.min(TAIL_BYTES.factor * costBytes, TAIL_BYTES.max), minBytes);
+    return Math.min(bytes, Math.max(totalBytes / 4, this.#quotaBytes / 16));
   }
 
   get #currentBaseline(): { readonly applyMs: number; takeovers: number } {
@@ -232,67 +271,98 @@ export class Checkpointer {
   }
 
   async #runRound(replica: MachineReplica): Promise<void> {
-    const { log, stopped, host } = this.#runtime;
+    const { log, stopped, waits } = this.#runtime;
     const { keys, session } = log;
     const { signal } = stopped;
     const { lock } = this.#registry;
     const manifest = this.#registry.manifest!;
-    const wasSmall = manifest.stateBytes <= SMALL_STATE.maxBytes && manifest.encodeMs <= SMALL_STATE.maxEncodeMs;
-    const comparesState = wasSmall && this.#canAffordStateCheck(manifest.encodeMs);
-    const isSmall = wasSmall && (!comparesState || this.#isSmallNow(replica));
+    const check = this.#planCheck(replica);
     const key = log.nextKey(replica.position.revision);
-    // The snapshot of a state that has outgrown the limit tells the other processes so.
-    const capture: LogFollower["capture"] = this.#isSnapshotDue(replica) || isSmall !== wasSmall ? { key } : undefined;
-    this.#follower.capture = capture;
+    const needsBase = manifest.totalBytes < DELTA_BASE_BYTES_MIN || this.#isOutweighed;
+    const request: CheckRequest = { key, isSnapshot: check.isSnapshot, deltaFrom: needsBase ? undefined : manifest.revision };
+    this.#follower.request = request;
     if (lock !== undefined && lock.session !== session) this.#currentBaseline.takeovers++;
-    const revision = await log.append(
-      key,
-      { kind: "check", of: (comparesState && isSmall) || !replica.hashesWrites ? "state" : "writes" },
-      {
-        compare: [
-          { key: keys.lock, modRevision: lock?.modRevision ?? 0 },
-          { key: keys.manifest, modRevision: manifest.modRevision },
-        ],
-        also: [{ put: keys.lock, value: session }],
-        signal,
-        timeoutMs: this.#isClosing ? FINAL_LOCK_TIMEOUT_MS : undefined,
-      },
-    );
+    const revision = await log.append(key, check, {
+      compare: [
+        { key: keys.lock, modRevision: lock?.modRevision ?? 0 },
+        { key: keys.manifest, modRevision: manifest.modRevision },
+      ],
+      also: [{ put: keys.lock, value: session }],
+      signal,
+      timeoutMs: this.#isClosing ? FINAL_LOCK_TIMEOUT_MS : undefined,
+    });
     // Another process was faster, which the registry is about to see.
     if (revision === undefined) return await this.#wakeup.wait(CHECK_DELAY_MS);
-    const holdsLock = { key: keys.lock, modRevision: revision };
-    const release = { txn: { compare: [holdsLock], success: [{ delete: keys.lock }] } };
     let isReleased = false;
     try {
-      await this.#reach(replica, revision);
-      const check = this.#follower.lastCheck;
-      if (this.#follower.serving !== replica || check?.revision !== revision) return;
-      const digest = await this.#collectVotes(check);
-      const snapshot = digest === check.digest ? capture?.snapshot : undefined;
-      const options = { compare: [holdsLock], also: snapshot === undefined ? [release] : [], signal };
-      const verdictAt = await log.append(log.nextKey(revision), { kind: "verdict", revision, digest }, options);
-      isReleased = verdictAt === undefined || snapshot === undefined;
-      if (verdictAt !== undefined && snapshot !== undefined) {
-        const { maxRequestBytes } = host;
-        const write = { current: manifest, encodeMs: check.encodeMs, maxRequestBytes, also: [release], signal };
-        isReleased = await writeMachineSnapshot(log, snapshot, write);
-        if (isReleased) {
-          this.#runtime.counts.snapshots++;
-          await log.truncate(revision, { signal });
-        }
-      }
-      if (capture !== undefined && "error" in capture) throw encodingError(capture.error);
+      await waits.until(() => (this.#follower.lastCheck?.revision ?? 0) >= revision || this.#follower.replica !== replica);
+      const { lastCheck: own, checkError } = this.#follower;
+      if (this.#follower.serving !== replica || own?.revision !== revision) return;
+      if (own.digest === undefined) throw checkError!;
+      const tally = await this.#collectVotes(revision, own.digest);
+      if (tally === undefined) return;
+      // 1.0.0-rc.5 would take a verdict without a digest for one against it.
+      if (tally.digest === undefined && replica.position.format === 1)
+        throw new Error("its processes have diverged, and no state has a majority");
+      const snapshot = tally.digest === own.digest ? request.snapshot : undefined;
+      const verdict = tally.digest === undefined ? { voters: tally.voters } : { digest: tally.digest };
+      const also = snapshot === undefined ? [{ delete: keys.lock }] : [];
+      const options = { compare: [{ key: keys.lock, modRevision: revision }], also, signal };
+      const verdictAt = await log.append(log.nextKey(revision), { kind: "verdict", revision, ...verdict }, options);
+      if (verdictAt === undefined) return;
+      isReleased = snapshot === undefined || (await this.#store(replica, snapshot, manifest, own.encodeMs));
       // The next decision must not rest on what this process knew before the round.
-      if (verdictAt !== undefined) await this.#reach(replica, verdictAt);
-      if (isReleased) await this.#runtime.waits.until(() => this.#hasSeenRelease(revision));
+      await this.#reach(replica, verdictAt);
     } finally {
       // If this fails, the lock is taken over later.
-      if (!isReleased) await log.client.txn(release.txn, { timeoutMs: FINAL_LOCK_TIMEOUT_MS }).catch(() => {});
+      const release = { compare: [{ key: keys.lock, value: session }], success: [{ delete: keys.lock }] };
+      isReleased ||= await log.client.txn(release, { timeoutMs: FINAL_LOCK_TIMEOUT_MS }).then(
+        () => true,
+        () => false,
+      );
+      if (isReleased && !stopped.isCancelled()) await waits.until(() => this.#hasSeenRelease(revision));
     }
   }
 
+  #planCheck(replica: MachineReplica): MachineLogEntry & { readonly kind: "check"; readonly isSnapshot: boolean } {
+    const { hasRivals, split } = this.#follower;
+    const { encodeMs, modRevision } = this.#registry.manifest!;
+    const isSnapshot = split === undefined && this.#isSnapshotDue(replica);
+    if (replica.position.format === 1) return { kind: "check", of: "state", isSnapshot };
+    // The state may differ where the hash of the writes does not, and without rollback there is no such hash.
+    const needsState = split !== undefined || (hasRivals && !replica.rules!.rollback);
+    const triesState = this.#wasSmall && (needsState || this.#canAffordStateCheck(encodeMs));
+    if (triesState && !this.#isSmallNow(replica)) this.#outgrownRevision = modRevision;
+    return { kind: "check", of: triesState && this.#wasSmall ? "state" : "writes", isSnapshot, hasRivals };
+  }
+
+  /** Resolves with whether the snapshot has taken effect, which also releases the lock. */
+  async #store(
+    replica: MachineReplica,
+    snapshot: SnapshotContents,
+    current: ProcessRegistry["manifest"],
+    encodeMs: number,
+  ): Promise<boolean> {
+    const { log, host, stopped, counts } = this.#runtime;
+    const { signal } = stopped;
+    const { revision } = snapshot.position;
+    // close() abandons a base if a delta will do.
+    const mayStop = !this.#isClosing && !snapshot.isDelta;
+    const shouldStop = (): boolean =>
+      mayStop && this.#isClosing && !this.#isOutweighed && replica.hasChangesSince(current!.revision);
+    const write = { current, encodeMs, maxRequestBytes: host.maxRequestBytes, lockRevision: revision, shouldStop, signal };
+    this.#isStoring = true;
+    const isStored = await writeMachineSnapshot(log, snapshot, write).catch((error: unknown) => {
+      throw EngineError.is(error) ? error : encodingError(error);
+    });
+    if (!isStored) return false;
+    counts.snapshots++;
+    await log.truncate(revision, { signal });
+    return true;
+  }
+
   #hasSeenRelease(lockRevision: Revision): boolean {
-    return this.#registry.revision > lockRevision && this.#registry.lock?.modRevision !== lockRevision;
+    return this.#registry.revision > lockRevision && this.#registry.lock?.session !== this.#runtime.log.session;
   }
 
   /** Under load, most checks compare only the writes, unless the state takes next to no time to encode. */
@@ -305,7 +375,7 @@ export class Checkpointer {
     const { clock } = this.#runtime.host;
     const startedAt = clock.now();
     try {
-      return replica.encodeState().length <= SMALL_STATE.maxBytes && clock.now() - startedAt <= SMALL_STATE.maxEncodeMs;
+      return replica.isSmallNow() && clock.now() - startedAt <= SMALL_STATE_ENCODE_MS_MAX;
     } catch (error) {
       throw encodingError(error);
     }
@@ -316,27 +386,19 @@ export class Checkpointer {
     return this.#runtime.waits.until(() => replica.position.revision >= revision || this.#follower.replica !== replica);
   }
 
-  async #collectVotes(check: AppliedCheck): Promise<string> {
+  /** Resolves with undefined if the votes take too long, or if another process takes the lock. */
+  async #collectVotes(revision: Revision, digest: string): Promise<Tally | undefined> {
     const { waits, log } = this.#runtime;
-    const tally = (): { readonly digest: string; readonly isFinal: boolean } => {
-      const { serving } = this.#registry;
-      const votes = serving.map(([session, { vote }]) => (session === log.session ? check : vote));
-      if (!votes.includes(check)) votes.push(check);
-      const digests = votes.flatMap((vote) => (vote?.revision === check.revision ? [vote.digest] : []));
-      const counts = new Map<string, number>();
-      for (const digest of digests) counts.set(digest, (counts.get(digest) ?? 0) + 1);
-      const [digest, count] = [...counts].reduce((best, next) => (next[1] > best[1] ? next : best));
-      const isCurrent = this.#registry.revision >= check.revision;
-      return { digest, isFinal: isCurrent && (count > votes.length / 2 || digests.length === votes.length) };
-    };
-    await waits.until(() => tally().isFinal, VOTE_TIMEOUT_MS).catch(() => {}); // The votes so far decide.
-    return tally().digest;
+    const count = (): Tally | undefined => countVotes(this.#registry, { session: log.session, revision, digest });
+    const hasLostLock = (): boolean => this.#registry.revision >= revision && this.#registry.lock?.modRevision !== revision;
+    await waits.until(() => count() !== undefined || hasLostLock(), VOTE_TIMEOUT_MS).catch(() => {});
+    return count();
   }
 
   async #upgrade(replica: MachineReplica): Promise<void> {
     const { code, log, host, stopped, waits } = this.#runtime;
     const { position } = replica;
-    const next = code.versions.get(position.version + 1)!;
+    const next = this.#canRaiseFormat ? undefined : code.versions.get(position.version + 1)!;
     // A process that has registered since may have older code.
     const range = { prefix: log.keys.processes };
     const isAlone = { range, createRevision: { lessThan: this.#registry.revision + 1 } };
@@ -344,15 +406,19 @@ export class Checkpointer {
     const compare = replica.rules === undefined ? [isAlone, { key: log.keys.head, modRevision: position.revision }] : [isAlone];
     try {
       try {
-        replica.rehearseMigration(next);
+        if (next !== undefined) await this.#runtime.runSliced(replica.rehearseMigration(next));
       } catch (error) {
-        throw migrationError(next.version, error);
+        throw migrationError(next!.version, error);
       }
-      const entry = { kind: "upgrade", version: next.version } as const;
+      const entry: MachineLogEntry =
+        next === undefined
+          ? { kind: "commands", version: position.version, atMs: 0, commands: [[FORMAT_COMMAND]], format: MACHINE_FORMAT }
+          : { kind: "upgrade", version: next.version };
       const revision = await log.append(log.nextKey(position.revision), entry, { compare, signal: stopped.signal });
       if (revision === undefined) return await this.#wakeup.wait(CHECK_DELAY_MS);
       await this.#reach(replica, revision);
-      this.upgradeError = position.version < next.version ? migrationError(next.version, "see the earlier error") : undefined;
+      const hasFailed = next !== undefined && position.version < next.version;
+      this.upgradeError = hasFailed ? migrationError(next.version, "see the earlier error") : undefined;
     } catch (error) {
       if (isOutage(error) || stopped.isCancelled()) throw error;
       this.upgradeError = asEngineError(error);
@@ -363,14 +429,4 @@ export class Checkpointer {
       this.upgradeError === undefined ? { at: 0, backoffMs: 0 } : { at: host.clock.now() + backoffMs, backoffMs };
     waits.notify();
   }
-}
-
-function encodingError(cause: unknown): EngineError {
-  /**
-   * @message the state cannot be encoded, so the log keeps growing
-   * The machine's codec throws, or the state exceeds the limits (docs/state-machines.md#operate) of the default one.
-   * Nothing is lost, but opening takes ever longer. Shrink the state with a command, or release a version with another
-   * codec.
-   */
-  return invalidArgument("codec", `the state cannot be encoded, so the log keeps growing: ${messageOf(cause)}`, { cause });
 }

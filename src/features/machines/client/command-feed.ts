@@ -10,7 +10,7 @@ import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 import { dateOf } from "../../../host/time/clock.ts";
 import { MACHINE_WAITERS_MAX } from "../limits.ts";
 import type { CommandOrigin } from "./command-context.ts";
-import type { LoggedCommand } from "./machine-format.ts";
+import type { LoggedCommand } from "../format.ts";
 import { inputOf } from "./machine-replica.ts";
 import { copyValue, isObjectValue, kindOfValue } from "./machine-values.ts";
 

@@ -19,20 +19,24 @@ import {
 } from "../../../errors.ts";
 import type { Undo } from "../../../host/async/cancellation.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 import { createHash } from "../../../host/node-builtins.ts";
 import type { ExecuteOptions } from "../api.ts";
 import { MACHINE_WAITERS_MAX } from "../limits.ts";
+import { nondeterminismError } from "./determinism-checker.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
-import { encodeLogEntry, machineNotFoundError, type DecodedEntry, type LoggedCommand } from "./machine-format.ts";
+import { encodeLogEntry, machineNotFoundError, type DecodedEntry, type LoggedCommand, type MachineFormat } from "../format.ts";
 import type { MachineReplica } from "./machine-replica.ts";
 import type { MachineRules } from "./machine-rules.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
-import { copyValue, encodeInput, JsonCopier } from "./machine-values.ts";
+import { encodeInput, JsonCopier, parseValue } from "./machine-values.ts";
 import { failOnAbort, recreateError, type CreateCallError, type TimedWaiter } from "./machine-waits.ts";
 
 const KNOWN_EXECUTE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "idempotencyKey"]);
 /** A snapshot can be taken only between batches, so this limits the tail when commands are slow. */
 const BATCH_COMMANDS_MAX = 1_024;
+/** Queries wait for the end of an entry, so a batch of slow commands is cut to about this time. */
+const BATCH_MS_MAX = 50;
 const BATCH_CHARACTERS_MAX = 128 << 10;
 /** The longest escape of JSON. */
 const CHARACTER_BYTES_MAX = 6;
@@ -45,6 +49,9 @@ export interface QueueHost {
   sender(): MachineReplica | undefined;
   /** The rules that were last in effect. */
   rules(): MachineRules;
+  format(): MachineFormat;
+  /** How long recent commands took to apply. */
+  commandMs(): number;
 }
 
 class Call implements TimedWaiter {
@@ -52,9 +59,9 @@ class Call implements TimedWaiter {
   readonly timeoutMs: number;
   isSuspendable = false;
   readonly name: string;
-  /** A copy of the input, if it may have to be validated again for the next version. */
+  /** The input, if it may have to be validated again for the next version. */
   kept: { readonly input: unknown } | undefined;
-  idempotency: { readonly key: string; readonly fingerprint: string } | undefined;
+  idempotency: { readonly key: string; fingerprint: string | undefined } | undefined;
   /** The command, and the version for which it was validated. Undefined while a schema is at work. */
   command: LoggedCommand | undefined;
   version = 0;
@@ -85,6 +92,8 @@ interface Batch {
   decoded: DecodedEntry | undefined;
   /** Set once the entry is committed. */
   revision?: Revision;
+  /** Set while its outcomes wait for a verdict. */
+  held?: { readonly outcomes: readonly MachineOutcome[]; readonly revision: Revision } | undefined;
 }
 
 export class CommandQueue {
@@ -120,7 +129,7 @@ export class CommandQueue {
     call.isSuspendable = options?.timeoutMs === undefined && host.clock.suspendable !== undefined;
     if (options !== undefined) this.#applyOptions(call, input, options);
     const rules = this.#host.rules();
-    if (rules !== code.newest) call.kept = { input: blameArgument("input", () => copyValue(input)) };
+    if (rules !== code.newest) call.kept = { input: this.#copyIfPlain(input) };
     this.#prepare(call, input, rules);
     const result = new Promise((resolve, reject) => {
       call.resolve = resolve;
@@ -151,14 +160,24 @@ export class CommandQueue {
     const { idempotencyKey: key } = options;
     if (key === undefined) return;
     checkName(key, "idempotencyKey");
-    // This precedes the schema, whose defaults may differ between attempts.
+    // This precedes the schema, whose defaults may differ between attempts. An input that only a schema can read has none yet.
+    call.idempotency = { key, fingerprint: bestEffort(() => this.#fingerprintOf(call.name, input)) };
+  }
+
+  #fingerprintOf(name: string, input: unknown): string {
     const json = this.#json.copy(input);
-    const text = this.#json.isJson ? JSON.stringify(json) : `~${blameArgument("input", () => encodeInput(input))}`;
-    call.idempotency = { key, fingerprint: createHash("sha256").update(`${call.name} ${text}`).digest("base64url").slice(0, 16) };
+    const text = this.#json.isJson ? JSON.stringify(json) : `~${encodeInput(input, true)}`;
+    return createHash("sha256").update(`${name} ${text}`).digest("base64url").slice(0, 16);
+  }
+
+  /** A copy of an instance would lack the private fields that a schema may read. */
+  #copyIfPlain(input: unknown): unknown {
+    const json = this.#json.copy(input);
+    return this.#json.isJson ? json : (bestEffort(() => parseValue(encodeInput(input, true))) ?? input);
   }
 
   /** Throws, unless an asynchronous schema fails, in which case it rejects the call. */
-  #prepare(call: Call, input: unknown, { version, commands, schemas }: MachineRules): void {
+  #prepare(call: Call, input: unknown, { version, commands, schemas, forbiddenCalls }: MachineRules): void {
     if (!commands.has(call.name)) {
       const { name, newest } = this.#runtime.code;
       const message =
@@ -166,6 +185,8 @@ export class CommandQueue {
         `Version ${newest.version} takes effect once all processes with older code have closed the machine`;
       throw new EngineError("UNSUPPORTED", message, { feature: call.name, server: `version ${version}` });
     }
+    const forbiddenCall = forbiddenCalls.get(call.name);
+    if (forbiddenCall !== undefined) throw nondeterminismError(this.#runtime.code.name, `command ${call.name}`, forbiddenCall);
     call.version = version;
     const schema = schemas.get(call.name);
     if (schema === undefined) return this.#encode(call, input);
@@ -173,7 +194,7 @@ export class CommandQueue {
       if (issues !== undefined) throw invalidInputError(call.name, toValueIssues(issues));
       this.#encode(call, value);
     };
-    const result = schema["~standard"].validate(blameArgument("input", () => copyValue(input)));
+    const result = schema["~standard"].validate(input);
     if (!("then" in result)) return accept(result);
     void result
       .then((resolved) => (call.isSettled ? undefined : accept(resolved)))
@@ -182,16 +203,21 @@ export class CommandQueue {
   }
 
   #encode(call: Call, input: unknown): void {
-    const { name, idempotency } = call;
+    const { name } = call;
     const json = this.#json.copy(input);
-    const { isJson } = this.#json;
-    const encoded = isJson || input === undefined ? undefined : blameArgument("input", () => encodeInput(input));
+    const { isJson, characters: jsonCharacters } = this.#json;
+    const allowsBuffer = this.#host.format() > 1;
+    const encoded = isJson || input === undefined ? undefined : blameArgument("input", () => encodeInput(input, allowsBuffer));
+    const idempotency = call.idempotency && {
+      key: call.idempotency.key,
+      fingerprint: (call.idempotency.fingerprint ??= this.#fingerprintOf(name, input)),
+    };
     let command: LoggedCommand;
     if (isJson) command = idempotency === undefined ? [name, json] : [name, json, idempotency];
     else if (idempotency === undefined && input === undefined) command = [name];
-    else command = [name, null, { ...idempotency, encoded: encoded ?? encodeInput(undefined) }];
+    else command = [name, null, { ...idempotency, encoded: encoded ?? encodeInput(undefined, false) }];
     const extras = idempotency === undefined ? 0 : idempotency.key.length + idempotency.fingerprint.length;
-    const characters = name.length + (encoded?.length ?? this.#json.characters) + extras + 8;
+    const characters = name.length + (encoded?.length ?? jsonCharacters) + extras + 8;
     const max = this.#maxCommandBytes;
     const bytes = CHARACTER_BYTES_MAX * characters > max ? Buffer.byteLength(JSON.stringify(command)) : 0;
     if (bytes > max)
@@ -234,8 +260,9 @@ export class CommandQueue {
     if (calls.length === 0) return;
     for (const call of calls) call.isSent = true;
     const timeoutMs = shareTimeout(calls, waits.now);
-    const { version, revision } = replica.position;
-    const entry = { kind: "commands", version, atMs: log.clusterNow(), commands: calls.map(({ command }) => command!) } as const;
+    const { version, revision, format } = replica.position;
+    const times = { atMs: log.clusterNow(), clockMs: format === 1 ? undefined : log.steadyNow() };
+    const entry = { kind: "commands", version, ...times, commands: calls.map(({ command }) => command!) } as const;
     const bytes = encodeLogEntry(entry);
     const batch: Batch = { key: log.nextKey(revision), calls, decoded: { entry, bytes: bytes.length } };
     this.#batch = batch;
@@ -258,8 +285,9 @@ export class CommandQueue {
   #takeBatch(rules: MachineRules): Call[] {
     const calls: Call[] = [];
     let remaining = Math.min(BATCH_CHARACTERS_MAX, this.#maxCommandBytes / CHARACTER_BYTES_MAX);
+    const maxCalls = Math.min(BATCH_COMMANDS_MAX, BATCH_MS_MAX / this.#host.commandMs());
     let taken = 0;
-    for (; taken < this.#queued.length && calls.length < BATCH_COMMANDS_MAX; taken++) {
+    for (; taken < this.#queued.length && calls.length < maxCalls; taken++) {
       const call = this.#queued[taken]!;
       if (call.command !== undefined && call.version !== rules.version) this.#prepareAgain(call, rules);
       if (call.isSettled) continue;
@@ -313,11 +341,26 @@ export class CommandQueue {
     this.flushSoon();
   }
 
+  /** Keeps the outcomes of the entry at `revision` from its callers, and sends nothing more, until they are confirmed. */
+  hold(outcomes: readonly MachineOutcome[], revision: Revision): void {
+    this.#batch!.held = { outcomes, revision };
+  }
+
+  onConfirmed(revision: Revision): void {
+    const held = this.#batch?.held;
+    if (held !== undefined && held.revision <= revision) this.onApplied(held.outcomes);
+  }
+
+  /** No verdict can confirm the outcomes of a replica that has been discarded. */
+  dropHeld(): void {
+    if (this.#batch !== undefined) this.#batch.held = undefined;
+  }
+
   /** A process that was far behind may have loaded a snapshot that includes its own batch. */
   checkForLostResults(): void {
     const batch = this.#batch;
     const revision = this.#host.sender()?.position.revision;
-    if (batch?.revision === undefined || revision === undefined || revision < batch.revision) return;
+    if (batch?.revision === undefined || batch.held !== undefined || revision === undefined || revision < batch.revision) return;
     this.#batch = undefined;
     const message =
       "this process fell so far behind that the command's result is gone; a call with an idempotencyKey would get it";

@@ -1,39 +1,68 @@
 /**
- * Names the command that is not deterministic, in a test cluster. It replaces no global. Instead it runs the command twice,
- * and compares what the runs did. That would miss a command that only compares the clock with something, so it also
- * looks for the usual calls in the command's source.
+ * Finds the commands that are not deterministic. It replaces no global. Instead a replica runs a command twice, with a tick of
+ * the clock in between, and compares what the runs did. That would miss a command that only compares the clock with something,
+ * so the caller also looks for the usual calls in the command's source.
  */
-import { invalidArgument } from "../../../errors.ts";
+import { invalidArgument, type EngineError } from "../../../errors.ts";
+import { awaitClockTick } from "../../../host/time/clock.ts";
 
-/** Waiting for the clock takes up to a millisecond, which would make a test of many commands slow. */
-const CLOCK_WAITS_PER_COMMAND = 100;
+/** A command is run twice at its first calls, and then at one call in each interval. Replicated. */
+const FIRST_CALLS = 16;
+const SAMPLE_INTERVAL = 4_096;
+/** A first call counts once more for each so many objects that it reaches, so a long loop runs twice only once. Replicated. */
+const OBJECTS_PER_CALL = 256;
 const COMMENTS_AND_STRINGS = /\/\/.*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'/g;
-const FORBIDDEN_CALL = /\b(?:Math\.random|Date\.now|performance\.now)(?=\()|\bnew Date\b(?!\(\s*[^\s)])/;
+const FORBIDDEN_FUNCTIONS =
+  /Math\.random|(?:Date|performance)\.now|crypto\.(?:random\w+|getRandomValues)|process\.hrtime(?:\.bigint)?|Temporal\.Now\.\w+/;
+const FORBIDDEN_CALL = new RegExp(String.raw`(?<![\w$])(?:${FORBIDDEN_FUNCTIONS.source})(?=\()|\bnew Date\b(?!\(\s*[^\s)])`);
 const ADVICE =
   "Use context.sentAt, context.random() and context.randomUUID(), and nothing else from outside the state and the input";
 
+/** Returns the name of a function that the source calls, and that reads the clock or a random source. */
+export function findForbiddenCall(code: (...parameters: never) => unknown): string | undefined {
+  return FORBIDDEN_CALL.exec(code.toString().replaceAll(COMMENTS_AND_STRINGS, ""))?.[0];
+}
+
+export function nondeterminismError(machine: string, subject: string, forbiddenCall?: string): EngineError {
+  const evidence =
+    forbiddenCall === undefined
+      ? "two runs on the same state differed, as with Math.random() or the clock"
+      : `it calls ${forbiddenCall}()`;
+  return invalidArgument("definition", `${subject} of machine ${machine} is not deterministic: ${evidence}. ${ADVICE}`);
+}
+
+/** Decides which calls are run twice. Snapshots keep its counts, so that all processes, and a replay, reject the same calls. */
 export class DeterminismChecker {
-  readonly #machine: string;
-  readonly #awaitClockTick: () => void;
-  readonly #runs = new Map<object, number>();
+  /** The successful calls of each command, since it was last found out. */
+  readonly calls: Map<string, number>;
+  readonly #checksEveryCall: boolean;
 
-  constructor(machine: string, awaitClockTick: () => void) {
-    this.#machine = machine;
-    this.#awaitClockTick = awaitClockTick;
+  constructor(calls: Iterable<readonly [string, number]>, checksEveryCall: boolean) {
+    this.calls = new Map(calls);
+    this.#checksEveryCall = checksEveryCall;
   }
 
-  /** `rehearse` runs `code` without effect, and describes what it did. Throws INVALID_ARGUMENT. */
-  check(subject: string, code: (...parameters: never) => unknown, rehearse: () => string): void {
-    const runs = this.#runs.get(code) ?? 0;
-    const call = runs === 0 ? FORBIDDEN_CALL.exec(code.toString().replaceAll(COMMENTS_AND_STRINGS, ""))?.[0] : undefined;
-    if (call !== undefined) this.#fail(subject, `it calls ${call}()`);
-    this.#runs.set(code, runs + 1);
-    const first = rehearse();
-    if (runs < CLOCK_WAITS_PER_COMMAND) this.#awaitClockTick();
-    if (rehearse() !== first) this.#fail(subject, "two runs on the same state differed, as with Math.random() or the clock");
+  isDue(name: string): boolean {
+    return this.#checksEveryCall || this.#isSampled(name);
   }
 
-  #fail(subject: string, evidence: string): never {
-    throw invalidArgument("definition", `${subject} of machine ${this.#machine} is not deterministic: ${evidence}. ${ADVICE}`);
+  /** Waiting takes up to a millisecond, which would make a test of many commands slow. */
+  waitBetweenRuns(name: string): void {
+    if (this.#isSampled(name)) awaitClockTick();
+  }
+
+  #isSampled(name: string): boolean {
+    const calls = this.calls.get(name) ?? 0;
+    return calls < FIRST_CALLS || calls % SAMPLE_INTERVAL === 0;
+  }
+
+  onPassed(name: string, reachedObjects: number): void {
+    const calls = (this.calls.get(name) ?? 0) + 1;
+    const extra = Math.floor(reachedObjects / OBJECTS_PER_CALL);
+    this.calls.set(name, calls < FIRST_CALLS ? Math.min(FIRST_CALLS, calls + extra) : calls);
+  }
+
+  onFailed(name: string): void {
+    this.calls.delete(name);
   }
 }

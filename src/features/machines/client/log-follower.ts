@@ -7,18 +7,19 @@
 import type { KeyValue, Revision } from "../../../client/kv.ts";
 import { EngineError, incompatibleError, invalidArgument, messageOf } from "../../../errors.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
-import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN } from "../limits.ts";
+import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_HUNG_MS, MACHINE_SLICE_MS } from "../limits.ts";
 import type { CommandFeed } from "./command-feed.ts";
-import { DeterminismChecker } from "./determinism-checker.ts";
+import { rivalsOf } from "./electorate.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
-import { corruptMachineError, decodeLogEntry, type DecodedEntry, type MachineLogEntry } from "./machine-format.ts";
-import { digestOf, MachineReplica, type ReplicaSnapshot } from "./machine-replica.ts";
+import { checkFormat, corruptMachineError, decodeLogEntry } from "../format.ts";
+import type { DecodedEntry, MachineLogEntry, ReplayRecord } from "../format.ts";
+import { MachineReplica } from "./machine-replica.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
-import { readStoredMachine } from "./machine-snapshots.ts";
-import type { ProcessRegistry } from "./process-registry.ts";
+import { readStoredMachine, type SnapshotContents } from "./machine-snapshots.ts";
+import type { Steps } from "./encodable-state.ts";
+import type { ProcessRegistry, RegisteredProcess } from "./process-registry.ts";
+import { decodeSnapshot } from "./snapshot-contents.ts";
 
-/** Applying yields to the event loop after this long. */
-const APPLY_SLICE_MS = 10;
 /** Reading the clock costs a tenth as much as a fast command. */
 const COMMANDS_PER_CLOCK_READ = 8;
 /** About what an entry's key and the write of the head take in the store. */
@@ -26,26 +27,44 @@ const ENTRY_OVERHEAD_BYTES = 256;
 /** A retry is unlikely to come later than this. */
 const IDEMPOTENCY_WARNING_MS = 60_000;
 
+const DIVERGENCE_CAUSES =
+  "Either a command is not deterministic, a query has changed the state, or the commands have changed without a new version. " +
+  "In that case, deploy the earlier code as previous";
+const NO_ENTRIES = { commands: 0, verified: 0, confirmed: 0, milestone: 0 };
+
 type Entry<Kind> = MachineLogEntry & { readonly kind: Kind };
+/** Yields what it must wait for, or undefined to wait for the next iteration of the event loop. */
+type Slices<T> = Generator<Promise<unknown> | undefined, T, void>;
 
 export interface FollowerListener {
   takeDecoded(key: string): DecodedEntry | undefined;
   /** Returns whether this process has sent the entry, and waits for its outcomes. */
   awaitsEntry(key: string): boolean;
   /** `outcomes` is undefined if the entry had no effect, because it was made for another version. */
-  onOwnEntry(outcomes: readonly MachineOutcome[] | undefined): void;
+  onOwnEntry(outcomes: readonly MachineOutcome[] | undefined, revision: Revision): void;
   onApplied(revision: Revision): void;
-  /** Called when `serving` or `problem` has changed. */
+  /** Called when `serving`, `problem` or `split` has changed. */
   onStatus(): void;
 }
 
 export interface AppliedCheck {
   readonly revision: Revision;
-  readonly digest: string;
+  /** Undefined if the state could not be encoded. */
+  readonly digest: string | undefined;
+  readonly hasRivals: boolean;
   readonly encodeMs: number;
   /** The follower's `applyMs`, and the clock, after the check. */
   readonly applyMs: number;
   readonly at: number;
+}
+
+/** Asks for a snapshot at the position of the check with this key. */
+export interface CheckRequest {
+  readonly key: string;
+  readonly isSnapshot: boolean;
+  /** The revision of the stored snapshot, if a delta will do. */
+  readonly deltaFrom: Revision | undefined;
+  snapshot?: SnapshotContents;
 }
 
 class StuckError extends Error {
@@ -71,36 +90,66 @@ export class LogFollower {
   needsHelp = false;
   /** Whether to ignore recorded digests and unknown commands. */
   acceptsDivergence = false;
-  /** The last entry with commands, the last check that got a verdict, and the last entry that needs a snapshot. */
-  readonly last: Record<"commands" | "verified" | "milestone", Revision> = { commands: 0, verified: 0, milestone: 0 };
+  /** Set while the processes have different states, and none has a majority. Calls reject with its error. */
+  split: { readonly error: EngineError; readonly voters: readonly string[] } | undefined;
+  /** Whether another process has different sources for the version in effect. See electorate.ts. */
+  hasRivals = false;
+  /** Whether some, but not all, of an entry has been applied. No query may see that. */
+  isMidEntry = false;
+  /** The last entry with commands, check with a verdict, check with one that agrees, and entry that needs a snapshot. */
+  readonly last: Record<"commands" | "verified" | "confirmed" | "milestone", Revision> = { ...NO_ENTRIES };
   lastCheck: AppliedCheck | undefined;
+  /** Why this process has no digest for it. */
+  checkError: EngineError | undefined;
   /** When this process last computed a digest of the whole state. */
   stateCheckedAt: number = Number.NEGATIVE_INFINITY;
   /** The total time spent applying entries. */
   applyMs = 0;
-  /** Set by the process that has appended the check with this key, to get a snapshot at its position. */
-  capture: { readonly key: string; snapshot?: ReplicaSnapshot; error?: unknown } | undefined;
+  /** About how long each command of the last entry took, or 0 if all of them fitted in one slice. */
+  commandMs = 0;
+  request: CheckRequest | undefined;
   readonly #runtime: MachineRuntime;
   readonly #registry: ProcessRegistry;
   readonly #feed: CommandFeed;
   readonly #listener: FollowerListener;
-  readonly #checker: DeterminismChecker | undefined;
+  /** Whether the replica waits for its older rivals to settle what they have returned. See electorate.ts. */
+  #isJoining = false;
+  #hasServed = false;
+  /** While the tail is replayed, the last revision that some process is known to have applied. */
+  #appliedElsewhere = Number.POSITIVE_INFINITY;
   #sliceStartedAt = 0;
   /** The time spent applying since this last yielded. One batch of a watch can have many entries. */
   #unyieldedMs = 0;
   #backoffMs = 0;
 
   constructor(runtime: MachineRuntime, registry: ProcessRegistry, feed: CommandFeed, listener: FollowerListener) {
-    const { awaitClockTick } = runtime.host;
     this.#runtime = runtime;
     this.#registry = registry;
     this.#feed = feed;
     this.#listener = listener;
-    this.#checker = awaitClockTick && new DeterminismChecker(runtime.code.name, awaitClockTick);
   }
 
   start(): void {
     void this.#runtime.repeat(() => this.#step());
+  }
+
+  /** Whether results must wait for a verdict, because another process may compute different ones. */
+  get needsConfirmation(): boolean {
+    return this.hasRivals || this.lastCheck?.hasRivals === true;
+  }
+
+  onRegistryChange(): void {
+    const { replica } = this;
+    const { manifest } = this.#registry;
+    if (replica === undefined) return;
+    if (manifest !== undefined) replica.onStored(manifest);
+    this.hasRivals = this.#rivalsOf(replica).length > 0;
+    if (this.#isJoining) this.#serveIfPossible(replica);
+  }
+
+  /** Format 1 has no digest that every process could confirm each result with. */
+  #rivalsOf({ rules, position }: MachineReplica): RegisteredProcess[] {
+    return rules === undefined || position.format === 1 ? [] : rivalsOf(this.#registry, rules.version, rules.source);
   }
 
   async #step(): Promise<void> {
@@ -111,6 +160,7 @@ export class LogFollower {
     } catch (error) {
       const wasLive = this.replica !== undefined;
       this.replica = undefined;
+      this.#isJoining = this.isMidEntry = false;
       if (!(error instanceof StuckError)) {
         this.#setStatus(this.problem);
         throw error;
@@ -133,19 +183,30 @@ export class LogFollower {
 
   #setStatus(problem: EngineError | undefined, needsRevision?: Revision): void {
     this.problem = problem;
-    this.serving = problem === undefined ? this.replica : undefined;
-    const status = this.serving !== undefined ? "serving" : this.needsHelp ? "stuck" : "loading";
-    this.#registry.update({ status, needsRevision, vote: this.#vote });
+    this.serving = problem === undefined && !this.#isJoining ? this.replica : undefined;
+    this.#hasServed ||= this.serving !== undefined;
+    const status = this.serving !== undefined ? "serving" : this.#isJoining ? "joining" : this.needsHelp ? "stuck" : "loading";
+    this.#registry.update({ status, needsRevision, hasServed: this.#hasServed, vote: this.#vote });
     this.#listener.onStatus();
     this.#runtime.waits.notify();
   }
 
-  get #vote(): Pick<AppliedCheck, "revision" | "digest"> | undefined {
-    return this.replica && this.lastCheck && { revision: this.lastCheck.revision, digest: this.lastCheck.digest };
+  get #vote(): { readonly revision: Revision; readonly digest: string } | undefined {
+    const { revision = 0, digest } = this.lastCheck ?? {};
+    return this.serving === undefined || digest === undefined ? undefined : { revision, digest };
   }
 
   /** A replica that lacks the rules of its version can still be upgraded, as long as no command arrives first. */
-  #serveIfPossible({ rules, position }: MachineReplica): void {
+  #serveIfPossible(replica: MachineReplica): void {
+    const { rules, position } = replica;
+    const { registeredAt, isRegistered } = this.#registry;
+    const rivals = this.#rivalsOf(replica);
+    const isSettled = this.lastCheck?.hasRivals === true && this.last.verified > registeredAt;
+    const mustWait =
+      isRegistered && this.serving !== replica && !isSettled && rivals.some((each) => each.registeredAt < registeredAt);
+    if (mustWait && this.#isJoining) return;
+    this.hasRivals = rivals.length > 0;
+    this.#isJoining = mustWait;
     this.needsHelp = rules === undefined;
     this.#setStatus(rules === undefined ? this.#missingVersionError(position.version) : undefined);
   }
@@ -168,23 +229,25 @@ export class LogFollower {
   }
 
   async #load(): Promise<{ readonly replica: MachineReplica; readonly revision: Revision }> {
-    const { code, log, stopped, counts } = this.#runtime;
-    const { revision, snapshot, tail, entries } = await readStoredMachine(log, stopped.signal);
-    const { version, revision: position } = snapshot.position;
+    const { code, log, host, stopped, counts } = this.#runtime;
+    const { revision, manifest, chunks, tail, entries } = await readStoredMachine(log, stopped.signal);
+    const { version } = manifest;
+    const rules = code.versions.get(version) ?? code.versions.get(version + 1);
     if (version > code.newest.version) throw this.#newerVersionError(version);
-    if (!code.versions.has(version) && !code.versions.has(version + 1))
-      throw new StuckError(this.#missingVersionError(version), position + 1);
-    let replica: MachineReplica;
-    try {
-      replica = new MachineReplica(code, snapshot, this.#checker);
-    } catch (error) {
+    if (rules === undefined) throw new StuckError(this.#missingVersionError(version), manifest.revision + 1);
+    const snapshot = await this.#runtime.runSliced(decodeSnapshot(rules, manifest, chunks)).catch((error: unknown) => {
       const message = `machine ${code.name} cannot decode its snapshot (${messageOf(error)}); a new codec needs a new version`;
       throw incompatibleError(`${message}, whose previous has the old one`, "machine codec", `version ${version}`, "another");
-    }
+    });
+    const replica = new MachineReplica(code, rules, snapshot, host.checksEveryCommand === true);
+    replica.position.revision = Math.max(manifest.revision, log.createdAt);
+    log.onSteadyTime(manifest.clockMs);
     counts.loads++;
-    Object.assign(this.last, { commands: 0, verified: 0, milestone: 0 });
-    this.lastCheck = undefined;
+    Object.assign(this.last, NO_ENTRIES);
+    this.lastCheck = this.split = undefined;
+    this.#appliedElsewhere = tail.reduce((applied, { key }) => Math.max(applied, log.keys.appliedRevisionOf(key)), 0);
     for (const kv of tail) await this.#apply(replica, kv);
+    this.#appliedElsewhere = Number.POSITIVE_INFINITY;
     if (replica.position.entries !== entries)
       throw corruptMachineError(log.keys, `${entries} log entries`, String(replica.position.entries));
     return { replica, revision };
@@ -192,75 +255,98 @@ export class LogFollower {
 
   /** Returns a promise only if it has to yield to the event loop. */
   #apply(replica: MachineReplica, kv: KeyValue): Promise<void> | undefined {
-    const steps = this.#applyInSteps(replica, kv);
-    return this.#runSlice(steps) ? undefined : this.#runRemainingSlices(steps);
+    const slices = this.#applyInSlices(replica, kv);
+    const step = this.#runSlice(slices);
+    return step.done === true ? undefined : this.#runRemainingSlices(slices, step.value);
   }
 
-  /** Returns whether the steps are done. */
-  #runSlice(steps: Iterator<void>): boolean {
+  #runSlice(slices: Slices<void>): ReturnType<Slices<void>["next"]> {
     this.#runtime.stopped.throwIfCancelled();
     const { clock } = this.#runtime.host;
     const startedAt = clock.now();
     this.#sliceStartedAt = startedAt - this.#unyieldedMs;
-    const isDone = steps.next().done === true;
+    const step = slices.next();
     const spentMs = clock.now() - startedAt;
     this.applyMs += spentMs;
-    this.#unyieldedMs = isDone ? this.#unyieldedMs + spentMs : 0;
-    return isDone;
+    this.#unyieldedMs = step.done === true ? this.#unyieldedMs + spentMs : 0;
+    return step;
   }
 
-  async #runRemainingSlices(steps: Iterator<void>): Promise<void> {
-    do await new Promise<void>((resolve) => this.#runtime.host.clock.defer(resolve));
-    while (!this.#runSlice(steps));
+  async #runRemainingSlices(slices: Slices<void>, first: Promise<unknown> | undefined): Promise<void> {
+    for (let step: ReturnType<typeof slices.next> = { value: first }; step.done !== true; step = this.#runSlice(slices))
+      await (step.value ?? this.#runtime.nextIteration());
+    // The queries that have waited for the end of this entry must run before the next one starts.
+    await this.#runtime.nextIteration();
   }
 
   get #isSliceOver(): boolean {
-    return this.#runtime.host.clock.now() - this.#sliceStartedAt >= APPLY_SLICE_MS;
+    return this.#runtime.host.clock.now() - this.#sliceStartedAt >= MACHINE_SLICE_MS;
   }
 
-  *#applyInSteps(replica: MachineReplica, { key, value, modRevision: revision }: KeyValue): Generator<void, void> {
-    if (this.#unyieldedMs >= APPLY_SLICE_MS) yield;
+  *#slice<T>(steps: Steps<T>): Slices<T> {
+    for (;;) {
+      const step = steps.next();
+      if (step.done === true) return step.value;
+      if (this.#isSliceOver) yield;
+    }
+  }
+
+  *#applyInSlices(replica: MachineReplica, { key, value, modRevision: revision }: KeyValue): Slices<void> {
+    if (this.#unyieldedMs >= MACHINE_SLICE_MS) yield;
     const decoded = this.#listener.takeDecoded(key) ?? decodeLogEntry(value);
     if (decoded === undefined) return this.#runtime.warn(`ignored ${key}, which is not a log entry`);
     const { entry, bytes } = decoded;
     const { position } = replica;
     const isOwn = entry.kind === "commands" && this.#listener.awaitsEntry(key);
     let outcomes: MachineOutcome[] | undefined;
-    if (entry.kind === "commands" && entry.version === position.version)
-      outcomes = yield* this.#applyCommands(replica, entry, { key, revision }, isOwn);
+    if (entry.kind === "commands" && entry.version === position.version) {
+      if (entry.format === undefined) outcomes = yield* this.#applyCommands(replica, entry, { key, revision }, isOwn);
+      else if (entry.format > position.format) yield* this.#applyFormat(replica, entry.format, revision);
+    }
+    const hasMigrated = entry.kind === "upgrade" && (yield* this.#applyUpgrade(replica, entry, revision));
     position.revision = revision;
     position.entries++;
     position.logBytes += bytes + ENTRY_OVERHEAD_BYTES;
-    if (entry.kind === "check") this.#applyCheck(replica, entry, key);
-    else if (entry.kind === "verdict") this.#applyVerdict(entry);
-    else if (entry.kind === "upgrade" && entry.version === position.version + 1) this.#applyUpgrade(replica, entry);
+    this.isMidEntry = false;
     // The batch may have timed out while it was being applied.
-    if (isOwn && this.#listener.awaitsEntry(key)) this.#listener.onOwnEntry(outcomes);
+    if (isOwn && this.#listener.awaitsEntry(key)) this.#listener.onOwnEntry(outcomes, revision);
+    if (entry.kind === "verdict") this.#applyVerdict(replica, entry);
+    if (hasMigrated && replica === this.replica) {
+      this.#feed.reset("migrated", revision);
+      this.#serveIfPossible(replica);
+    }
     this.#listener.onApplied(revision);
+    if (entry.kind === "check") yield* this.#applyCheck(replica, entry, key);
     this.#runtime.waits.notify();
   }
 
   *#applyCommands(
     replica: MachineReplica,
-    { commands, atMs, version }: Entry<"commands">,
+    entry: Entry<"commands">,
     { key, revision }: { readonly key: string; readonly revision: Revision },
     isOwn: boolean,
-  ): Generator<void, MachineOutcome[]> {
+  ): Slices<MachineOutcome[]> {
+    const { commands, version } = entry;
     const { position, rules, idempotencyKeys } = replica;
     if (rules === undefined) throw new StuckError(this.#missingVersionError(version), revision);
-    const { counts } = this.#runtime;
+    const { counts, log } = this.#runtime;
     const isLive = replica === this.replica;
     const outcomes: MachineOutcome[] = [];
-    position.atMs = Math.max(position.atMs, atMs);
+    const correctedMs = replica.startEntry(entry);
+    if (correctedMs > 0 && isLive) this.#runtime.warn(`set sentAt back by ${correctedMs} ms, because a clock was corrected`);
+    log.onSteadyTime(position.clockMs);
     const origin = { key, revision, atMs: position.atMs };
-    idempotencyKeys.expire(position.atMs);
+    const mayHang = revision > this.#appliedElsewhere && position.format > 1 && log.clusterNow() - entry.atMs > MACHINE_HUNG_MS;
     this.last.commands = revision;
+    this.isMidEntry = true;
+    const startMs = this.applyMs;
     for (let index = 0; index < commands.length; index++) {
       if (index % COMMANDS_PER_CLOCK_READ === 1 && this.#isSliceOver) yield;
       const command = commands[index]!;
+      if (mayHang && command[0] !== commands[index - 1]?.[0]) yield this.#announce({ revision, command: command[0] });
       const extras = command[2];
       let outcome = extras?.key === undefined ? undefined : idempotencyKeys.find(extras.key, extras.fingerprint!);
-      if (outcome === undefined && !rules.commands.has(command[0])) outcome = this.#skipUnknown(command[0], version, revision);
+      if (outcome === undefined && !rules.commands.has(command[0])) outcome = this.#skipUnknown(replica, command[0], revision);
       if (outcome === undefined) {
         const publish = isLive ? this.#feed.prepare(command, origin) : undefined;
         outcome = replica.apply(command, origin, index, isOwn || publish !== undefined);
@@ -273,73 +359,104 @@ export class LogFollower {
     if (isOwn && (idempotencyKeys.evictedAgeMs ?? Number.POSITIVE_INFINITY) < IDEMPOTENCY_WARNING_MS)
       this.#runtime.warn("forgets idempotency keys within a minute, because it keeps at most 100,000 keys and 16 MiB of results");
     idempotencyKeys.evictedAgeMs = undefined;
+    this.commandMs = (this.applyMs - startMs) / Math.max(1, commands.length);
     return outcomes;
   }
 
-  #skipUnknown(name: string, version: number, revision: Revision): MachineOutcome {
+  /** A process that hangs can report nothing, so it names the command for the doctor beforehand. Never rejects. */
+  async #announce(record: ReplayRecord): Promise<void> {
+    const { log } = this.#runtime;
+    if (!this.#registry.isRegistered) return;
+    await log.client
+      .txn({ compare: [log.exists], success: [{ put: log.keys.replay, value: JSON.stringify(record) }] })
+      .catch(() => {});
+  }
+
+  #skipUnknown(replica: MachineReplica, name: string, revision: Revision): MachineOutcome {
+    const { version } = replica.position;
     const message =
       `machine ${this.#runtime.code.name} has the command ${name} in its log, which this code of version ${version} lacks. ` +
       "Deploy the code that has it, and raise the version whenever you add or remove a command";
     const error = incompatibleError(message, "machine command", name, `version ${version}`);
     if (!this.acceptsDivergence) throw new StuckError(error, revision);
     this.last.milestone = revision;
+    replica.forgetChanges();
     return { isError: true, value: error };
   }
 
-  #applyCheck(replica: MachineReplica, entry: Entry<"check">, key: string): void {
+  *#applyCheck(replica: MachineReplica, entry: Entry<"check">, key: string): Slices<void> {
     const { clock } = this.#runtime.host;
     const { position } = replica;
-    const capture = this.capture?.key === key ? this.capture : undefined;
+    const request = this.request?.key === key ? this.request : undefined;
     const startedAt = clock.now();
-    let digest = `writes ${(position.writesHash >>> 0).toString(16)}`;
-    if (entry.of === "state") position.writesHash = 0;
+    // In format 1, only 1.0.0-rc.5 compares writes, by a hash of its own.
+    let digest = position.format === 1 ? undefined : (position.writesHash >>> 0).toString(16);
+    this.checkError = undefined;
+    if (entry.isSnapshot === true) replica.mark();
     try {
-      const state = entry.of === "state" || capture !== undefined ? replica.encodeState() : undefined;
-      if (entry.of === "state") digest = digestOf(state!);
-      if (capture !== undefined)
-        capture.snapshot = { position: { ...position }, state: state!, idempotencyKeys: replica.idempotencyKeys.encode() };
+      if (entry.of === "state") digest = (digest === undefined ? "" : `${digest}-`) + (yield* this.#slice(replica.digestState()));
+      if (request?.isSnapshot === true) request.snapshot = yield* this.#slice(replica.capture(request.deltaFrom));
     } catch (error) {
-      if (entry.of === "state") digest = "not encodable";
-      if (capture !== undefined) capture.error = error;
+      digest = undefined;
+      this.checkError = encodingError(error);
+      if (request === undefined && replica === this.serving) this.#runtime.report(this.checkError);
     }
     const at = clock.now();
     if (entry.of === "state") this.stateCheckedAt = at;
-    this.lastCheck = {
-      revision: position.revision,
-      digest,
-      encodeMs: at - startedAt,
-      applyMs: this.applyMs + at - startedAt,
-      at,
-    };
+    const costs = { encodeMs: at - startedAt, applyMs: this.applyMs + at - startedAt, at };
+    this.lastCheck = { revision: position.revision, digest, hasRivals: entry.hasRivals === true, ...costs };
     const isOwn = key.includes(this.#runtime.log.session);
-    if (replica === this.serving && !isOwn) this.#registry.update({ vote: this.#vote });
+    if (replica === this.serving && !isOwn && digest !== undefined) this.#registry.update({ vote: this.#vote });
   }
 
-  #applyVerdict({ revision, digest }: Entry<"verdict">): void {
-    const own = this.lastCheck;
+  #applyVerdict(replica: MachineReplica, { revision, digest, voters = [] }: Entry<"verdict">): void {
+    const own = this.lastCheck?.revision === revision ? this.lastCheck.digest : undefined;
+    // 1.0.0-rc.5 votes with this text if it cannot encode the state.
+    const differs = own !== undefined && digest !== undefined && digest !== own && digest !== "not encodable";
+    if (differs) this.#onOutvoted(replica, revision, own, digest);
     this.last.verified = revision;
-    if (own?.revision !== revision || own.digest === digest) return;
+    if (own !== undefined && digest !== undefined) this.last.confirmed = revision;
+    const wasSplit = this.split !== undefined;
+    this.split = digest === undefined ? { error: splitError(this.#runtime.code.name, revision), voters } : undefined;
+    if (replica !== this.replica) return;
+    if (this.split !== undefined && !wasSplit) {
+      this.#runtime.counts.divergences++;
+      this.#runtime.report(this.split.error);
+    }
+    if (this.#isJoining) this.#serveIfPossible(replica);
+    if (wasSplit || this.split !== undefined) this.#listener.onStatus();
+  }
+
+  #onOutvoted(replica: MachineReplica, revision: Revision, own: string, digest: string): void {
     this.last.milestone = revision;
+    replica.forgetChanges();
     if (this.acceptsDivergence) return this.#runtime.warn("accepted a state that differs from the recorded one");
     const message =
-      `machine ${this.#runtime.code.name} has diverged in this process: its digest at revision ${revision} is ${own.digest}, ` +
-      `but ${digest} was recorded. It serves again once it has reloaded. Either a command is not deterministic, a query has ` +
-      "changed the state, or the commands have changed without a new version. In that case, deploy the earlier code as previous";
+      `machine ${this.#runtime.code.name} has diverged in this process: its digest at revision ${revision} is ${own}, ` +
+      `but ${digest} was recorded. It serves again once it has reloaded. ${DIVERGENCE_CAUSES}`;
     throw new StuckError(new EngineError("UNAVAILABLE", message, { reason: "corrupt" }), revision);
   }
 
-  #applyUpgrade(replica: MachineReplica, { version }: Entry<"upgrade">): void {
+  *#applyFormat(replica: MachineReplica, format: number, revision: Revision): Slices<void> {
+    yield* this.#slice(replica.raiseFormat(checkFormat(this.#runtime.code.name, format)));
+    this.last.milestone = revision;
+    this.hasRivals = this.#rivalsOf(replica).length > 0;
+  }
+
+  /** Returns whether the version has taken effect. Until then, queries read the state as it was. */
+  *#applyUpgrade(replica: MachineReplica, { version }: Entry<"upgrade">, revision: Revision): Slices<boolean> {
+    if (version !== replica.position.version + 1) return false;
     const next = this.#runtime.code.versions.get(version);
     if (next === undefined) throw this.#newerVersionError(version);
-    this.last.milestone = replica.position.revision;
     try {
-      replica.migrate(next);
+      yield* this.#slice(replica.migrate(next));
+      return true;
     } catch (error) {
-      return this.#runtime.report(migrationError(version, error));
+      this.#runtime.report(migrationError(version, error));
+      return false;
+    } finally {
+      this.last.milestone = revision;
     }
-    if (replica !== this.replica) return;
-    this.#feed.reset("migrated", replica.position.revision);
-    this.#serveIfPossible(replica);
   }
 
   #newerVersionError(version: number): EngineError {
@@ -369,4 +486,21 @@ export class LogFollower {
 
 export function migrationError(version: number, cause: unknown): EngineError {
   return invalidArgument("migrate", `version ${version} cannot take effect, because it threw: ${messageOf(cause)}`, { cause });
+}
+
+export function encodingError(cause: unknown): EngineError {
+  /**
+   * @message the state cannot be encoded, so the log keeps growing
+   * The machine's codec throws, or a command without rollback has stored something else than plain data. Nothing is lost, but
+   * opening takes ever longer. Fix the state with a command, or release a version with another codec. If the message mentions
+   * 1.0.0-rc.5, finalize the upgrade (docs/cluster.md#finalize-the-upgrade) instead.
+   */
+  return invalidArgument("codec", `the state cannot be encoded, so the log keeps growing: ${messageOf(cause)}`, { cause });
+}
+
+function splitError(name: string, revision: Revision): EngineError {
+  const message =
+    `the processes of machine ${name} have diverged at revision ${revision}, and no state has a majority. They serve again ` +
+    `once one has, so close the machine in the process that is wrong, or open it in another. ${DIVERGENCE_CAUSES}`;
+  return new EngineError("UNAVAILABLE", message, { reason: "corrupt" });
 }

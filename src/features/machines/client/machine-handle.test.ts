@@ -53,11 +53,10 @@ test("a wrong call does not compile, and is rejected", async (t) => {
   // @ts-expect-error -- a query may not change the state
   const mutate = (): unknown => machine.query((state) => state.stock.delete("tea"));
   assert.equal(typeof mutate, "function");
+  // @ts-expect-error -- a command must be synchronous
   const slow = defineMachine({ name: "slow", initial: {}, commands: { load: async () => 1 } });
   await assert.rejects(engine.machine(slow), /commands\.load: must be synchronous/);
   await assert.rejects(machine.execute("order", { item: "tea", tags: [() => {}] as never }), /input: .*function at \.tags\[0\]/);
-  // The command would get a Uint8Array, whose toString() lists numbers.
-  await assert.rejects(machine.execute("order", { item: "tea", tags: [Buffer.from("a")] as never }), /input: .*new Uint8Array/);
   await assert.rejects(machine.execute("order", { item: "é".repeat(1 << 20), tags: [] }), /limits\.maxRequestBytes/);
   await assert.rejects(
     machine.query((state) => state.stock.keys()),

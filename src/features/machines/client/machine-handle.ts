@@ -24,7 +24,7 @@ import {
   type CallbackLast,
 } from "../../../client/validation.ts";
 import { INDEXED_KEY_BYTES_MAX } from "../../../core/feature-keys.ts";
-import { blameArgument, EngineError, invalidArgument, overLimitError } from "../../../errors.ts";
+import { EngineError, invalidArgument, messageOf, overLimitError } from "../../../errors.ts";
 import { Cancellation, onAbort } from "../../../host/async/cancellation.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 import type { ExecuteOptions, Machine, MachineDefinition, MachineOptions, MachineQueryOptions } from "../api.ts";
@@ -33,17 +33,24 @@ import { Checkpointer } from "./checkpointer.ts";
 import { CommandFeed } from "./command-feed.ts";
 import { CommandQueue } from "./command-queue.ts";
 import { LogFollower } from "./log-follower.ts";
-import { corruptMachineError, machineNotFoundError } from "./machine-format.ts";
-import { encodeState } from "./machine-replica.ts";
+import {
+  corruptMachineError,
+  MACHINE_FORMAT,
+  MACHINE_FORMAT_LEVEL,
+  machineNotFoundError,
+  type MachineFormat,
+} from "../format.ts";
 import { resolveMachineCode, type MachineRules } from "./machine-rules.ts";
 import { MachineRuntime } from "./machine-runtime.ts";
 import { writeMachineSnapshot } from "./machine-snapshots.ts";
-import { copyValue, DEFAULT_CODEC } from "./machine-values.ts";
 import { recreateError } from "./machine-waits.ts";
 import { ProcessRegistry } from "./process-registry.ts";
+import { QueryGuard } from "./query-guard.ts";
+import { encodeInitialState } from "./snapshot-contents.ts";
 
 const KNOWN_OPEN: ReadonlySet<string> = new Set([...CALL_OPTIONS, "onError", "ifDiverged"]);
 const KNOWN_QUERY: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "minRevision", "maxStalenessMs"]);
+const WITHOUT_TIMEOUT = { timeoutMs: Number.POSITIVE_INFINITY };
 /** A process that opens and cannot serve waits this long, beyond the TTL of their leases, for others to help or to leave. */
 const HELP_TIMEOUT_MS = 5_000;
 /** How long close() waits for a batch in flight, in case the cluster has lost its quorum. */
@@ -75,11 +82,13 @@ class MachineHandle {
   readonly #checkpointer: Checkpointer;
   readonly #queue: CommandQueue;
   readonly #feed = new CommandFeed();
+  readonly #guard = new QueryGuard();
   /** Rejects all calls. When the handle is closed, the background work goes on until the last snapshot is stored. */
   readonly #ended = new Cancellation();
   /** The rules that were last in effect, and the position that was last served. They outlast a reload. */
   #rules: MachineRules;
   #revision: Revision = 0;
+  #format: MachineFormat = 1;
   #isOpen = false;
   #closing: Promise<void> | undefined;
 
@@ -91,19 +100,28 @@ class MachineHandle {
     this.#queue = new CommandQueue(runtime, {
       sender: () => (this.#checkpointer.holdsCommands ? undefined : this.#follower.serving),
       rules: () => this.#rules,
+      commandMs: () => this.#follower.commandMs,
+      format: () => (this.#format = this.#follower.replica?.position.format ?? this.#format),
     });
     this.#follower = new LogFollower(runtime, this.#registry, this.#feed, {
       takeDecoded: (key) => this.#queue.takeDecoded(key),
       awaitsEntry: (key) => this.#queue.awaitsEntry(key),
-      onOwnEntry: (outcomes) => this.#queue.onApplied(outcomes),
+      onOwnEntry: (outcomes, revision) =>
+        outcomes !== undefined && this.#follower.needsConfirmation
+          ? this.#queue.hold(outcomes, revision)
+          : this.#queue.onApplied(outcomes),
       onApplied: (revision) => {
         this.#revision = Math.max(this.#revision, revision);
+        this.#queue.onConfirmed(this.#follower.last.confirmed);
         this.#checkpointer.onApplied();
       },
       onStatus: () => this.#onStatus(),
     });
     this.#checkpointer = new Checkpointer(runtime, this.#registry, this.#follower, () => this.#resumeQueue());
-    this.#registry.onChange = () => this.#checkpointer.notify();
+    this.#registry.onChange = () => {
+      this.#follower.onRegistryChange();
+      this.#checkpointer.notify();
+    };
     this.#ended.onCancel(() => {
       this.#queue.failAll(this.#ended.reason!);
       runtime.waits.notify();
@@ -180,27 +198,31 @@ class MachineHandle {
         log.createdAt = head!.createRevision;
         return;
       }
-      const { newest, initial } = code;
       const startedAt = host.clock.now();
-      const state = blameArgument("initial", () =>
-        encodeState(newest, newest.codec === DEFAULT_CODEC ? copyValue(initial) : initial),
-      );
-      const position = { revision: 0, version: newest.version, entries: 0, logBytes: 0, atMs: 0, writesHash: 0 };
+      const format = host.featureLevel() >= MACHINE_FORMAT_LEVEL ? MACHINE_FORMAT : 1;
+      const contents = await this.#runtime.runSliced(encodeInitialState(code, format)).catch((error: unknown) => {
+        throw EngineError.is(error) ? error : invalidArgument("initial", messageOf(error), { cause: error });
+      });
       const write = { encodeMs: host.clock.now() - startedAt, maxRequestBytes: host.maxRequestBytes, current: undefined, signal };
-      const also = [{ put: log.keys.head, value: "" }];
-      await writeMachineSnapshot(log, { position, state, idempotencyKeys: new Uint8Array(0) }, { ...write, also });
+      await writeMachineSnapshot(log, contents, write);
     }
   }
 
   #sample(): UsageSample {
-    const values = { ...this.#runtime.counts, open: 1, serving: Number(this.#follower.serving !== undefined) };
+    const values = {
+      ...this.#runtime.counts,
+      open: 1,
+      serving: Number(this.#follower.serving !== undefined && this.#problem === undefined),
+    };
     return { kind: "machine", name: this.#scope.namespace + this.name, values };
   }
 
   #onStatus(): void {
-    const { serving, problem } = this.#follower;
-    if (problem !== undefined) this.#queue.failAll(problem);
-    if (serving !== undefined) {
+    const { serving } = this.#follower;
+    if (this.#problem !== undefined) this.#queue.failAll(this.#problem);
+    if (serving === undefined) this.#queue.dropHeld();
+    else {
+      this.#format = serving.position.format;
       this.#rules = serving.rules!;
       this.#revision = serving.position.revision;
     }
@@ -223,8 +245,12 @@ class MachineHandle {
     void this.close();
   }
 
+  get #problem(): EngineError | undefined {
+    return this.#follower.problem ?? this.#follower.split?.error;
+  }
+
   #throwUnlessUsable(): void {
-    const problem = this.#ended.reason ?? this.#follower.problem;
+    const problem = this.#ended.reason ?? this.#problem;
     if (problem !== undefined) throw recreateError(problem)(false);
   }
 
@@ -242,27 +268,49 @@ class MachineHandle {
     checkOptions(options, KNOWN_QUERY, "options");
     checkCallback(read, "read");
     this.#throwUnlessUsable();
-    const { serving } = this.#follower;
-    if (serving !== undefined && this.#isLocalQuery(options)) return serving.query(read);
-    const { log, host, waits } = this.#runtime;
-    const clock = timeoutClock(host.clock, options.timeoutMs);
-    const startedAt = clock.now();
+    const follower = this.#follower;
+    const isLocal = this.#isLocalQuery(options);
+    // The end of an entry depends on nothing but this thread, so it needs no timeout.
+    while (isLocal && follower.isMidEntry) await this.#waitToQuery(() => !follower.isMidEntry, WITHOUT_TIMEOUT, 0);
+    if (isLocal && follower.serving !== undefined && !follower.needsConfirmation)
+      return this.#guard.run(read, follower.serving.queryTarget, true);
+    const { log, host } = this.#runtime;
+    const startedAt = timeoutClock(host.clock, options.timeoutMs).now();
     // The head is as recent as the consistency requires, and has the revision of the last entry.
-    const head = await log.client.get(log.keys.head, options);
-    if (head?.createRevision !== log.createdAt) await this.#confirmExistence(options);
+    const head = isLocal ? undefined : await log.client.get(log.keys.head, options);
+    if (!isLocal && head?.createRevision !== log.createdAt) await this.#confirmExistence(options);
     const revision = head?.modRevision ?? 0;
-    const isCurrent = (): boolean => (this.#follower.serving?.position.revision ?? -1) >= revision;
-    const isOver = (): boolean => isCurrent() || this.#ended.isCancelled() || this.#follower.problem !== undefined;
-    while (!isOver()) {
-      if (waits.conditionCount >= MACHINE_WAITERS_MAX) {
-        const message = `too many queries are waiting for machine ${this.name} (limit ${MACHINE_WAITERS_MAX})`;
-        throw overLimitError(message, "machineQueries", MACHINE_WAITERS_MAX, RETRY_AFTER_QUEUE_MS);
-      }
-      const wait = { signal: options.signal, spentMs: clock.now() - startedAt, isSuspendable: clock.isSuspendable === true };
-      await waits.until(isOver, options.timeoutMs ?? host.timeoutMs, wait);
+    const isCurrent = (): boolean => (follower.serving?.position.revision ?? -1) >= revision && !follower.isMidEntry;
+    for (;;) {
+      while (!isCurrent()) await this.#waitToQuery(isCurrent, options, startedAt);
+      this.#throwUnlessUsable();
+      const replica = follower.serving!;
+      const run = (): T => this.#guard.run(read, replica.queryTarget, false);
+      const { commands, confirmed } = follower.last;
+      if (!follower.needsConfirmation || commands <= confirmed) return run();
+      const result = Promise.try(run);
+      result.catch(() => {}); // It is returned below, unless the replica is discarded.
+      const isDecided = (): boolean => follower.serving !== replica || follower.last.confirmed >= commands;
+      while (!isDecided()) await this.#waitToQuery(isDecided, options, startedAt);
+      if (follower.serving === replica) return await result;
     }
+  }
+
+  /** Also ends if the handle becomes unusable, and rejects at the next call. */
+  #waitToQuery(isMet: () => boolean, { signal, timeoutMs }: MachineQueryOptions, startedAt: number): Promise<void> {
+    const { host, waits } = this.#runtime;
     this.#throwUnlessUsable();
-    return this.#follower.serving!.query(read);
+    if (waits.conditionCount >= MACHINE_WAITERS_MAX) {
+      const message = `too many queries are waiting for machine ${this.name} (limit ${MACHINE_WAITERS_MAX})`;
+      throw overLimitError(message, "machineQueries", MACHINE_WAITERS_MAX, RETRY_AFTER_QUEUE_MS);
+    }
+    const clock = timeoutClock(host.clock, timeoutMs);
+    const wait = { signal, spentMs: clock.now() - startedAt, isSuspendable: clock.isSuspendable === true };
+    return waits.until(
+      () => isMet() || this.#ended.isCancelled() || this.#problem !== undefined,
+      timeoutMs ?? host.timeoutMs,
+      wait,
+    );
   }
 
   /** Returns whether the replica satisfies the options as it is. Those that need validation take the long way. */

@@ -4,12 +4,11 @@ import type { CallOptions } from "../../../client/kv.ts";
 import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { CALL_OPTIONS, checkOptions, checkSegment } from "../../../client/validation.ts";
-import { MACHINE_MANIFEST_SUFFIX, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
+import { MACHINE_MANIFEST_SUFFIX, MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import type { ListedChild, ListingResult } from "../../../core/listings.ts";
 import { EngineError } from "../../../errors.ts";
 import type { MachineInfo } from "../api.ts";
-import { MACHINES_DIRECTORY } from "../limits.ts";
-import { MachineKeys, machineNotFoundError, parseManifest, parseProcessRecord } from "./machine-format.ts";
+import { MachineKeys, machineNotFoundError, parseManifest, parseProcessRecord } from "../format.ts";
 
 const MARKER = RESERVED_SEGMENT + MACHINES_DIRECTORY;
 /** More than a machine has under its prefix. */

@@ -8,10 +8,12 @@ import type { FeatureHost } from "../../../client/scope/scope.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { randomSecret } from "../../../host/random.ts";
 import { MACHINE_TIME_REFRESH_MS } from "../limits.ts";
-import { encodeLogEntry, packValue, sortableNumber, type MachineKeys, type MachineLogEntry } from "./machine-format.ts";
+import { encodeLogEntry, packValue, sortableNumber, type MachineKeys, type MachineLogEntry } from "../format.ts";
 
 /** The local clock is used as long as it is this close to the timestamps of the cluster. */
 const CLOCK_TOLERANCE_MS = 1_000;
+/** Timestamps that are equal although they lie this far apart have stopped. */
+const TIMESTAMP_PROBE_MS = 20;
 
 export interface AppendOptions extends CallOptions {
   readonly compare?: readonly Comparison[];
@@ -30,6 +32,8 @@ export class MachineLog {
   /** The cluster's time minus the monotonic clock. A process with a wrong clock must not move the machine's time for good. */
   #timeOffsetMs: number;
   #timeRefreshedAt = Number.NEGATIVE_INFINITY;
+  /** The machine's steady clock minus the monotonic clock. */
+  #steadyOffsetMs = Number.NEGATIVE_INFINITY;
 
   constructor(client: Primitives, host: FeatureHost, keys: MachineKeys) {
     this.client = client;
@@ -83,13 +87,40 @@ export class MachineLog {
     return Math.round(this.#timeOffsetMs + this.elapsedNow());
   }
 
+  /** Returns the machine's steady clock. It continues from the highest reading in the log, so it never runs fast. */
+  steadyNow(): number {
+    return Math.floor(this.#steadyOffsetMs + this.elapsedNow());
+  }
+
+  onSteadyTime(clockMs: number): void {
+    this.#steadyOffsetMs = Math.max(this.#steadyOffsetMs, clockMs - Math.floor(this.elapsedNow()));
+  }
+
   /** Takes the time from the timestamp of a write that was sent at `sentAt`, and has just been acknowledged. Never rejects. */
   async refreshTime(revision: Revision, sentAt: number): Promise<void> {
     const [now, wallMs] = [this.elapsedNow(), this.#host.clock.wallNow()];
     this.#timeRefreshedAt = now;
-    const writtenMs = (await this.client.getRevisionTime(revision).catch(() => undefined))?.getTime();
-    if (writtenMs === undefined) return;
-    const isClose = wallMs >= writtenMs - CLOCK_TOLERANCE_MS && wallMs <= writtenMs + (now - sentAt) + CLOCK_TOLERANCE_MS;
-    this.#timeOffsetMs = (isClose ? wallMs : writtenMs) - now;
+    try {
+      const writtenMs = await this.#timeOf(revision);
+      if (writtenMs === undefined) return;
+      const isBehind = wallMs < writtenMs - CLOCK_TOLERANCE_MS;
+      const trustsOwn = isBehind
+        ? await this.#haveTimestampsStopped(writtenMs)
+        : wallMs <= writtenMs + (now - sentAt) + CLOCK_TOLERANCE_MS;
+      this.#timeOffsetMs = (trustsOwn ? wallMs : writtenMs) - now;
+    } catch {
+      // The next refresh tries again.
+    }
+  }
+
+  /** The store's timestamps never go back, so after a clock that was ahead they stand still until that time has come. */
+  async #haveTimestampsStopped(writtenMs: number): Promise<boolean> {
+    await new Promise<void>((resolve) => this.#host.clock.setTimer(TIMESTAMP_PROBE_MS, resolve));
+    const { revision } = await this.client.txn({ compare: [this.exists], success: [{ put: this.keys.clock, value: "" }] });
+    return (await this.#timeOf(revision)) === writtenMs;
+  }
+
+  async #timeOf(revision: Revision): Promise<number | undefined> {
+    return (await this.client.getRevisionTime(revision))?.getTime();
   }
 }

@@ -1,36 +1,33 @@
 /** One process's copy of a machine's state. It does no I/O, and changes only by the log's entries. */
 import { types } from "node:util";
 import { describeValue } from "../../../client/validation.ts";
-import { EngineError, invalidArgument, messageOf } from "../../../errors.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
 import { createHash } from "../../../host/node-builtins.ts";
-import type { MachineCommand } from "../api.ts";
+import { awaitClockTick } from "../../../host/time/clock.ts";
+import { SMALL_STATE_BYTES_MAX } from "../limits.ts";
+import type { ChangeMark } from "./change-log.ts";
 import { LoggedContext, type CommandOrigin } from "./command-context.ts";
-import type { DeterminismChecker } from "./determinism-checker.ts";
-import { IdempotencyTable, type MachineOutcome } from "./idempotency-table.ts";
-import type { LoggedCommand, ReplicaPosition } from "./machine-format.ts";
+import { describeRun, hashRun, startCommand, type CommandRun } from "./command-run.ts";
+import { DeterminismChecker, findForbiddenCall, nondeterminismError } from "./determinism-checker.ts";
+import { FORMAT_1_CODEC } from "./format-1-codec.ts";
+import type { IdempotencyTable, MachineOutcome } from "./idempotency-table.ts";
+import type { CommandsEntry, LoggedCommand, MachineFormat, ReplicaPosition, SnapshotManifest } from "../format.ts";
 import type { MachineCode, MachineRules } from "./machine-rules.ts";
-import { copyValue, parseValue, DEFAULT_CODEC, stringifyValue, isObjectValue } from "./machine-values.ts";
-import { mixHash, StateJournal } from "./state-journal.ts";
+import type { SnapshotContents } from "./machine-snapshots.ts";
+import { machineCodecOf, encodeWith, hashInSteps, isTrackedBy, EncodableState, runSteps, type Steps } from "./encodable-state.ts";
+import { copyValue, isObjectValue, parseValue } from "./machine-values.ts";
+import type { QueryTarget } from "./query-guard.ts";
+import { hashPrimitive, mixHash } from "./write-hash.ts";
 
-/** A replica's contents, which share nothing with it. */
-export interface ReplicaSnapshot {
-  readonly position: Readonly<ReplicaPosition>;
-  readonly state: Uint8Array;
-  readonly idempotencyKeys: Uint8Array;
-}
+/** A later command whose time is this much earlier shows that a clock has been corrected. Replicated. */
+const CLOCK_CORRECTION_MS = 10_000;
+/** The changes since the snapshot are kept up to half its size, but at least up to this. */
+const CHANGE_LOG_BYTES_MIN = 1 << 20;
 
-const NO_RESULT: MachineOutcome = { isError: false, value: undefined };
-
-export function encodeState({ codec }: MachineRules, state: object): Uint8Array {
-  const bytes: unknown = codec.encode(state);
-  if (!types.isUint8Array(bytes))
-    throw invalidArgument("codec", `encode() must return a Uint8Array, got ${describeValue(bytes)}`);
-  return codec === DEFAULT_CODEC ? bytes : new Uint8Array(bytes);
-}
-
-export function digestOf(bytes: Uint8Array): string {
-  return createHash("sha256").update(bytes).digest("hex").slice(0, 16);
+export interface LoadedSnapshot {
+  readonly manifest: SnapshotManifest;
+  readonly state: EncodableState;
+  readonly idempotencyKeys: IdempotencyTable;
 }
 
 export function inputOf([, input, extras]: LoggedCommand): unknown {
@@ -41,22 +38,28 @@ export class MachineReplica {
   readonly position: ReplicaPosition;
   readonly idempotencyKeys: IdempotencyTable;
   readonly #code: MachineCode;
-  readonly #checker: DeterminismChecker | undefined;
-  #state: object;
+  readonly #checker: DeterminismChecker;
+  #state: EncodableState;
+  /** Whether the state was small when it was last encoded. */
+  #isSmall = false;
   /** Those of the version in effect or, if this process lacks them, of the next one. */
   #rules: MachineRules;
-  /** The journal of the entry that was applied last. */
-  #entry: { readonly origin: CommandOrigin; readonly journal: StateJournal } | undefined;
+  /** The state as the newest version will see it, until a command changes it. */
+  #migrated: EncodableState | undefined;
+  /** The positions of the stored snapshot, and of those that may follow it, by revision. */
+  readonly #marks = new Map<number, { readonly changes: ChangeMark; readonly keys: number }>();
 
-  /** `code` must have the snapshot's version or the next one. */
-  constructor(code: MachineCode, snapshot: ReplicaSnapshot, checker?: DeterminismChecker) {
-    const { version } = snapshot.position;
+  /** `rules` must have the snapshot's version or the next one. */
+  constructor(code: MachineCode, rules: MachineRules, snapshot: LoadedSnapshot, checksEveryCommand: boolean) {
+    const { format, revision, version, entries, logBytes, atMs, clockMs, writesHash, calls } = snapshot.manifest;
+    this.position = { format, revision, version, entries, logBytes, atMs, clockMs, writesHash };
+    this.idempotencyKeys = snapshot.idempotencyKeys;
     this.#code = code;
-    this.#checker = checker;
-    this.#rules = code.versions.get(version) ?? code.versions.get(version + 1)!;
-    this.position = { ...snapshot.position };
-    this.idempotencyKeys = new IdempotencyTable(snapshot.idempotencyKeys);
-    this.#state = this.#decode(snapshot.state);
+    this.#checker = new DeterminismChecker(calls, checksEveryCommand);
+    this.#rules = rules;
+    this.#state = snapshot.state;
+    this.mark();
+    this.onStored(snapshot.manifest);
   }
 
   /** Those of the version in effect, if this process has them. */
@@ -64,150 +67,212 @@ export class MachineReplica {
     return this.#rules.version === this.position.version ? this.#rules : undefined;
   }
 
-  /** Whether `writesHash` covers the commands' changes. */
-  get hashesWrites(): boolean {
-    return this.#rules.rollback;
+  /** Advances the clocks to an entry. Returns how far `sentAt` has gone back, which is usually 0. */
+  startEntry({ atMs, clockMs }: CommandsEntry): number {
+    const { position } = this;
+    const before = position.atMs;
+    const isCorrected = clockMs !== undefined && clockMs >= position.clockMs && atMs < before - CLOCK_CORRECTION_MS;
+    position.atMs = isCorrected ? atMs : Math.max(before, atMs);
+    position.clockMs = position.format === 1 ? position.atMs : Math.max(position.clockMs, clockMs ?? 0);
+    this.idempotencyKeys.expire(position.clockMs);
+    return Math.max(0, before - position.atMs);
   }
 
-  encodeState(): Uint8Array {
-    return encodeState(this.#rules, this.#state);
-  }
-
-  #decode(bytes: Uint8Array): object {
-    const { codec } = this.#rules;
-    // The state may keep what it is given.
-    const state: unknown = codec.decode((codec === DEFAULT_CODEC ? bytes : new Uint8Array(bytes)) as Uint8Array<ArrayBuffer>);
-    if (!isObjectValue(state)) throw invalidArgument("codec", `decode() must return an object, got ${describeValue(state)}`);
-    return state;
-  }
-
-  /**
-   * Applies a command of the version in effect, and never throws. The outcome has a copy of the result only if
-   * `wantsResult` is set.
-   */
+  /** Applies a command of the version in effect. The outcome has a copy of the result only if `wantsResult` is set. */
   apply(logged: LoggedCommand, origin: CommandOrigin, index: number, wantsResult: boolean): MachineOutcome {
+    const { position } = this;
     const [name, , extras] = logged;
     const key = extras?.key;
-    const command = this.#rules.commands.get(name)!;
-    let outcome: MachineOutcome;
-    try {
-      this.#checker?.check(`command ${name}`, command, () =>
-        this.#describeRun((state) => command(state, copyValue(inputOf(logged)), new LoggedContext(origin, index))),
-      );
-      const journal = this.#rules.rollback ? this.#openJournal(origin) : undefined;
-      outcome = this.#run(command, inputOf(logged), new LoggedContext(origin, index), journal, wantsResult || key !== undefined);
-    } catch (error) {
-      outcome = { isError: true, value: error };
-    }
-    if (key !== undefined) this.idempotencyKeys.add(key, extras!.fingerprint!, origin.atMs, outcome);
-    return outcome;
-  }
-
-  /** A draft's path goes into the hash, so drafts must not outlast an entry, after which another process may load a snapshot. */
-  #openJournal(origin: CommandOrigin): StateJournal {
-    if (this.#entry?.origin === origin) this.#entry.journal.reopen();
-    else this.#entry = { origin, journal: new StateJournal(this.#rules.codec === DEFAULT_CODEC) };
-    return this.#entry.journal;
+    // A process of 1.0.0-rc.5 would apply what the check rejects.
+    const isChecked = position.format > 1 && this.#checker.isDue(name);
+    const outcome = isChecked
+      ? this.#applyChecked(logged, origin, index)
+      : this.#finish(name, this.#run(logged, origin, index, wantsResult || key !== undefined));
+    return key === undefined ? outcome : this.idempotencyKeys.add(key, extras!.fingerprint!, position, outcome);
   }
 
   #run(
-    command: MachineCommand<object, unknown>,
-    input: unknown,
-    context: LoggedContext,
-    journal: StateJournal | undefined,
+    logged: LoggedCommand,
+    origin: CommandOrigin,
+    index: number,
     wantsResult: boolean,
-  ): MachineOutcome {
-    try {
-      const result = command(journal?.wrap(this.#state) ?? this.#state, input, context);
-      journal?.onCommandEnd();
-      if (isObjectValue(result) && types.isPromise(result)) {
-        result.catch(() => {}); // The error below is the one that matters.
-        throw new TypeError("the command returned a promise, but it must be synchronous");
-      }
-      const outcome = wantsResult ? copyResult(result) : NO_RESULT;
-      if (journal !== undefined) {
-        journal.prepare();
-        journal.commit();
-        this.position.writesHash = mixHash(this.position.writesHash, journal.hash);
-      }
-      return outcome;
-    } catch (error) {
-      journal?.onCommandEnd();
-      const detached = wantsResult ? detachError(error) : error;
-      journal?.rollBack();
-      throw detached;
+    rehearsed?: EncodableState,
+  ): CommandRun {
+    const { commands, rollback } = this.#rules;
+    const state = rehearsed ?? this.#state;
+    const readInput = (): unknown => (rehearsed === undefined ? inputOf(logged) : copyValue(inputOf(logged)));
+    const target = [state.root, rollback ? state.openJournal() : undefined] as const;
+    return startCommand(commands.get(logged[0])!, target, readInput, new LoggedContext(origin, index), wantsResult || !rollback);
+  }
+
+  #finish(name: string, run: CommandRun): MachineOutcome {
+    const { position } = this;
+    const { journal, hasThrown } = run;
+    if (hasThrown) journal?.rollBack();
+    else this.#checker.onPassed(name, run.reachedObjects);
+    if (journal === undefined || (!hasThrown && journal.commit())) this.#migrated = undefined;
+    // Without a journal, only the results show what the commands do.
+    position.writesHash = mixHash(position.writesHash, journal === undefined || hasThrown ? hashRun(run) : journal.hash);
+    return run.outcome;
+  }
+
+  #applyChecked(logged: LoggedCommand, origin: CommandOrigin, index: number): MachineOutcome {
+    const [name] = logged;
+    const { rollback } = this.#rules;
+    const rehearse = (): string | undefined => {
+      // The next snapshot reports a state that cannot be encoded.
+      const state = rollback ? this.#state : this.#isSmall ? bestEffort(() => this.#state.copy()) : undefined;
+      if (state === undefined) return undefined;
+      const run = this.#run(logged, origin, index, true, state);
+      run.journal?.rollBack();
+      if (!run.hasThrown) this.#checker.waitBetweenRuns(name);
+      return describeRun(run) + (rollback ? "" : String(bestEffort(() => runSteps(this.digestState(state)))));
+    };
+    const first = rehearse();
+    // With rollback, the second run is the real one.
+    const run = rollback ? this.#run(logged, origin, index, true) : undefined;
+    if (first === undefined || first === (run === undefined ? rehearse() : describeRun(run)))
+      return this.#finish(name, run ?? this.#run(logged, origin, index, true));
+    run?.journal!.rollBack();
+    this.#checker.onFailed(name);
+    return { isError: true, value: nondeterminismError(this.#code.name, `command ${name}`) };
+  }
+
+  /** Throws what the encoding throws. */
+  *digestState(state: EncodableState = this.#state): Steps<string> {
+    const hash = createHash("sha256");
+    let bytes = 0;
+    for (const piece of state.encode()) {
+      hash.update(piece);
+      bytes += piece.length;
+      yield;
     }
+    this.#isSmall = bytes <= SMALL_STATE_BYTES_MAX;
+    return hash.digest("hex").slice(0, 16);
   }
 
-  /** Calls `use` with a state whose changes are then discarded. */
-  #rehearse<T>(use: (state: object, journal: StateJournal | undefined) => T, codec = this.#rules.codec): T {
-    if (!this.#rules.rollback) return use(this.#decode(this.encodeState()), undefined);
-    const journal = new StateJournal(codec === DEFAULT_CODEC);
-    try {
-      return use(journal.wrap(this.#state), journal);
-    } catch (error) {
-      throw detachError(error);
-    } finally {
-      journal.rollBack();
-    }
+  /** Finds out by encoding the state, but no more of it than it must. Throws what the encoding throws. */
+  isSmallNow(): boolean {
+    let bytes = 0;
+    for (const piece of this.#state.encode()) if ((bytes += piece.length) > SMALL_STATE_BYTES_MAX) return false;
+    return true;
   }
 
-  #describeRun(run: (state: object) => unknown): string {
-    try {
-      return this.#rehearse((state, journal) => {
-        const result = run(state);
-        if (types.isPromise(result)) result.catch(() => {});
-        const text = bestEffort(() => stringifyValue(copyValue(result)));
-        journal?.prepare();
-        return `${journal?.hash ?? digestOf(encodeState(this.#rules, state))} ${text}`;
-      });
-    } catch (error) {
-      return `threw ${bestEffort(() => messageOf(error))}`;
-    }
+  /** Returns what a query reads. Until the newest version takes effect, that is the state as if it had. */
+  get queryTarget(): QueryTarget {
+    const { newest } = this.#code;
+    const state = this.#rules === newest ? this.#state : (this.#migrated ??= this.#migrateAhead());
+    return { state, hasDrafts: (state === this.#state ? this.#rules : newest).rollback, isSmall: this.#isSmall };
   }
 
-  /** Returns a copy of what `read` returns. Until the newest version takes effect, `read` sees the state as if it had. */
-  query<T>(read: (state: object) => T): T {
-    const pending = this.#rules === this.#code.newest ? undefined : this.#pendingMigrations();
-    if (pending === undefined || pending.length === 0) return copyQueryResult(read(this.#state));
-    return this.#rehearse((state) => copyQueryResult(read(pending.reduce(runMigration, state))), this.#code.newest.codec);
-  }
-
-  #pendingMigrations(): MachineRules[] {
+  #migrateAhead(): EncodableState {
     const later = [...this.#code.versions.values()].filter(({ version }) => version > this.position.version);
-    return later.filter(({ migrate }) => migrate !== undefined).toReversed();
+    const pending = later.filter(({ migrate }) => migrate !== undefined).toReversed();
+    if (pending.length === 0) return this.#state;
+    return new EncodableState(pending.reduce(runMigration, this.#state.copy().root), this.#code.newest.codec);
   }
 
-  /** Throws what migrate() would throw now. */
-  rehearseMigration(next: MachineRules): void {
+  /** Throws what migrate() would throw now, or if the migration is not deterministic. Commands may go on meanwhile. */
+  *rehearseMigration(next: MachineRules): Steps<void> {
     if (next.migrate === undefined) return;
-    this.#checker?.check("migrate()", next.migrate, () => this.#describeRun((state) => runMigration(state, next)));
-    this.#rehearse((state, journal) => {
-      const migrated = runMigration(state, next);
-      journal?.admit(migrated);
-      journal?.prepare();
-    }, next.codec);
+    const forbiddenCall = findForbiddenCall(next.migrate);
+    if (forbiddenCall !== undefined) throw nondeterminismError(this.#code.name, "migrate()", forbiddenCall);
+    const rehearse = (): Steps<{ state: EncodableState; hash: number }> => this.#convert(next, this.position.format, true);
+    // Both runs must start from the same state.
+    const first = this.#isSmall ? runSteps(rehearse()).hash : undefined;
+    if (first !== undefined) awaitClockTick();
+    const { state, hash } = yield* rehearse();
+    if ((first ?? hash) !== hash) throw nondeterminismError(this.#code.name, "migrate()");
+    if (state.codec === FORMAT_1_CODEC && next.rollback) encodeWith(state.codec, state.root);
   }
 
   /** Puts the next version into effect. If it throws, nothing has changed. */
-  migrate(next: MachineRules): void {
-    if (next.migrate !== undefined && !this.#rules.rollback) this.#state = runMigration(this.#decode(this.encodeState()), next);
-    else if (next.migrate !== undefined) {
-      const journal = new StateJournal(next.codec === DEFAULT_CODEC);
-      try {
-        const migrated = journal.admit(runMigration(journal.wrap(this.#state), next));
-        journal.prepare();
-        this.#state = migrated;
-      } catch (error) {
-        const detached = detachError(error);
-        journal.rollBack();
-        throw detached;
-      }
-      journal.commit();
-      this.position.writesHash = mixHash(this.position.writesHash, journal.hash);
-    }
+  *migrate(next: MachineRules): Steps<void> {
+    const { position } = this;
+    const { state, hash } = yield* this.#convert(next, position.format, next.migrate !== undefined);
+    this.#replaceState(state);
+    this.#checker.calls.clear();
     this.#rules = next;
-    this.position.version = next.version;
+    position.version = next.version;
+    position.writesHash = hashPrimitive(position.writesHash, hash);
+  }
+
+  /** Every process gives the objects the same IDs here, and starts its hash anew. */
+  *raiseFormat(format: MachineFormat): Steps<void> {
+    this.#replaceState((yield* this.#convert(this.#rules, format, false)).state);
+    this.#checker.calls.clear();
+    Object.assign(this.position, { format, writesHash: 0 });
+  }
+
+  /** Returns the state in the encoding of `rules`, and a hash of it if it was migrated. The current state stays as it is. */
+  *#convert(rules: MachineRules, format: MachineFormat, migrates: boolean): Steps<{ state: EncodableState; hash: number }> {
+    const current = this.#state;
+    const create = (): object => (migrates ? runMigration(current.copy().root, rules) : current.root);
+    let state = current;
+    if (!isTrackedBy(rules, format)) state = new EncodableState(create(), machineCodecOf(rules, format));
+    else if (migrates || current.changes === undefined) state = yield* EncodableState.track(create);
+    return { state, hash: migrates ? yield* hashInSteps(state.root) : 0 };
+  }
+
+  #replaceState(state: EncodableState): void {
+    if (state !== this.#state) this.#marks.clear();
+    this.#state = state;
+    this.#migrated = undefined;
+  }
+
+  /** Notes that a snapshot may be stored at the current position. */
+  mark(): void {
+    const changes = this.#state.changes?.mark();
+    if (changes !== undefined) this.#marks.set(this.position.revision, { changes, keys: this.idempotencyKeys.added });
+  }
+
+  /** Drops what only a delta on top of an earlier snapshot would need. */
+  onStored({ revision, stateBytes }: SnapshotManifest): void {
+    const { changes } = this.#state;
+    const mark = this.#marks.get(revision);
+    this.#isSmall = stateBytes <= SMALL_STATE_BYTES_MAX;
+    for (const each of this.#marks.keys()) if (each < revision) this.#marks.delete(each);
+    if (changes === undefined) return;
+    changes.maxBytes = Math.max(CHANGE_LOG_BYTES_MIN, stateBytes / 2);
+    if (mark !== undefined) changes.trim(mark.changes);
+  }
+
+  /** For a replica whose objects may differ from those of the stored snapshot. */
+  forgetChanges(): void {
+    this.#state.changes?.forget();
+  }
+
+  hasChangesSince(revision: number): boolean {
+    const mark = this.#marks.get(revision);
+    return mark !== undefined && this.#state.changes!.hasChangesSince(mark.changes);
+  }
+
+  /**
+   * Returns a snapshot at the current position, which is a delta if the changes since `deltaFrom` are known. A tracked state
+   * is encoded only as the result is read, while commands go on, until release(). Throws what the encoding throws.
+   */
+  *capture(deltaFrom: number | undefined): Steps<SnapshotContents> {
+    const { root, codec, changes } = this.#state;
+    const since = deltaFrom !== undefined && this.hasChangesSince(deltaFrom) ? this.#marks.get(deltaFrom) : undefined;
+    const pieces: Uint8Array[] = [];
+    for (const piece of changes === undefined ? this.#state.encode() : []) {
+      pieces.push(piece);
+      yield;
+    }
+    const { position, idempotencyKeys } = this;
+    return {
+      position: { ...position },
+      calls: [...this.#checker.calls],
+      nextId: changes?.nextId ?? 0,
+      isDelta: since !== undefined,
+      hasCodec: codec !== undefined,
+      state: changes?.capture(root, since?.changes) ?? pieces,
+      idempotencyKeys: position.format === 1 ? [idempotencyKeys.encodeFormat1()] : idempotencyKeys.capture(since?.keys),
+    };
+  }
+
+  release(): void {
+    this.#state.changes?.release();
   }
 }
 
@@ -215,35 +280,4 @@ function runMigration(state: object, { migrate }: MachineRules): object {
   const migrated = migrate!(state);
   if (isObjectValue(migrated) && !types.isPromise(migrated)) return migrated;
   throw new TypeError(`migrate() must return the new state, got ${describeValue(migrated)}`);
-}
-
-/** Only some processes copy a result, so a failure to do so must not fail the command. */
-function copyResult(result: unknown): MachineOutcome {
-  try {
-    return { isError: false, value: copyValue(result) };
-  } catch (error) {
-    const reason = `the command was applied, but its result cannot be returned: ${messageOf(error)}`;
-    const value = new EngineError("INVALID_ARGUMENT", reason, { argument: "definition", reason }, { mayHaveApplied: true });
-    return { isError: true, value, wasApplied: true };
-  }
-}
-
-function copyQueryResult<T>(result: T): T {
-  try {
-    return copyValue(result);
-  } catch (error) {
-    if (types.isPromise(result)) result.catch(() => {}); // The error below is the one that matters.
-    throw invalidArgument("read", `its result cannot be returned: ${messageOf(error)}`);
-  }
-}
-
-/** Replaces the parts of the state that a thrown value refers to with copies. An error keeps its class and its stack. */
-function detachError(error: unknown): unknown {
-  if (!isObjectValue(error)) return error;
-  if (!Error.isError(error)) return bestEffort(() => copyValue(error)) ?? error;
-  for (const key of Object.getOwnPropertyNames(error)) {
-    const value: unknown = key === "stack" ? undefined : bestEffort(() => Reflect.get(error, key) as unknown);
-    if (isObjectValue(value) && !Error.isError(value)) bestEffort(() => Reflect.set(error, key, copyValue(value)));
-  }
-  return error;
 }

@@ -3,8 +3,9 @@ import { types } from "node:util";
 import { checkCodec, checkSchema, type DocumentSchema } from "../../../client/schema.ts";
 import { checkFlag, checkNumber, checkOptions, checkSegment, describeValue, isPlainRecord } from "../../../client/validation.ts";
 import { invalidArgument } from "../../../errors.ts";
+import { createHash } from "../../../host/node-builtins.ts";
 import type { MachineCodec, MachineCommand, MachineDefinition } from "../api.ts";
-import { DEFAULT_CODEC } from "./machine-values.ts";
+import { findForbiddenCall } from "./determinism-checker.ts";
 
 const KNOWN_DEFINITION: ReadonlySet<string> = new Set([
   "name",
@@ -24,8 +25,13 @@ export interface MachineRules {
   readonly commands: ReadonlyMap<string, MachineCommand<object, unknown>>;
   readonly schemas: ReadonlyMap<string, DocumentSchema>;
   readonly migrate: ((state: object) => unknown) | undefined;
-  readonly codec: MachineCodec<object>;
+  /** Undefined for the default encoding. */
+  readonly codec: MachineCodec<object> | undefined;
   readonly rollback: boolean;
+  /** A hash of the functions' source. It differs after a rebuild too, and misses the code that they call. */
+  readonly source: string;
+  /** The commands whose source reads the clock or a random source, each with that call. */
+  readonly forbiddenCalls: ReadonlyMap<string, string>;
 }
 
 /** All that a process knows of a machine's code. Its versions are consecutive. */
@@ -63,10 +69,10 @@ function resolveRules(definition: MachineDefinition): MachineRules {
   if (typeof definition !== "object" || definition === null)
     throw invalidArgument("definition", `must be the result of defineMachine(), got ${describeValue(definition)}`);
   checkOptions(definition, KNOWN_DEFINITION, "definition");
-  const { name, version = 1, initial, commands, schemas = {}, migrate, codec = DEFAULT_CODEC, rollback = true } = definition;
+  const { name, version = 1, initial, commands, schemas = {}, migrate, codec, rollback = true } = definition;
   checkSegment(name);
   checkNumber(version, "version", { min: 1 });
-  checkCodec(codec);
+  if (codec !== undefined) checkCodec(codec);
   checkFlag(rollback, "rollback");
   if (typeof initial !== "object" || initial === null)
     throw invalidArgument("initial", `must be an object that commands can change, got ${describeValue(initial)}`);
@@ -79,9 +85,21 @@ function resolveRules(definition: MachineDefinition): MachineRules {
     if (!Object.hasOwn(commands, key)) throw invalidArgument("schemas", `there is no command named ${key}`);
     checkSchema(schema as DocumentSchema);
   }
+  const functions = Object.entries(commands as Record<string, MachineCommand<object, unknown>>);
+  const sources = functions.map(([key, command]) => `${key} ${String(command)}`).toSorted();
+  const forbiddenCalls = new Map<string, string>();
+  for (const [key, command] of functions) {
+    const call = findForbiddenCall(command);
+    if (call !== undefined) forbiddenCalls.set(key, call);
+  }
   return {
     version,
-    commands: new Map(Object.entries(commands as Record<string, MachineCommand<object, unknown>>)),
+    source: createHash("sha256")
+      .update([...sources, String(migrate)].join("\n"))
+      .digest("base64url")
+      .slice(0, 12),
+    forbiddenCalls,
+    commands: new Map(functions),
     schemas: new Map(Object.entries(schemas as Record<string, DocumentSchema>)),
     migrate: migrate as MachineRules["migrate"],
     codec,

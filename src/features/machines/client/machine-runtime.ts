@@ -7,10 +7,11 @@ import { Cancellation } from "../../../host/async/cancellation.ts";
 import { isInExitHandler } from "../../../host/process/node-exit.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
 import type { MachineOptions } from "../api.ts";
-import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN } from "../limits.ts";
-import { MachineKeys } from "./machine-format.ts";
+import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_SLICE_MS } from "../limits.ts";
+import { MachineKeys } from "../format.ts";
 import { MachineLog } from "./machine-log.ts";
 import type { MachineCode } from "./machine-rules.ts";
+import type { Steps } from "./encodable-state.ts";
 import { MachineWaits } from "./machine-waits.ts";
 
 /** Retrying cannot help with these. */
@@ -66,6 +67,24 @@ export class MachineRuntime {
         await this.stopped.sleep(this.host.clock, backoffMs);
       }
     }
+  }
+
+  /** Runs the steps to their end, and yields to the event loop in between. Rejects once the machine has stopped. */
+  async runSliced<T>(steps: Steps<T>): Promise<T> {
+    const { clock } = this.host;
+    for (;;) {
+      this.stopped.throwIfCancelled();
+      const endAt = clock.now() + MACHINE_SLICE_MS;
+      let step = steps.next();
+      while (step.done !== true && clock.now() < endAt) step = steps.next();
+      if (step.done === true) return step.value;
+      await this.nextIteration();
+    }
+  }
+
+  /** Resolves in the next iteration of the event loop. */
+  nextIteration(): Promise<void> {
+    return new Promise((resolve) => this.host.clock.defer(resolve));
   }
 
   /** Never throws. */

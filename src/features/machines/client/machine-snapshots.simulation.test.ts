@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
 import type { Client } from "../../../client/client.ts";
+import { scopeOf } from "../../../client/scope/scope.ts";
 import { collectMachineErrors, ledgerWithFee, openLedgerCluster } from "../test/ledger-machines.ts";
 import { defineMachine } from "./define-machine.ts";
 
@@ -35,6 +36,7 @@ test("the default encoding keeps maps, sets, dates, big integers, bytes and shar
     new Map([[1n << 70n, new Set([new Date(-1)])]]),
     Float64Array.of(0.5),
     Uint8Array.of(1),
+    Buffer.from("a"),
     -0,
     Number.NaN,
     shared,
@@ -47,6 +49,70 @@ test("the default encoding keeps maps, sets, dates, big integers, bytes and shar
   const loaded = await (await engine.machine(box)).query((state) => state.value as unknown[]);
   assert.deepEqual(loaded, value);
   assert.equal(loaded.at(-1), loaded.at(-2));
+});
+
+test("close() stores only what has changed, and the deltas are replaced by a base once they outweigh it", async (t) => {
+  const cluster = await openLedgerCluster(t, { nodes: 1 });
+  const engine = cluster.engine("n1");
+  const large = defineMachine({ ...files, initial: { files: new Map([[0, noise(200_000, 0)]]), writes: 0 } });
+  const sizes: number[] = [];
+  for (let round = 1; round <= 8; round++) {
+    await using machine = await engine.machine(large);
+    await cluster.clock.advance(100);
+    const input = { id: 1, bytes: noise(40_000, round) };
+    assert.equal(await machine.execute("write", input, { idempotencyKey: `write ${round}` }), round);
+    assert.equal(await machine.execute("write", { id: 1, bytes: noise(40_000, 1) }, { idempotencyKey: "write 1" }), 1);
+    const { revision } = machine;
+    await machine.close();
+    const { kvs } = await engine.range({ prefix: "__d-engine/machines/files/snapshots/" }, { minModRevision: revision });
+    assert.ok(kvs.reduce((bytes, { value }) => bytes + value.length, 0) < 50_000);
+    sizes.push((await infoOf(engine)).stateBytes);
+  }
+  assert.ok(sizes.at(-1)! < Math.max(...sizes), String(sizes));
+});
+
+test("a machine stays in format 1 until the cluster and all its processes support format 2", async (t) => {
+  const cluster = await openLedgerCluster(t, { nodes: 1 });
+  const engine = cluster.engine("n1");
+  const prefix = "__d-engine/machines/files/control/";
+  const formatOf = async (): Promise<unknown> =>
+    Reflect.get((await engine.get(`${prefix}machine-manifest`))!.json() as object, "format");
+  let level = 1;
+  scopeOf(engine).host.featureLevel = () => level;
+  const first = await engine.machine(files);
+  assert.equal(await first.execute("write", { id: 0, bytes: noise(3, 0) }, { idempotencyKey: "a" }), 1);
+  await assert.rejects(first.execute("write", { id: 1, bytes: Buffer.from("a") }), /cannot receive a Buffer until/);
+  await first.close();
+  level = 2;
+  await engine.put(`${prefix}processes/older`, JSON.stringify({ version: 1, status: "loading" }));
+  const second = await engine.machine(files);
+  assert.equal(await second.execute("write", { id: 1, bytes: noise(3, 1) }), 2);
+  await cluster.clock.advance(5_000);
+  assert.equal(await formatOf(), undefined);
+  await engine.delete(`${prefix}processes/older`);
+  await cluster.clock.advance(1_000);
+  assert.deepEqual([await formatOf(), await second.execute("write", { id: 2, bytes: Buffer.from("a") })], [2, 3]);
+  await second.close();
+  const third = await engine.machine(files);
+  assert.equal(await third.execute("write", { id: 0, bytes: noise(3, 0) }, { idempotencyKey: "a" }), 1);
+  assert.deepEqual(await third.query((state) => [...state.files.values()]), [noise(3, 0), noise(3, 1), Buffer.from("a")]);
+});
+
+test("a state that cannot be encoded gets no verdict and no snapshot, and keeps its log", async (t) => {
+  const cluster = await openLedgerCluster(t, { engine: { log: () => {} } });
+  const { errors, options } = collectMachineErrors();
+  const odd = defineMachine({
+    name: "odd",
+    initial: {} as { value?: unknown },
+    rollback: false,
+    commands: { spoil: (state) => void (state.value = Symbol("a")) },
+  });
+  const machines = await Promise.all(cluster.engines.map((engine) => engine.machine(odd, options)));
+  await machines[0]!.execute("spoil");
+  await cluster.clock.advance(3_000);
+  assert.ok(errors.length > 0 && errors.every(({ message }) => /cannot be encoded/.test(message)), String(errors));
+  for (const machine of machines) await machine.close();
+  assert.equal(await (await cluster.engine("n1").machine(odd, options)).query(({ value }) => typeof value), "symbol");
 });
 
 test("a codec may return the state's own buffer, and a class with private fields works without rollback", async (t) => {

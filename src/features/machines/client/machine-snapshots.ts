@@ -1,99 +1,176 @@
 /**
- * Stores a machine's snapshots as keys, and reads a snapshot with the log after it. A snapshot is written in chunks, and
- * takes effect in one transaction, which replaces the manifest and deletes all other chunks.
+ * Stores a machine's snapshots as keys, and reads a snapshot with the log after it. A snapshot is a stream of bytes in numbered
+ * chunks. A *base* starts a new stream, and a *delta* appends to the current one. Either takes effect in one transaction, which
+ * replaces the manifest and deletes all other chunks.
  */
 import type { CallOptions, KeyValue, Revision } from "../../../client/kv.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
 import { createHash } from "../../../host/node-builtins.ts";
 import {
+  checkFormat,
   corruptMachineError,
+  encodeManifest,
   machineNotFoundError,
   packValue,
   parseManifest,
   sortableNumber,
   unpackValue,
+  type ReplicaPosition,
   type SnapshotManifest,
-} from "./machine-format.ts";
+} from "../format.ts";
 import type { MachineLog } from "./machine-log.ts";
-import type { ReplicaSnapshot } from "./machine-replica.ts";
 
-/** Small enough not to delay other writes. */
-const CHUNK_BYTES_MAX = 256 << 10;
+/** Encoding and compressing one takes a few milliseconds, and storing it does not delay other writes. */
+const CHUNK_BYTES_MAX = 128 << 10;
+/** About what a chunk's key takes in the store, so that many tiny deltas lead to a new base too. */
+const CHUNK_OVERHEAD_BYTES = 256;
+
+type Pieces = Iterable<string | Uint8Array>;
+
+export interface SnapshotContents extends Pick<SnapshotManifest, "calls" | "nextId" | "hasCodec"> {
+  readonly position: Readonly<ReplicaPosition>;
+  readonly isDelta: boolean;
+  /** Reading them may encode the state, and throw. */
+  readonly state: Pieces;
+  readonly idempotencyKeys: Pieces;
+}
 
 export interface SnapshotWrite extends CallOptions {
+  /** The time that has already been spent on encoding. */
   readonly encodeMs: number;
   readonly maxRequestBytes: number;
   /** The snapshot to replace. Undefined creates the machine. */
-  readonly current: { readonly id: string; readonly modRevision: Revision } | undefined;
-  /** Runs in the transaction with which the snapshot takes effect. */
-  readonly also: readonly Op[];
+  readonly current: (SnapshotManifest & { readonly modRevision: Revision }) | undefined;
+  /** The revision at which the writer took the lock. Each chunk renews it, and the last one releases it. */
+  readonly lockRevision?: Revision;
+  readonly shouldStop?: () => boolean;
 }
 
-/** Resolves with false if another process has replaced the current snapshot, or is doing so. */
-export async function writeMachineSnapshot(log: MachineLog, snapshot: ReplicaSnapshot, write: SnapshotWrite): Promise<boolean> {
+/** Resolves with false if another process has taken the lock or replaced the current snapshot, or after `shouldStop`. */
+export async function writeMachineSnapshot(log: MachineLog, contents: SnapshotContents, write: SnapshotWrite): Promise<boolean> {
   const { client, keys, session } = log;
+  const { position, calls, nextId, hasCodec } = contents;
   const { current, signal, timeoutMs } = write;
-  const id = `${sortableNumber(snapshot.position.revision)}-${session}`;
+  const base = contents.isDelta ? current : undefined;
+  const id = base?.id ?? `${sortableNumber(position.revision)}-${session}`;
   const prefix = `${keys.snapshots}${id}/`;
-  const deleteAllBut = (kept: string): Op[] => [
+  const deleteAllBut = (kept: string, chunks?: number): Op[] => [
     { delete: { start: keys.snapshots, end: `${keys.snapshots}${kept}/` } },
-    { delete: { start: `${keys.snapshots}${kept}0`, end: `${keys.snapshots}~` } },
+    {
+      delete: {
+        start: keys.snapshots + kept + (chunks === undefined ? "0" : `/${sortableNumber(chunks)}`),
+        end: `${keys.snapshots}~`,
+      },
+    },
   ];
   const isCurrent: Comparison = { key: keys.manifest, modRevision: current?.modRevision ?? 0 };
-  const compare = [isCurrent];
-  const run = async (success: readonly Op[]): Promise<boolean> =>
-    (await client.txn({ compare, success }, { signal, timeoutMs })).succeeded;
-  const chunkBytes = Math.min(CHUNK_BYTES_MAX, keys.maxValueBytes(write.maxRequestBytes));
-  const chunks = split([snapshot.state, snapshot.idempotencyKeys], chunkBytes);
-  const hash = createHash("sha256");
+  const firstChunk = base?.chunks ?? 0;
+  let { lockRevision, encodeMs } = write;
+  let [chunks, stateBytes, totalBytes] = [firstChunk, base?.stateBytes ?? 0, base?.totalBytes ?? 0];
+  const run = async (success: Op[], isLast = false): Promise<boolean> => {
+    // A writer of 1.0.0-rc.5 deletes these chunks without the lock, but all of them or none.
+    const compare: Comparison[] = chunks > 0 ? [isCurrent, { key: prefix + sortableNumber(0), exists: true }] : [isCurrent];
+    if (lockRevision !== undefined) {
+      compare.push({ key: keys.lock, modRevision: lockRevision });
+      success.push(isLast ? { delete: keys.lock } : { put: keys.lock, value: session });
+    }
+    const { succeeded, revision } = await client.txn({ compare, success }, { signal, timeoutMs });
+    if (lockRevision !== undefined) lockRevision = revision;
+    return succeeded;
+  };
+  function* pieces(): Generator<Uint8Array, void> {
+    for (const part of [contents.state, contents.idempotencyKeys]) {
+      for (const piece of part) {
+        const bytes = typeof piece === "string" ? Buffer.from(piece) : piece;
+        if (part === contents.state) stateBytes += bytes.length;
+        yield bytes;
+      }
+    }
+  }
+  const hash = new SnapshotHash(position.format, base?.sha256);
+  const source = toChunks(pieces(), Math.min(CHUNK_BYTES_MAX, keys.maxValueBytes(write.maxRequestBytes)));
   let isComplete = false;
   try {
-    // The chunks of a process that has crashed may be using the space that these need.
-    if (chunks.length > 1 && current !== undefined && !(await run(deleteAllBut(current.id)))) return false;
-    for (const [at, chunk] of chunks.entries()) {
-      hash.update(chunk);
-      const ops: Op[] = [{ put: prefix + sortableNumber(at), value: packValue(chunk) }];
-      if (at === chunks.length - 1) {
-        const details = {
-          id,
-          stateBytes: snapshot.state.length,
-          sha256: hash.digest("hex"),
-          encodeMs: Math.round(write.encodeMs),
-        };
-        const manifest: SnapshotManifest = { ...snapshot.position, ...details };
-        ops.push({ put: keys.manifest, value: JSON.stringify(manifest) }, ...deleteAllBut(id), ...write.also);
+    while (write.shouldStop?.() !== true) {
+      const startedAt = log.elapsedNow();
+      const { chunk, isLast } = source.next().value!;
+      encodeMs += log.elapsedNow() - startedAt;
+      const value = packValue(chunk);
+      hash.add(value, () => chunk);
+      totalBytes += chunk.length + CHUNK_OVERHEAD_BYTES;
+      // The chunks of a process that has crashed may be using the space that these need.
+      const needsSpace = !isLast && chunks === firstChunk && current !== undefined;
+      if (needsSpace && !(await run(deleteAllBut(current.id, current.format === 1 ? undefined : current.chunks)))) return false;
+      const ops: Op[] = [{ put: prefix + sortableNumber(chunks), value }];
+      if (isLast) {
+        const sizes = { chunks: chunks + 1, stateBytes, totalBytes, baseBytes: base?.baseBytes ?? totalBytes };
+        const details = { id, calls, nextId, hasCodec, sha256: hash.digest(), encodeMs: Math.round(encodeMs) };
+        ops.push(
+          { put: keys.manifest, value: encodeManifest({ ...position, ...sizes, ...details }) },
+          ...deleteAllBut(id, chunks + 1),
+        );
+        if (current === undefined) ops.push({ put: keys.head, value: "" });
       }
-      if (!(await run(ops))) return false;
-      // Another writer deletes all of these chunks or none.
-      if (at === 0) compare.push({ key: prefix + sortableNumber(0), exists: true });
+      if (!(await run(ops, isLast))) return false;
+      chunks++;
+      if (isLast) return (isComplete = true);
     }
-    isComplete = true;
-    return true;
+    return false;
   } finally {
     // The comparison fails if the snapshot has taken effect after all. The next writer removes what this leaves.
-    if (!isComplete && chunks.length > 1) client.txn({ compare: [isCurrent], success: [{ delete: { prefix } }] }).catch(() => {});
+    if (!isComplete && base === undefined && chunks > 0)
+      client.txn({ compare: [isCurrent], success: [{ delete: { prefix } }] }).catch(() => {});
   }
 }
 
-/** Returns at least one chunk. */
-function split(parts: readonly Uint8Array[], chunkBytes: number): Uint8Array[] {
-  if (parts.reduce((bytes, part) => bytes + part.length, 0) <= chunkBytes) return [Buffer.concat(parts)];
-  return parts.flatMap((part) =>
-    Array.from({ length: Math.ceil(part.length / chunkBytes) }, (_, at) => part.subarray(at * chunkBytes, (at + 1) * chunkBytes)),
-  );
+/** Yields at least one chunk. */
+function* toChunks(pieces: Iterable<Uint8Array>, maxBytes: number): Generator<{ chunk: Uint8Array; isLast: boolean }, undefined> {
+  let parts: Uint8Array[] = [];
+  let bytes = 0;
+  for (let piece of pieces) {
+    while (bytes + piece.length > maxBytes) {
+      yield { chunk: Buffer.concat([...parts, piece.subarray(0, maxBytes - bytes)]), isLast: false };
+      [piece, parts, bytes] = [piece.subarray(maxBytes - bytes), [], 0];
+    }
+    parts.push(piece);
+    bytes += piece.length;
+  }
+  yield { chunk: Buffer.concat(parts), isLast: true };
+}
+
+/** Format 1 hashes the whole stream. Format 2 chains the stored chunks, so that a delta can continue from the manifest. */
+class SnapshotHash {
+  readonly #stream: ReturnType<typeof createHash> | undefined;
+  #chain: string;
+
+  constructor(format: number, chain = "") {
+    this.#stream = format === 1 ? createHash("sha256") : undefined;
+    this.#chain = chain;
+  }
+
+  add(packed: Uint8Array, unpack: () => Uint8Array): void {
+    if (this.#stream === undefined) this.#chain = createHash("sha256").update(this.#chain).update(packed).digest("hex");
+    else this.#stream.update(unpack());
+  }
+
+  digest(): string {
+    return this.#stream?.digest("hex") ?? this.#chain;
+  }
 }
 
 export interface StoredMachine {
   /** The revision at which all of this was read. */
   readonly revision: Revision;
-  readonly snapshot: ReplicaSnapshot;
+  readonly manifest: SnapshotManifest;
+  /** Still packed, which takes a fraction of the memory. */
+  readonly chunks: Uint8Array[];
   /** The entries after the snapshot, in order. */
   readonly tail: readonly KeyValue[];
   /** The number of entries that have ever been appended. */
   readonly entries: number;
 }
 
-/** Reads all that was acknowledged before the call. Rejects with NOT_FOUND, CORRUPT, or the errors of a scan. */
+/** Reads all that was acknowledged before the call. Rejects with NOT_FOUND, CORRUPT, INCOMPATIBLE, or the errors of a scan. */
 export async function readStoredMachine(log: MachineLog, signal: AbortSignal): Promise<StoredMachine> {
   const { client, keys } = log;
   // A transaction is linearizable regardless of the client's default.
@@ -103,30 +180,25 @@ export async function readStoredMachine(log: MachineLog, signal: AbortSignal): P
   const { revision } = await scan.ready({ signal });
   let manifest: SnapshotManifest | undefined;
   let head: KeyValue | undefined;
+  let hash: SnapshotHash | undefined;
   const tail: KeyValue[] = [];
   const chunks: Uint8Array[] = [];
-  const hash = createHash("sha256");
   // The manifest sorts before the log and the chunks.
   for await (const kv of scan) {
-    if (kv.key === keys.manifest) manifest = parseManifest(kv.value);
-    else if (kv.key === keys.head) head = kv;
+    if (kv.key === keys.manifest) {
+      manifest = parseManifest(kv.value);
+      hash = manifest && new SnapshotHash(checkFormat(keys.name, manifest.format));
+    } else if (kv.key === keys.head) head = kv;
     else if (kv.key.startsWith(keys.log) && kv.modRevision > (manifest?.revision ?? 0)) tail.push(kv);
-    else if (kv.key.startsWith(`${keys.snapshots}${manifest?.id}/`)) {
-      chunks.push(unpackValue(kv.value) ?? kv.value);
-      hash.update(chunks.at(-1)!);
+    // A delta that has not taken effect leaves further chunks.
+    else if (kv.key.startsWith(`${keys.snapshots}${manifest?.id}/`) && chunks.length < manifest!.chunks) {
+      chunks.push(kv.value);
+      hash!.add(kv.value, () => unpackValue(kv.value) ?? kv.value);
     }
   }
   if (head?.createRevision !== log.createdAt) throw machineNotFoundError(keys.name);
   if (manifest === undefined) throw corruptMachineError(keys, "a manifest", "none");
-  const sha256 = hash.digest("hex");
+  const sha256 = hash!.digest();
   if (sha256 !== manifest.sha256) throw corruptMachineError(keys, `a snapshot with the hash ${manifest.sha256}`, sha256);
-  const bytes = Buffer.concat(chunks);
-  const { version, entries, logBytes, atMs, writesHash, stateBytes } = manifest;
-  const position = { revision: Math.max(manifest.revision, log.createdAt), version, entries, logBytes, atMs, writesHash };
-  return {
-    revision,
-    snapshot: { position, state: bytes.subarray(0, stateBytes), idempotencyKeys: bytes.subarray(stateBytes) },
-    tail: tail.toSorted((a, b) => a.modRevision - b.modRevision),
-    entries: head.version - 1,
-  };
+  return { revision, manifest, chunks, tail: tail.toSorted((a, b) => a.modRevision - b.modRevision), entries: head.version - 1 };
 }

@@ -2,14 +2,17 @@
 import { types } from "node:util";
 import { DevalueError, parse, stringify } from "devalue";
 import { describeObject } from "../../../client/validation.ts";
-import { encodeText } from "../../../host/text.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 import { dateOf } from "../../../host/time/clock.ts";
-import type { MachineCodec } from "../api.ts";
 
-/** The encoder is recursive, so an input that is stored in the state must leave it enough of the stack. */
+/** Inputs are encoded by devalue, which recurses. */
 const INPUT_DEPTH_MAX = 100;
 /** A deeper input may have a cycle. */
 const JSON_DEPTH_MAX = 8;
+const VIEW_TYPE = /^(?:(?:Big)?(?:Int|Uint|Float)\d+(?:Clamped)?Array|DataView)$/;
+
+/** Completes the message of an error that only a machine in format 1 has. */
+export const UNTIL_FORMAT_2 = "until the cluster's upgrade is finished and no process of 1.0.0-rc.5 has the machine open";
 
 /** An "instance" is one of the application's classes, and "other" is built in, such as a promise or an iterator. */
 export type ValueKind = "object" | "array" | "map" | "set" | "date" | "bytes" | "instance" | "other";
@@ -35,40 +38,59 @@ export function isObjectValue(value: unknown): value is object {
   return typeof value === "object" && value !== null;
 }
 
-/** Returns a deep copy. Unlike structuredClone(), it reads through proxies. Throws TypeError. */
-export function copyValue<T>(value: T, maxDepth: number = Number.POSITIVE_INFINITY): T {
-  return isObjectValue(value) ? (copyObject(value, new Map(), maxDepth) as T) : value;
+/** Returns the values that an object refers to, including the keys of a map. */
+function childrenOf(value: object): unknown[] {
+  const kind = kindOfValue(value);
+  if (kind === "map") return [...(value as Map<unknown, unknown>)].flat();
+  if (kind === "set") return [...(value as Set<unknown>)];
+  return kind === "object" || kind === "array" || kind === "instance" ? Object.values(value) : [];
 }
 
-function copyObject(value: object, copies: Map<object, object>, depth: number): object {
-  const known = copies.get(value);
-  if (known !== undefined) return known;
-  if (depth === 0) throw new TypeError(`it is nested more than ${INPUT_DEPTH_MAX} levels deep`);
-  const copyOf = (child: unknown): unknown => (isObjectValue(child) ? copyObject(child, copies, depth - 1) : child);
-  const kind = kindOfValue(value);
-  const copy = createShell(value, kind);
-  copies.set(value, copy);
-  if (kind === "map")
-    for (const [key, child] of value as Map<unknown, unknown>) (copy as Map<unknown, unknown>).set(copyOf(key), copyOf(child));
-  else if (kind === "set") for (const child of value as Set<unknown>) (copy as Set<unknown>).add(copyOf(child));
-  else if (kind === "array") (value as unknown[]).forEach((child, at) => ((copy as unknown[])[at] = copyOf(child)));
-  else if (kind === "object" || kind === "instance") {
-    for (const [key, child] of Object.entries(value)) {
-      if (key === "__proto__") throw new TypeError("it has a property named __proto__");
-      (copy as Record<string, unknown>)[key] = copyOf(child);
+/** Returns whether a depth-first walk, as devalue does it, goes more than `maxDepth` objects deep. */
+export function isDeeperThan(value: unknown, maxDepth: number): boolean {
+  const seen = new Set<object>();
+  const path = [[value].values()];
+  while (path.length > 0) {
+    const { done, value: child } = path.at(-1)!.next();
+    if (done === true) path.pop();
+    else if (isObjectValue(child) && !seen.has(child)) {
+      if (path.length > maxDepth) return true;
+      seen.add(child);
+      path.push(childrenOf(child).values());
     }
   }
-  return copy;
+  return false;
+}
+
+/** Returns a deep copy. Unlike structuredClone(), it reads through proxies, and does not recurse. Throws TypeError. */
+export function copyValue<T>(value: T): T {
+  if (!isObjectValue(value)) return value;
+  const root = createShell(value);
+  // Most results have no nested object, and need no map.
+  let copies: Map<object, object> | undefined;
+  const copyOf = (child: unknown): unknown => {
+    if (!isObjectValue(child)) return child;
+    if (child === value) return root;
+    let copy = (copies ??= new Map<object, object>()).get(child);
+    if (copy === undefined) copies.set(child, (copy = createShell(child)));
+    return copy;
+  };
+  fillShell(root, value, copyOf);
+  // This also visits the copies that it adds.
+  copies?.forEach((copy, original) => fillShell(copy, original, copyOf));
+  return root as T;
 }
 
 /** Returns an empty container, or a complete copy of a value that has no children. */
-function createShell(value: object, kind: ValueKind): object {
+export function createShell(value: object, kind: ValueKind = kindOfValue(value)): object {
   switch (kind) {
     case "object":
-    case "instance":
-      return Object.create(Object.getPrototypeOf(value) as object | null) as object;
+    case "instance": {
+      const prototype = Object.getPrototypeOf(value) as object | null;
+      return prototype === Object.prototype ? {} : (Object.create(prototype) as object);
+    }
     case "array":
-      return Object.assign([], { length: (value as unknown[]).length });
+      return [];
     case "map":
       return new Map();
     case "set":
@@ -76,16 +98,66 @@ function createShell(value: object, kind: ValueKind): object {
     case "date":
       return dateOf(Number(value));
     case "bytes":
-      // This leaves out the rest of a view's buffer, which may hold unrelated data. A Buffer's own slice() would not copy.
-      return types.isTypedArray(value) ? Uint8Array.prototype.slice.call(value) : structuredClone(value);
+      return createBytes(typeOfBytes(value), new Uint8Array(bytesOf(value)).buffer);
     case "other":
       if (types.isPromise(value)) throw new TypeError("it is or contains a promise, but the function must be synchronous");
-      try {
-        return structuredClone(value);
-      } catch {
-        throw new TypeError(`${describeObject(value)} cannot be copied; spread an iterator into an array`);
-      }
+      if (value instanceof URL) return new URL(value);
+      // structuredClone() would turn the iterator of a draft into an empty object.
+      return (value instanceof Iterator ? undefined : bestEffort(() => structuredClone(value))) ?? throwUncopyable(value);
   }
+}
+
+function throwUncopyable(value: object): never {
+  throw new TypeError(`${describeObject(value)} cannot be copied; spread an iterator into an array`);
+}
+
+/** Gives `shell` the contents of `value`, with each child replaced by what `convert` returns. */
+export function fillShell(shell: object, value: object, convert: (child: unknown) => unknown): void {
+  const kind = kindOfValue(shell);
+  if (kind === "map")
+    for (const [key, child] of value as Map<unknown, unknown>) (shell as Map<unknown, unknown>).set(convert(key), convert(child));
+  else if (kind === "set") for (const child of value as Set<unknown>) (shell as Set<unknown>).add(convert(child));
+  else if (kind === "array") {
+    (value as unknown[]).forEach((child, at) => ((shell as unknown[])[at] = convert(child)));
+    (shell as unknown[]).length = (value as unknown[]).length;
+  } else if (kind === "object" || kind === "instance") {
+    for (const key of Object.keys(value)) {
+      if (key === "__proto__") throw new TypeError("it has a property named __proto__");
+      (shell as Record<string, unknown>)[key] = convert((value as Record<string, unknown>)[key]);
+    }
+  }
+}
+
+/** Replaces the parts of the state that a thrown value refers to with copies. An error keeps its class and its stack. */
+export function detachError(error: unknown): unknown {
+  if (!isObjectValue(error)) return error;
+  if (!Error.isError(error)) return bestEffort(() => copyValue(error)) ?? error;
+  for (const key of Object.getOwnPropertyNames(error)) {
+    const value: unknown = key === "stack" ? undefined : bestEffort(() => Reflect.get(error, key) as unknown);
+    if (isObjectValue(value) && !Error.isError(value)) bestEffort(() => Reflect.set(error, key, copyValue(value)));
+  }
+  return error;
+}
+
+/** Returns the bytes of an ArrayBuffer or a view, without copying them. The rest of a view's buffer may hold unrelated data. */
+export function bytesOf(value: object): Buffer {
+  return ArrayBuffer.isView(value)
+    ? Buffer.from(value.buffer, value.byteOffset, value.byteLength)
+    : Buffer.from(value as ArrayBuffer);
+}
+
+/** Returns the name of the built-in class of an ArrayBuffer or a view. */
+export function typeOfBytes(value: object): string {
+  return Buffer.isBuffer(value) ? "Buffer" : (value as Uint8Array)[Symbol.toStringTag];
+}
+
+/** The inverse of typeOfBytes(). */
+export function createBytes(type: string, buffer: ArrayBuffer, ...range: number[]): object {
+  if (type === "ArrayBuffer") return buffer;
+  if (type === "Buffer") return Buffer.from(buffer);
+  if (!VIEW_TYPE.test(type)) throw new TypeError(`${type} is not a view`);
+  const View = Reflect.get(globalThis, type) as new (buffer: ArrayBuffer, ...range: number[]) => object;
+  return new View(buffer, ...range);
 }
 
 /** Copies the inputs that JSON represents exactly. That is several times as fast as stringifyValue(). */
@@ -130,24 +202,22 @@ export function stringifyValue(value: unknown, reducers?: Parameters<typeof stri
   }
 }
 
-export function encodeInput(input: unknown): string {
-  return stringifyValue(copyValue(input, INPUT_DEPTH_MAX), { rejectBuffer });
-}
-
-/** The encoder calls this for every value. A Buffer would arrive as a Uint8Array, whose toString() and slice() differ. */
-function rejectBuffer(value: unknown): undefined {
-  if (Buffer.isBuffer(value)) throw new TypeError("a command cannot receive a Buffer; pass new Uint8Array(buffer)");
+/** Throws TypeError. Without `allowsBuffer` it rejects a Buffer, which format 1 would turn into a Uint8Array. */
+export function encodeInput(input: unknown, allowsBuffer: boolean): string {
+  const copy = copyValue(input);
+  if (isDeeperThan(copy, INPUT_DEPTH_MAX)) throw new TypeError(`it is nested more than ${INPUT_DEPTH_MAX} levels deep`);
+  const reduceBuffer = (value: unknown): unknown => {
+    if (!Buffer.isBuffer(value)) return undefined;
+    if (!allowsBuffer) throw new TypeError(`a command cannot receive a Buffer ${UNTIL_FORMAT_2}; pass new Uint8Array(buffer)`);
+    return new Uint8Array(value);
+  };
+  return stringifyValue(copy, { Buffer: reduceBuffer });
 }
 
 export function parseValue(text: string): unknown {
-  return parse(text);
+  return parse(text, { Buffer: bytesOf });
 }
 
 export function textOfBytes(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString();
+  return bytesOf(bytes).toString();
 }
-
-export const DEFAULT_CODEC: MachineCodec<object> = {
-  encode: (state) => encodeText(stringifyValue(state)),
-  decode: (bytes) => parseValue(textOfBytes(bytes)) as object,
-};

@@ -141,14 +141,67 @@ for (const [size, padding] of [
   });
 }
 
-test("a query that changes the state is noticed at the next command", async (t) => {
+/** Its source differs with `rule`, as between two releases. */
+function ledgerByRule(rule: "usual" | "renamed" | "generous") {
+  type State = { balance: number };
+  const pay = {
+    usual: (state: State, amount: number) => (state.balance -= amount + 1),
+    renamed: (s: State, a: number) => (s.balance -= a + 1),
+    generous: (state: State, amount: number) => (state.balance -= amount),
+  }[rule];
+  return defineMachine({ name: "ledger", initial: { balance: 1_000 }, commands: { pay } });
+}
+
+test("a rebuild that only renames keeps working beside the earlier build", async (t) => {
   const cluster = await openLedgerCluster(t);
   const { errors, options } = collectMachineErrors();
-  const machines = await Promise.all(cluster.engines.map((engine) => engine.machine(V1, options)));
-  await machines[1]!.query((state) => Object.assign(state, { payments: 7 }));
-  await machines[0]!.execute("pay", 9);
-  await cluster.clock.advance(3_000);
-  assert.deepEqual([errors.length, await machines[1]!.query(({ payments }) => payments)], [1, 1]);
+  const old = await cluster.engine("n1").machine(ledgerByRule("usual"), options);
+  assert.equal(await old.execute("pay", 9), 990);
+  const rebuilt = await cluster.engine("n2").machine(ledgerByRule("renamed"), options);
+  assert.deepEqual([await rebuilt.execute("pay", 9), await old.execute("pay", 9)], [980, 970]);
+  assert.equal(await rebuilt.query({ consistency: "eventual", minRevision: old.revision }, ({ balance }) => balance), 970);
+  await old.close();
+  assert.deepEqual([await rebuilt.execute("pay", 9), errors], [960, []]);
+});
+
+/** @guarantee state-machines */
+test("two processes with different rules return no result, until one of them has a majority", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const old = await cluster.engine("n1").machine(ledgerByRule("usual"), quiet);
+  const changed = await cluster.engine("n2").machine(ledgerByRule("generous"), quiet);
+  const split = { code: "UNAVAILABLE", message: /no state has a majority/ };
+  await assert.rejects(changed.execute("pay", 9), { ...split, mayHaveApplied: true });
+  await cluster.clock.advance(5_000);
+  for (const machine of [old, changed])
+    await assert.rejects(
+      machine.query({ consistency: "eventual" }, () => 1),
+      split,
+    );
+  const third = await cluster.engine("n3").machine(ledgerByRule("usual"), quiet);
+  await cluster.clock.advance(5_000);
+  for (const machine of [old, changed, third]) assert.equal(await machine.query(({ balance }) => balance), 990);
+});
+
+test("newcomers with different rules cannot outvote a result that was returned before they came", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const old = await cluster.engine("n1").machine(ledgerByRule("usual"));
+  await cluster.clock.advance(1_000);
+  assert.equal(await old.execute("pay", 9), 990);
+  const opened = await Promise.all(["n2", "n3"].map((name) => cluster.engine(name).machine(ledgerByRule("generous"), quiet)));
+  await cluster.clock.advance(5_000);
+  for (const machine of [old, ...opened]) assert.equal(await machine.query(({ balance }) => balance), 990);
+});
+
+test("while a new version waits, its queries migrate the state once for each change", async (t) => {
+  const engine = (await openLedgerCluster(t, { nodes: 1 })).engine("n1");
+  let migrations = 0;
+  const old = await engine.machine(V1);
+  const migrate = (state: typeof V1.initial) => (migrations++, { ...state, balance: -state.balance });
+  const next = await engine.machine(defineMachine({ ...V1, version: 2, previous: V1, migrate }));
+  const read = (): Promise<number> => next.query(({ balance }) => balance);
+  assert.deepEqual([await read(), await read(), migrations], [-1_000, -1_000, 1]);
+  await old.execute("pay", 9);
+  assert.deepEqual([await read(), await read(), migrations], [-990, -990, 2]);
 });
 
 test("after a crash of everything, changed rules without a new version do not open unless they are accepted", async (t) => {

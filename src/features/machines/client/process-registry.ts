@@ -7,12 +7,13 @@ import { toFeatureLease } from "../../../client/scope/scope.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
 import { EngineError } from "../../../errors.ts";
 import { Wakeup } from "../../../host/async/wakeup.ts";
-import { machineNotFoundError, parseManifest, parseProcessRecord } from "./machine-format.ts";
-import type { ProcessRecord, SnapshotManifest } from "./machine-format.ts";
+import { MACHINE_FORMAT, machineNotFoundError, parseManifest, parseProcessRecord } from "../format.ts";
+import type { ProcessRecord, SnapshotManifest } from "../format.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
 
 export interface RegisteredProcess extends ProcessRecord {
   readonly registeredAt: Revision;
+  readonly updatedAt: Revision;
 }
 
 export class ProcessRegistry {
@@ -21,6 +22,8 @@ export class ProcessRegistry {
   manifest: (SnapshotManifest & { readonly modRevision: Revision }) | undefined;
   /** Held during a check and its snapshot. `seenAt` is on this process's clock. */
   lock: { readonly session: string; readonly modRevision: Revision; readonly seenAt: number } | undefined;
+  /** How often a holder has renewed the lock. */
+  lockRenewals = 0;
   /** The revision of this copy. */
   revision: Revision = 0;
   /** Whether the store has rejected the record, because it is full or this user may only read. */
@@ -36,12 +39,19 @@ export class ProcessRegistry {
   constructor(runtime: MachineRuntime) {
     this.#runtime = runtime;
     this.#wakeup = new Wakeup(runtime.host.clock);
-    this.#record = { version: runtime.code.newest.version, status: "loading" };
+    const { newest, versions } = runtime.code;
+    const sources = Object.fromEntries(versions.values().map(({ version, source }) => [version, source]));
+    this.#record = { version: newest.version, format: MACHINE_FORMAT, sources, status: "loading" };
     runtime.stopped.onCancel(() => this.#wakeup.notify());
   }
 
   get isRegistered(): boolean {
     return this.processes.has(this.#runtime.log.session);
+  }
+
+  /** Infinite for a process that is not registered. */
+  get registeredAt(): Revision {
+    return this.processes.get(this.#runtime.log.session)?.registeredAt ?? Number.POSITIVE_INFINITY;
   }
 
   get others(): RegisteredProcess[] {
@@ -141,14 +151,16 @@ export class ProcessRegistry {
       const manifest = kv?.createRevision === log.createdAt ? parseManifest(kv.value) : undefined;
       this.manifest = manifest && { ...manifest, modRevision: kv!.modRevision };
     } else if (key === keys.lock) {
+      const holder = this.lock?.session;
       this.lock = kv && { session: Buffer.from(kv.value).toString(), modRevision: kv.modRevision, seenAt: host.clock.now() };
+      if (holder !== undefined && holder === this.lock?.session) this.lockRenewals++;
     } else if (key.startsWith(keys.processes)) {
       const record = kv && parseProcessRecord(kv.value);
       const session = key.slice(keys.processes.length);
       if (record === undefined) return void this.processes.delete(session);
       // A forged revision in the future would cause one snapshot after another.
       const needsRevision = Math.min(record.needsRevision ?? 0, kv!.modRevision);
-      this.processes.set(session, { ...record, needsRevision, registeredAt: kv!.createRevision });
+      this.processes.set(session, { ...record, needsRevision, registeredAt: kv!.createRevision, updatedAt: kv!.modRevision });
     }
   }
 }

@@ -1,51 +1,56 @@
 /** The drafts through which a command reaches objects, arrays, maps and sets. See state-journal.ts. */
 import { describeObject } from "../../../client/validation.ts";
-import { isObjectValue, isOfSubclass, type ValueKind } from "./machine-values.ts";
+import { isOfSubclass, type ValueKind } from "./machine-values.ts";
+import { Change, insertElements } from "./state-changes.ts";
 
 const DRAFT = Symbol("draft");
 const INSPECT = Symbol.for("nodejs.util.inspect.custom");
 
-/** A path is a hash of the keys that lead to a value. */
 export interface DraftHost {
   readonly isOpen: boolean;
+  /** Whether the state has only plain data, whose properties can all be changed. */
+  readonly isStrict: boolean;
   /** Returns what the command gets for a value of the state. */
   wrap<T>(value: T, parentPath: number, key?: unknown): T;
-  /** Records that a value is being stored, and returns what to store. */
-  admit<T>(value: T, path: number): T;
-  pathOf(parentPath: number, key: unknown): number;
-  onRollback(undo: () => void): void;
-  onCommit(finish: () => void): void;
+  /** The inverse of wrap(). */
+  unwrap<T>(value: T): T;
+  /** Like unwrap(), for a value that is being stored. */
+  admit<T>(value: T): T;
+  onFirstWrite(draft: Draft): void;
 }
 
 type Properties = Record<PropertyKey, unknown>;
+type ChangeVisitor = (change: Change, key: unknown, value: unknown) => void;
+
+/** The runtime checks each result of a trap against the proxy's target, which costs least if that is empty. */
+const OBJECT_TARGET = {
+  [INSPECT](this: object): object | undefined {
+    return draftOf(this)?.target;
+  },
+};
 
 /** Returns undefined for a kind of value that has no drafts. */
 export function createDraft(host: DraftHost, value: object, kind: ValueKind, path: number): object | undefined {
+  if (kind === "object" || kind === "instance") return new Proxy(OBJECT_TARGET, new ObjectDraft(host, value as Properties, path));
   if (kind === "map") return createCollectionView(new MapDraft(host, value as Map<unknown, unknown>, path), MAP_METHODS);
   if (kind === "set") return createCollectionView(new SetDraft(host, value as Set<unknown>, path), SET_METHODS);
-  // A proxy must return the very properties of a frozen target, so it gets a stand-in.
-  if (kind === "array")
-    return new Proxy(
-      Object.isExtensible(value) ? value : [...(value as unknown[])],
-      new ArrayDraft(host, value as unknown[], path),
-    );
-  if (kind !== "object" && kind !== "instance") return undefined;
-  const target = Object.isExtensible(value) ? value : (Object.create(Object.getPrototypeOf(value) as object | null) as object);
-  return new Proxy(target, new ObjectDraft(host, value as Properties, path, kind === "instance"));
+  if (kind !== "array") return undefined;
+  // A proxy must return the very elements of a frozen target, so it gets a copy.
+  return new Proxy(
+    Object.isExtensible(value) ? value : [...(value as unknown[])],
+    new ArrayDraft(host, value as unknown[], path),
+  );
 }
 
 export function draftOf(value: object): Draft | undefined {
   return (value as { readonly [DRAFT]?: Draft })[DRAFT];
 }
 
-function unwrap(value: unknown): unknown {
-  return isObjectValue(value) ? (draftOf(value)?.target ?? value) : value;
-}
-
 /** The draft of an object or an array is the handler of its proxy. */
 export abstract class Draft<Target extends object = object> implements ProxyHandler<object> {
   readonly host: DraftHost;
   readonly target: Target;
+  /** Identifies the target in hashes: its ID, or else a hash of the keys that lead to it. */
   readonly path: number;
 
   constructor(host: DraftHost, target: Target, path: number) {
@@ -53,6 +58,16 @@ export abstract class Draft<Target extends object = object> implements ProxyHand
     this.target = target;
     this.path = path;
   }
+
+  /** The number of entries that the command sees, and how many more that is than before. */
+  abstract readonly size: number;
+  abstract readonly growth: number;
+
+  /** Visits the changes that turn the target, after undo(), into what the command sees. */
+  abstract listChanges(visit: ChangeVisitor): void;
+
+  /** Leaves the target as it was before the command. */
+  undo(): void {}
 
   checkOpen(): void {
     if (!this.host.isOpen) throw new TypeError("a machine's state can be used only until its command returns");
@@ -75,70 +90,76 @@ export abstract class Draft<Target extends object = object> implements ProxyHand
   }
 }
 
-/** An ordered collection of keys. From the first deletion on, changes to the order stay in the draft until the commit. */
+interface KeyedChanges {
+  /** New values for keys that keep their position, and the entries that follow all of the target's. */
+  updated?: Map<unknown, unknown>;
+  appended?: Map<unknown, unknown>;
+  removed?: Set<unknown>;
+}
+
+/** An ordered collection of keys. Its changes stay in the draft. */
 abstract class KeyedDraft<Target extends object> extends Draft<Target> {
-  /** `removed` has keys of the target, and `appended` has the entries that follow all of the target's. */
-  protected pending: { readonly removed: Set<unknown>; readonly appended: Map<unknown, unknown> } | undefined;
+  changes: KeyedChanges | undefined;
 
   protected abstract hasStored(key: unknown): boolean;
   protected abstract getStored(key: unknown): unknown;
-  protected abstract setStored(key: unknown, value: unknown): void;
-  protected abstract deleteStored(key: unknown): void;
-  protected abstract storedKeys(): Iterable<unknown>;
+
+  get growth(): number {
+    return (this.changes?.appended?.size ?? 0) - (this.changes?.removed?.size ?? 0);
+  }
 
   contains(key: unknown): boolean {
-    const { pending } = this;
-    return pending?.appended.has(key) === true || (this.hasStored(key) && pending?.removed.has(key) !== true);
+    return this.changes?.appended?.has(key) === true || this.#keepsStored(key);
+  }
+
+  #keepsStored(key: unknown): boolean {
+    return this.hasStored(key) && this.changes?.removed?.has(key) !== true;
   }
 
   read(key: unknown): unknown {
-    const { pending } = this;
-    const isPending = pending !== undefined && (pending.appended.has(key) || pending.removed.has(key));
-    return this.host.wrap(isPending ? pending.appended.get(key) : this.getStored(key), this.path, key);
+    return this.host.wrap(
+      this.changes === undefined ? this.getStored(key) : this.#readChanged(key, this.changes),
+      this.path,
+      key,
+    );
+  }
+
+  #readChanged(key: unknown, { updated, appended, removed }: KeyedChanges): unknown {
+    if (appended?.has(key) === true || removed?.has(key) === true) return appended?.get(key);
+    return updated?.has(key) === true ? updated.get(key) : this.getStored(key);
   }
 
   write(key: unknown, value: unknown): void {
-    const { host, pending } = this;
-    const storedKey = host.admit(key, this.path);
-    const stored = host.admit(value, 0);
-    const old = this.getStored(storedKey);
-    const isNew = old === undefined && !this.hasStored(storedKey);
-    if (pending !== undefined && (isNew || pending.removed.has(storedKey))) return void pending.appended.set(storedKey, stored);
-    this.setStored(storedKey, stored);
-    host.onRollback(() => (isNew ? this.deleteStored(storedKey) : this.setStored(storedKey, old)));
+    const storedKey = this.host.admit(key);
+    const stored = this.host.admit(value);
+    const changes = this.#startWriting();
+    (this.#keepsStored(storedKey) ? (changes.updated ??= new Map()) : (changes.appended ??= new Map())).set(storedKey, stored);
   }
 
   remove(key: unknown): boolean {
     if (!this.contains(key)) return false;
-    this.host.admit(undefined, this.host.pathOf(this.path, key));
-    if (this.pending === undefined) {
-      const { removed, appended } = (this.pending = { removed: new Set(), appended: new Map() });
-      this.host.onRollback(() => (this.pending = undefined));
-      this.host.onCommit(() => {
-        this.pending = undefined;
-        for (const each of removed) this.deleteStored(each);
-        for (const [each, value] of appended) this.setStored(each, value);
-      });
-    }
-    if (!this.pending.appended.delete(key)) this.pending.removed.add(key);
+    const changes = this.#startWriting();
+    // The commit recognizes an object of the state by its stand-in.
+    this.host.wrap(key, this.path);
+    changes.updated?.delete(key);
+    if (changes.appended?.delete(key) !== true) (changes.removed ??= new Set()).add(key);
     return true;
   }
 
-  /** Like a map's iterator, it sees the changes that are made while it runs. */
-  *keys(): Generator<unknown, void> {
-    for (const key of this.storedKeys()) if (this.pending?.removed.has(key) !== true) yield key;
-    if (this.pending !== undefined) yield* this.pending.appended.keys();
+  #startWriting(): KeyedChanges {
+    if (this.changes === undefined) this.host.onFirstWrite(this);
+    return (this.changes ??= {});
+  }
+
+  listChanges(visit: ChangeVisitor): void {
+    const { updated, appended, removed } = this.changes!;
+    removed?.forEach((key) => visit(Change.DELETE, key, 0));
+    updated?.forEach((value, key) => visit(Change.SET, key, value));
+    appended?.forEach((value, key) => visit(Change.SET, key, value));
   }
 }
 
 class ObjectDraft extends KeyedDraft<Properties> {
-  readonly #isInstance: boolean;
-
-  constructor(host: DraftHost, target: Properties, path: number, isInstance: boolean) {
-    super(host, target, path);
-    this.#isInstance = isInstance;
-  }
-
   protected hasStored(key: PropertyKey): boolean {
     return Object.hasOwn(this.target, key);
   }
@@ -147,68 +168,99 @@ class ObjectDraft extends KeyedDraft<Properties> {
     return this.hasStored(key) ? this.target[key] : undefined;
   }
 
-  protected setStored(key: PropertyKey, value: unknown): void {
-    this.target[key] = value;
+  get size(): number {
+    return this.ownKeys().length;
   }
 
-  protected deleteStored(key: PropertyKey): void {
-    if (!Reflect.deleteProperty(this.target, key)) this.#throwFrozen(key);
-  }
-
-  protected storedKeys(): Iterable<unknown> {
-    return Object.keys(this.target);
-  }
-
-  #throwFrozen(key: PropertyKey): never {
-    throw new TypeError(`cannot delete the property ${String(key)} of a frozen object`);
-  }
-
-  get(target: object, key: PropertyKey, receiver: unknown): unknown {
+  get(_: object, key: PropertyKey, receiver: unknown): unknown {
     if (key === DRAFT) return this;
     this.checkOpen();
     const value = this.read(key);
     if (value !== undefined || this.contains(key) || key === "__proto__") return value;
-    const prototype = Object.getPrototypeOf(target) as object | null;
+    const prototype = this.getPrototypeOf();
     return prototype === null ? undefined : Reflect.get(prototype, key, receiver);
   }
 
-  override set(target: object, key: PropertyKey, value: unknown, receiver: unknown): boolean {
+  override set(proxied: object, key: PropertyKey, value: unknown, receiver: unknown): boolean {
     this.checkOpen();
-    if (typeof key === "symbol" || key === "__proto__") return super.set(target, key, value);
-    // The class may have a setter, whose own writes must go through the draft.
-    if (this.#isInstance && !this.hasStored(key) && key in target)
-      return Reflect.set(Object.getPrototypeOf(target) as object, key, value, receiver);
+    if (typeof key === "symbol" || key === "__proto__") return super.set(proxied, key, value);
+    if (!this.host.isStrict) {
+      // A setter's own writes must go through the draft, and the commit must not fail.
+      const descriptor = findProperty(this.target, key);
+      if (descriptor?.set !== undefined) return (descriptor.set.call(receiver, value), true);
+      const isFixed = descriptor !== undefined && descriptor.writable !== true;
+      if (isFixed || !(this.hasStored(key) || Object.isExtensible(this.target))) return super.set(proxied, key, value);
+    }
     this.write(key, value);
     return true;
   }
 
-  deleteProperty(target: object, key: PropertyKey): boolean {
+  deleteProperty(_: object, key: PropertyKey): boolean {
     this.checkOpen();
-    // The commit must not fail.
-    if (target !== this.target) this.#throwFrozen(key);
+    if (!this.host.isStrict && Object.getOwnPropertyDescriptor(this.target, key)?.configurable === false)
+      throw new TypeError(`cannot delete the property ${String(key)} of a frozen object`);
     this.remove(key);
     return true;
   }
 
-  has(target: object, key: PropertyKey): boolean {
-    return this.contains(key) || key in ((Object.getPrototypeOf(target) as object | null) ?? Object.create(null));
+  has(_: object, key: PropertyKey): boolean {
+    return this.contains(key) || key in (this.getPrototypeOf() ?? Object.create(null));
+  }
+
+  getPrototypeOf(): object | null {
+    return Object.getPrototypeOf(this.target) as object | null;
   }
 
   ownKeys(): string[] {
-    const keys = [...this.keys()] as string[];
+    const stored = Object.keys(this.target);
+    const { appended, removed } = this.changes ?? {};
+    if (appended === undefined && removed === undefined) return stored;
+    const keys = [...stored.filter((key) => removed?.has(key) !== true), ...(appended?.keys() ?? [])] as string[];
     // An object lists integer keys first, wherever they were added.
-    return this.pending === undefined ? keys : Object.keys(Object.fromEntries(keys.map((key) => [key, 0])));
+    return Object.keys(Object.fromEntries(keys.map((key) => [key, 0])));
   }
 
   getOwnPropertyDescriptor(_: object, key: PropertyKey): PropertyDescriptor | undefined {
-    return this.contains(key) ? { value: this.read(key), writable: true, enumerable: true, configurable: true } : undefined;
+    const value = this.read(key);
+    return value !== undefined || this.contains(key)
+      ? { value, writable: true, enumerable: true, configurable: true }
+      : undefined;
   }
 }
 
+function findProperty(object: object, key: PropertyKey): PropertyDescriptor | undefined {
+  for (let owner: object | null = object; owner !== null; owner = Object.getPrototypeOf(owner) as object | null) {
+    const descriptor = Object.getOwnPropertyDescriptor(owner, key);
+    if (descriptor !== undefined) return descriptor;
+  }
+  return undefined;
+}
+
+const isIndex = (key: PropertyKey): boolean => typeof key === "string" && String(Number(key) >>> 0) === key;
+
+/** Writes to the target at once, because an overlay for moved elements would slow every read. undo() takes that back. */
 class ArrayDraft extends Draft<unknown[]> {
+  /** Elements that shift() has removed, but that are still in the target, so that a queue is moved only once, by the commit. */
+  #shifted = 0;
+  #writes: { readonly length: number; readonly changes: Parameters<ChangeVisitor>[]; readonly undos: (() => void)[] } | undefined;
+
+  get size(): number {
+    return this.target.length - this.#shifted;
+  }
+
+  get growth(): number {
+    return this.size - this.#writes!.length;
+  }
+
+  at(index: number): unknown {
+    return this.host.wrap(this.target[index + this.#shifted], this.path, index);
+  }
+
   get(_: object, key: PropertyKey): unknown {
     if (key === DRAFT) return this;
     this.checkOpen();
+    if (key === "length") return this.size;
+    if (this.#shifted > 0 && isIndex(key)) return this.at(Number(key));
     const value: unknown = this.target[key as number];
     if (typeof value === "function") return ARRAY_METHODS.get(key) ?? value;
     return key === "__proto__" ? undefined : this.host.wrap(value, this.path, key);
@@ -216,55 +268,135 @@ class ArrayDraft extends Draft<unknown[]> {
 
   override set(proxied: object, key: PropertyKey, value: unknown): boolean {
     this.checkOpen();
-    const { host, target } = this;
-    const { length } = target;
-    if (key === "length") {
-      const removed = target.slice(value as number);
-      target.length = host.admit(value as number, this.path);
-      host.onRollback(() => this.#restoreTail(length - removed.length, removed));
-      return true;
-    }
-    if (typeof key === "symbol" || String(Number(key) >>> 0) !== key) return super.set(proxied, key, value);
-    this.#saveElement(key);
-    target[Number(key)] = host.admit(value, host.pathOf(this.path, key));
+    if (key === "length") this.#setLength(Number(value));
+    else if (isIndex(key)) this.setElement(Number(key), value);
+    else return super.set(proxied, key, value);
     return true;
+  }
+
+  setElement(index: number, value: unknown): void {
+    const stored = this.host.admit(value);
+    const undo = this.#saveElement(index + this.#shifted);
+    this.target[index + this.#shifted] = stored;
+    this.#record(Change.SET, index, stored, undo);
+  }
+
+  #setLength(length: number): void {
+    const target = this.#settle();
+    const [before, removed] = [target.length, target.slice(length)];
+    this.#startWriting();
+    target.length = length;
+    this.#record(Change.LENGTH, length, 0, () =>
+      length < before ? insertElements(target, length, removed) : (target.length = before),
+    );
   }
 
   deleteProperty(_: object, key: PropertyKey): boolean {
     this.checkOpen();
-    this.#saveElement(key);
-    return Reflect.deleteProperty(this.target, key);
+    if (!isIndex(key)) return key !== "length";
+    const target = this.#settle();
+    const undo = this.#saveElement(Number(key));
+    if (!Reflect.deleteProperty(target, key)) return false;
+    this.#record(Change.DELETE, Number(key), 0, undo);
+    return true;
   }
 
-  getOwnPropertyDescriptor(target: object, key: PropertyKey): PropertyDescriptor | undefined {
-    const descriptor = Reflect.getOwnPropertyDescriptor(target, key);
-    return descriptor && { ...descriptor, value: this.get(target, key) };
+  has(_: object, key: PropertyKey): boolean {
+    return key in this.#settle();
   }
 
-  #saveElement(key: PropertyKey): void {
-    const { target } = this;
-    const { length } = target;
-    const descriptor = Object.hasOwn(target, key) ? { value: target[key as number] } : undefined;
-    this.host.onRollback(() => {
-      if (descriptor === undefined) Reflect.deleteProperty(target, key);
-      else Reflect.set(target, key, descriptor.value);
-      Reflect.set(target, "length", length);
-    });
+  ownKeys(): (string | symbol)[] {
+    return Reflect.ownKeys(this.#settle());
   }
 
-  #restoreTail(start: number, elements: readonly unknown[]): void {
-    this.target.length = start;
-    for (const element of elements) this.target.push(element);
+  getOwnPropertyDescriptor(proxied: object, key: PropertyKey): PropertyDescriptor | undefined {
+    this.#settle();
+    const descriptor = Reflect.getOwnPropertyDescriptor(proxied, key);
+    return descriptor && { ...descriptor, value: this.get(proxied, key) };
+  }
+
+  shift(): unknown {
+    if (this.size === 0 || !Object.isExtensible(this.target)) return this.splice(0, 1, [])[0];
+    const first = this.at(0);
+    this.#record(Change.REMOVE, 0, 1);
+    this.#shifted++;
+    return first;
   }
 
   /** Through the traps, each element that moves would cost a write. */
   splice(start: number, count: number, items: readonly unknown[]): unknown[] {
-    const { host, target, path } = this;
-    host.admit(start, host.pathOf(path, count));
-    const removed = target.splice(start, count, ...items.map((item) => host.admit(item, path)));
-    host.onRollback(() => this.#restoreTail(start, removed.concat(target.slice(start + items.length))));
+    const { host, path } = this;
+    const target = this.#settle();
+    const stored = items.map((item) => host.admit(item));
+    this.#startWriting();
+    const removed = target.splice(start, count, ...stored);
+    this.#record(Change.REMOVE, start, removed.length, () => insertElements(target, start, removed));
+    if (stored.length > 0) this.#record(Change.INSERT, start, stored, () => target.splice(start, stored.length));
     return removed.map((element, at) => host.wrap(element, path, start + at));
   }
+
+  /** Returns the target, without the shifted elements. */
+  #settle(): unknown[] {
+    const { target } = this;
+    if (this.#shifted === 0) return target;
+    this.checkOpen();
+    const removed = target.splice(0, this.#shifted);
+    this.#shifted = 0;
+    this.#writes!.undos.push(() => insertElements(target, 0, removed));
+    return target;
+  }
+
+  #saveElement(index: number): () => void {
+    const { target } = this;
+    const [length, old, exists] = [target.length, target[index], index in target];
+    this.#startWriting();
+    if (index >= length) return () => (target.length = length);
+    return () => (exists ? (target[index] = old) : Reflect.deleteProperty(target, index));
+  }
+
+  #startWriting(): void {
+    if (this.#writes !== undefined) return;
+    this.#writes = { length: this.target.length, changes: [], undos: [] };
+    this.host.onFirstWrite(this);
+  }
+
+  #record(change: Change, key: number, value: unknown, undo?: () => void): void {
+    this.#startWriting();
+    this.#writes!.changes.push([change, key, value]);
+    if (undo !== undefined) this.#writes!.undos.push(undo);
+  }
+
+  listChanges(visit: ChangeVisitor): void {
+    for (const [change, key, value] of this.#writes!.changes) visit(change, key, value);
+  }
+
+  override undo(): void {
+    for (let undo; (undo = this.#writes!.undos.pop()) !== undefined;) undo();
+  }
+}
+
+/** Unlike a generator, and like a collection's iterator, it goes on after a loop has left it early. */
+class DraftIterator extends Iterator<unknown> {
+  readonly #next: () => IteratorResult<unknown, undefined>;
+
+  constructor(next: () => IteratorResult<unknown, undefined>) {
+    super();
+    this.#next = next;
+  }
+
+  next(): IteratorResult<unknown, undefined> {
+    return this.#next();
+  }
+}
+
+const DONE = { done: true, value: undefined } as const;
+
+function iterateElements(draft: ArrayDraft): Iterable<unknown> {
+  let index = 0;
+  return new DraftIterator(() => {
+    draft.checkOpen();
+    return index < draft.size ? { done: false, value: draft.at(index++) } : DONE;
+  });
 }
 
 type Method = (this: object, ...parameters: never[]) => unknown;
@@ -283,12 +415,17 @@ function defineDraftMethods<D extends Draft>(
 }
 
 const ARRAY_METHODS = defineDraftMethods<ArrayDraft>({
-  push: (draft, ...items) => (draft.splice(draft.target.length, 0, items), draft.target.length),
-  unshift: (draft, ...items) => (draft.splice(0, 0, items), draft.target.length),
-  pop: (draft) => draft.splice(Math.max(0, draft.target.length - 1), 1, [])[0],
-  shift: (draft) => draft.splice(0, 1, [])[0],
+  [Symbol.iterator]: iterateElements,
+  values: iterateElements,
+  push(draft, ...items) {
+    for (const item of items) draft.setElement(draft.size, item);
+    return draft.size;
+  },
+  unshift: (draft, ...items) => (draft.splice(0, 0, items), draft.size),
+  pop: (draft) => draft.splice(Math.max(0, draft.size - 1), 1, [])[0],
+  shift: (draft) => draft.shift(),
   splice(draft, ...parameters: number[]) {
-    const { length } = draft.target;
+    const length = draft.size;
     const from = Math.trunc(parameters[0]!) || 0;
     const start = from < 0 ? Math.max(0, length + from) : Math.min(from, length);
     return draft.splice(start, parameters.length === 1 ? length : (parameters[1] ?? 0), parameters.slice(2));
@@ -300,27 +437,32 @@ abstract class CollectionDraft<Target extends Map<unknown, unknown> | Set<unknow
     return this.target.has(key);
   }
 
-  protected deleteStored(key: unknown): void {
-    this.target.delete(key);
-  }
-
-  protected storedKeys(): Iterable<unknown> {
-    return this.target.keys();
-  }
-
   get size(): number {
     this.checkOpen();
-    return this.target.size + (this.pending?.appended.size ?? 0) - (this.pending?.removed.size ?? 0);
+    return this.target.size + this.growth;
   }
 
-  /** Unlike a generator, and like a collection's iterator, the result goes on after a loop has left it early. */
-  iterate<T>(select: (key: unknown) => T): Iterable<T> {
-    const keys = this.keys();
-    const next = (): IteratorResult<T> => {
-      const step = keys.next();
-      return step.done === true ? step : { done: false, value: select(step.value) };
-    };
-    return Object.assign(Object.create(Iterator.prototype) as Iterable<T>, { next });
+  /** Like the collection's own iterator, it sees the changes that are made while it runs. */
+  iterate(select: (key: unknown, value: unknown) => unknown): Iterable<unknown> {
+    const [keys, values] = [this.target.keys(), this.target.values()];
+    let appended: Iterator<unknown> | undefined;
+    return new DraftIterator(() => {
+      this.checkOpen();
+      const { changes } = this;
+      for (let step; (step = keys.next()).done !== true;) {
+        const [key, value] = [step.value, values.next().value];
+        if (changes?.removed?.has(key) === true) continue;
+        return { done: false, value: select(key, changes?.updated?.has(key) === true ? changes.updated.get(key) : value) };
+      }
+      const step = (appended ??= changes?.appended?.keys())?.next();
+      return step === undefined || step.done === true
+        ? DONE
+        : { done: false, value: select(step.value, changes!.appended!.get(step.value)) };
+    });
+  }
+
+  wrapValue(key: unknown, value: unknown): unknown {
+    return this.host.wrap(value, this.path, key);
   }
 
   wrapKey(key: unknown): unknown {
@@ -332,20 +474,12 @@ class MapDraft extends CollectionDraft<Map<unknown, unknown>> {
   protected getStored(key: unknown): unknown {
     return this.target.get(key);
   }
-
-  protected setStored(key: unknown, value: unknown): void {
-    this.target.set(key, value);
-  }
 }
 
 /** A set is a map from each member to itself. */
 class SetDraft extends CollectionDraft<Set<unknown>> {
   protected getStored(key: unknown): unknown {
     return this.target.has(key) ? key : undefined;
-  }
-
-  protected setStored(key: unknown): void {
-    this.target.add(key);
   }
 }
 
@@ -400,17 +534,18 @@ function defineViewClass(base: object, methods: ReadonlyMap<PropertyKey, Method>
   return View;
 }
 
-const entries = (draft: AnyCollection): Iterable<unknown[]> => draft.iterate((key) => [draft.wrapKey(key), draft.read(key)]);
-const values = (draft: AnyCollection): Iterable<unknown> => draft.iterate((key) => draft.read(key));
+const entries = (draft: AnyCollection): Iterable<unknown[]> =>
+  draft.iterate((key, value) => [draft.wrapKey(key), draft.wrapValue(key, value)]) as Iterable<unknown[]>;
+const values = (draft: AnyCollection): Iterable<unknown> => draft.iterate((key, value) => draft.wrapValue(key, value));
 
 const COLLECTION_METHODS = {
   entries,
   values,
   keys: (draft: AnyCollection) => draft.iterate((key) => draft.wrapKey(key)),
-  has: (draft: AnyCollection, key: unknown) => draft.contains(unwrap(key)),
-  delete: (draft: AnyCollection, key: unknown) => draft.remove(unwrap(key)),
+  has: (draft: AnyCollection, key: unknown) => draft.contains(draft.host.unwrap(key)),
+  delete: (draft: AnyCollection, key: unknown) => draft.remove(draft.host.unwrap(key)),
   clear(draft: AnyCollection): void {
-    for (const key of draft.keys()) draft.remove(key);
+    for (const key of draft.iterate((each) => each)) draft.remove(key);
   },
   forEach(this: object, draft: AnyCollection, visit: (...parameters: unknown[]) => void, self: unknown): void {
     for (const [key, value] of entries(draft)) visit.call(self, value, key, this);
@@ -418,14 +553,14 @@ const COLLECTION_METHODS = {
 };
 
 function getOrInsertComputed(draft: MapDraft, key: unknown, compute: (key: unknown) => unknown): unknown {
-  if (!draft.contains(unwrap(key))) draft.write(key, compute(key));
-  return draft.read(unwrap(key));
+  if (!draft.contains(draft.host.unwrap(key))) draft.write(key, compute(key));
+  return draft.read(draft.host.unwrap(key));
 }
 
 const MAP_METHODS = defineDraftMethods<MapDraft>({
   ...COLLECTION_METHODS,
   [Symbol.iterator]: entries,
-  get: (draft, key) => draft.read(unwrap(key)),
+  get: (draft, key) => draft.read(draft.host.unwrap(key)),
   set(draft, key, value) {
     draft.write(key, value);
     return this;

@@ -4,87 +4,13 @@ import { test } from "node:test";
 import { inspect } from "node:util";
 import * as fc from "fast-check";
 import { propertyRuns } from "../../../../test/support/depth.ts";
-import { copyValue, parseValue, stringifyValue } from "./machine-values.ts";
+import { createGraphState, fingerprintGraph, runGraphStep, type GraphState } from "../test/graph-commands.ts";
+import { graphSteps } from "../test/snapshot-properties.ts";
+import { EncodableState, runSteps } from "./encodable-state.ts";
+import { copyValue } from "./machine-values.ts";
 import { StateJournal } from "./state-journal.ts";
 
-type Item = { n: number; next?: Item };
-
-function createState() {
-  const shared: Item = { n: 1 };
-  return {
-    list: [shared, { n: 2 }, { n: 3 }] as Item[],
-    map: new Map<unknown, Item>([
-      ["k0", { n: 4 }],
-      ["k1", shared],
-      [shared, { n: 5 }],
-    ]),
-    set: new Set<unknown>(["k0", "k1", shared]),
-    record: { k1: { n: 6 }, 2: shared, k0: { n: 7 } } as Record<string, Item>,
-    date: new Date(5),
-    bytes: Uint8Array.of(1, 2, 3),
-  };
-}
-
-type State = ReturnType<typeof createState>;
-
-const key = (n: number): string => (n % 4 === 3 ? String(n) : `k${n % 4}`);
-/** An object of the state, a new one, or a new one that refers to the state. */
-const item = ({ list }: State, n: number): Item =>
-  n % 3 === 0 ? (list[0] ?? { n }) : n % 3 === 1 ? { n } : { n, next: list.at(-1)! };
-
-const OPERATIONS: readonly ((state: State, a: number, b: number) => unknown)[] = [
-  (s, a) => s.list.push(item(s, a)),
-  (s, a, b) => s.list.unshift(item(s, a), item(s, b)),
-  (s) => s.list.pop(),
-  (s) => s.list.shift(),
-  (s, a, b) => s.list.splice(a - 4, b % 3, item(s, b)),
-  (s, a) => s.list.splice(a - 4),
-  (s, a) => (s.list.length = Math.min(a, s.list.length)),
-  (s, a, b) => (s.list[Math.min(a, s.list.length)] = item(s, b)),
-  (s) => s.list.sort((x, y) => x.n - y.n).length,
-  // oxlint-disable-next-line unicorn/no-array-reverse -- the change in place is what is tested
-  (s) => s.list.reverse().length,
-  (s, a) => (s.list = s.list.filter(({ n }) => n !== a)),
-  (s, a) => s.list.forEach((each) => (each.n += a)),
-  (s, a) => {
-    const added = item(s, a);
-    s.list.push(added);
-    added.n++;
-    return [s.list.includes(added), s.list.indexOf(s.record["2"]!)];
-  },
-  (s, a, b) => s.map.set(key(a), item(s, b)).size,
-  (s, a) => s.map.set(item(s, a), { n: a }).size,
-  (s, a, b) => s.map.getOrInsert(key(a), item(s, b)).n++,
-  (s, a, b) => s.map.getOrInsertComputed(key(a), () => item(s, b)).n++,
-  (s, a) =>
-    s.map
-      .values()
-      .drop(a % 2)
-      .map(({ n }) => n)
-      .toArray(),
-  (s, a) => s.map.delete(key(a)),
-  (s, a) => [s.map.delete(item(s, a)), s.map.has(key(a)), s.map.get(key(a)), s.map.size],
-  (s) => s.map.clear(),
-  (s, a) => s.map.forEach((value, name) => (value.n === a ? s.map.delete(name) : value.n++)),
-  (s) => (s.map = new Map([...s.map].toReversed())),
-  (s, a) => s.set.add(a % 2 === 0 ? key(a) : item(s, a)).size,
-  (s, a) => [s.set.delete(key(a)), s.set.has(item(s, a)), [...s.set.entries()]],
-  (s) => (s.set = new Set(s.list)),
-  (s) => (s.set = s.set.symmetricDifference(s.map)),
-  (s, a, b) => (s.record[key(a)] = item(s, b)),
-  (s, a) => Reflect.deleteProperty(s.record, key(a)),
-  (s, a) => [
-    key(a) in s.record,
-    Object.hasOwn(s.record, key(a)),
-    Object.entries(s.record),
-    JSON.stringify(Object.keys(s.record)),
-  ],
-  (s, a) => (s.record = { ...s.record, [key(a)]: { n: a } }),
-  (s, a) => s.date.setTime(a),
-  (s, a) => s.bytes.fill(a, 1).length,
-];
-
-const steps = fc.array(fc.tuple(fc.constantFrom(...OPERATIONS), fc.nat(7), fc.nat(7)), { maxLength: 12 });
+const track = (value: object): EncodableState => runSteps(EncodableState.track(() => value));
 
 /**
  * @guarantee state-machines
@@ -92,38 +18,76 @@ const steps = fc.array(fc.tuple(fc.constantFrom(...OPERATIONS), fc.nat(7), fc.na
  * A state machine applies each command once, by the rules under which it was acknowledged.
  */
 test("a command sees the same through drafts, a commit leaves what it did, and a rollback leaves nothing", async () => {
-  const commands = fc.array(fc.tuple(steps, fc.boolean()), { minLength: 1, maxLength: 4 });
-  const property = fc.property(commands, (list) => {
-    const state = createState();
-    const reloaded = parseValue(stringifyValue(state)) as State;
-    const [journal, other] = [new StateJournal(true), new StateJournal(true)];
-    for (const [operations, commits] of list) {
-      // The encoding shows the order of keys, and which objects are the same.
-      const before = stringifyValue(state);
-      const model = parseValue(before) as State;
-      const [draft, otherDraft] = [journal.wrap(state), other.wrap(reloaded)];
-      for (const [operation, a, b] of operations) {
-        assert.equal(stringifyValue(copyValue(operation(draft, a, b))), stringifyValue(operation(model, a, b)));
-        copyValue(operation(otherDraft, a, b));
+  const commands = fc.array(fc.tuple(graphSteps, fc.boolean()), { minLength: 1, maxLength: 4 });
+  const property = fc.property(commands, fc.boolean(), (list, isTracked) => {
+    const open = (root: object): EncodableState => (isTracked ? track(root) : new EncodableState(copyValue(root)));
+    const [state, twin] = [open(createGraphState(0)), open(createGraphState(0))];
+    for (const [steps, commits] of list) {
+      const before = fingerprintGraph(state.root);
+      const model = copyValue(state.root) as GraphState;
+      const [journal, other] = [state.openJournal(), twin.openJournal()];
+      const [draft, otherDraft] = [journal.wrap(state.root as GraphState), other.wrap(twin.root as GraphState)];
+      for (const step of steps) {
+        assert.equal(fingerprintGraph(copyValue(runGraphStep(draft, step))), fingerprintGraph(runGraphStep(model, step)));
+        copyValue(runGraphStep(otherDraft, step));
       }
-      journal.onCommandEnd();
-      other.onCommandEnd();
       // Only the caller's process copies a result.
-      copyValue(otherDraft.record);
-      journal.prepare();
-      other.prepare();
-      assert.equal(journal.hash, other.hash, "a process that has loaded a snapshot must get the same hash");
+      copyValue(otherDraft);
+      if (fingerprintGraph(model) !== before) assert.ok(journal.hasWrites, "the check of a query would miss this");
       for (const each of [journal, other]) {
+        each.prepare();
         if (commits) each.commit();
         else each.rollBack();
-        each.reopen();
       }
-      assert.equal(stringifyValue(state), commits ? stringifyValue(model) : before);
+      assert.equal(journal.hash, other.hash);
+      assert.equal(fingerprintGraph(state.root), commits ? fingerprintGraph(model) : before);
       // This throws if a draft has been left in the state.
-      structuredClone(state);
+      structuredClone(state.root);
     }
   });
-  await fc.assert(property, propertyRuns(1_000));
+  await fc.assert(property, propertyRuns(400));
+});
+
+test("a tracked state keeps a copy of what a command stores, with only the view's own bytes", () => {
+  const state = track({});
+  const constant = Object.freeze({ limit: 1 });
+  const journal = state.openJournal();
+  Object.assign(journal.wrap(state.root), { constant, buffer: Buffer.from("ab"), view: new DataView(new ArrayBuffer(9), 1, 2) });
+  journal.prepare();
+  journal.commit();
+  const stored = state.root as { constant: object; buffer: Buffer; view: DataView };
+  assert.ok(stored.constant !== constant && Object.isExtensible(stored.constant));
+  assert.deepEqual([stored.buffer, stored.buffer.buffer.byteLength, stored.view.buffer.byteLength], [Buffer.from("ab"), 2, 2]);
+});
+
+test("with a codec, a view is hashed and rolled back without the buffer around it", () => {
+  const hashes = [1, 2].map((neighbor) => {
+    const pool = Uint8Array.of(neighbor, 5, neighbor);
+    const journal = new StateJournal(false);
+    journal.wrap({ view: pool.subarray(1, 2) }).view[0] = 6;
+    pool[0] = 9;
+    journal.prepare();
+    journal.rollBack();
+    assert.deepEqual([...pool], [9, 5, neighbor]);
+    return journal.hash;
+  });
+  assert.equal(hashes[0], hashes[1]);
+});
+
+test("a command that exceeds a limit of the state is rolled back", () => {
+  const state = track({ list: [1] });
+  const changes = [
+    (list: unknown[]) => (list.length = 1e8),
+    (list: unknown[]) => list.push("x".repeat(1e8)),
+    (list: unknown[]) => list.push(1n << 1_000_000n),
+  ];
+  for (const change of changes) {
+    const journal = state.openJournal();
+    change(journal.wrap(state.root as { list: unknown[] }).list);
+    assert.throws(() => journal.prepare(), { name: "RangeError", message: /can have at most/ });
+    journal.rollBack();
+    assert.deepEqual(state.root, { list: [1] });
+  }
 });
 
 test("a value that a snapshot would lose is rejected, unless the machine has a codec", () => {

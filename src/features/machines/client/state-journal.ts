@@ -1,215 +1,284 @@
 /**
- * Records what one command does to the state, so that it can be rolled back, at a cost that depends only on what the
- * command touches. The command reaches the state through stand-ins, called drafts. The commands of one log entry share a
- * journal, and with it the drafts of the state's top levels.
+ * Collects what one command does to the state, and applies it only at the commit. The cost depends only on what the command
+ * touches. The command reaches the state through stand-ins:
  *
- * - A write goes to the state at once, and leaves a function that undoes it.
- * - A deletion waits for the commit, because undoing it could not restore the order of the keys.
+ * - For a container it gets a *draft*, which records the changes (state-drafts.ts).
+ * - For a flat object of a tracked state it gets a copy, which is compared afterwards. That is much cheaper than a proxy.
  * - A date or a byte array is handed out as it is, after a copy has been saved.
- * - An object that the command has created is *fresh*, and needs no draft. It may refer to drafts, which prepare() replaces.
+ * - An object that the command has created is *fresh*, and needs no stand-in. A tracked state stores a copy of it, so that it
+ *   shares nothing with the application's constants.
  *
- * The journal also hashes the writes, which lets processes compare states that are too large to encode often.
+ * The journal also hashes the changes, which lets processes compare their states without encoding them.
  */
-import { describeObject } from "../../../client/validation.ts";
-import { equalBytes } from "../../../core/bytes.ts";
 import { zlibCrc32 } from "../../../host/node-builtins.ts";
-import { dateOf } from "../../../host/time/clock.ts";
-import { isObjectValue, isOfSubclass, kindOfValue, type ValueKind } from "./machine-values.ts";
-import { createDraft, draftOf, type DraftHost } from "./state-drafts.ts";
+import type { ChangeLog } from "./change-log.ts";
+import { bytesOf, createShell, fillShell, isObjectValue, kindOfValue } from "./machine-values.ts";
+import { applyChange, Change } from "./state-changes.ts";
+import { createDraft, draftOf, type Draft, type DraftHost } from "./state-drafts.ts";
+import { checkEntryCount, checkPrimitiveSize, checkPrimitiveType, checkSurvivesSnapshots } from "./storable-values.ts";
+import { FLAT_KEYS_MAX, Tracked } from "./tracked-objects.ts";
+import { hashPrimitive, mixHash } from "./write-hash.ts";
 
-const LISTED_DRAFTS_MAX = 12;
-/** The first objects that commands reach are the containers that the next ones reach too. */
-const REUSED_DRAFTS_MAX = 6;
-const NUMBER = new Float64Array(1);
-const NUMBER_WORDS = new Int32Array(NUMBER.buffer);
+/** Saving this many bytes takes about as long as creating one stand-in. */
+const BYTES_PER_OBJECT = 512;
+/** About what a value takes on the heap, beside its characters or bytes. */
+const VALUE_BYTES = 16;
 
-/** One step of FNV-1a, with a rotation so that high bits count too. */
-export function mixHash(hash: number, word: number): number {
-  return Math.imul(((hash << 5) | (hash >>> 27)) ^ word, 0x0100_0193);
-}
+type Properties = Record<string, unknown>;
 
-function hashPrimitive(seed: number, value: unknown): number {
-  if (typeof value === "number" && !Number.isNaN(value)) {
-    NUMBER[0] = value;
-    return mixHash(mixHash(seed, NUMBER_WORDS[0]!), NUMBER_WORDS[1]!);
-  }
-  if (isObjectValue(value) || typeof value === "function") return mixHash(seed, 1);
-  const text = String(value);
-  let hash = mixHash(seed, text.length);
-  for (let at = 0; at < text.length; at++) hash = mixHash(hash, text.charCodeAt(at));
-  return hash;
-}
-
-function bytesOf(value: object): Uint8Array {
-  return new Uint8Array(ArrayBuffer.isView(value) ? value.buffer : (value as ArrayBuffer));
+interface SavedLeaf {
+  readonly leaf: object;
+  readonly before: object;
+  readonly path: number;
 }
 
 export class StateJournal implements DraftHost {
   /** Complete after prepare(). */
   hash = 0;
   isOpen = true;
-  /** Whether the state must stay within what the default codec can encode. */
-  readonly #isStrict: boolean;
-  /** What the command has been given for each object of the state. Most commands reach too few to pay for a map. */
-  readonly #firstObjects: object[] = [];
-  readonly #firstDrafts: object[] = [];
-  #reusableDrafts: number | undefined;
-  #laterDrafts: Map<object, object> | undefined;
-  readonly #undos: (() => void)[] = [];
-  #beforeCommit: (() => void)[] | undefined;
-  #atCommit: (() => void)[] | undefined;
+  /** A measure of the time spent on stand-ins, in objects. */
+  cost = 0;
+  /** Whether the state must stay within what the default encoding can store. */
+  readonly isStrict: boolean;
+  /** Set if the state is tracked. */
+  readonly #log: ChangeLog | undefined;
+  /** The tracked objects that the command has reached, each followed by its stand-in, and the stand-ins of the others. */
+  readonly #reached: object[] = [];
+  #untracked: Map<object, object> | undefined;
+  /** The flat objects among them, each followed by its copy. The map is filled only on demand. */
+  readonly #flat: Properties[] = [];
+  #originals: Map<object, object> | undefined;
+  #leaves: SavedLeaf[] | undefined;
+  #written: Draft[] | undefined;
   #fresh: Set<object> | undefined;
+  /** What prepare() has found: the target, kind, key and value of each change, and what to store for each fresh object. */
+  readonly #changes: unknown[] = [];
+  #stored: Map<object, object> | undefined;
+  #nextId: number;
+  #addedBytes = 0;
 
-  constructor(isStrict: boolean) {
-    this.#isStrict = isStrict;
-  }
-
-  /** Call it as the command ends. Only some processes copy its result, so the drafts of that must not reach the next command. */
-  onCommandEnd(): void {
-    this.#reusableDrafts ??= Math.min(this.#firstDrafts.length, REUSED_DRAFTS_MAX);
-  }
-
-  /** Starts the next command, after the last has been committed or rolled back. */
-  reopen(): void {
-    const [objects, drafts] = [this.#firstObjects, this.#firstDrafts];
-    let reused = 0;
-    // A date or a byte array has no draft, and each command must save it again.
-    while (reused < (this.#reusableDrafts ?? 0) && drafts[reused] !== objects[reused]) reused++;
-    if (reused < drafts.length) objects.length = drafts.length = reused;
-    while (this.#undos.pop() !== undefined);
-    this.#reusableDrafts = this.#laterDrafts = this.#beforeCommit = this.#atCommit = this.#fresh = undefined;
-    this.hash = 0;
-    this.isOpen = true;
+  constructor(isStrict: boolean, log?: ChangeLog) {
+    this.isStrict = isStrict;
+    this.#log = log;
+    this.#nextId = log?.nextId ?? 0;
   }
 
   wrap<T>(value: T, parentPath = 0, key?: unknown): T {
     if (!isObjectValue(value) || this.#fresh?.has(value) === true) return value;
-    const at = this.#firstObjects.indexOf(value);
-    let wrapped = at < 0 ? this.#laterDrafts?.get(value) : this.#firstDrafts[at];
-    if (wrapped === undefined) {
-      const kind = kindOfValue(value);
-      const path = key === undefined ? parentPath : hashPrimitive(parentPath, key);
-      if (kind === "date") this.#saveDate(value as unknown as Date, path);
-      else if (kind === "bytes") this.#saveBytes(bytesOf(value), path);
-      wrapped = createDraft(this, value, kind, path) ?? value;
-      if (this.#firstDrafts.length < LISTED_DRAFTS_MAX) {
-        this.#firstObjects.push(value);
-        this.#firstDrafts.push(wrapped);
-      } else (this.#laterDrafts ??= new Map()).set(value, wrapped);
+    return (this.#standInOf(value) ?? this.#reach(value, parentPath, key)) as T;
+  }
+
+  #standInOf(object: object): object | undefined {
+    const slot = Tracked.slotOf(object);
+    if (slot < 0) return this.#untracked?.get(object);
+    return slot < this.#reached.length && this.#reached[slot] === object ? this.#reached[slot + 1] : undefined;
+  }
+
+  #reach(object: object, parentPath: number, key: unknown): object {
+    const standIn = this.#copyIfFlat(object) ?? this.#createStandIn(object, parentPath, key);
+    this.cost++;
+    if (Tracked.slotOf(object) < 0) (this.#untracked ??= new Map()).set(object, standIn);
+    else Tracked.setSlot(object, this.#reached.push(object, standIn) - 2);
+    return standIn;
+  }
+
+  #copyIfFlat(object: object): object | undefined {
+    if (this.#log === undefined || Object.getPrototypeOf(object) !== Object.prototype) return undefined;
+    if (Tracked.sizeOf(object) > FLAT_KEYS_MAX) return undefined;
+    const copy: Properties = {};
+    for (const key in object) {
+      const value = (object as Properties)[key];
+      if (isObjectValue(value)) return undefined;
+      copy[key] = value;
     }
-    return wrapped as T;
+    this.#flat.push(object as Properties, copy);
+    return copy;
   }
 
-  #saveDate(date: Date, path: number): void {
-    const saved = date.getTime();
-    this.#undos.push(() => date.setTime(saved));
-    (this.#beforeCommit ??= []).push(() => {
-      if (!Object.is(date.getTime(), saved)) this.admit(date.getTime(), path);
-    });
+  #createStandIn(object: object, parentPath: number, key: unknown): object {
+    const kind = kindOfValue(object);
+    const path = this.#log === undefined ? hashPrimitive(parentPath, key) : Tracked.idOf(object);
+    if (kind === "date" || kind === "bytes")
+      (this.#leaves ??= []).push({ leaf: object, before: createShell(object, kind), path });
+    if (kind === "bytes") this.cost += Math.floor((object as ArrayBuffer).byteLength / BYTES_PER_OBJECT);
+    return createDraft(this, object, kind, path) ?? object;
   }
 
-  #saveBytes(bytes: Uint8Array, path: number): void {
-    const saved = bytes.slice();
-    this.#undos.push(() => bytes.set(saved));
-    (this.#beforeCommit ??= []).push(() => {
-      if (!equalBytes(bytes, saved)) this.admit(zlibCrc32(bytes), path);
-    });
-  }
-
-  admit<T>(value: T, path = 0): T {
-    if (!isObjectValue(value)) {
-      if (this.#isStrict && (typeof value === "function" || typeof value === "symbol"))
-        throw unsupportedError(`a ${typeof value}`);
-      this.hash = hashPrimitive(this.hash ^ path, value);
-      return value;
-    }
+  unwrap<T>(value: T): T {
+    if (!isObjectValue(value)) return value;
     const draft = draftOf(value);
     draft?.checkOpen();
-    this.hash = mixHash(this.hash ^ path, draft?.path ?? 0);
-    if (draft === undefined) (this.#fresh ??= new Set()).add(value);
-    return (draft?.target ?? value) as T;
+    if (draft !== undefined || this.#flat.length === 0) return (draft?.target ?? value) as T;
+    const [flat, originals] = [this.#flat, (this.#originals ??= new Map<object, object>())];
+    for (let at = 2 * originals.size; at < flat.length; at += 2) originals.set(flat[at + 1]!, flat[at]!);
+    return (originals.get(value) ?? value) as T;
   }
 
-  onRollback(undo: () => void): void {
-    this.#undos.push(undo);
+  admit<T>(value: T): T {
+    if (!isObjectValue(value)) {
+      if (this.isStrict) checkPrimitiveType(value);
+      return value;
+    }
+    const object = this.unwrap(value);
+    if (this.#standInOf(object) === undefined) (this.#fresh ??= new Set()).add(object);
+    return object;
   }
 
-  onCommit(finish: () => void): void {
-    (this.#atCommit ??= []).push(finish);
+  onFirstWrite(draft: Draft): void {
+    (this.#written ??= []).push(draft);
   }
 
-  /** Throws TypeError if the state could no longer be encoded. Either commit() or rollBack() must follow. */
+  /** Whether the command has written to the state so far. */
+  get hasWrites(): boolean {
+    if (this.#written !== undefined || this.#leaves?.some(hasLeafChanged) === true) return true;
+    const flat = this.#flat;
+    for (let at = 0; at < flat.length; at += 2) if (!isFlatEqual(flat[at]!, flat[at + 1]!)) return true;
+    return false;
+  }
+
+  /** Throws TypeError or RangeError if the state could no longer be stored. Either commit() or rollBack() must follow. */
   prepare(): void {
-    if (this.#beforeCommit !== undefined) for (const check of this.#beforeCommit) check();
-    // The loop also visits the children that it adds.
-    if (this.#fresh !== undefined) for (const value of this.#fresh) this.#adopt(value);
+    const flat = this.#flat;
+    for (let at = 0; at < flat.length; at += 2) if (!isFlatEqual(flat[at]!, flat[at + 1]!)) this.#diff(flat[at]!, flat[at + 1]!);
+    if (this.#written !== undefined) for (const draft of this.#written) this.#addChangesOf(draft);
+    this.#leaves &&= this.#leaves.filter(hasLeafChanged);
+    if (this.#leaves !== undefined) for (const { leaf, path } of this.#leaves) this.#hashLeaf(leaf, path);
+    // This also visits the children that it adds.
+    this.#stored?.forEach((stored, fresh) => this.#adopt(stored, fresh));
   }
 
-  #adopt(value: object): void {
-    const kind = kindOfValue(value);
-    if (this.#isStrict) checkSurvivesSnapshots(value, kind);
-    if (kind === "date") this.admit(Number(value));
-    else if (kind === "bytes") this.admit(zlibCrc32(bytesOf(value)));
-    else if (kind === "map") {
-      const map = value as Map<unknown, unknown>;
-      const entries = Array.from(map, ([key, child]) => [this.admit(key), this.admit(child)]);
-      map.clear();
-      for (const [key, child] of entries) map.set(key, child);
-    } else if (kind === "set") {
-      const set = value as Set<unknown>;
-      const members = Array.from(set, (member) => this.admit(member));
-      set.clear();
-      for (const member of members) set.add(member);
-    } else if (kind !== "other") this.#adoptProperties(value as Record<string | number, unknown>);
+  #addChangesOf(draft: Draft): void {
+    const { target, path } = draft;
+    if (this.#log !== undefined && draft.growth > 0) {
+      const kind = kindOfValue(target);
+      checkEntryCount(kind, kind === "object" ? Tracked.idOf(target) && Tracked.sizeOf(target) + draft.growth : draft.size);
+    }
+    draft.listChanges((change, key, value) => this.#addChange(target, path, change, key, value));
   }
 
-  #adoptProperties(object: Record<string | number, unknown>): void {
-    const adopt = (key: string | number): void => {
-      const child = object[key];
-      const stored = this.admit(child, hashPrimitive(0, key));
-      if (!Object.is(stored, child)) object[key] = stored;
-    };
-    if (Array.isArray(object)) object.forEach((_, at) => adopt(at));
-    else for (const key of Object.keys(object)) adopt(key);
+  #diff(original: Properties, copy: Properties): void {
+    const [before, after] = [Object.keys(original), Object.keys(copy)];
+    const id = Tracked.idOf(original);
+    let kept = 0;
+    while (kept < before.length && before[kept] === after[kept]) kept++;
+    if (kept < after.length) {
+      checkSurvivesSnapshots(copy, kindOfValue(copy), true);
+      checkEntryCount("object", after.length);
+    }
+    // Deleting all later keys, and adding them again, reproduces any order.
+    for (let at = kept; at < before.length; at++) this.#addChange(original, id, Change.DELETE, before[at], 0);
+    for (let at = 0; at < after.length; at++) {
+      const key = after[at]!;
+      if (at >= kept || !Object.is(original[key], copy[key])) this.#addChange(original, id, Change.SET, key, copy[key]);
+    }
   }
 
-  pathOf(parentPath: number, key: unknown): number {
-    return hashPrimitive(parentPath, key);
+  #addChange(target: object, path: number, change: Change, key: unknown, value: unknown): void {
+    this.hash = mixHash(mixHash(this.hash, path), change);
+    const storedKey = this.#toStored(key);
+    const stored = change === Change.INSERT ? (value as unknown[]).map((each) => this.#toStored(each)) : this.#toStored(value);
+    this.#changes.push(target, change, storedKey, stored);
   }
 
-  commit(): void {
-    this.isOpen = false;
-    if (this.#atCommit !== undefined) for (const finish of this.#atCommit) finish();
+  /** Returns what the state keeps for a value, and hashes it. The contents of a fresh object follow in #adopt(). */
+  #toStored(value: unknown): unknown {
+    this.#addedBytes += VALUE_BYTES + (typeof value === "string" ? value.length : 0);
+    if (!isObjectValue(value)) {
+      if (this.isStrict) checkPrimitiveType(value);
+      if (this.#log !== undefined) checkPrimitiveSize(value);
+      this.hash = hashPrimitive(this.hash, value);
+      return value;
+    }
+    const object = this.unwrap(value);
+    const standIn = this.#standInOf(object);
+    const stored = standIn === undefined ? (this.#stored?.get(object) ?? this.#createStored(object)) : object;
+    const path = this.#log === undefined ? standIn && draftOf(standIn)?.path : Tracked.idOf(stored);
+    this.hash = mixHash(this.hash, path ?? 0);
+    return stored;
+  }
+
+  #createStored(fresh: object): object {
+    const kind = kindOfValue(fresh);
+    const isTracked = this.#log !== undefined;
+    if (this.isStrict) checkSurvivesSnapshots(fresh, kind, isTracked);
+    const isPartialView = ArrayBuffer.isView(fresh) && fresh.byteLength !== fresh.buffer.byteLength;
+    let stored = fresh;
+    if (isTracked) {
+      const keys = kind === "object" ? Object.keys(fresh) : undefined;
+      checkEntryCount(kind, keys?.length ?? (kind === "array" ? (fresh as unknown[]).length : (fresh as Set<unknown>).size));
+      // A spread keeps the object's layout, which adding its properties one by one would not.
+      stored = Object.getPrototypeOf(fresh) === Object.prototype ? { ...fresh } : createShell(fresh, kind);
+      Tracked.add(stored, this.#nextId++, keys);
+    } else if (this.isStrict && isPartialView) stored = createShell(fresh, kind);
+    (this.#stored ??= new Map()).set(fresh, stored);
+    this.hash = mixHash(this.hash, kind.charCodeAt(0));
+    return stored;
+  }
+
+  #adopt(stored: object, fresh: object): void {
+    const kind = kindOfValue(stored);
+    const toStored = (child: unknown): unknown => this.#toStored(child);
+    if (kind === "date" || kind === "bytes") this.#hashLeaf(stored, 0);
+    else if (kind === "map" || kind === "set") {
+      const entries = stored === fresh ? [...(fresh as Set<unknown>)] : fresh;
+      (stored as Set<unknown>).clear();
+      fillShell(stored, entries, toStored);
+    } else if (kind === "array" && stored !== fresh) fillShell(stored, fresh, toStored);
+    else if (kind !== "other") {
+      // With a codec, an object may be frozen, so nothing is assigned without need.
+      for (const key of Object.keys(fresh)) {
+        this.hash = hashPrimitive(this.hash, key);
+        const child = toStored((fresh as Properties)[key]);
+        const isCurrent = Object.is(child, (stored as Properties)[key]) && (child !== undefined || Object.hasOwn(stored, key));
+        if (!isCurrent) (stored as Properties)[key] = child;
+      }
+    }
+  }
+
+  #hashLeaf(leaf: object, path: number): void {
+    const bytes = kindOfValue(leaf) === "date" ? undefined : bytesOf(leaf);
+    this.#addedBytes += bytes?.length ?? 0;
+    this.hash = hashPrimitive(mixHash(this.hash, path), bytes === undefined ? Number(leaf) : zlibCrc32(bytes));
+  }
+
+  /** Returns whether the state has changed. */
+  commit(): boolean {
+    const [log, changes] = [this.#log, this.#changes];
+    this.#close();
+    for (let at = 0; at < changes.length; at += 4) {
+      const [target, change] = [changes[at] as object, changes[at + 1] as Change];
+      if (log === undefined) applyChange(target, change, changes[at + 2], changes[at + 3]);
+      else log.apply(target, change, changes[at + 2], changes[at + 3]);
+    }
+    if (this.#leaves !== undefined) for (const { leaf, before } of this.#leaves) log?.onFilled(leaf, before);
+    log?.onCommit(this.#nextId, this.#addedBytes);
+    return changes.length > 0 || (this.#leaves?.length ?? 0) > 0;
   }
 
   rollBack(): void {
+    this.#close();
+    // In reverse, because with a codec two views may overlap.
+    for (let saved; (saved = this.#leaves?.pop()) !== undefined;) {
+      if (!hasLeafChanged(saved)) continue;
+      if (kindOfValue(saved.leaf) === "date") (saved.leaf as Date).setTime(Number(saved.before));
+      else bytesOf(saved.leaf).set(bytesOf(saved.before));
+    }
+  }
+
+  #close(): void {
     this.isOpen = false;
-    for (let undo; (undo = this.#undos.pop()) !== undefined;) undo();
+    if (this.#written !== undefined) for (const draft of this.#written) draft.undo();
   }
 }
 
-/** Otherwise a process that has loaded a snapshot would differ from one that has not. */
-function checkSurvivesSnapshots(value: object, kind: ValueKind): void {
-  if (Buffer.isBuffer(value)) throw new TypeError("a state cannot keep a Buffer; store new Uint8Array(buffer)");
-  if (!Object.isExtensible(value)) throw new TypeError("a state cannot keep a frozen object; store a copy");
-  // Fake timers replace Date with a subclass, which a snapshot restores like the original.
-  const isFakeDate = kind === "date" && isOfSubclass(value) && Object.getPrototypeOf(value) === Object.getPrototypeOf(dateOf(0));
-  if (kind === "bytes" || isFakeDate) return;
-  if (kind === "instance" || kind === "other" || (kind !== "object" && isOfSubclass(value)))
-    throw unsupportedError(describeObject(value));
-  const keys = Reflect.ownKeys(value);
-  // An array lists its elements, then its length, and then any other property.
-  if (kind !== "object" && keys.at(-1) !== (kind === "array" ? "length" : undefined))
-    throw unsupportedError(`the property ${String(keys.at(-1))} of ${describeObject(value)}`);
-  if (kind !== "object") return;
-  for (const key of keys) {
-    if (typeof key === "symbol" || key === "__proto__")
-      throw unsupportedError("a property that is named __proto__ or by a symbol");
-    const { writable, enumerable, configurable } = Object.getOwnPropertyDescriptor(value, key)!;
-    if (!(writable && enumerable && configurable)) throw unsupportedError(`the getter, or the hidden or fixed property ${key}`);
-  }
+function hasLeafChanged({ leaf, before }: SavedLeaf): boolean {
+  return kindOfValue(leaf) === "date" ? !Object.is(Number(leaf), Number(before)) : !bytesOf(leaf).equals(bytesOf(before));
 }
 
-function unsupportedError(what: string): TypeError {
-  return new TypeError(`a state cannot keep ${what}, which snapshots would lose; store plain data, or give the machine a codec`);
+/** Also compares the order of the keys. */
+function isFlatEqual(original: Properties, copy: Properties): boolean {
+  const keys = Object.keys(copy);
+  let at = 0;
+  for (const key in original) if (key !== keys[at++] || !Object.is(original[key], copy[key])) return false;
+  return at === keys.length;
 }

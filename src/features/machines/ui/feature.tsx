@@ -1,5 +1,5 @@
 /** The version, size and position of each state machine. */
-import { RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
+import { MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { Dialog, DialogButton } from "../../../dashboard/ui/components/controls.tsx";
 import { Card, Empty, Header, Loaded, Num, Table } from "../../../dashboard/ui/components/layout.tsx";
 import type { UiFeature } from "../../../dashboard/ui/components/slot.tsx";
@@ -9,7 +9,6 @@ import { POLL_MS } from "../../../dashboard/ui/limits.ts";
 import { call } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
-import { MACHINES_DIRECTORY } from "../limits.ts";
 
 const COLUMNS = ["Name", "#Version", "#Revision", "#State", "#Stored", "#Entries to replay", "Processes", ""];
 

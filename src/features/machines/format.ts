@@ -1,10 +1,24 @@
 /** The keys of a machine, and their values. docs/formats.md specifies them. */
-import { MACHINE_MANIFEST_SUFFIX, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { isPlainRecord } from "../../../client/validation.ts";
-import { EngineError } from "../../../errors.ts";
-import { deflateRawSync, inflateRawSync } from "../../../host/node-builtins.ts";
-import { decodeJson } from "../../../host/text.ts";
-import { MACHINES_DIRECTORY } from "../limits.ts";
+import { MACHINE_MANIFEST_SUFFIX, MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../core/feature-keys.ts";
+import { EngineError, incompatibleError } from "../../errors.ts";
+import { deflateRawSync, inflateRawSync } from "../../host/node-builtins.ts";
+import { decodeJson } from "../../host/text.ts";
+
+/** Format 1 is that of 1.0.0-rc.5. A machine has format 2 from feature level 2 on, once all its processes support it. */
+export type MachineFormat = 1 | 2;
+export const MACHINE_FORMAT = 2;
+export const MACHINE_FORMAT_LEVEL = 2;
+
+/**
+ * 1.0.0-rc.5 knows no formats, so format 2 shows it things that it rejects as INCOMPATIBLE. In the log, that is a command which
+ * no definition has. In the manifest, it is an empty snapshot whose version no definition reaches.
+ */
+export const FORMAT_COMMAND = "[format 2, which needs a newer release of d-engine than 1.0.0-rc.5]";
+const UNREADABLE_SNAPSHOT = {
+  id: "",
+  version: Number.MAX_SAFE_INTEGER,
+  sha256: "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855",
+};
 
 /** Shorter values are not worth the fixed cost of compression. */
 const COMPRESSED_BYTES_MIN = 2_048;
@@ -22,11 +36,15 @@ export class MachineKeys {
   readonly head: string;
   readonly log: string;
   readonly snapshots: string;
-  /** The prefix of the next three. */
+  /** The prefix of all that follow. */
   readonly control: string;
   readonly manifest: string;
   readonly lock: string;
   readonly processes: string;
+  /** Has a ReplayRecord. */
+  readonly replay: string;
+  /** Written only to get a timestamp. */
+  readonly clock: string;
 
   constructor(namespace: string, name: string) {
     this.name = name;
@@ -38,6 +56,13 @@ export class MachineKeys {
     this.manifest = this.prefix.slice(0, -1) + MACHINE_MANIFEST_SUFFIX;
     this.lock = `${this.control}lock`;
     this.processes = `${this.control}processes/`;
+    this.replay = `${this.control}replay`;
+    this.clock = `${this.control}clock`;
+  }
+
+  /** Returns the revision that the writer of a log entry had applied. */
+  appliedRevisionOf(logKey: string): number {
+    return Number.parseInt(logKey.slice(this.log.length), 16) || 0;
   }
 
   /** Returns the size of the largest value that fits in a request, beside the keys and comparisons that go with it. */
@@ -58,18 +83,30 @@ export type LoggedCommand = readonly [
   extras?: { readonly encoded?: string; readonly key?: string; readonly fingerprint?: string },
 ];
 
+/** Has no effect unless `version` is the one in effect. */
+export interface CommandsEntry {
+  readonly kind: "commands";
+  readonly version: number;
+  /** The sender's readings of the wall clock and, from format 2 on, of the machine's steady clock. */
+  readonly atMs: number;
+  readonly clockMs?: number | undefined;
+  readonly commands: readonly LoggedCommand[];
+  /** Puts this format into effect, instead of running the commands. */
+  readonly format?: number;
+}
+
 export type MachineLogEntry =
-  /** Has no effect unless `version` is the one in effect. */
-  | { readonly kind: "commands"; readonly version: number; readonly atMs: number; readonly commands: readonly LoggedCommand[] }
-  /** Makes each process compute a digest here, either of its state or of its writes. */
-  | { readonly kind: "check"; readonly of: "state" | "writes" }
-  /** The digest that has won the vote on the check at `revision`. */
-  | { readonly kind: "verdict"; readonly revision: number; readonly digest: string }
+  | CommandsEntry
+  /** Makes each process compute a digest here, of its writes or also of its state. A snapshot may be stored at its position. */
+  | { readonly kind: "check"; readonly of: "state" | "writes"; readonly isSnapshot?: boolean; readonly hasRivals?: boolean }
+  /** The digest that a majority had at the check at `revision`. Without a majority, it has the `voters` instead. */
+  | { readonly kind: "verdict"; readonly revision: number; readonly digest?: string; readonly voters?: readonly string[] }
   /** Has no effect unless `version` is the next one, and its migration succeeds. */
   | { readonly kind: "upgrade"; readonly version: number };
 
 /** The part of a replica's state that is not the application's, as of the entry at `revision`. */
 export interface ReplicaPosition {
+  format: MachineFormat;
   revision: number;
   version: number;
   /** The number of entries so far, and their total size before compression. */
@@ -77,16 +114,28 @@ export interface ReplicaPosition {
   logBytes: number;
   /** The time of the last command. */
   atMs: number;
-  /** A hash of the commands' writes since the last check of the whole state. */
+  /** The steady clock, by which idempotency keys expire. It runs while a process has the machine open, and never jumps. */
+  clockMs: number;
+  /** A hash of all the commands' writes. */
   writesHash: number;
 }
 
-/** Describes the current snapshot, whose chunks hold the encoded state and then the idempotency keys. */
+/** Describes the current snapshot, whose chunks hold a base and its deltas. */
 export interface SnapshotManifest extends Readonly<ReplicaPosition> {
   readonly id: string;
-  readonly stateBytes: number;
+  readonly chunks: number;
   readonly sha256: string;
-  /** How long encoding took, which other processes use to estimate their own cost. */
+  /** The size of the encoded state, of the whole stream, and of the base in that. */
+  readonly stateBytes: number;
+  readonly totalBytes: number;
+  readonly baseBytes: number;
+  /** Whether the stream starts with the `stateBytes` of a codec. */
+  readonly hasCodec: boolean;
+  /** The ID of the next object, or 0 if the state is not tracked. */
+  readonly nextId: number;
+  /** The counts of the determinism checker. */
+  readonly calls: readonly (readonly [command: string, calls: number])[];
+  /** How long the last base or delta took to encode, which other processes use to estimate their own cost. */
   readonly encodeMs: number;
 }
 
@@ -94,11 +143,22 @@ export interface SnapshotManifest extends Readonly<ReplicaPosition> {
 export interface ProcessRecord {
   /** The newest version that it supports. */
   readonly version: number;
-  readonly status: "loading" | "serving" | "stuck";
+  /** The newest format that it supports, and the hash of each version's source. 1.0.0-rc.5 has neither. */
+  readonly format?: number;
+  readonly sources?: Readonly<Record<number, string>>;
+  readonly status: "loading" | "joining" | "serving" | "stuck";
+  /** Whether it has served before, and so keeps its vote while it reloads. */
+  readonly hasServed?: boolean;
   /** A stuck process waits for a snapshot at or after this revision. */
   readonly needsRevision?: number | undefined;
   /** Its digest at the last check. */
   readonly vote?: { readonly revision: number; readonly digest: string } | undefined;
+}
+
+/** The command that a process was about to replay, in an entry that nobody has got past. */
+export interface ReplayRecord {
+  readonly revision: number;
+  readonly command: string;
 }
 
 /** Compression matters most for the store's history, which keeps entries and snapshots after they have been deleted. */
@@ -148,18 +208,34 @@ function isLoggedCommand(command: unknown): boolean {
   return key === undefined || typeof key === "string";
 }
 
+export function encodeManifest(manifest: SnapshotManifest): string {
+  const { format, revision, version, entries, logBytes, atMs, id, stateBytes, sha256, encodeMs } = manifest;
+  // Format 1 has snapshots only at checks of the whole state, where 1.0.0-rc.5 starts its hash of the writes anew.
+  const first = { revision, version, entries, logBytes, atMs, writesHash: 0, id, stateBytes, sha256, encodeMs };
+  return JSON.stringify(format === 1 ? first : { ...manifest, ...UNREADABLE_SNAPSHOT, snapshot: { id, version, sha256 } });
+}
+
 export function parseManifest(bytes: Uint8Array): SnapshotManifest | undefined {
-  const manifest = decodeJson(bytes) as SnapshotManifest | undefined;
-  if (typeof manifest?.id !== "string") return undefined;
-  const { revision, version, entries, logBytes, atMs, writesHash, stateBytes, encodeMs } = manifest;
-  return [revision, version, entries, logBytes, atMs, writesHash, stateBytes, encodeMs].every(Number.isFinite)
-    ? manifest
-    : undefined;
+  const stored = decodeJson(bytes) as (Partial<SnapshotManifest> & { readonly snapshot?: object }) | undefined;
+  if (typeof stored?.id !== "string") return undefined;
+  const sizes = { chunks: Number.MAX_SAFE_INTEGER, totalBytes: stored.stateBytes, baseBytes: stored.stateBytes };
+  const implied = { format: 1, clockMs: stored.atMs, hasCodec: true, nextId: 0, calls: [], ...sizes };
+  const manifest = { ...implied, ...stored, ...stored.snapshot } as SnapshotManifest;
+  const { revision, version, entries, logBytes, atMs, clockMs, writesHash, stateBytes, encodeMs, nextId } = manifest;
+  const numbers = [revision, version, entries, logBytes, atMs, clockMs, writesHash, stateBytes, encodeMs, nextId];
+  return numbers.every(Number.isFinite) ? manifest : undefined;
+}
+
+/** Throws INCOMPATIBLE for the format of a later release. */
+export function checkFormat(name: string, format: number): MachineFormat {
+  if (format === 1 || format === MACHINE_FORMAT) return format;
+  const message = `machine ${name} is stored in format ${format}, which needs a newer release of d-engine in this process`;
+  throw incompatibleError(message, "machine format", String(format), `1 to ${MACHINE_FORMAT}`);
 }
 
 export function parseProcessRecord(bytes: Uint8Array): ProcessRecord | undefined {
-  const record = decodeJson(bytes);
-  return isPlainRecord(record) && Number.isInteger(record["version"]) ? (record as unknown as ProcessRecord) : undefined;
+  const record = decodeJson(bytes) as ProcessRecord | undefined;
+  return Number.isInteger(record?.version) ? record : undefined;
 }
 
 export function machineNotFoundError(
