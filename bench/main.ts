@@ -38,6 +38,7 @@ import type { LoadResult } from "./harness/load.ts";
 import { measureTakeover } from "./availability/takeover.ts";
 import { measureBackends } from "./storage/backends.ts";
 import { measureMachineEndurance, measureMachines } from "./machines/comparison.ts";
+import { measureMachineHistory, measureMachineSizes } from "./machines/size.ts";
 import { measureLocks } from "./locks/locks.ts";
 import { measureChannels } from "./web/channels.ts";
 import { measureJobGroups } from "./queues/job-groups.ts";
@@ -515,6 +516,8 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   transfer: () => measureTransferLatency(context),
   machines: () => measureMachines(context, "machine"),
   hashicorp: () => measureMachines(context, "keys"),
+  machinesize: () => measureMachineSizes(context),
+  machinehistory: () => measureMachineHistory(context),
   endurance: () => measureMachineEndurance(context),
   store: compareStores,
   backends: () => measureBackends(context),
