@@ -181,6 +181,6 @@ export async function createReference() {
   ]);
   const introduction =
     "Start with `Engine.open` and the methods of `Client`. All calls follow [the same conventions](README.md#conventions).";
-  documents.set("docs/README.md", paragraphs("# API reference", introduction, index));
+  documents.set("docs/reference.md", paragraphs("# API reference", introduction, index));
   return { documents, targets };
 }

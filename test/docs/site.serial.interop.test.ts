@@ -20,22 +20,22 @@ const QUESTIONS: readonly (readonly [string, string, RegExp])[] = [
   ["Should I use Redis or Postgres?", "/comparison/", /When to use something else/],
   ["What is a fencing token?", "/concepts/", /higher than all earlier ones/],
   ["How do I deploy on Kubernetes?", "/production/", /kubectl apply/],
-  ["Does it work on Windows?", "/production/", /Not tested/],
+  ["Does it work on Windows?", "/production/", /for development only/],
   ["I accidentally deleted keys", "/backups/", /revert/],
   ["backup to S3", "/backups/", /s3:\/\//],
   ["What is the maximum value size?", "/capacity/", /1\.5 MiB/],
   ["electionTimeoutMs default", "/reference/openoptions/", /Defaults to 1,000/],
-  ["Can I run only two replicas?", "/discovery/", /Two replicas and the store survive the loss of any one/],
+  ["Can I run only two replicas?", "/discovery/", /Two replicas and the discovery store survive the loss of any one/],
   ["database space exceeded", "/troubleshooting/", /max.?data.?bytes/i],
   ["Which ports to open in the firewall?", "/production/", /other members only/],
   ["Is data encrypted at rest?", "/security/", /encrypted volume/],
   ["lock holder crashes", "/locks/", /10 seconds by default/],
   ["replace dead node", "/cluster/", /ifWiped: "replace"/],
   ["retry failed job with backoff", "/reference/jobpolicy/", /maxAttempts[^]*backoff/],
-  ["rate limit express", "/frameworks/", /keyGenerator/],
+  ["rate limit express", "/rate-limiting/", /express-rate-limit/],
   // The pages that answer these two lack some of the words.
   ["run a cron task only once across replicas", "/leadership/", /\.schedule\(/],
-  ["migrate existing etcd cluster without downtime", "/etcd/", /short downtime/],
+  ["migrate existing etcd cluster without downtime", "/etcd/", /plan for a downtime/],
 ];
 
 async function checkFiles(context: TestContext): Promise<void> {
