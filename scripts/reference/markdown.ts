@@ -9,11 +9,15 @@ export function table(header: readonly string[], rows: readonly (readonly string
   return lines.map((cells) => `| ${cells.map((cell) => cell.replaceAll("|", "\\|")).join(" | ")} |`).join("\n");
 }
 
-/** Returns the text of a doc comment, without its examples. A path under docs/ becomes a link from docs/reference/. */
+/**
+ * Returns the text of a doc comment, without its examples. A path under docs/ becomes a link from docs/reference/, and a
+ * string becomes code, so that a sample URL does not become a link.
+ */
 export function fromDocComment(comment: string): string {
   return comment
     .replaceAll(/^\s*\/\*\*|\*\/\s*$|^[\t ]*\*(?!\/) ?/gm, "")
     .replace(/@example[^]*/, "")
+    .replaceAll(/`[^`]*`|"[^"\s`]+"/g, (text) => (text.startsWith("`") ? text : code(text)))
     .replaceAll(/\bdocs\/([\w/-]+\.md)(#[\w-]+)?/g, (_, page: string, anchor: string = "") => {
       return `[${page}${anchor}](${path.posix.relative("reference", page)}${anchor})`;
     })
