@@ -10,6 +10,7 @@
 import { EngineError } from "../errors.ts";
 import { withOpenFile } from "../host/files/file-system.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
+import { removeLogEnd } from "./log/log-end.ts";
 import { STORE_NAME, type LogState } from "./log/log-state.ts";
 import type { SegmentLogOptions } from "./log/segment-creation.ts";
 import { SegmentLog } from "./log/segment-log.ts";
@@ -60,6 +61,7 @@ function hasItsStore({ base, firstIndex, terms }: LogState, stores: readonly Tri
 function trimLog(options: SegmentLogOptions): LogState | undefined {
   const { fileSystem, directory } = options;
   fileSystem.remove(`${directory}/${SHUTDOWN_FILE.name}`);
+  removeLogEnd(options);
   for (const number of listLogSegments(options)) {
     const path = segmentPath(directory, number);
     const reader = new SegmentReader(fileSystem, path, number);

@@ -1,10 +1,11 @@
 /**
  * Reads and verifies a backend's log at startup. The backend has already dropped a torn batch, so any gap or invalid record is
- * corruption, and so is a log that ends before the last clean shutdown.
+ * corruption, and so is a log that ends before its last recorded write.
  */
 import { isCount } from "../../core/count.ts";
 import { decodeJson } from "../../host/text.ts";
 import type { LogRecovery } from "../log/disk-log.ts";
+import { loadLogEnd } from "../log/log-end.ts";
 import { LogState, readBase } from "../log/log-state.ts";
 import { EntryCollector } from "../log/wal-recovery.ts";
 import { numberKey, readNumberKey } from "../records/record-index.ts";
@@ -71,7 +72,7 @@ async function openWithReserve(reserve: ReserveFile, open: () => Promise<Checked
 }
 
 async function readEnds(
-  { directory }: RecordLogOptions,
+  options: RecordLogOptions,
   store: CheckedStore,
   record: BackendRecord,
 ): Promise<{ readonly head: RecordLogHead; readonly sequence: number; readonly lastIndex: number }> {
@@ -80,7 +81,7 @@ async function readEnds(
     const problem =
       `${record.setting.module} finds no log in ${store.path}. If the module has changed how it stores data, ` +
       "restore its earlier version, and give the new one another file and another `name`";
-    throw unavailableBackendError(directory, record.name, problem);
+    throw unavailableBackendError(options.directory, record.name, problem);
   }
   const headBytes = await store.get(HEAD_KEY);
   const tip = await store.get(TIP_KEY);
@@ -94,6 +95,8 @@ async function readEnds(
   const [sequence, lastIndex] = [view.getFloat64(0, true), view.getFloat64(8, true)];
   if (sequence < record.sequence)
     throw corruptLogError(store, `only ${sequence} of the ${record.sequence} writes before the last clean shutdown`);
+  const synced = loadLogEnd(options, record.log);
+  if (sequence < synced) throw corruptLogError(store, `only ${sequence} of ${synced} synced writes`);
   const baseIndex = head.base.meta.lastIncludedIndex;
   if (baseIndex < head.firstIndex - 1 || baseIndex > lastIndex) throw corruptLogError(store, "a base outside the log");
   return { head, sequence, lastIndex };

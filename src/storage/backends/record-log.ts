@@ -20,6 +20,7 @@ import { WAL_SLICE_BYTES } from "../limits.ts";
 import type { DiskLog, EntryRange } from "../log/disk-log.ts";
 import { checkLogRange } from "../log/log-bounds.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, RECORD_ENTRY } from "../log/log-format.ts";
+import { LogEndWriter } from "../log/log-end.ts";
 import { LogState, voteRecordBytes, writeVoteRecord, type LogBase } from "../log/log-state.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
 import { checkFileExists } from "../log/segment.ts";
@@ -85,6 +86,7 @@ export class RecordLog implements DiskLog {
   readonly #store: CheckedStore;
   readonly #reserve: ReserveFile;
   readonly #stale: StaleRange[];
+  readonly #logEnd: LogEndWriter;
   #record: BackendRecord;
   #offsets: number[];
   #highestIndex: number;
@@ -96,6 +98,7 @@ export class RecordLog implements DiskLog {
     this.#store = contents.store;
     this.#reserve = contents.reserve;
     this.#record = contents.record;
+    this.#logEnd = new LogEndWriter(options, contents.record.log);
     this.state = contents.state;
     this.#offsets = contents.offsets;
     this.#stale = contents.stale;
@@ -246,7 +249,10 @@ export class RecordLog implements DiskLog {
   }
 
   close(): Promise<void> {
-    return this.#exclusively(() => this.#store.close());
+    return this.#exclusively(() => {
+      this.#logEnd.close();
+      return this.#store.close();
+    });
   }
 
   recordShutdown(): void {
@@ -279,6 +285,7 @@ export class RecordLog implements DiskLog {
     this.syncTotalMs += this.syncMs;
     checkFileExists(this.#options.fileSystem, this.#store.path);
     this.#record = { ...this.#record, sequence };
+    this.#logEnd.write(sequence);
   }
 
   async #write(batch: RecordBatch): Promise<void> {

@@ -28,6 +28,8 @@ import {
   storedBytes,
   writeRecordHeader,
 } from "./log-format.ts";
+import { LogEndWriter } from "./log-end.ts";
+import { VERSION } from "../../version.ts";
 import { checkFileExists } from "./segment.ts";
 import { withPatience } from "../../host/files/node-busy-files.ts";
 import { ignoreFileError } from "../storage-errors.ts";
@@ -89,6 +91,7 @@ type SendReport = (report: InlineReport, onResponse: (grant: InlineGrant | undef
 interface ActiveGrant {
   readonly grant: InlineGrant;
   file: FileHandle | undefined;
+  readonly logEnd: LogEndWriter;
   offset: number;
   end: number;
   groupNumber: number;
@@ -162,7 +165,7 @@ export class InlineAppender {
     this.lastLatencyMs = this.#host.now() - startedAt;
     this.onSync(this.lastLatencyMs);
     active.offset += bytes;
-    active.groupNumber++;
+    active.logEnd.write(++active.groupNumber);
     this.unacknowledgedBytes += bytes;
     this.#unreportedBytes += bytes;
     if (this.#unreportedBytes >= INLINE_APPEND_REPORT_BYTES) this.#report(undefined);
@@ -174,6 +177,7 @@ export class InlineAppender {
     if (this.#unreportedBytes > 0 || failure !== undefined) this.#report(failure);
     this.#generation++;
     const file = this.#activeGrant?.file;
+    this.#activeGrant?.logEnd.close();
     this.#activeGrant = undefined;
     // Everything acknowledged is already synced, so an error here is harmless.
     if (file !== undefined) ignoreFileError(() => file.close());
@@ -204,7 +208,13 @@ export class InlineAppender {
       if (generation !== this.#generation) return;
       if (grant === undefined) this.release();
       else if (this.#activeGrant !== undefined) this.#activeGrant.end = grant.end;
-      else this.#activeGrant = { grant, file: undefined, offset: grant.offset, end: grant.end, groupNumber: grant.groupNumber };
+      else this.#activeGrant = this.#activate(grant);
     });
+  }
+
+  #activate(grant: InlineGrant): ActiveGrant {
+    const { path, offset, end, groupNumber } = grant;
+    const location = { fileSystem: this.#host.fileSystem, directory: path.slice(0, path.lastIndexOf("/")) };
+    return { grant, file: undefined, logEnd: new LogEndWriter(location, VERSION), offset, end, groupNumber };
   }
 }

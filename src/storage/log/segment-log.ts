@@ -30,6 +30,7 @@ import { assert } from "../../core/assert.ts";
 import type { DiskLog, EntryRange } from "./disk-log.ts";
 import { checkLogRange } from "./log-bounds.ts";
 import { saveShutdownRecord } from "./shutdown-record.ts";
+import { LogEndWriter, removeLogEnd } from "./log-end.ts";
 import { GroupIndex } from "./group-index.ts";
 import { GroupReader } from "./group-reader.ts";
 import * as format from "./log-format.ts";
@@ -39,6 +40,7 @@ import type { InlineGrant, InlineReport } from "./inline-appender.ts";
 import { checkFileExists, truncateSegment, markReplacedSegments, type Segment } from "./segment.ts";
 import { corruptFileError, isNoSpace, unlessNoSpace } from "../storage-errors.ts";
 import { WAL_SLICE_BYTES, SEGMENT_BYTES_MIN } from "../limits.ts";
+import { VERSION } from "../../version.ts";
 import { unlessBusy } from "../../host/files/node-busy-files.ts";
 
 /**
@@ -91,6 +93,7 @@ export class SegmentLog implements DiskLog {
   /** Discarded segments whose files remain, oldest first. */
   readonly #obsolete: Segment[] = [];
   readonly #groupReader: GroupReader;
+  readonly #logEnd: LogEndWriter;
   /** Scratch buffer in which read() collects entries, and into which inline-appended groups are read. */
   #scratch = new Uint8Array(0);
   readonly #buffer = new format.GroupBuffer();
@@ -133,6 +136,7 @@ export class SegmentLog implements DiskLog {
   ) {
     this.#options = options;
     this.#groupReader = new GroupReader(options.fileSystem);
+    this.#logEnd = new LogEndWriter(options, VERSION);
     this.#state = initial.state;
     this.#index = initial.index;
     this.#segments = initial.segments;
@@ -147,6 +151,7 @@ export class SegmentLog implements DiskLog {
   /** Creates a log that has only a base. */
   static create(options: SegmentLogOptions, base: LogBase, spareBytes: number): SegmentLog {
     const head = firstHead(1, base, { term: 0, votedFor: undefined });
+    removeLogEnd(options);
     const segments = [createSegment(options, { head, groupNumber: 1 })];
     return new SegmentLog(options, { state: new LogState(head), index: new GroupIndex(), segments, groupNumber: 1, spareBytes });
   }
@@ -292,6 +297,7 @@ export class SegmentLog implements DiskLog {
   reset(base: LogBase): void {
     const head = firstHead(this.#activeSegment.number + 1, base, this.#state.vote);
     this.#roll(head);
+    this.#logEnd.write(this.#groupNumber);
     this.#state = new LogState(head);
     this.#index.clear();
     this.#removeSegments(this.#segments.length - 1);
@@ -491,6 +497,7 @@ export class SegmentLog implements DiskLog {
   close(): void {
     for (const segment of this.#segments) segment.file?.close();
     this.#spareFile?.close();
+    this.#logEnd.close();
   }
 
   recordShutdown(): void {
@@ -515,6 +522,7 @@ export class SegmentLog implements DiskLog {
       this.#switchToSpare(error);
       this.#writeInto(this.#activeSegment, parts);
     }
+    this.#logEnd.write(this.#groupNumber);
   }
 
   /** Continues in the spare after a group hit ENOSPC. Rethrows any other error. */

@@ -13,7 +13,9 @@ import {
   readGroupHeader,
   storedBytes,
 } from "./log-format.ts";
+import { LOG_END_NAME } from "./log-end.ts";
 import {
+  DIRECTORY,
   entry,
   meta,
   commitTestSnapshot,
@@ -61,12 +63,19 @@ function listSegments(fileSystem: FaultyFileSystem): readonly string[] {
   return fileSystem.paths().filter((path) => path.endsWith(".log"));
 }
 
+/** A power failure may lose this file, and recovery must then manage without it. */
+function loseLogEnd(fileSystem: FaultyFileSystem): void {
+  fileSystem.remove(`${DIRECTORY}/${LOG_END_NAME}`);
+  fileSystem.syncDirectory(DIRECTORY);
+}
+
 async function writeLog(payloads: readonly number[], segmentBytes = 64 * 1024): Promise<WrittenLog> {
   const fileSystem = createSimFileSystem();
   const { storage } = await openSim(fileSystem, { background: false, segmentBytes });
   await storage.bootstrap(meta());
   let index = 1;
   for (const payload of payloads) await storage.append({ vote: undefined, entries: [entry(index++, 1, payload)] });
+  loseLogEnd(fileSystem);
   const path = listSegments(fileSystem).at(-1)!;
   const first = payloads.length - findGroups(fileSystem, path).length + 2;
   const groups = findGroups(fileSystem, path)
@@ -213,6 +222,20 @@ describe("a torn log tail", () => {
 });
 
 describe("damaged files", () => {
+  /** @guarantee corruption-detection */
+  test("after a kill, a log without its last group or its last segment is CORRUPT", async () => {
+    const fileSystem = createSimFileSystem();
+    const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 4_096 });
+    await storage.bootstrap(meta());
+    for (let index = 1; index <= 10; index++) await storage.append({ vote: undefined, entries: [entry(index, 1, 900)] });
+    const path = listSegments(fileSystem).at(-1)!;
+    const [cut, removed] = [fileSystem.clone(), fileSystem.clone()];
+    truncateSimFile(cut, path, findGroups(cut, path).at(-1)!.offset);
+    removed.remove(path);
+    assert.ok(listSegments(removed).length > 0);
+    for (const copy of [cut, removed]) assert.match((await openError(copy)).message, /the log was synced through group/);
+  });
+
   /** @guarantee corruption-detection */
   test("no flipped bit in the last group is mistaken for a torn write", async () => {
     // All-zero sectors in a value must not look unwritten.
@@ -432,6 +455,7 @@ test("a value that contains the bytes of a group is not read as a group", async 
   )
     forged.record.set(groupBytes, offset);
   await storage.append({ vote: undefined, entries: [forged] });
+  loseLogEnd(fileSystem);
   const current = listSegments(fileSystem).at(-1)!;
   const last = findGroups(fileSystem, current).at(-1)!;
   fileSystem.open(current, "write").write(new Uint8Array(SECTOR_BYTES), last.offset);
@@ -468,6 +492,7 @@ async function unsyncedAppend(
     await storage.discard(storage.lastIndex);
     await append();
   }
+  loseLogEnd(fileSystem);
   const synced = await readAll(storage);
   const unsynced = entry(storage.lastIndex + 1, 1, sectors * SECTOR_DATA_BYTES - GROUP_HEADER_BYTES - 8 - 32);
   fileSystem.crashAfterOperations(1);

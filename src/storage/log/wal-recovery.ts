@@ -8,7 +8,7 @@
  *   * At least one of its sectors was never written (log-format.ts), so its sync cannot have
  *     returned.
  *   * No valid group with a higher number follows it.
- *   * The log does not end before the group that the last clean shutdown recorded.
+ *   * The log does not end before the group that the last clean shutdown or `log-end` recorded.
  *
  * Otherwise it may hold acknowledged entries or a vote, and recovery throws CORRUPT. See Alagappan
  * et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018), section 3.3.
@@ -36,6 +36,7 @@ import {
   roundDownToSector,
   type GroupPosition,
 } from "./log-format.ts";
+import { loadLogEnd } from "./log-end.ts";
 import { LogState, type RecordObserver, type SegmentHead } from "./log-state.ts";
 import { createSegment, type SegmentLogOptions } from "./segment-creation.ts";
 import { WAL_SLICE_BYTES } from "../limits.ts";
@@ -132,7 +133,7 @@ export function recoverLog(options: SegmentLogOptions, maxTailBytes: number): Lo
         segment.usedBytes = group.end;
         options.onProgress?.(scannedBytes + segment.usedBytes, totalBytes);
       }
-      if (isLast) tornBytes = checkTail(options, reader, segment.usedBytes, groupNumber);
+      if (isLast) tornBytes = checkTail(options, reader, segment, groupNumber);
     } finally {
       reader.close();
     }
@@ -192,12 +193,16 @@ export function recoverLog(options: SegmentLogOptions, maxTailBytes: number): Lo
  * Returns the size of the torn write after the last valid group, or 0. Throws CORRUPT if synced
  * data is damaged or missing.
  */
-function checkTail(options: SegmentLogOptions, reader: SegmentReader, offset: number, groupNumber: number): number {
-  const tornBytes = reader.tornBytes(offset, groupNumber);
-  const recorded = loadShutdownRecord(options.fileSystem, options.directory);
-  if (tornBytes !== undefined && groupNumber >= recorded) return tornBytes;
-  const reason = groupNumber < recorded ? ` (the last clean shutdown was after group ${recorded})` : "";
-  throw reader.corruptError(offset, `group ${groupNumber + 1}${reason}`);
+function checkTail(options: SegmentLogOptions, reader: SegmentReader, { usedBytes, head }: Segment, groupNumber: number): number {
+  const tornBytes = reader.tornBytes(usedBytes, groupNumber);
+  const closedAt = loadShutdownRecord(options.fileSystem, options.directory);
+  // The log's name is its writer's version, because 1.0.0-rc.5 leaves that file in place when it starts another log.
+  const syncedAt = loadLogEnd(options, head.writtenBy ?? "");
+  if (tornBytes !== undefined && groupNumber >= Math.max(closedAt, syncedAt)) return tornBytes;
+  let reason = "";
+  if (groupNumber < closedAt) reason = ` (the last clean shutdown was after group ${closedAt})`;
+  else if (groupNumber < syncedAt) reason = ` (the log was synced through group ${syncedAt})`;
+  throw reader.corruptError(usedBytes, `group ${groupNumber + 1}${reason}`);
 }
 
 /**
