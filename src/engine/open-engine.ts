@@ -80,7 +80,9 @@ async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember
   };
   const open = async (options: ResolvedOptions): Promise<RunningNode> => {
     const replicas = discovery && (await loadReplicaStartup());
-    const node = await (replicas?.openReplica(options, run) ?? run(options.node));
+    const backup = discovery === undefined ? options.backup : undefined;
+    const findings = backup && (await (await import("./backup-check.ts")).checkBackup(backup, options.node));
+    const node = await (replicas?.openReplica(options, run) ?? run({ ...options.node, ...findings }));
     warnOfErrors(node.status);
     warnWhileWaitingForPeers(node);
     host?.onOpened(node);

@@ -35,6 +35,7 @@ import { divergedError } from "./call-errors.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
 import { GracefulShutdown } from "./graceful-shutdown.ts";
 import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./membership/identity/corrupt-member.ts";
+import { chooseCopyRemedy, skipRevisions } from "./membership/identity/copied-directory.ts";
 import { levelOfEntries } from "./membership/changes/feature-levels.ts";
 import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/identity/member-recovery.ts";
@@ -107,10 +108,11 @@ export class Node {
     readonly storage: Storage;
     readonly identity: Identity;
     readonly corruption: Corruption | undefined;
+    readonly isCopy: boolean;
     readonly machine: NodeMachine;
     readonly deliver: (messages: readonly FromNode[]) => void;
   }) {
-    const { environment, options, storage, identity, corruption, machine } = parts;
+    const { environment, options, storage, identity, corruption, isCopy, machine } = parts;
     this.#environment = environment;
     this.#deliver = parts.deliver;
     this.#timer = new IterationTimer(environment.clock, () => this.#wake());
@@ -119,6 +121,7 @@ export class Node {
     this.#membership = new Membership(this.#context, {
       identity,
       corruption,
+      isCopy,
       onActive: (recovered) => {
         this.#iterationNow = environment.clock.now();
         this.#startRaft(recovered);
@@ -221,6 +224,7 @@ export class Node {
     options: NodeOptions,
     deliver: (messages: readonly FromNode[]) => void,
     corruption: Corruption | undefined,
+    hasSkippedRevisions = false,
   ): Promise<Node> {
     const reportProgress = createOpenProgressLogger(environment.clock, deliver);
     const reportMove = createMoveLogger(environment.clock, deliver);
@@ -242,11 +246,21 @@ export class Node {
       const isNew = storage.recovered.identity === undefined;
       const twinCheck = checkForTwin(identity, isNew ? undefined : log, advertised, environment);
       twinCheck.catch(() => {}); // It overlaps with loading, and is awaited below.
+      const remedy = chooseCopyRemedy(storage, { identity, log }, options);
+      if (remedy === "skipRevisions" && !hasSkippedRevisions) {
+        // A copy whose original is running must stay as it is.
+        await twinCheck;
+        deliver([await skipRevisions(storage, environment, options)]);
+        await storage.close();
+        return await Node.#open(environment, options, deliver, undefined, true);
+      }
+      const isCopy = remedy === "askPeers";
+      if (!isCopy && !isCorrupt) await storage.recordOrigin?.();
       const pause = (): Promise<void> => new Promise((resolve) => environment.clock.defer(resolve));
       const machine = await restoreMachine(storage, environment.random, pause, options, (fraction) =>
         reportProgress("loading", fraction),
       );
-      const node = new Node({ environment, options: advertised, storage, identity, corruption, machine, deliver });
+      const node = new Node({ environment, options: advertised, storage, identity, corruption, isCopy, machine, deliver });
       environment.observe?.(() => ({ raft: node.#raft, machine: node.#state.kv, appliedIndex: node.#state.appliedIndex }));
       if (await twinCheck) node.#membership.onPossibleTwin();
       if (isNew && log !== undefined) node.#membership.formation.logSingleNodeBootstrap();
@@ -331,6 +345,7 @@ export class Node {
       recovered,
       timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(REPLICATION_BATCH_DELAY_MS, heartbeatMs / 2) },
       previousTimeoutMs,
+      mayHaveForgotten: !this.#membership.copiedMember.isIdle(),
       committedIndex: options.unsafeNoFsync ? undefined : options.discovered?.configurationIndex,
       limits: {
         maxEntriesInMemoryBytes: maxLogMemoryBytes,
@@ -549,6 +564,8 @@ export class Node {
     this.#components.housekeeping.onRaftMessage(message.kind);
     const accepted = this.#components.fullDisk.acceptedPart(message, raft);
     if (accepted !== undefined) raft.step(accepted);
+    if (raft.contradictedIndex > 0) return this.#membership.onContradicted(raft.contradictedIndex);
+    if (message.kind === "Heartbeat") this.#membership.copiedMember.onHeartbeat(from);
     liveness.onRaftMessage(from, raft, now);
   }
 

@@ -15,6 +15,8 @@
 import type { FileSystem } from "../host/files/file-system.ts";
 import { BACKEND_FILE, LOG_STORE_NAME } from "./backends/backend-file.ts";
 import { IDENTITY_FILE, loadIdentity, saveIdentity } from "./identity-file.ts";
+import { LOG_END_NAME } from "./log/log-end.ts";
+import { ORIGIN_NAME } from "./origin-file.ts";
 import { STORE_NAME } from "./log/log-state.ts";
 import { parseSegmentNumber } from "./log/segment.ts";
 import { SHUTDOWN_FILE } from "./log/shutdown-record.ts";
@@ -32,6 +34,7 @@ const isSegment = (name: string): boolean => parseSegmentNumber(name) !== undefi
 const isBackendFile = (name: string): boolean => name === BACKEND_FILE.name;
 const isLog = (name: string): boolean => isSegment(name) || isBackendFile(name);
 const isStore = (name: string): boolean => STORE_NAME.test(name) || LOG_STORE_NAME.test(name);
+const describesLog = (name: string): boolean => name === SHUTDOWN_FILE.name || name === LOG_END_NAME || ORIGIN_NAME.test(name);
 
 type Archival = Omit<Replacement, "next"> & { readonly identity: Uint8Array };
 
@@ -77,11 +80,11 @@ export function archiveCorruptMember(fileSystem: FileSystem, { directory, archiv
 }
 
 /**
- * The shutdown record moves before its log, so that it is never compared with another log. The backend file moves last, because
+ * The files about a log move before it, so that they are never compared with another log. The backend file moves last, because
  * without it, segments that an interrupted move has left would count as the log.
  */
 function moveData(fileSystem: FileSystem, from: string, to: string): void {
-  move(fileSystem, from, to, (name) => isStore(name) || name === SHUTDOWN_FILE.name);
+  move(fileSystem, from, to, (name) => isStore(name) || describesLog(name));
   move(fileSystem, from, to, isSegment);
   if (fileSystem.exists(`${from}/${BACKEND_FILE.name}`)) move(fileSystem, from, to, isBackendFile);
 }

@@ -121,6 +121,8 @@ export interface Recovered {
    * The recovered log, or undefined if neither bootstrap() nor StateStore.activate() created one.
    */
   readonly log: RecoveredLog | undefined;
+  /** Whether these are not the files of the last recordOrigin(), but copies of them. */
+  readonly isCopy?: boolean | undefined;
   readonly discarded?: readonly DiscardedTail[];
 }
 
@@ -157,6 +159,8 @@ export interface Storage extends LogStore {
    * with NO_SPACE while the disk is `full`, restoreReserve() saves it once there is space.
    */
   saveIdentity(bytes: Uint8Array): Promise<void>;
+  /** Records that these files are the member's own, now and again when it closes. Does nothing on a full disk. */
+  recordOrigin?(): Promise<void>;
   /**
    * Moves the files of a directory that was opened as corrupt into its subdirectory `name`, and
    * saves a new identity. Until then, such a storage rejects every other call. Absent for storage

@@ -73,5 +73,5 @@ test("no document, example or deployment file fetches the unpublished package fr
     for (const [, tarball, image] of text.matchAll(/d-engine-(\d\S*)\.tgz|image: \S*d-engine\S*:(\d\S*)/g))
       assert.equal(tarball ?? image, VERSION, file);
   }
-  assert.ok(readText("CHANGELOG.md").includes(`\n## ${VERSION}\n`));
+  assert.equal(/^## (\S+)/m.exec(readText("CHANGELOG.md"))?.[1], VERSION);
 });

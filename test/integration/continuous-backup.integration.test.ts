@@ -27,7 +27,12 @@ function createFixture(context: TestContext) {
   const at = (name: string): string => path.join(root, name);
   const from = { url: pathToFileURL(at("bucket")).href, encryptionKey };
   const open = async (name: string, thread: "worker" | "inline" = "worker"): Promise<Engine> => {
-    const engine = await Engine.open({ dataDir: at(name), thread, closeTimeoutMs: 60_000, backup: { ...from, intervalMs: 20 } });
+    const engine = await Engine.open({
+      dataDir: name === "memory:" ? name : at(name),
+      thread,
+      closeTimeoutMs: 60_000,
+      backup: { ...from, intervalMs: 20 },
+    });
     context.after(() => engine.close());
     await engine.waitReady({ timeoutMs: 60_000 });
     await backedUp(engine);
@@ -76,19 +81,20 @@ test("a restore keeps leases and users, and a write whose lease has run out sinc
 });
 
 /** @guarantee continuous-backup */
-test("backups continue on a new timeline after a restore or a disk rollback, and no two restores share a revision", async (context) => {
+test("backups continue after a restore or a disk rollback, and no two restores share a revision", async (context) => {
   const { at, open, restore } = createFixture(context);
   await (await open("old")).close();
   cpSync(at("old"), at("rolled-back"), { recursive: true });
   const old = await open("old");
   await putEach(old, "a", "b");
+  const { revision } = await old.maintenance.status();
   await old.close();
   const rolledBack = await open("rolled-back");
-  assert.equal((await rolledBack.maintenance.status()).backup?.timeline, `${old.clusterId}-2`);
+  assert.ok((await rolledBack.maintenance.status()).revision > revision);
   await rolledBack.close();
-  await assert.rejects(restore("ambiguous"), /several timelines/);
-  const timeline = old.clusterId;
-  const restores = await Promise.all(["first", "second"].map((name) => restore(name, { timeline })));
+  assert.equal((await restore("newest", { dryRun: true })).keys, 0);
+  // The writes that the rollback has lost are still there.
+  const restores = await Promise.all(["first", "second"].map((name) => restore(name, { toRevision: revision })));
   assert.notEqual(restores[0]!.revision, restores[1]!.revision);
   const second = await open("second");
   await putEach(second, "c");
@@ -97,6 +103,23 @@ test("backups continue on a new timeline after a restore or a disk rollback, and
   const [n1, n2] = [await restore("n1", { name: "n1", bootstrap }), await restore("n2", { name: "n2", bootstrap })];
   assert.deepEqual([n1.keys, n1.source.timeline, n1.revision], [3, second.clusterId, n2.revision]);
   assert.ok(restores.every(({ revision }) => n1.revision >= revision + 1e9));
+});
+
+test("a rollback that goes unnoticed until it has passed its backup starts a new timeline", async (context) => {
+  const { at, open, restore } = createFixture(context);
+  await (await open("old")).close();
+  cpSync(at("old"), at("rolled-back"), { recursive: true, filter: (file) => path.basename(file) !== "origin" });
+  const old = await open("old");
+  await putEach(old, "a", "b");
+  await old.close();
+  {
+    await using withoutBackup = await Engine.open({ dataDir: at("rolled-back") });
+    for (let put = 0; put < 20; put++) await withoutBackup.put("other", "");
+  }
+  const rolledBack = await open("rolled-back");
+  assert.equal((await rolledBack.maintenance.status()).backup?.timeline, `${old.clusterId}-2`);
+  await rolledBack.close();
+  await assert.rejects(restore("ambiguous"), /several timelines/);
 });
 
 /** @guarantee continuous-backup */
@@ -286,7 +309,7 @@ test("without credentials in the environment, the AWS provider chain reads a pro
   assert.equal((await createCredentialsLoader(undefined, {})()).accessKeyId, "from-profile");
 });
 
-test("a new directory beside an earlier one's backup warns, unlike a restored one", async (context) => {
+test("a member without a directory warns of an earlier one's backup, unlike a restored member", async (context) => {
   const { open, restore } = createFixture(context);
   let warnings = 0;
   const onWarning = ({ message }: Error): void => void (warnings += Number(message.includes("an earlier data directory")));
@@ -296,6 +319,6 @@ test("a new directory beside an earlier one's backup warns, unlike a restored on
   await restore("restored");
   await (await open("restored")).close();
   assert.equal(warnings, 0);
-  await (await open("empty")).close();
+  await (await open("memory:")).close();
   assert.equal(warnings, 1);
 });

@@ -16,6 +16,7 @@
  * before sending that, a leader gives up its lease for the rest of its term. A member that forms a
  * quorum on its own may campaign immediately, because it has made no promise to any other member.
  */
+import { isUpToDate } from "./amnesia.ts";
 import { promiseMs } from "./leader-lease-state.ts";
 import type { MemberId } from "./configuration.ts";
 import type { RequestVote, RequestVoteReply } from "./message.ts";
@@ -95,9 +96,8 @@ export function onLeaderContact(state: RaftState, leader: MemberId): void {
  */
 export function onRequestVote(state: RaftState, message: RequestVote): void {
   const { preVote, from, term } = message;
-  const { log } = state;
-  const upToDate =
-    message.lastLogTerm > log.lastTerm || (message.lastLogTerm === log.lastTerm && message.lastLogIndex >= log.lastIndex);
+  const candidateLog = { lastTerm: message.lastLogTerm, lastIndex: message.lastLogIndex };
+  const upToDate = isUpToDate(candidateLog, state.log) && isUpToDate(candidateLog, state.promisedLog);
   const sticky = isSticky(state) && (preVote || !message.transfer);
   // A member votes at most once per term, first come, first served (Raft 5.2). If it already knows
   // the term's leader, the election is decided and it grants no vote.
@@ -138,6 +138,7 @@ export function onRequestVoteReply(state: RaftState, message: RequestVoteReply):
 function mayCampaign(state: RaftState): boolean {
   if (state.role === "leader" || state.installingSnapshot || state.term >= TERM_MAX) return false;
   if (state.log.lastIndex < state.minCampaignIndex) return false;
+  if (state.hasUnknownPromises || !isUpToDate(state.log, state.promisedLog)) return false;
   if (isVoter(state.configuration, state.id)) return true;
   const { previous, latestIndex } = state.configurations;
   return latestIndex > state.commitIndex && previous !== undefined && isVoter(previous, state.id);

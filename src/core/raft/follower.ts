@@ -5,6 +5,7 @@
  * The caller has already verified that the message is from the current term's leader.
  * Acknowledgments created here are sent only after the entries have been persisted locally.
  */
+import { detectContradiction } from "./amnesia.ts";
 import type { Configuration } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import { configurationOf } from "./membership.ts";
@@ -34,9 +35,8 @@ function onAppendBelowCommit(state: RaftState, message: AppendEntries): void {
   const { prevLogIndex, prevLogTerm, entries, from } = message;
   const committedCount = Math.min(commitIndex - prevLogIndex, entries.length);
   const lastTerm = entries[committedCount - 1]?.term ?? prevLogTerm;
-  // A leader has every committed entry (Raft 5.4.3). A sender with a different one leads the other side of a split brain,
-  // and an acknowledgment would hide that.
-  if (lastTerm !== (state.log.termAt(prevLogIndex + committedCount) ?? lastTerm)) return;
+  // A leader has every committed entry (Raft 5.4.3), and an acknowledgment would hide that this one does not.
+  if (detectContradiction(state, prevLogIndex + committedCount, lastTerm)) return;
   if (committedCount === entries.length) return acknowledgeAppend(state, from, commitIndex);
   maybeAppend(state, { ...message, prevLogIndex: commitIndex, prevLogTerm: lastTerm, entries: entries.slice(committedCount) });
 }
@@ -45,6 +45,7 @@ function maybeAppend(state: RaftState, message: AppendEntries): void {
   const { log } = state;
   const { from: to, prevLogIndex, prevLogTerm, entries } = message;
   if (log.termAt(prevLogIndex) !== prevLogTerm) {
+    detectContradiction(state, prevLogIndex, prevLogTerm);
     rejectAppend(state, message);
     return;
   }

@@ -36,6 +36,8 @@ export interface RaftOptions {
    * campaign. That matters only for an outdated copy of a log, whose former voters might still elect it.
    */
   readonly committedIndex?: number | undefined;
+  /** Whether `recovered` may be older than what this member has promised. It then ignores every message until limitPromises(). */
+  readonly mayHaveForgotten?: boolean | undefined;
   readonly limits?: Partial<RaftLimits>;
   /** Returns random integers x with 0 <= x < 2^32. */
   readonly random: () => number;

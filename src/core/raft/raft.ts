@@ -11,6 +11,7 @@
  * This file only dispatches. Each rule is in the file named after its section of the paper.
  */
 import { assert } from "../assert.ts";
+import { hasRegainedPromises, limitPromises, type PromiseBound } from "./amnesia.ts";
 import { checkQuorum, checkQuorumAt } from "./check-quorum.ts";
 import {
   campaign,
@@ -276,6 +277,7 @@ export class Raft {
     const state = this.#state;
     const { from, to, term } = message;
     if (to !== state.id || from === state.id || !Number.isSafeInteger(term) || term < 0 || term > TERM_MAX) return;
+    if (state.hasUnknownPromises) return;
     if (term > state.term && !this.#adoptTerm(message)) return;
     if (term < state.term && !this.#onStaleMessage(message)) return;
     switch (message.kind) {
@@ -355,6 +357,21 @@ export class Raft {
     else if (message.kind === "TimeoutNow") onTimeoutNow(state);
     else if (message.kind === "InstallSnapshot") onInstallSnapshot(state, message);
     else if (message.kind === "AppendEntries" && !state.installingSnapshot) onAppendEntries(state, message);
+  }
+
+  /** Lets a member that `mayHaveForgotten` take part. Safety requires that it has promised nothing beyond the bound. */
+  limitPromises(bound: PromiseBound): void {
+    limitPromises(this.#state, bound);
+  }
+
+  /** Whether its disk has caught up with that bound, so that a restart needs none. */
+  get hasRegainedPromises(): boolean {
+    return hasRegainedPromises(this.#state);
+  }
+
+  /** A committed index at which a leader has another entry, or 0. The state is then not the cluster's, and must not be served. */
+  get contradictedIndex(): number {
+    return this.#state.contradictedIndex;
   }
 
   /** The wall-clock time that was passed to the last advance(). */

@@ -20,6 +20,7 @@
  * completes within electionTimeoutMs, with undefined if no index was obtained by then. The caller
  * serves the read once the index has been applied.
  */
+import { detectContradiction } from "./amnesia.ts";
 import { leaseUntil, onRoundConfirmed } from "./leader-lease.ts";
 import type { MemberId } from "./configuration.ts";
 import { CAMPAIGN_STAGGER_HEARTBEATS } from "./election-timer.ts";
@@ -82,6 +83,8 @@ function completeWithoutRound(state: RaftState, batch: ReadIndexBatch): void {
 export function onReadIndexReply(state: RaftState, message: ReadIndexReply): void {
   const forward = state.reads.forwards.get(message.requestId);
   if (forward === undefined || message.from !== state.leader || !Number.isSafeInteger(message.index)) return;
+  // A read index is at an entry of the leader's own term. This reply may overtake the appends that show a contradiction.
+  if (detectContradiction(state, message.index, message.term)) return;
   state.reads.forwards.delete(message.requestId);
   completeReads(state, forward.batches, message.index);
 }

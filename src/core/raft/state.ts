@@ -73,6 +73,12 @@ export interface Transfer {
   sent: boolean;
 }
 
+/** The end of a log. */
+export interface LogPosition {
+  readonly lastIndex: number;
+  readonly lastTerm: number;
+}
+
 export class RaftState {
   readonly id: MemberId;
   /** `committedIndex` in RaftOptions. */
@@ -152,6 +158,13 @@ export class RaftState {
    */
   needsSnapshot = false;
 
+  /** Whether the disk may have forgotten promises, of which no limit is known yet (amnesia.ts). */
+  hasUnknownPromises: boolean;
+  /** The most up-to-date log that this member may have acknowledged before that. */
+  promisedLog: LogPosition = { lastIndex: 0, lastTerm: 0 };
+  /** A committed index at which a leader has another entry, or 0. */
+  contradictedIndex = 0;
+
   #voteUnsaved = false;
   #votePersisted = true;
   messages: Message[] = [];
@@ -169,6 +182,7 @@ export class RaftState {
     const { id, recovered, now } = options;
     this.id = id;
     this.minCampaignIndex = options.committedIndex ?? 0;
+    this.hasUnknownPromises = options.mayHaveForgotten === true;
     this.timing = resolveTiming(options.timing);
     this.limits = resolveRaftLimits(options.limits);
     this.random = options.random;

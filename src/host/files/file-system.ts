@@ -25,7 +25,12 @@ export interface FileSystem {
   /** Recursively removes a directory if it exists. Durable after syncDirectory() on its parent. */
   removeDirectory(path: string): void;
   syncDirectory(path: string): void;
+  /** Absent if nothing distinguishes a file from its copy. */
+  identify?: ((path: string) => FileIdentity) | undefined;
 }
+
+/** The inode number, the birth time and the time of the last change of status, for comparing only. */
+export type FileIdentity = Readonly<Record<"inode" | "bornAt" | "changedAt", string>>;
 
 export interface FileHandle {
   readonly path: string;

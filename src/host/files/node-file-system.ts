@@ -75,6 +75,10 @@ export function createNodeFileSystem({ sync = true, descriptorWaitMs = 0 }: Node
     remove: (path) => withFileError("remove", path, () => ignoreSystemError("ENOENT", () => unlinkSync(path))),
     removeDirectory: (path) => withDescriptor("removeDirectory", path, () => rmSync(path, { recursive: true, force: true })),
     syncDirectory,
+    identify: (path) => {
+      const { ino, birthtimeNs, ctimeNs } = withFileError("stat", path, () => statSync(path, { bigint: true }));
+      return { inode: String(ino), bornAt: String(birthtimeNs), changedAt: String(ctimeNs) };
+    },
   };
 }
 

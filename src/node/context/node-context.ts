@@ -86,6 +86,8 @@ export interface Identity {
    * names another member.
    */
   readonly superseded?: string | undefined;
+  /** A committed index at which a leader had another entry. The directory then counts as corrupt. */
+  readonly contradictedIndex?: number | undefined;
   /** This member has diverged from the majority, and serves nothing until it is repaired. */
   readonly isDiverged?: true | undefined;
   /**

@@ -1,4 +1,5 @@
 /** Node options: validated, with defaults applied, and plain data that can be sent to another thread. */
+import type { WireError } from "../../errors.ts";
 import type { Consistency } from "../../protocol/messages.ts";
 import type { BackendSetting } from "../../storage/storage.ts";
 import type { PeerSecurity } from "../../transport/peer-tls.ts";
@@ -110,6 +111,10 @@ export interface NodeOptions extends RetentionPolicy {
   readonly watchFragmentEvents?: number;
   /** The storage backend, or undefined to keep the directory's. "memory" is the built-in one with only snapshots. */
   readonly store: BackendSetting | "memory" | undefined;
+  /** The last entry in the cluster's backup, if that could be read before the start. */
+  readonly backedUpIndex?: number | undefined;
+  /** Why this node must not start a new, empty cluster. */
+  readonly bootstrapError?: WireError | undefined;
   /** Search domains for peer hostnames that contain no dot. */
   readonly searchDomains: readonly string[];
 }

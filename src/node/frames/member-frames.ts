@@ -1,5 +1,6 @@
 /** Frames for membership changes, for comparing and repairing members' data, and for their clocks, placement and links. */
 import { decodeText, encodeText } from "../../host/text.ts";
+import type { PromiseBound } from "../../core/raft/amnesia.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { decodeJsonFrame, encodeJsonFrame, jsonFrame, isAbsentOr, isOneOf, type JsonFrame } from "./json-frame.ts";
 import { isCount } from "../../core/count.ts";
@@ -22,6 +23,8 @@ export const FRAME_LINK_CHECK = 54;
 export const FRAME_RENEW_TIEBREAKER = 55;
 export const FRAME_RELAY = 56;
 export const FRAME_SILENT_PEERS = 58;
+export const FRAME_LOG_POSITION_REQUEST = 59;
+export const FRAME_LOG_POSITION = 60;
 const RELAY_HEADER_BYTES = 19;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
@@ -149,6 +152,23 @@ export const linkCheckFrame: JsonFrame<{ readonly step: "request" | "echo" | "re
 export const silentPeersFrame: JsonFrame<{ readonly peers: readonly MemberId[] }> = jsonFrame(FRAME_SILENT_PEERS, {
   peers: (value): value is readonly MemberId[] => Array.isArray(value) && value.length <= MEMBERS_MAX && value.every(isMemberId),
 });
+
+/** A member whose directory is a copy asks for a peer's term and log. The response repeats its `bootId`. */
+export const logPositionRequestFrame: JsonFrame<{ readonly bootId: number }> = jsonFrame(FRAME_LOG_POSITION_REQUEST, {
+  bootId: isCount,
+});
+
+/** `hasLease` is whether the sender holds the leader lease. */
+export const logPositionFrame: JsonFrame<PromiseBound & { readonly bootId: number; readonly hasLease: boolean }> = jsonFrame(
+  FRAME_LOG_POSITION,
+  {
+    bootId: isCount,
+    term: isCount,
+    lastIndex: isCount,
+    lastTerm: isCount,
+    hasLease: isOneOf([true, false]),
+  },
+);
 
 /** `member` is the recipient on the way to the relay, and the sender once the frame is forwarded. */
 export interface RelayFrame {

@@ -21,12 +21,16 @@ import {
   FRAME_CHANGE_REJECTED,
   FRAME_DATA_HASH,
   FRAME_LINK_CHECK,
+  FRAME_LOG_POSITION,
+  FRAME_LOG_POSITION_REQUEST,
   FRAME_PLACEMENT,
   FRAME_RENEW_TIEBREAKER,
   FRAME_REPAIRED,
   FRAME_SILENT_PEERS,
 } from "../frames/member-frames.ts";
 import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
+import { CopiedMember } from "./identity/copied-member.ts";
+import { contradictionError } from "./identity/member-recovery.ts";
 import { Admission } from "./connections/admission.ts";
 import { ClientAddressAnnouncer } from "./changes/client-address-announcer.ts";
 import type { Corruption } from "./identity/corrupt-member.ts";
@@ -59,6 +63,8 @@ const TWIN_CLAIM_DELAY_MS = 15_000;
 
 export interface MembershipOptions {
   readonly identity: Identity;
+  /** Whether the directory is a copy, about which the member must ask its peers. */
+  readonly isCopy: boolean;
   /** Why the data directory could not be recovered, if this node is replacing its member. */
   readonly corruption: Corruption | undefined;
   /** Called once, when a node that opened without a log has bootstrapped or joined its cluster. */
@@ -93,6 +99,7 @@ export class Membership {
   readonly pairReadiness: MembershipPolicy["readiness"];
   readonly leaderProbe: LeaderProbe;
   readonly relay: Relay;
+  readonly copiedMember: CopiedMember;
   readonly frameHandlers: FrameHandlers;
   readonly #context: NodeContext;
   readonly #options: MembershipOptions;
@@ -167,8 +174,10 @@ export class Membership {
     this.addresses = new ClientAddressAnnouncer(context);
     this.timeoutRecord = new ElectionTimeoutRecord(context, (identity) => this.#persist(identity));
     this.relay = new Relay(context);
+    this.copiedMember = new CopiedMember(context, { isCopy: options.isCopy, isOlder: (id) => this.#admission.isOlder(id) });
     this.parts = [
       this.relay,
+      this.copiedMember,
       this.timeoutRecord,
       this.formation,
       this.peerProblems,
@@ -201,6 +210,8 @@ export class Membership {
         ledger.recheck();
       },
       [FRAME_SILENT_PEERS]: (from, bytes, raft, now) => this.reportedLiveness.onSilentPeers(from, bytes, raft, now),
+      [FRAME_LOG_POSITION_REQUEST]: (from, bytes, raft, now) => this.copiedMember.onRequest(from, bytes, raft, now),
+      [FRAME_LOG_POSITION]: (from, bytes) => this.copiedMember.onResponse(from, bytes),
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
       [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
     };
@@ -342,6 +353,12 @@ export class Membership {
     const removedFrom = others.flatMap(({ peerAddress }) => (peerAddress === "" ? [] : [peerAddress]));
     this.#save({ ...this.#identity, removedFrom });
     this.#context.fail(removedError());
+  }
+
+  /** Persists that the log is not the cluster's, because after a restart this member might not notice. Stops the node. */
+  onContradicted(contradictedIndex: number): void {
+    this.#save({ ...this.#identity, contradictedIndex });
+    this.#context.fail(contradictionError(contradictedIndex));
   }
 
   onLedgerReport(report: LedgerReport): void {

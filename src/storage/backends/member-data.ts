@@ -18,7 +18,7 @@ import { RecordLog, type RecordLogOptions } from "./record-log.ts";
 import { RESERVE_NAME } from "./reserve-file.ts";
 
 /** Temporary files that were never renamed. */
-const TEMPORARY_FILE = /^(?:head|identity|shutdown|backend)\.tmp$/;
+const TEMPORARY_FILE = /^(?:head|identity|shutdown|backend|origin)\.tmp$/;
 const BUILT_IN_LOG_FILES: ReadonlySet<string> = new Set([SPARE_NAME, SPARE_NEXT_NAME, SHUTDOWN_FILE.name]);
 
 export interface MemberData extends LogRecovery {

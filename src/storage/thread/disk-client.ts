@@ -131,7 +131,7 @@ class DiskClient implements Storage {
       .flatMap(decodeEntries)
       .filter(({ index }) => index > base.lastIncludedIndex);
     const recoveredLog = { ...fields, base, configurationEntries, tail: log.tail.flatMap(decodeEntries) };
-    this.recovered = { identity, log: recoveredLog, discarded: this.#discarded };
+    this.recovered = { identity, log: recoveredLog, isCopy: recovered.isCopy, discarded: this.#discarded };
     this.#log.base = base;
     this.store = store;
     this.#log.firstIndex = log.firstIndex;
@@ -322,6 +322,10 @@ class DiskClient implements Storage {
   async saveIdentity(bytes: Uint8Array): Promise<void> {
     if (bytes.byteLength > IDENTITY_BYTES_MAX) throw invalidArgument("identity", `must be at most ${IDENTITY_BYTES_MAX} bytes`);
     await this.request({ kind: "saveIdentity", bytes: bytes.slice() });
+  }
+
+  async recordOrigin(): Promise<void> {
+    await this.request({ kind: "recordOrigin" });
   }
 
   async archiveCorrupt(name: string, identity: Uint8Array): Promise<void> {

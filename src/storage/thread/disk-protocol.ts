@@ -29,6 +29,7 @@ type OtherRequestBody =
   | { readonly kind: "read"; readonly from: number; readonly through: number; readonly maxBytes: number }
   | { readonly kind: "discard"; readonly through: number }
   | { readonly kind: "saveIdentity"; readonly bytes: Uint8Array }
+  | { readonly kind: "recordOrigin" }
   | { readonly kind: "archiveCorrupt"; readonly name: string; readonly identity: Uint8Array }
   /**
    * Tries to reserve one more slice of space on a full disk. Responds with 1 if there was space and
@@ -57,6 +58,7 @@ export function isLogRequest(request: DiskRequest): request is LogRequest {
 export interface RecoveredWire {
   readonly identity: Uint8Array | undefined;
   readonly log: RecoveredLogWire | undefined;
+  readonly isCopy?: boolean;
   /** The name of the backend in use, and the setting that selects it. */
   readonly backend: string;
   readonly setting: BackendSetting;

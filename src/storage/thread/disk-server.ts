@@ -23,6 +23,7 @@ import type {
   RecoveredWire,
 } from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
+import { isCopiedDirectory, recordOrigin } from "../origin-file.ts";
 import { saveBackendRecord } from "../backends/backend-file.ts";
 import { BUILT_IN_BACKEND } from "../backends/storage-backend.ts";
 import { STORE_WRITE_OPERATION } from "../records/checked-store.ts";
@@ -73,6 +74,7 @@ export class DiskServer {
   #unsavedIdentity: Uint8Array | undefined;
   #isLogBlocked = false;
   #opened = false;
+  #hasRecordedOrigin = false;
   /** The directory holds corrupt files, which must not be modified until they are archived. */
   #isCorrupt = false;
   readonly #discarded: DiscardedTail[] = [];
@@ -216,6 +218,10 @@ export class DiskServer {
       case "saveIdentity":
         this.#saveIdentity(request.bytes);
         return undefined;
+      case "recordOrigin":
+        this.#hasRecordedOrigin = true;
+        unlessNoSpace(() => this.#besideLog(() => recordOrigin(this.#logOptions, this.#options.random)));
+        return undefined;
       case "restoreReserve":
         return this.#restoreReserve() ? 1 : 0;
       case "releaseReserveAndRoll":
@@ -341,7 +347,13 @@ export class DiskServer {
       this.#data = data;
       this.#log = data.log;
       const { name: backend, setting } = data.backend;
-      return andThen(describeLog(data), (log) => ({ identity, log, backend, setting }));
+      return andThen(describeLog(data), (log) => ({
+        identity,
+        log,
+        isCopy: isCopiedDirectory(this.#logOptions),
+        backend,
+        setting,
+      }));
     });
   }
 
@@ -421,6 +433,7 @@ export class DiskServer {
     const logClosed = andThen(storesClosed, () => attempt(() => this.#data.log?.close()));
     return andThen(logClosed, () => {
       if (isClean) ignoreFileError(() => this.#log?.recordShutdown());
+      if (isClean && this.#hasRecordedOrigin) ignoreFileError(() => recordOrigin(this.#logOptions, this.#options.random));
     });
   }
 

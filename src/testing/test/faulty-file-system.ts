@@ -1,5 +1,5 @@
 /** A simulated file system that can also be copied, inspected, and made to fail or crash in chosen ways. */
-import { FileError } from "../../host/files/file-system.ts";
+import { FileError, type FileSystem } from "../../host/files/file-system.ts";
 import type { Random } from "../../host/random.ts";
 import {
   SimFileSystem,
@@ -39,6 +39,8 @@ interface PlannedFault {
 }
 
 export class FaultyFileSystem extends SimFileSystem {
+  /** Files have no identity until moveToNewDisk() is called. */
+  identify: FileSystem["identify"];
   /** The number of calls so far, by kind. */
   readonly counts: Record<SimOperation, number> = {
     create: 0,
@@ -78,6 +80,12 @@ export class FaultyFileSystem extends SimFileSystem {
     this.directories = copy.directories;
   }
 
+  /** From now on, no file has the identity that it had, as if all were copied to another disk. A clone is a block-level copy. */
+  moveToNewDisk(): void {
+    const disk = String(this.random.uint32());
+    this.identify = (path) => ({ inode: path, bornAt: disk, changedAt: disk });
+  }
+
   paths(): readonly string[] {
     return [...this.entries.keys()].sort();
   }
@@ -100,6 +108,7 @@ export class FaultyFileSystem extends SimFileSystem {
         copies.set(inode, { ...inode, durable: durable.slice(), pending: new Map(pending), phantom: new Map(phantom) });
       return copies.get(inode)!;
     };
+    copy.identify = this.identify;
     copy.directories = new Set(this.directories);
     for (const [path, inode] of this.entries) copy.entries.set(path, inodeCopy(inode));
     for (const [path, inode] of this.durableEntries) copy.durableEntries.set(path, inodeCopy(inode));

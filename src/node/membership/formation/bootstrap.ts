@@ -70,6 +70,8 @@ export interface ClusterBootstrapOptions {
   readonly random: Random;
   readonly electionTimeoutMs: number;
   readonly bootstrapToken?: string | undefined;
+  /** Why the members must not start an empty cluster. */
+  readonly emptyClusterError?: EngineError | undefined;
   readonly logger: Pick<BootstrapLogger, "onClusterMismatch" | "onDataDirectoryMismatch">;
   /**
    * Sends a request to another member. `onResponse` is called once, with `problem` explaining a
@@ -85,7 +87,7 @@ export interface ClusterBootstrapOptions {
   onActive(identity: Identity): void;
   /** A cluster already exists for this list, and it rejects this member. */
   onLost(reason: string): void;
-  /** The identity could not be saved. */
+  /** The identity could not be saved, or `emptyClusterError` applies. */
   onFailed(error: EngineError): void;
 }
 
@@ -301,6 +303,7 @@ export class ClusterBootstrap {
     assert(this.#isBootstrapLeader, "only the coordinator proposes a cluster");
     const requests = this.#peers.flatMap((peer) => peer.lastRequest ?? []);
     if (this.#isClosed || this.isSaving || requests.length < this.#peers.length) return;
+    if (this.#options.emptyClusterError !== undefined) return this.#options.onFailed(this.#options.emptyClusterError);
     const identity = withStartRevision(
       this.#identity,
       requests.map(({ startRevision }) => startRevision),

@@ -4,7 +4,7 @@
  */
 import { assert } from "../../../core/assert.ts";
 import type { RecoveredLog } from "../../../core/raft/ready.ts";
-import { asEngineError, incompatibleError } from "../../../errors.ts";
+import { fromWire, asEngineError, incompatibleError } from "../../../errors.ts";
 import type { Identity, NodeContext } from "../../context/node-context.ts";
 import type { NodeComponent } from "../../context/node-component.ts";
 import { decodeBootstrapRequest, encodeBootstrapResponse } from "../../frames/bootstrap-frames.ts";
@@ -90,6 +90,7 @@ export class ClusterFormation implements NodeComponent {
       random: environment.random,
       electionTimeoutMs: options.electionTimeoutMs,
       bootstrapToken: options.bootstrapToken,
+      emptyClusterError: options.bootstrapError && fromWire(options.bootstrapError),
       logger,
       sendRequest: ({ name, address }, request, onResponse) => {
         const settle = (response: Uint8Array | undefined, problem: string): void => {
@@ -212,6 +213,7 @@ export class ClusterFormation implements NodeComponent {
     const { storage, identity, log } = this.#context;
     const subdirectory = `corrupt-${identity.memberId}`;
     await storage.archiveCorrupt!(subdirectory, encodeIdentity(identity));
+    await storage.recordOrigin?.();
     const message = "moved the corrupt files to a subdirectory of the data directory; recovering from the other members";
     log("warn", message, { name: identity.name, subdirectory });
   }

@@ -9,7 +9,7 @@ import { decodeClockMark, type ClockMark } from "../../../core/raft/lease-clock.
 import type { Configuration } from "../../../core/raft/configuration.ts";
 import { configurationOf } from "../../../core/raft/membership.ts";
 import type { RecoveredLog } from "../../../core/raft/ready.ts";
-import { EngineError, invalidArgument, incompatibleError } from "../../../errors.ts";
+import { EngineError, fromWire, invalidArgument, incompatibleError } from "../../../errors.ts";
 import { parseMemberEndpoints } from "../../../host/network/address.ts";
 import type { Random } from "../../../host/random.ts";
 import type { Storage } from "../../../storage/storage.ts";
@@ -53,6 +53,7 @@ export async function recoverMember(
   checkDiscovered(identity, log, options);
   if (identity.phase === "active") {
     if (log === undefined) throw incompleteDirectoryError("log", "the member was active, but its log is missing");
+    if (identity.contradictedIndex !== undefined) throw contradictionError(identity.contradictedIndex);
     // On a full disk, storage saves it once there is space. It reports other failures itself.
     if (isOlderIdentity(bytes!)) await storage.saveIdentity(encodeIdentity(identity)).catch(() => {});
     return { identity, log };
@@ -156,6 +157,7 @@ async function initializeIdentity(storage: Storage, options: NodeOptions, random
   let identity = join.length > 0 ? joiningIdentity({ name }, random) : createIdentity({ name, bootstrap }, random);
   if (join.length === 0 && isSingleNodeList(bootstrap)) {
     if (options.replacesLostDisk && peer !== undefined) throw invalidArgument("ifWiped", NO_JOIN_TARGET);
+    if (options.bootstrapError !== undefined) throw fromWire(options.bootstrapError);
     const initialBase = createInitialBase([initialRecord(identity, bootstrap?.[name] ?? peer?.advertise ?? "")]);
     identity = { ...identity, phase: "pending", initialBase };
   }
@@ -213,6 +215,13 @@ function unfinishedRestoreError({ lostCluster }: RestoredBackup): EngineError {
       ? "remove it and restore the backup again"
       : "recover it again (Engine.recover, `d-engine recover`)";
   return corruptDataError(`the data directory contains ${found}: ${advice}`, "log", RESTORED_LOG, found);
+}
+
+export function contradictionError(index: number): EngineError {
+  const message =
+    `the leader has another entry at index ${index} than this member has committed, so other members were rolled back or copied. ` +
+    "This directory may have acknowledged writes that the cluster has lost, so keep a copy of it";
+  return corruptDataError(message, "log", "the leader's entries", `another entry at index ${index}`);
 }
 
 function incompleteDirectoryError(path: string, found: string): EngineError {

@@ -52,7 +52,7 @@ export interface RestoredMemberOptions {
 }
 
 /** Describes the backup in the identity. Lease and session IDs derive from the log index, so a reserved revision raises it. */
-function restoredBackup(
+export function restoredBackup(
   { kv, digest, description, lostCluster, isReserved }: InitialState,
   bumpRevision: number,
 ): RestoredBackup {
@@ -88,7 +88,11 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
 /** Placeholder until the members have met. */
 const NO_MEMBERS = { incoming: [], outgoing: [], learners: [], learnersNext: [], members: [] };
 
-async function writeSnapshot({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {
+/** Stores the state as a new cluster starts with it, and starts the log there. */
+export async function writeSnapshot(
+  { storage, backup, bumpRevision, pause }: Pick<RestoredMemberOptions, "storage" | "backup" | "bumpRevision" | "pause">,
+  meta: SnapshotMeta,
+): Promise<void> {
   const { kv } = backup;
   // The history is written in the order of its revisions, and everything else in key order.
   const hasBase = bumpRevision > 0 || kv.compactRevision > 0;

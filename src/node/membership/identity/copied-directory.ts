@@ -1,0 +1,60 @@
+/** Decides what a member does about a directory that may have forgotten something, before it starts. */
+import { isSoleVoter } from "../../../core/raft/quorum.ts";
+import type { RecoveredLog } from "../../../core/raft/ready.ts";
+import type { FromNode } from "../../../protocol/messages.ts";
+import type { Storage } from "../../../storage/storage.ts";
+import type { Environment } from "../../context/environment.ts";
+import type { Identity } from "../../context/node-context.ts";
+import type { NodeOptions } from "../../context/node-options.ts";
+import { readSurvivingMember } from "../../disaster-recovery.ts";
+import { lastConfiguration } from "./member-recovery.ts";
+import { restoredBackup, writeSnapshot } from "./restored-member.ts";
+import { chooseRevisionBump } from "./start-revision.ts";
+
+/**
+ * A sole voter has nobody to ask, so it skips every revision that it may have issued. Any other member asks its peers
+ * (copied-member.ts). With discovery, the ledger knows whether a sole voter or a pair is outdated (twins.ts).
+ */
+export function chooseCopyRemedy(
+  { recovered }: Storage,
+  { identity, log }: { readonly identity: Identity; readonly log: RecoveredLog | undefined },
+  { discovered, backedUpIndex = 0 }: NodeOptions,
+): "none" | "skipRevisions" | "askPeers" {
+  const configuration = log && lastConfiguration(log);
+  if (configuration === undefined) return "none";
+  const isCopy = recovered.isCopy === true;
+  if (!isSoleVoter(configuration, identity.memberId))
+    return isCopy && configuration.tiebreaker === undefined ? "askPeers" : "none";
+  return discovered === undefined && (isCopy || backedUpIndex > log!.lastIndex) ? "skipRevisions" : "none";
+}
+
+/**
+ * Replaces the state with that of a recovery, which starts at the revision of the current time (start-revision.ts). The cluster
+ * and its members stay the same. Returns the warning to log. The storage must then be opened again.
+ */
+export async function skipRevisions(
+  storage: Storage,
+  { clock, random }: Environment,
+  { backedUpIndex = 0 }: NodeOptions,
+): Promise<FromNode> {
+  const pause = (): Promise<void> => new Promise((resolve) => clock.defer(resolve));
+  const member = { ...(await readSurvivingMember(storage, random, pause)), isReserved: true };
+  const { kv, configuration, last } = member;
+  try {
+    const { bumpRevision, warnings } = chooseRevisionBump(kv, clock.wallNow());
+    const { index, clockMs } = restoredBackup(member, bumpRevision);
+    const meta = { lastIncludedIndex: Math.max(index, backedUpIndex + 1), lastIncludedTerm: last.term, clockMs, configuration };
+    await writeSnapshot({ storage, backup: member, bumpRevision, pause }, meta);
+    await storage.recordOrigin?.();
+    /**
+     * @message this data directory was copied or restored; skipping the revisions that it may have issued
+     * A lone member cannot tell a move from a restore, so it continues as after a recovery. Fencing tokens keep rising, and the
+     * history and the caches start anew. If the copy is outdated, the backup may have later writes.
+     */
+    const message = "this data directory was copied or restored; skipping the revisions that it may have issued";
+    const fields = { previousRevision: kv.revision, revision: kv.revision + bumpRevision };
+    return { kind: "log", level: "warn", message: [message, ...warnings].join("; "), fields, isUrgent: true };
+  } finally {
+    kv.dispose();
+  }
+}
