@@ -8,7 +8,7 @@ import { awaitClockTick } from "../../../host/time/clock.ts";
 
 /** A command is run twice at its first calls, and then at one call in each interval. Replicated. */
 const FIRST_CALLS = 16;
-const SAMPLE_INTERVAL = 4_096;
+const SAMPLE_INTERVAL = 16_384;
 /** A first call counts once more for each so many objects that it reaches, so a long loop runs twice only once. Replicated. */
 const OBJECTS_PER_CALL = 256;
 const COMMENTS_AND_STRINGS = /\/\/.*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'/g;

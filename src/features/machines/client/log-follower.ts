@@ -359,6 +359,7 @@ export class LogFollower {
     if (isOwn && (idempotencyKeys.evictedAgeMs ?? Number.POSITIVE_INFINITY) < IDEMPOTENCY_WARNING_MS)
       this.#runtime.warn("forgets idempotency keys within a minute, because it keeps at most 100,000 keys and 16 MiB of results");
     idempotencyKeys.evictedAgeMs = undefined;
+    replica.endEntry();
     this.commandMs = (this.applyMs - startMs) / Math.max(1, commands.length);
     return outcomes;
   }

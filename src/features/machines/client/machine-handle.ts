@@ -273,7 +273,7 @@ class MachineHandle {
     // The end of an entry depends on nothing but this thread, so it needs no timeout.
     while (isLocal && follower.isMidEntry) await this.#waitToQuery(() => !follower.isMidEntry, WITHOUT_TIMEOUT, 0);
     if (isLocal && follower.serving !== undefined && !follower.needsConfirmation)
-      return this.#guard.run(read, follower.serving.queryTarget, true);
+      return this.#guard.run(read, follower.serving.queryTarget);
     const { log, host } = this.#runtime;
     const startedAt = timeoutClock(host.clock, options.timeoutMs).now();
     // The head is as recent as the consistency requires, and has the revision of the last entry.
@@ -285,7 +285,7 @@ class MachineHandle {
       while (!isCurrent()) await this.#waitToQuery(isCurrent, options, startedAt);
       this.#throwUnlessUsable();
       const replica = follower.serving!;
-      const run = (): T => this.#guard.run(read, replica.queryTarget, false);
+      const run = (): T => this.#guard.run(read, replica.queryTarget);
       const { commands, confirmed } = follower.last;
       if (!follower.needsConfirmation || commands <= confirmed) return run();
       const result = Promise.try(run);

@@ -17,6 +17,7 @@ import type { SnapshotContents } from "./machine-snapshots.ts";
 import { machineCodecOf, encodeWith, hashInSteps, isTrackedBy, EncodableState, runSteps, type Steps } from "./encodable-state.ts";
 import { copyValue, isObjectValue, parseValue } from "./machine-values.ts";
 import type { QueryTarget } from "./query-guard.ts";
+import type { StateJournal } from "./state-journal.ts";
 import { hashPrimitive, mixHash } from "./write-hash.ts";
 
 /** A later command whose time is this much earlier shows that a clock has been corrected. Replicated. */
@@ -46,6 +47,7 @@ export class MachineReplica {
   #rules: MachineRules;
   /** The state as the newest version will see it, until a command changes it. */
   #migrated: EncodableState | undefined;
+  #journal: StateJournal | undefined;
   /** The positions of the stored snapshot, and of those that may follow it, by revision. */
   readonly #marks = new Map<number, { readonly changes: ChangeMark; readonly keys: number }>();
 
@@ -101,8 +103,18 @@ export class MachineReplica {
     const { commands, rollback } = this.#rules;
     const state = rehearsed ?? this.#state;
     const readInput = (): unknown => (rehearsed === undefined ? inputOf(logged) : copyValue(inputOf(logged)));
-    const target = [state.root, rollback ? state.openJournal() : undefined] as const;
+    const target = [state.root, rollback ? this.#openJournal() : undefined] as const;
     return startCommand(commands.get(logged[0])!, target, readInput, new LoggedContext(origin, index), wantsResult || !rollback);
+  }
+
+  /** The commands of one entry share a journal. Queries, which have their own, run only between entries. */
+  #openJournal(): StateJournal {
+    this.#journal?.reopen();
+    return (this.#journal ??= this.#state.openJournal());
+  }
+
+  endEntry(): void {
+    this.#journal = undefined;
   }
 
   #finish(name: string, run: CommandRun): MachineOutcome {

@@ -21,7 +21,7 @@ for (const rollback of [true, false]) {
       ({ map }) => map.delete(1),
     ];
     for (const change of changes) {
-      for (let call = 0; call < 12; call++) {
+      for (let call = 0; call < 20; call++) {
         const query = machine.query({ consistency: "eventual" }, change as never);
         await assert.rejects(query, { code: "INVALID_ARGUMENT", message: /must not change the state/ });
       }

@@ -1,6 +1,6 @@
 /**
  * Runs queries, and rejects those that change the state. A checked call goes through a journal that is never committed. That
- * makes a loop, or a query that costs nothing else, several times slower, so those are checked at first and then by sampling.
+ * makes a query several times slower, so each function is checked at its first calls, and then by sampling.
  */
 import { types } from "node:util";
 import { EngineError, invalidArgument, messageOf } from "../../../errors.ts";
@@ -8,10 +8,8 @@ import { bestEffort } from "../../../host/best-effort.ts";
 import type { EncodableState } from "./encodable-state.ts";
 import { copyValue, detachError } from "./machine-values.ts";
 
-const FIRST_CALLS = 8;
-const SAMPLE_INTERVAL = 32;
-/** Checking a query that reaches this many objects costs little beside a read of the store. */
-const CHEAP_OBJECTS_MAX = 16;
+const FIRST_CALLS = 16;
+const SAMPLE_INTERVAL = 64;
 /** Without rollback, a check copies and encodes the state. It is repeated after one call for each so many bytes. */
 const BYTES_PER_SKIPPED_CALL = 4;
 /** Functions that are generated at run time could have any number of sources. Further ones are always checked. */
@@ -21,7 +19,6 @@ interface QueryRecord {
   /** The calls that are still to be checked before the next sample. It is infinite once the function has changed the state. */
   checksLeft: number;
   skipsLeft: number;
-  isCheap: boolean;
 }
 
 export interface QueryTarget {
@@ -34,11 +31,13 @@ export interface QueryTarget {
 export class QueryGuard {
   /** By source, because a query is usually a new closure at each call. */
   readonly #records = new Map<string, QueryRecord>();
+  /** Comparing a source is cheaper than hashing it. */
+  #last: { readonly source: string; readonly record: QueryRecord } | undefined;
 
-  /** Returns a copy of the result. `isLocal` says that the call has not waited for the store. */
-  run<T>(read: (state: object) => T, { state, hasDrafts, isSmall }: QueryTarget, isLocal: boolean): T {
+  /** Returns a copy of the result. */
+  run<T>(read: (state: object) => T, { state, hasDrafts, isSmall }: QueryTarget): T {
     const record = this.#recordOf(read);
-    const isDue = record.checksLeft > 0 || record.skipsLeft-- <= 0 || (record.isCheap && !isLocal);
+    const isDue = record.checksLeft > 0 || record.skipsLeft-- <= 0;
     if (!isDue || !(hasDrafts || isSmall)) return copyQueryResult(read(state.root));
     record.checksLeft--;
     return hasDrafts ? runOnDrafts(read, state, record) : runOnCopy(read, state, record);
@@ -46,11 +45,13 @@ export class QueryGuard {
 
   #recordOf(read: object): QueryRecord {
     const source = Function.prototype.toString.call(read);
+    if (source === this.#last?.source) return this.#last.record;
     let record = this.#records.get(source);
     if (record === undefined) {
-      record = { checksLeft: FIRST_CALLS, skipsLeft: 0, isCheap: false };
+      record = { checksLeft: FIRST_CALLS, skipsLeft: 0 };
       if (this.#records.size < SOURCES_MAX) this.#records.set(source, record);
     }
+    this.#last = { source, record };
     return record;
   }
 }
@@ -69,7 +70,6 @@ function runOnDrafts<T>(read: (state: object) => T, state: EncodableState, recor
     if (!rejectsProxy) throw detachError(error);
   } finally {
     journal.rollBack();
-    record.isCheap = journal.cost <= CHEAP_OBJECTS_MAX;
     record.skipsLeft = SAMPLE_INTERVAL - 1;
   }
   return copyQueryResult(read(state.root));

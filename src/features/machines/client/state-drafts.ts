@@ -52,6 +52,8 @@ export abstract class Draft<Target extends object = object> implements ProxyHand
   readonly target: Target;
   /** Identifies the target in hashes: its ID, or else a hash of the keys that lead to it. */
   readonly path: number;
+  /** Set by the host. */
+  isWritten = false;
 
   constructor(host: DraftHost, target: Target, path: number) {
     this.host = host;

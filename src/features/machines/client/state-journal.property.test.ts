@@ -22,10 +22,13 @@ test("a command sees the same through drafts, a commit leaves what it did, and a
   const property = fc.property(commands, fc.boolean(), (list, isTracked) => {
     const open = (root: object): EncodableState => (isTracked ? track(root) : new EncodableState(copyValue(root)));
     const [state, twin] = [open(createGraphState(0)), open(createGraphState(0))];
+    const journal = state.openJournal();
     for (const [steps, commits] of list) {
       const before = fingerprintGraph(state.root);
       const model = copyValue(state.root) as GraphState;
-      const [journal, other] = [state.openJournal(), twin.openJournal()];
+      // One process keeps its journal, and the other has a new one.
+      journal.reopen();
+      const other = twin.openJournal();
       const [draft, otherDraft] = [journal.wrap(state.root as GraphState), other.wrap(twin.root as GraphState)];
       for (const step of steps) {
         assert.equal(fingerprintGraph(copyValue(runGraphStep(draft, step))), fingerprintGraph(runGraphStep(model, step)));

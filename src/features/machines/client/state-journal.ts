@@ -19,6 +19,8 @@ import { checkEntryCount, checkPrimitiveSize, checkPrimitiveType, checkSurvivesS
 import { FLAT_KEYS_MAX, Tracked } from "./tracked-objects.ts";
 import { hashPrimitive, mixHash } from "./write-hash.ts";
 
+/** The first objects that a command reaches are the containers that the next one reaches too. */
+const REUSED_DRAFTS_MAX = 6;
 /** Saving this many bytes takes about as long as creating one stand-in. */
 const BYTES_PER_OBJECT = 512;
 /** About what a value takes on the heap, beside its characters or bytes. */
@@ -44,15 +46,17 @@ export class StateJournal implements DraftHost {
   readonly #log: ChangeLog | undefined;
   /** The tracked objects that the command has reached, each followed by its stand-in, and the stand-ins of the others. */
   readonly #reached: object[] = [];
+  /** The drafts with which that list starts. */
+  readonly #firstDrafts: Draft[] = [];
   #untracked: Map<object, object> | undefined;
   /** The flat objects among them, each followed by its copy. The map is filled only on demand. */
-  readonly #flat: Properties[] = [];
+  #flat: Properties[] = [];
   #originals: Map<object, object> | undefined;
   #leaves: SavedLeaf[] | undefined;
   #written: Draft[] | undefined;
   #fresh: Set<object> | undefined;
   /** What prepare() has found: the target, kind, key and value of each change, and what to store for each fresh object. */
-  readonly #changes: unknown[] = [];
+  #changes: unknown[] = [];
   #stored: Map<object, object> | undefined;
   #nextId: number;
   #addedBytes = 0;
@@ -61,6 +65,24 @@ export class StateJournal implements DraftHost {
     this.isStrict = isStrict;
     this.#log = log;
     this.#nextId = log?.nextId ?? 0;
+  }
+
+  /**
+   * Starts the next command, after a commit or a rollback. No other journal of the state may have been used in between. A draft
+   * that has no changes equals a new one, so keeping it affects no hash.
+   */
+  reopen(): void {
+    const [reached, drafts] = [this.#reached, this.#firstDrafts];
+    let kept = 0;
+    while (kept < drafts.length && !drafts[kept]!.isWritten) kept++;
+    while (drafts.length > kept) drafts.pop();
+    while (reached.length > 2 * kept) reached.pop();
+    this.#flat = [];
+    this.#changes = [];
+    this.#untracked = this.#originals = this.#leaves = this.#written = this.#fresh = this.#stored = undefined;
+    this.hash = this.cost = this.#addedBytes = 0;
+    this.#nextId = this.#log?.nextId ?? 0;
+    this.isOpen = true;
   }
 
   wrap<T>(value: T, parentPath = 0, key?: unknown): T {
@@ -101,7 +123,11 @@ export class StateJournal implements DraftHost {
     if (kind === "date" || kind === "bytes")
       (this.#leaves ??= []).push({ leaf: object, before: createShell(object, kind), path });
     if (kind === "bytes") this.cost += Math.floor((object as ArrayBuffer).byteLength / BYTES_PER_OBJECT);
-    return createDraft(this, object, kind, path) ?? object;
+    const standIn = createDraft(this, object, kind, path);
+    const { length } = this.#firstDrafts;
+    const isFirst = this.#log !== undefined && path > 0 && length < REUSED_DRAFTS_MAX && 2 * length === this.#reached.length;
+    if (isFirst && standIn !== undefined) this.#firstDrafts.push(draftOf(standIn)!);
+    return standIn ?? object;
   }
 
   unwrap<T>(value: T): T {
@@ -125,6 +151,7 @@ export class StateJournal implements DraftHost {
   }
 
   onFirstWrite(draft: Draft): void {
+    draft.isWritten = true;
     (this.#written ??= []).push(draft);
   }
 
@@ -157,7 +184,8 @@ export class StateJournal implements DraftHost {
   }
 
   #diff(original: Properties, copy: Properties): void {
-    const [before, after] = [Object.keys(original), Object.keys(copy)];
+    const before = Object.keys(original);
+    const after = Object.keys(copy);
     const id = Tracked.idOf(original);
     let kept = 0;
     while (kept < before.length && before[kept] === after[kept]) kept++;
