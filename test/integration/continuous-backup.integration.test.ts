@@ -90,11 +90,11 @@ test("backups continue after a restore or a disk rollback, and no two restores s
   const { revision } = await old.maintenance.status();
   await old.close();
   const rolledBack = await open("rolled-back");
-  assert.ok((await rolledBack.maintenance.status()).revision > revision);
+  assert.ok((await rolledBack.maintenance.status()).revision > revision && rolledBack.clusterId !== old.clusterId);
   await rolledBack.close();
   assert.equal((await restore("newest", { dryRun: true })).keys, 0);
   // The writes that the rollback has lost are still there.
-  const restores = await Promise.all(["first", "second"].map((name) => restore(name, { toRevision: revision })));
+  const restores = await Promise.all(["first", "second"].map((name) => restore(name, { timeline: old.clusterId })));
   assert.notEqual(restores[0]!.revision, restores[1]!.revision);
   const second = await open("second");
   await putEach(second, "c");
@@ -114,7 +114,8 @@ test("a rollback that goes unnoticed until it has passed its backup starts a new
   await old.close();
   {
     await using withoutBackup = await Engine.open({ dataDir: at("rolled-back") });
-    for (let put = 0; put < 20; put++) await withoutBackup.put("other", "");
+    // These entries change no key, so its revision stays behind.
+    for (let entry = 0; entry < 20; entry++) await withoutBackup.delete("missing");
   }
   const rolledBack = await open("rolled-back");
   assert.equal((await rolledBack.maintenance.status()).backup?.timeline, `${old.clusterId}-2`);

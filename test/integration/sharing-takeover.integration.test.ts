@@ -37,7 +37,9 @@ async function open(t: TestContext, dataDir: string): Promise<Engine> {
 }
 
 const isData = (file: string): boolean => !/^(?:lock|processes)/.test(path.basename(file));
-const copyData = (from: string, to: string): void => cpSync(from, to, { recursive: true, filter: isData });
+/** Without its origin, a copy looks like a disk that was rolled back, which the host does not notice by itself. */
+const copyData = (from: string, to: string): void =>
+  cpSync(from, to, { recursive: true, filter: (file) => isData(file) && path.basename(file) !== "origin" });
 
 /** rmSync() returns early and without an error if a closing host deletes one of the entries first. */
 function remove(file: string): void {

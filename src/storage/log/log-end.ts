@@ -1,5 +1,5 @@
 /**
- * The file `log-end`, which has the number of the log's last synced write. Without it, a log that was cut short or lost a file
+ * The file `synced`, which has the number of the log's last synced write. Without it, a log that was cut short or lost a file
  * after a crash would look complete.
  *
  *   f64 number | u32 CRC of the log's name and that number
@@ -13,7 +13,7 @@ import { withPatience } from "../../host/files/node-busy-files.ts";
 import { encodeText } from "../../host/text.ts";
 import { ignoreFileError } from "../storage-errors.ts";
 
-export const LOG_END_NAME = "log-end";
+export const LOG_END_NAME = "synced";
 const NUMBER_BYTES = 8;
 const LOG_END_BYTES = 12;
 

@@ -8,7 +8,7 @@
  *   * At least one of its sectors was never written (log-format.ts), so its sync cannot have
  *     returned.
  *   * No valid group with a higher number follows it.
- *   * The log does not end before the group that the last clean shutdown or `log-end` recorded.
+ *   * The log does not end before the group that the last clean shutdown or `synced` recorded.
  *
  * Otherwise it may hold acknowledged entries or a vote, and recovery throws CORRUPT. See Alagappan
  * et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018), section 3.3.

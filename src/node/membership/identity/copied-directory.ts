@@ -1,12 +1,14 @@
 /** Decides what a member does about a directory that may have forgotten something, before it starts. */
 import { isSoleVoter } from "../../../core/raft/quorum.ts";
 import type { RecoveredLog } from "../../../core/raft/ready.ts";
+import { randomId } from "../../../host/random.ts";
 import type { FromNode } from "../../../protocol/messages.ts";
 import type { Storage } from "../../../storage/storage.ts";
 import type { Environment } from "../../context/environment.ts";
 import type { Identity } from "../../context/node-context.ts";
 import type { NodeOptions } from "../../context/node-options.ts";
 import { readSurvivingMember } from "../../disaster-recovery.ts";
+import { encodeIdentity } from "./identity.ts";
 import { lastConfiguration } from "./member-recovery.ts";
 import { restoredBackup, writeSnapshot } from "./restored-member.ts";
 import { chooseRevisionBump } from "./start-revision.ts";
@@ -29,8 +31,8 @@ export function chooseCopyRemedy(
 }
 
 /**
- * Replaces the state with that of a recovery, which starts at the revision of the current time (start-revision.ts). The cluster
- * and its members stay the same. Returns the warning to log. The storage must then be opened again.
+ * Replaces the state with that of a recovery, which starts at the revision of the current time (start-revision.ts).
+ * Returns the warning to log. The storage must then be opened again.
  */
 export async function skipRevisions(
   storage: Storage,
@@ -39,12 +41,15 @@ export async function skipRevisions(
 ): Promise<FromNode> {
   const pause = (): Promise<void> => new Promise((resolve) => clock.defer(resolve));
   const member = { ...(await readSurvivingMember(storage, random, pause)), isReserved: true };
-  const { kv, configuration, last } = member;
+  const { kv, identity, configuration, last } = member;
   try {
     const { bumpRevision, warnings } = chooseRevisionBump(kv, clock.wallNow());
     const { index, clockMs } = restoredBackup(member, bumpRevision);
     const meta = { lastIncludedIndex: Math.max(index, backedUpIndex + 1), lastIncludedTerm: last.term, clockMs, configuration };
     await writeSnapshot({ storage, backup: member, bumpRevision, pause }, meta);
+    // By the new ID, clients notice that they may have lost writes and locks. Learners could no longer connect.
+    if (configuration.members.length === 1)
+      await storage.saveIdentity(encodeIdentity({ ...identity, clusterId: randomId(random) }));
     await storage.recordOrigin?.();
     /**
      * @message this data directory was copied or restored; skipping the revisions that it may have issued
