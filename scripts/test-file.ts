@@ -134,6 +134,7 @@ export async function runFile(file: TestFile, options: FileOptions): Promise<Fil
       NODE_COMPILE_CACHE: COMPILE_CACHE,
       TMPDIR: directory,
       TEMP: directory,
+      XDG_STATE_HOME: directory,
       NODE_TEST_CONTEXT: undefined,
     },
   });

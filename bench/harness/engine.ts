@@ -25,7 +25,7 @@ const modes = (home: string): Readonly<Record<Mode, ClusterOptions["engine"] & {
 
 /** Creates a cluster without starting its members. */
 export function createMembers(options: Omit<ClusterOptions, "program">, home: string = HOME): Promise<Members> {
-  return ProcessCluster.create<Request>({ ...options, program: new URL("harness/member.ts", home) });
+  return ProcessCluster.create<Request>({ isPlaintext: true, ...options, program: new URL("harness/member.ts", home) });
 }
 
 /** Starts the members, and writes each of `keys` keys once. */

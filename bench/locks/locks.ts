@@ -19,7 +19,12 @@ const ETCD = process.env["NEWEST_ETCD"] ?? "etcd";
 
 export async function measureLocks(context: BenchContext): Promise<void> {
   const program = new URL("lock-member.ts", import.meta.url);
-  const cluster = await ProcessCluster.create<LockRequest>({ directoryPrefix: context.directoryPrefix, nodes: 3, program });
+  const cluster = await ProcessCluster.create<LockRequest>({
+    isPlaintext: true,
+    directoryPrefix: context.directoryPrefix,
+    nodes: 3,
+    program,
+  });
   try {
     await cluster.start();
     const leader = await cluster.leader();

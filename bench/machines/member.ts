@@ -17,7 +17,7 @@ const ledger = defineMachine({
 const [side, dataDir, address, addresses] = process.argv.slice(2) as [string, string, string, string];
 const nameOf = (peer: string): string => `n${peer.split(":")[1]}`;
 const bootstrap = Object.fromEntries(addresses.split(",").map((peer) => [nameOf(peer), peer]));
-const engine = await Engine.open({ dataDir, name: nameOf(address), peer: { listen: address }, bootstrap });
+const engine = await Engine.open({ dataDir, name: nameOf(address), peer: { listen: address, insecure: true }, bootstrap });
 await engine.waitReady({ timeoutMs: 60_000 });
 const machine = side === "machine" ? await engine.machine(ledger) : undefined;
 const appendToLog = side === "log" ? openPlainLog() : undefined;

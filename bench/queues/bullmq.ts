@@ -41,7 +41,7 @@ export async function measureBullMq({ directoryPrefix, quick, print, goals, seri
   const start = async (backend: BullMqBackend, nodes: 1 | 2, connection = {}): Promise<ProcessCluster<BullMqLoad>> => {
     const env = { BULLMQ_BACKEND: backend, BULLMQ_CONNECTION: JSON.stringify(connection) };
     const program = new URL("bullmq-member.ts", import.meta.url);
-    const cluster = await ProcessCluster.create<BullMqLoad>({ nodes, directoryPrefix, program, env });
+    const cluster = await ProcessCluster.create<BullMqLoad>({ isPlaintext: true, nodes, directoryPrefix, program, env });
     clusters.push(cluster);
     await Promise.all(cluster.nodes.map((member) => member.start()));
     return cluster;

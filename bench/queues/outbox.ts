@@ -64,6 +64,7 @@ export async function measureOutbox({ directoryPrefix, quick, print, goals }: Be
     // In one database, both graphile-workers would be woken by each other's jobs.
     const url = postgresUrl(server.port, { database: side === "graphile-worker, batching" ? "copy" : "postgres" });
     const cluster = await ProcessCluster.create<OutboxLoad>({
+      isPlaintext: true,
       nodes: side === "d-engine, two replicas" || side === APART ? 2 : 1,
       directoryPrefix,
       program: new URL("outbox-member.ts", import.meta.url),

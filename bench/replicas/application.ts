@@ -39,7 +39,13 @@ export async function measureApplication({ directoryPrefix, quick, print, goals,
   const clusters: ProcessCluster<ApplicationCommand>[] = [];
   const startSide = async (name: Side["name"], env: Record<string, string>): Promise<Side> => {
     const program = new URL("application-member.ts", import.meta.url);
-    const cluster = await ProcessCluster.create<ApplicationCommand>({ program, nodes: 2, directoryPrefix, env });
+    const cluster = await ProcessCluster.create<ApplicationCommand>({
+      isPlaintext: true,
+      program,
+      nodes: 2,
+      directoryPrefix,
+      env,
+    });
     clusters.push(cluster);
     await cluster.start();
     const ports = await Promise.all(cluster.nodes.map((node) => node.request<number>({ kind: "listen" })));

@@ -31,6 +31,7 @@ export async function measureReplicaCalls({ directoryPrefix, quick, print, goals
   const { env } = delays;
   const redis = await startRedis(directoryPrefix, "everysec", env);
   const cluster = await ProcessCluster.create<CallsCommand>({
+    isPlaintext: true,
     program: new URL("calls-member.ts", import.meta.url),
     nodes: 3,
     directoryPrefix,

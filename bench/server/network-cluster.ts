@@ -86,7 +86,7 @@ export class NetworkCluster {
       "initial-cluster-state": clusterState,
     }).map(([flag, value]) => `--${flag}=${value}`);
     const { name: side, program } = this.#side;
-    const command = side === "etcd" ? [program] : [process.execPath, program, "serve"];
+    const command = side === "etcd" ? [program] : [process.execPath, program, "serve", "--peer-insecure"];
     member.program = new CliProcess(this.#scope, args, { command });
     return member.program;
   }

@@ -14,7 +14,7 @@ export const ours: TrialProduct = (context, addresses, directories) => {
     const [client, peer] = [`http://${addresses[i]}`, peers[i]!];
     const args = ["serve", "--name", `n${i + 1}`, "--data-dir", path.join(directory, "data"), "--initial-cluster", cluster];
     args.push("--listen-client-urls", client, "--advertise-client-urls", client);
-    args.push("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer);
+    args.push("--peer-insecure", "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer);
     return () => new CliProcess(context, args);
   });
 };

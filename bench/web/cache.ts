@@ -65,6 +65,7 @@ export async function measureCache({ directoryPrefix, quick, print, goals, serie
     const redis = await startRedis(directoryPrefix, "everysec", env);
     const REDIS_URL = `redis://127.0.0.1:${redis.port}`;
     const cluster = await ProcessCluster.create<CacheLoad>({
+      isPlaintext: true,
       program: PROGRAM,
       nodes,
       directoryPrefix,
@@ -105,6 +106,7 @@ export async function measureCacheFlood({ directoryPrefix, quick, print, goals, 
   const backup = { url: pathToFileURL(bucket).href };
   const engine = { backup, history: FLOOD_HISTORY, limits: { maxDataBytes: FLOOD_QUOTA_BYTES } };
   const cluster = await ProcessCluster.create<CacheLoad>({
+    isPlaintext: true,
     program: PROGRAM,
     nodes: 2,
     directoryPrefix: `${directory}/`,

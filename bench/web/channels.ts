@@ -21,7 +21,7 @@ export async function measureChannels(context: BenchContext): Promise<void> {
   if (version === undefined) return print("\nRedis is not installed; skipping the comparison of channels");
   const redis = await startRedis(directoryPrefix, "none");
   const program = new URL("channel-member.ts", import.meta.url);
-  const cluster = await ProcessCluster.create<ChannelRequest>({ directoryPrefix, nodes: 3, program });
+  const cluster = await ProcessCluster.create<ChannelRequest>({ isPlaintext: true, directoryPrefix, nodes: 3, program });
   try {
     await cluster.start();
     const { nodes } = cluster;

@@ -18,7 +18,7 @@ export async function measureSessions({ directoryPrefix, quick, print, goals, se
   if (version === undefined) return print("\nRedis is not installed; skipping the comparison of session stores");
   const redis = await startRedis(directoryPrefix, "none");
   const program = new URL("session-member.ts", import.meta.url);
-  const cluster = await ProcessCluster.create<SessionCommand>({ program, nodes: 3, directoryPrefix });
+  const cluster = await ProcessCluster.create<SessionCommand>({ isPlaintext: true, program, nodes: 3, directoryPrefix });
   try {
     await cluster.start();
     const ports = await Promise.all(

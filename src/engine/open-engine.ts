@@ -6,7 +6,7 @@ import { keepAliveUntil } from "../host/async/keep-alive.ts";
 import { withUnrefTimers } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
-import { withJoinKeyCertificate } from "./certificates/runtime-certificate.ts";
+import { withPeerCredentials } from "./certificates/peer-credentials.ts";
 import { checkLineDestination } from "../host/files/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import { openNodeThread, preloadNodeThread } from "../node/threads/thread-port.ts";
@@ -101,7 +101,7 @@ async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember
 
 /** Rejects like Engine.open. */
 export async function openNode({ node: requested, thread, workerUrl, host, standby }: ResolvedOptions): Promise<NodePort> {
-  const node = RUNTIME === "Node.js" ? requested : await withJoinKeyCertificate(requested);
+  const node = requested.peer?.tls === undefined ? requested : await withPeerCredentials(requested);
   try {
     // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.
     if (node.replacesLostDisk && node.peer !== undefined) await (await import("./removed-member.ts")).replaceRemovedMember(node);

@@ -9,6 +9,8 @@ import { createHmac } from "../host/node-builtins.ts";
 /** A member dials with the first key and accepts all of them, so keys can be rotated without downtime. */
 export interface JoinKeys {
   readonly joinKeys: readonly string[];
+  /** Set if none is configured. Members on loopback then use the *user key*, the secret of their operating system user. */
+  readonly isUserKey?: true | undefined;
 }
 
 /** OpenSSL uses keys from the Node.js callbacks only with SHA-256 cipher suites. */

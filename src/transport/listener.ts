@@ -27,8 +27,8 @@ import {
 } from "./control-frames.ts";
 import { checkProtocol, type PeerContext } from "./outbound-connection.ts";
 import {
+  checkPlaintextPeer,
   contextOptions,
-  isTlsOptional,
   listenerOptions,
   usesJoinKey,
   verifyInboundPeer,
@@ -59,6 +59,7 @@ interface PendingHandshake {
   timer: Timer | undefined;
   /** Identifies the connection once its TLS handshake completes. */
   readonly key: string;
+  isPlaintextFallback?: true;
 }
 
 interface InboundConnection {
@@ -195,8 +196,12 @@ export class Listener {
     );
     const onTls = (): void => void this.#tlsServer!.emit("connection", socket);
     const onPlaintext = (): void => this.#startHandshake(handshake, socket);
-    if (this.#tls === undefined) onPlaintext();
-    else if (isTlsOptional(this.#tls)) sniffTls(socket, onTls, onPlaintext);
+    const onFallback = (): void => {
+      handshake.isPlaintextFallback = true;
+      onPlaintext();
+    };
+    if (this.#tls === undefined || isLocal) onPlaintext();
+    else if (this.#context.mayUsePlaintext()) sniffTls(socket, onTls, onFallback);
     else onTls();
   }
 
@@ -240,6 +245,10 @@ export class Listener {
 
   #onFirstFrame(handshake: PendingHandshake, control: ControlFrame | undefined): InboundConnection | undefined {
     const connection = handshake.connection!;
+    if (handshake.isPlaintextFallback && !this.#context.mayUsePlaintext()) {
+      connection.close("plaintext is no longer allowed");
+      return undefined;
+    }
     if (control?.kind === "request") {
       const isTrusted = verifiesInboundPeers(this.#tls) || isLoopback(handshake.socket.remoteAddress ?? "localhost");
       const response = this.#context.events.onRequest?.(control.bytes, isTrusted);
@@ -251,7 +260,9 @@ export class Listener {
       connection.close("the first frame was not a hello");
       return undefined;
     }
-    const rejection = this.#checkHello(control.hello, control.target);
+    const rejection =
+      (handshake.isPlaintextFallback && checkPlaintextPeer(this.#tls, control.hello.featureLevel)) ??
+      this.#checkHello(control.hello, control.target);
     if (connection.isClosed) return undefined;
     if (rejection !== undefined) {
       // The connection stays unauthenticated, so the handshake timeout still applies.

@@ -25,7 +25,7 @@ import { PEER_ADVERTISED_ENDPOINTS_MAX, type TransportLimits } from "./limits.ts
 import type { PeerResolver } from "./peer-resolver.ts";
 import { probeAlternatives } from "./happy-eyeballs.ts";
 import { explainClosed, isHandshakeRejection, wrongMemberRejection, OTHER_PROCESS_REJECTIONS } from "./socket-errors.ts";
-import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
+import { checkPlaintextPeer, dial, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import { PROVISIONAL_REJECTION, type Hello, type Lane, type TransportEvents } from "./transport.ts";
 import { assert } from "../core/assert.ts";
@@ -50,6 +50,8 @@ export interface PeerContext {
   meter(member: MemberId): TrafficMeter | undefined;
   /** Returns the current certificates, or undefined if peer connections are not encrypted. */
   tls(): DialTls | undefined;
+  /** Returns whether plaintext connections are allowed beside encrypted ones. */
+  mayUsePlaintext(): boolean;
   /** Addresses at which any of the members may be found. */
   readonly hints: readonly MemberEndpoint[];
   /** Returns the member's last inbound dial, if there was one. */
@@ -304,7 +306,7 @@ export class OutboundConnection {
       connection.sendControl(encodeHello(this.#context.hello(), this.#purpose, this.#peer));
     });
     socket.once("error", (error: NodeJS.ErrnoException) => (this.#wasRefused = error.code === "ECONNREFUSED"));
-    if (isTlsOptional(tls) && !isFallback) socket.once("connect", () => (this.#mayFallBack = true));
+    if (this.#context.mayUsePlaintext() && !isFallback) socket.once("connect", () => (this.#mayFallBack = true));
     const connection: PeerConnection = new PeerConnection(socket, limits, {
       onFrame: (lane, body) => this.#onFrame(connection, lane, body),
       onClosed: (reason) => this.#onClosed(connection, reason),
@@ -405,7 +407,9 @@ export class OutboundConnection {
 
   #checkHello(hello: Hello): string | undefined {
     if (hello.memberId !== this.#peer) return wrongMemberRejection(hello, this.#peer);
-    return checkProtocol(this.#context.hello(), hello) ?? this.#context.events.admit(hello);
+    const isPlaintext = this.#usesPlaintext && "ip" in this.#target!;
+    const rejection = isPlaintext ? checkPlaintextPeer(this.#context.tls(), hello.featureLevel) : undefined;
+    return rejection ?? checkProtocol(this.#context.hello(), hello) ?? this.#context.events.admit(hello);
   }
 
   #onClosed(connection: PeerConnection, reason: string): void {
@@ -414,8 +418,10 @@ export class OutboundConnection {
     this.#timer?.cancel();
     const wasUp = this.#state === "up";
     assert(wasUp || this.#state === "dialing", "only a peer that is up or being dialed has a connection");
-    if (this.#rejection !== undefined) this.#backOff(this.#rejection);
-    else if (!wasUp && this.#mayFallBack) {
+    if (this.#rejection !== undefined) {
+      this.#usesPlaintext = false;
+      this.#backOff(this.#rejection);
+    } else if (!wasUp && this.#mayFallBack) {
       this.#usesPlaintext = !this.#usesPlaintext;
       this.#connect(this.#target!, Number.POSITIVE_INFINITY, { isFallback: true });
     } else {

@@ -8,8 +8,8 @@ import { hostsOf, type MemberEndpoint } from "../host/network/address.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import { toDialTargets, type PeerContext } from "./outbound-connection.ts";
-import { dial, isTlsOptional, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
-import { explainClosed } from "./socket-errors.ts";
+import { dial, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
+import { explainClosed, isJoinKeyMismatch } from "./socket-errors.ts";
 import { ADDRESS_PROBES_MAX } from "./limits.ts";
 import { probeAlternatives } from "./happy-eyeballs.ts";
 
@@ -19,7 +19,7 @@ import { probeAlternatives } from "./happy-eyeballs.ts";
  */
 const PEER_RESPONSE_BYTES_MAX = 1 << 20;
 
-export type RequestContext = Pick<PeerContext, "clock" | "random" | "limits" | "resolver" | "tls">;
+export type RequestContext = Pick<PeerContext, "clock" | "random" | "limits" | "resolver" | "tls" | "mayUsePlaintext">;
 
 /** Resolves with the response. Rejects with UNAVAILABLE if none arrives in time. */
 export function sendPeerRequest(
@@ -65,7 +65,12 @@ interface Destination {
 export function sendToTarget(context: RequestContext, destination: Destination, request: Uint8Array): Promise<Uint8Array> {
   const tls = context.tls();
   const response = sendOnce(context, { ...destination, tls }, request);
-  return isTlsOptional(tls) ? response.catch(() => sendOnce(context, { ...destination, tls: undefined }, request)) : response;
+  if (!context.mayUsePlaintext()) return response;
+  return response.catch((tlsError: EngineError) =>
+    sendOnce(context, { ...destination, tls: undefined }, request).catch((error: EngineError) => {
+      throw isJoinKeyMismatch(tlsError.message) ? tlsError : error;
+    }),
+  );
 }
 
 function sendOnce(

@@ -8,7 +8,7 @@ import { TRANSPORT_LIMITS, PROBE_RESOLVE_POLL_MS } from "./limits.ts";
 import { toDialTargets } from "./outbound-connection.ts";
 import { sendPeerRequest, sendToTarget, type RequestContext } from "./peer-request.ts";
 import { PeerResolver } from "./peer-resolver.ts";
-import { createDialTls, type DialTarget, type PeerSecurity } from "./peer-tls.ts";
+import { createDialTls, mayUsePlaintext, type DialTarget, type PeerSecurity } from "./peer-tls.ts";
 import type { AddressProbe, ProbeOutcome } from "./transport.ts";
 
 export class PeerRequester {
@@ -23,7 +23,14 @@ export class PeerRequester {
     const { clock, random, searchDomains } = options;
     const tls = options.tls && createDialTls(options.tls);
     const resolver = new PeerResolver({ clock, readHosts: readHostsFile, searchDomains });
-    this.#context = { clock, random, resolver, limits: TRANSPORT_LIMITS, tls: () => tls };
+    this.#context = {
+      clock,
+      random,
+      resolver,
+      limits: TRANSPORT_LIMITS,
+      tls: () => tls,
+      mayUsePlaintext: () => mayUsePlaintext(tls, true),
+    };
   }
 
   /** Rejects with UNAVAILABLE, also until a host name has been resolved. */

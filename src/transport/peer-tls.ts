@@ -13,7 +13,7 @@ import { checkCertificateRules, type CertificateRules } from "../host/tls/certif
 import { allowsPurpose } from "../host/tls/der.ts";
 import { InvariantError } from "../core/assert.ts";
 import { joinKeyClientOptions, joinKeyServerOptions, type JoinKeys } from "./join-key.ts";
-import { describeSocketError } from "./socket-errors.ts";
+import { describeSocketError, JOIN_KEY_MISMATCH } from "./socket-errors.ts";
 
 /** Certificates and keys, as PEM contents rather than paths. */
 export interface TlsConfig {
@@ -33,6 +33,8 @@ export interface TlsConfig {
   readonly optional?: boolean | undefined;
   /** Set if the certificates are derived from a join key, which is then what a rejected peer lacks. */
   readonly isFromJoinKey?: true | undefined;
+  /** As in JoinKeys. */
+  readonly isUserKey?: true | undefined;
 }
 
 /** Members authenticate with either certificates or a join key. */
@@ -44,8 +46,21 @@ export function usesJoinKey(config: PeerSecurity | undefined): boolean {
 }
 
 /** Returns whether this member also uses plaintext, as it must while a cluster migrates to or from TLS. */
-export function isTlsOptional(config: PeerSecurity | undefined): boolean {
+function isTlsOptional(config: PeerSecurity | undefined): boolean {
   return config !== undefined && "optional" in config && config.optional === true;
+}
+
+/** Returns whether a member with TLS accepts plaintext, and falls back to it. Versions at feature level 1 have no user key. */
+export function mayUsePlaintext(config: PeerSecurity | undefined, mayHaveLevel1Peers: boolean): boolean {
+  return isTlsOptional(config) || (config?.isUserKey === true && mayHaveLevel1Peers);
+}
+
+/**
+ * Returns why a peer may not use this plaintext connection. If members with different user keys could, they would lose each
+ * other only when the upgrade is finalized, and can no longer be rolled back.
+ */
+export function checkPlaintextPeer(config: PeerSecurity | undefined, featureLevel: number): string | undefined {
+  return config?.isUserKey === true && featureLevel > 1 ? `the connection is not encrypted; ${JOIN_KEY_MISMATCH}` : undefined;
 }
 
 export function listenerOptions(config: PeerSecurity): TlsOptions {

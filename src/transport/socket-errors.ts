@@ -12,7 +12,7 @@ export const OTHER_PROCESS_REJECTIONS = {
 } as const;
 const UNTRUSTED_CA = "the peer's certificate is not signed by a trusted CA";
 const MISSING_JOIN_KEY = "the peer rejected the TLS handshake: it may require a join key that this member lacks";
-const JOIN_KEY_MISMATCH = "check that both have the same join key";
+export const JOIN_KEY_MISMATCH = "check that both have the same join key, or without one, the same user and home directory";
 const RUNTIME_MISMATCH = "members on Node.js cannot share a join key with members on Bun or Deno, so use certificates on all";
 const CERTIFICATE_REJECTED = "it may have rejected this member's certificate";
 /** Matches the error codes, in all runtimes, of a handshake that one side aborted or could not verify. */

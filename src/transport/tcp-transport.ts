@@ -23,7 +23,7 @@ import { TRANSPORT_LIMITS, PEER_ADVERTISED_ENDPOINTS_MAX, DIAL_ONLY_BACKOFF_MS_M
 import { Listener } from "./listener.ts";
 import { OutboundConnection, type PeerContext, type InboundDial } from "./outbound-connection.ts";
 import { PeerResolver } from "./peer-resolver.ts";
-import { createDialTls, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
+import { createDialTls, mayUsePlaintext, type DialTls, type PeerSecurity, type TlsConfig } from "./peer-tls.ts";
 import { sendPeerRequest } from "./peer-request.ts";
 import { ReturnPath } from "./return-path.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
@@ -127,6 +127,7 @@ export class TcpTransport implements Transport {
       events: options.events,
       meter: (member) => this.#meters.get(member),
       tls: () => this.#tls,
+      mayUsePlaintext: () => mayUsePlaintext(this.#tls, options.events.mayHaveLevel1Peers?.() === true),
       hints: (options.hints ?? []).flatMap((address) => parseMemberEndpoints(address) ?? []),
       lastInboundDial: (member) => this.#inboundDials.get(member),
       hasInboundConnection: (member) => this.#listener?.hasAccepted(member) === true,

@@ -98,6 +98,8 @@ export interface TransportEvents {
   /** Called when the peer rejects this member's handshake. */
   onRejected(peer: MemberId, reason: string): void;
   onRejectedConnection?(connection: RejectedConnection): void;
+  /** Returns whether the cluster may have members that support only feature level 1. */
+  mayHaveLevel1Peers?(): boolean;
 }
 
 /** One member's peer connections. The simulator has its own implementation. */

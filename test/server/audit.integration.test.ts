@@ -163,6 +163,7 @@ test("no secret reaches the log, the audit log or an error, and monitoring names
       "user",
     ],
     ...["--listen-metrics-urls", `http://127.0.0.1:${metricsPort}`, "--listen-peer-urls", `http://127.0.0.1:${peerPort}`],
+    "--peer-insecure",
   ]);
   const [password, wrong, value, hash] = ["SECRETpassword", "SECRETwrong", "SECRETvalue", await hashPassword("x", 4)];
   const errors: string[] = [];

@@ -220,6 +220,8 @@ export interface ClusterOptions extends ProcessOptions {
   readonly nodes: 1 | 2 | 3;
   /** If true, n1 bootstraps the cluster alone and the others join it. Defaults to false. */
   readonly isGrowing?: boolean;
+  /** For benchmarks, whose other products do not encrypt their connections either. */
+  readonly isPlaintext?: true;
   /** Additional options for every engine. The program receives all options as JSON in its first argument. */
   readonly engine?: Omit<EngineOptions, "dataDir" | "name" | "peer" | "bootstrap">;
   /** Path prefix for the cluster's directory. */
@@ -238,14 +240,14 @@ export class ProcessCluster<Command> {
 
   /** Creates the directory without starting any node. */
   static async create<Command>(cluster: ClusterOptions): Promise<ProcessCluster<Command>> {
-    const { nodes: count, isGrowing = false, engine, directoryPrefix, ...options } = cluster;
+    const { nodes: count, isGrowing = false, isPlaintext, engine, directoryPrefix, ...options } = cluster;
     const names = Array.from({ length: count }, (_, i) => `n${i + 1}`);
     const addresses = await freeAddresses(names);
     const bootstrapOptions = isGrowing ? { bootstrap: { n1: addresses["n1"] ?? "" } } : { bootstrap: addresses };
     const directory = mkdtempSync(directoryPrefix ?? path.join(tmpdir(), "d-engine-test-"));
     const nodes = names.map((name) => {
       const origin = isGrowing && name !== "n1" ? { join: [addresses["n1"] ?? ""] } : bootstrapOptions;
-      const peer = count === 1 ? {} : { peer: { listen: addresses[name] ?? "" }, ...origin };
+      const peer = count === 1 ? {} : { peer: { listen: addresses[name] ?? "", insecure: isPlaintext }, ...origin };
       const engineOptions: EngineOptions = { ...engine, dataDir: path.join(directory, name), name, ...peer };
       return new NodeProcess<Command>(name, { ...options, args: [JSON.stringify(engineOptions)] });
     });

@@ -3,7 +3,7 @@ import type { ServeOptions, ServerTlsOptions } from "../../server/index.ts";
 import type { HttpOptions, MetricsAccess } from "../../server/serve-options.ts";
 import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
-import { parseListenUrl, warnIfExposed, type ListenUrl } from "../../engine/settings/listen-urls.ts";
+import { isExposedPlaintext, parseListenUrl, warnIfExposed, type ListenUrl } from "../../engine/settings/listen-urls.ts";
 import {
   checkMutuallyExclusive,
   checkBothOrNeither,
@@ -153,14 +153,16 @@ export function parsePeerOptions(
         "peer-listen can overwrite all data. Use `d-engine cert create` to issue certificates for mutual TLS",
     );
   if (peer.joinKey === undefined) warnIfExposed(settings, "peer-listen", listenUrls);
+  // As in etcd, an http URL is an explicit choice of plaintext.
+  const isExposedByUrl = listenUrls.some((url) => isExposedPlaintext(url) && settings.list("peer-listen")!.includes(url.url));
+  const isInsecure = isSelfSigned || (!isSecure && (isExposedByUrl || settings.flag("peer-insecure")));
   const migrating = isTlsOptional ? { optional: true } : {};
   return {
     peer: {
       ...peer,
       listen: peer.listen!,
       tls: isSelfSigned ? { cert: PENDING_FILE, key: PENDING_FILE, rejectUnauthorized: false, ...migrating } : peer.tls,
-      // A warning has already been logged for this URL.
-      insecure: isSecure && !isSelfSigned ? undefined : true,
+      insecure: isInsecure || undefined,
     },
     selfSignedCertificate: isSelfSigned ? selfSignedRequest(settings, "peer", [...listenUrls, ...advertisedUrls]) : undefined,
   };

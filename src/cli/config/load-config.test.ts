@@ -206,7 +206,6 @@ test("a server starts with etcd's sample configuration file", () => {
   assert.deepEqual(omitUndefined(settings.engine.peer), {
     listen: "localhost:2380",
     advertise: "localhost:2380",
-    insecure: true,
     ...PEER_DEFAULTS,
   });
   assert.deepEqual(settings.engine.history, { maxAgeMs: 3_600_000 });
@@ -822,6 +821,12 @@ test("a server can listen on both http and https", () => {
   const urls = "https://0.0.0.0:1,http://127.0.0.1:2";
   const { serve: options } = node(["--listen-client-urls", urls, "--cert-file", "c", "--key-file", "k"]);
   assert.deepEqual([options.listen, options.tls?.cert], [urls.split(","), "c"]);
+});
+
+test("a peer port admits everyone only by a flag, or by an http URL that other machines can reach", () => {
+  const isInsecure = (...args: string[]): unknown => node(["--peer-listen", ...args]).engine.peer?.insecure;
+  assert.deepEqual([isInsecure("http://127.0.0.1:1"), isInsecure("10.0.0.1:1")], [undefined, undefined]);
+  assert.deepEqual([isInsecure("http://10.0.0.1:1"), isInsecure("127.0.0.1:1", "--peer-insecure")], [true, true]);
 });
 
 test("the command from etcd's release pages starts a single, externally reachable member", () => {

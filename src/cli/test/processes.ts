@@ -32,11 +32,11 @@ export class CliProcess {
 
   constructor(context: CleanupScope, args: readonly string[], options: CliProcessOptions = {}) {
     // Pass only the required variables, because the developer's environment could contain settings.
-    const { PATH = "", HOME = "" } = process.env;
+    const { PATH = "", HOME = "", XDG_STATE_HOME = "" } = process.env;
     const [file = "", ...leadingArgs] = options.command ?? [process.execPath, CLI];
     this.child = spawn(file, [...leadingArgs, ...args], {
       stdio: "pipe",
-      env: { PATH, HOME, TMPDIR: tmpdir(), ...options.environment },
+      env: { PATH, HOME, XDG_STATE_HOME, TMPDIR: tmpdir(), ...options.environment },
       detached: options.isGroupLeader === true,
       ...(options.cwd === undefined ? {} : { cwd: options.cwd }),
     });

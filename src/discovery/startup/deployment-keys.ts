@@ -8,7 +8,7 @@ import { withoutSocketPaths, type Generation, type Ledger } from "../ledger/ledg
 import { LEADER_SILENCE_MS } from "../limits.ts";
 import { checkBackupOwner } from "./backup-owner.ts";
 import { isKeyMismatch, otherDeploymentError } from "./operator-advice.ts";
-import { withJoinKeyCertificate } from "../../engine/certificates/runtime-certificate.ts";
+import { withPeerCredentials } from "../../engine/certificates/peer-credentials.ts";
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
@@ -53,7 +53,7 @@ export async function checkDeploymentKeys(check: KeyCheck): Promise<void> {
 async function checkJoinKey({ ledger, node, clock, random }: KeyCheck, { clusterId, address }: Generation): Promise<void> {
   const published = await ledger.readAddresses(clusterId);
   const addresses = (published.length > 0 ? published : [address]).flatMap(withoutSocketPaths);
-  const { peer, searchDomains } = await withJoinKeyCertificate(node);
+  const { peer, searchDomains } = await withPeerCredentials(node);
   const requester = new PeerRequester({ tls: peer!.tls, searchDomains, clock, random });
   const ask = (to: string): Promise<string> => requester.send(to, leaderQuery.encode(clusterId)).then(() => "", messageOf);
   const findProblem = async (to: string): Promise<string> => {

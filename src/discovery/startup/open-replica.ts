@@ -10,7 +10,7 @@ import type { Random } from "../../host/random.ts";
 import { backendSettingOf } from "../../node/context/node-options.ts";
 import { lockDataDirectory } from "../../storage/data-directory-lock.ts";
 import type { PeerRequester } from "../../transport/peer-requester.ts";
-import { withJoinKeyCertificate } from "../../engine/certificates/runtime-certificate.ts";
+import { withPeerCredentials } from "../../engine/certificates/peer-credentials.ts";
 import { BorrowingBucket } from "../../backup/upload/borrowing-bucket.ts";
 import { isPortableBucket } from "../../backup/options.ts";
 import type { RunningNode } from "../../member/running-node.ts";
@@ -116,6 +116,6 @@ function borrowConnections(node: RunningNode, buckets: Record<"backup" | "ledger
 
 async function openRequester(node: ResolvedOptions["node"], clock: Clock, random: Random): Promise<PeerRequester> {
   const module = await import("../../transport/peer-requester.ts");
-  const { peer, searchDomains } = await withJoinKeyCertificate(node);
+  const { peer, searchDomains } = await withPeerCredentials(node);
   return new module.PeerRequester({ tls: peer!.tls, searchDomains, clock, random });
 }

@@ -12,7 +12,8 @@ const OTHER_CA = certificateFor("other", "ca");
 const MEMBER = { ...certificateFor("member", "server", PEER_CA), ca: PEER_CA.cert };
 
 const CASES: readonly (readonly [string, Partial<PeerOptions>, string | undefined, RegExp | undefined])[] = [
-  ["plaintext", {}, undefined, /does not verify certificates/],
+  ["the user key", {}, undefined, undefined],
+  ["plaintext", { insecure: true }, undefined, /does not verify certificates/],
   ["TLS without verification", { tls: { ...MEMBER, rejectUnauthorized: false }, insecure: true }, undefined, /does not verify/],
   ["the client CA", { tls: MEMBER }, PEER_CA.cert, /trusts the client CA/],
   ["the client CA and allowed names", { tls: { ...MEMBER, certNames: ["member"] } }, PEER_CA.cert, undefined],

@@ -34,7 +34,10 @@ export interface PeerOptions {
    * and accepts any of them. It is the key itself, not a path, and has no spaces. Surrounding whitespace is ignored.
    */
   readonly joinKey?: string | readonly string[] | undefined;
-  /** Allows listening beyond loopback without `tls` or `joinKey`. Anyone who can reach the port can rewrite the log. */
+  /**
+   * Without `tls` or `joinKey`, admits every peer in plaintext, also beyond loopback. Anyone who can reach the port can then
+   * rewrite the log. By default, such a member listens only on loopback, and admits only the processes of its own user.
+   */
   readonly insecure?: true | undefined;
   /**
    * A voter that the leader cannot reach for this many milliseconds is demoted and replaced by a caught-up learner.

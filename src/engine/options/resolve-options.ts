@@ -340,7 +340,7 @@ export function defaultMemberName(): string {
 }
 
 function getPeerAdmission(peer: PeerOptions | undefined): PeerAdmission {
-  if (peer === undefined || peer.joinKey !== undefined) return "members";
+  if (peer === undefined || peer.joinKey !== undefined || (peer.tls === undefined && peer.insecure !== true)) return "members";
   if (peer.tls === undefined || peer.tls.rejectUnauthorized === false || peer.tls.optional === true) return "anyone";
   return (peer.tls.certNames ?? peer.tls.certHosts ?? peer.tls.certUris) === undefined ? "ca" : "members";
 }
@@ -423,6 +423,9 @@ function resolveUnreachableMs(peer: PeerOptions = {}, option: "replaceAfterMs" |
 
 const PROTECTION_ADVICE = "requires tls, a joinKey (D_ENGINE_PEER_JOIN_KEY), or insecure: true";
 
+/** The key is loaded only when a member starts (peer-credentials.ts), because that can create its file. */
+const UNLOADED_USER_KEY: JoinKeys = { joinKeys: [], isUserKey: true };
+
 interface ResolvedPeer {
   readonly listener: PeerListener;
   readonly certificate: PeerCertificateConfig | undefined;
@@ -467,7 +470,8 @@ function resolvePeer(peer: PeerOptions): ResolvedPeer {
       "peer connections over a Unix socket are not encrypted; omit this option or listen on a TCP address",
     );
   const certificate = peer.tls === undefined ? undefined : readPeerCertificate(peer.tls, hosts[0] ?? "");
-  const tls = certificate === undefined ? joinKeys : toPeerTlsConfig(certificate);
+  const keys = joinKeys ?? (peer.insecure === true ? undefined : UNLOADED_USER_KEY);
+  const tls = certificate === undefined ? keys : toPeerTlsConfig(certificate);
   return { listener: { listen: peer.listen, advertise, isAdvertised: peer.advertise !== undefined, tls }, certificate };
 }
 

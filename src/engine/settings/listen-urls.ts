@@ -33,7 +33,7 @@ export function parseListenUrl(url: string, setting: string): ListenUrl {
 }
 
 /** Returns whether other machines can reach the listener without TLS. */
-function isExposedPlaintext({ scheme, address }: ListenUrl): boolean {
+export function isExposedPlaintext({ scheme, address }: ListenUrl): boolean {
   return scheme === "http" && !isLoopback(parseAddress(address)?.host ?? "");
 }
 

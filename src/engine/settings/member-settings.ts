@@ -145,7 +145,7 @@ const OPTION_SETTINGS: readonly Setting[] = [
     "peer-tls-crl-file",
     "Certificate revocation list (PEM or DER) for peer certificates. Reloaded in the same way as certificates",
   ),
-  flag("peer-insecure", "Suppress the warning about a peer port that other machines can use without authentication"),
+  flag("peer-insecure", "Admit every peer in plaintext, without a join key or certificates, also from other machines"),
   text(
     "backup-url",
     "URL",

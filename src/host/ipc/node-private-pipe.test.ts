@@ -12,12 +12,12 @@ import { loadUserSecret } from "./node-user-secret.ts";
 const profile = temporaryDirectory();
 // oxlint-disable-next-line node/no-process-env -- keeps the secret out of the real profile
 const { env } = process;
-for (const name of ["HOME", "USERPROFILE"]) {
+for (const name of ["XDG_STATE_HOME", "USERPROFILE"]) {
   const original = env[name];
   env[name] = profile;
   after(() => void (original === undefined ? delete env[name] : (env[name] = original)));
 }
-const secretFile = path.join(profile, "AppData/Local/d-engine/pipe-secret");
+const secretFile = path.join(profile, process.platform === "win32" ? "AppData/Local/d-engine/pipe-secret" : "d-engine/secret");
 
 /** Returns a function that connects. */
 async function listen(t: TestContext, onConnection: (socket: Socket) => void): Promise<() => Socket> {

@@ -269,6 +269,11 @@ export class Membership {
         else this.#context.defer(() => this.#supersede(error));
       },
       onRejectedConnection: (caller) => this.peerProblems.onRejectedConnection(caller),
+      mayHaveLevel1Peers: () => {
+        const { raft, identity } = this.#context;
+        // A new cluster has none, and a joining node cannot know yet.
+        return raft === undefined ? identity.bootstrap === undefined : raft.configuration.featureLevel < 2;
+      },
       onRequest: (request, isTrusted) =>
         this.formation.handleRequest(request) ??
         twins.handleRequest(request) ??

@@ -10,6 +10,7 @@ import type { EngineOptions } from "../../engine/options/engine-options.ts";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import type { NodeInternals } from "../context/environment.ts";
+import { withPeerCredentials } from "../../engine/certificates/peer-credentials.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { createInlineEnvironment } from "../real-environment.ts";
@@ -48,7 +49,7 @@ export class LocalCluster {
       timeoutMs: 20_000,
       ...engineOptions,
     });
-    const options: NodeOptions = { ...node, ...this.#overrides };
+    const options: NodeOptions = { ...(await withPeerCredentials(node)), ...this.#overrides };
     const environment = createInlineEnvironment(options);
     const port = await openInlineNode({ ...environment, observe: (inspect) => this.#inspectors.set(name, inspect) }, options);
     const engine = await openEmbeddedEngine(port, createNodeClock(), settings);
