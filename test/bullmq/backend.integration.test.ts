@@ -406,6 +406,14 @@ test("the jobs of a full queue store progress and log rows until its reserve is 
   await assert.rejects(jobs[0]!.log(text), { code: "NO_SPACE" });
 });
 
+test("an add with BullMQ 5's repeat option is rejected, instead of running once", async (context) => {
+  const fixture = new Fixture(context);
+  const queue = fixture.on(await fixture.open()).queue();
+  await assert.rejects(queue.add("job", {}, { repeat: { every: 100 } } as never), /upsertJobScheduler/);
+  const { name, opts } = await queue.upsertJobScheduler("hourly", { every: 3_600_000 });
+  await queue.add(name, {}, { ...opts, jobId: "copy" });
+});
+
 test("a value that JSON would change is rejected, and fails its job without a retry", async (context) => {
   const fixture = new Fixture(context);
   const bullmq = fixture.on(await fixture.open());

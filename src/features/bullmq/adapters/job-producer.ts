@@ -1,6 +1,6 @@
 /** Adds jobs and flows. */
 import type { IQueueBackend, JobJson, ParentKeyOpts } from "bullmq";
-import { EngineError } from "../../../errors.ts";
+import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeId } from "../../queues/client/job-codec.ts";
 import { addAtomically, checkFlowLength } from "../../queues/client/flow-producer.ts";
 import { bullmqError, toAddError } from "./bullmq-errors.ts";
@@ -27,6 +27,9 @@ export function toCommand(queue: QueueClient, job: JobJson, jobId: string, optio
    * The job runs without its delay, as it would on Redis. Pass a number.
    */
   if (typeof job.opts.delay === "string") queue.warn("ignores a delay that is a string, as Redis does: pass a number");
+  // BullMQ 6 would run the job once. A copy of a scheduler's job, which has a count, is meant to.
+  const { repeat } = job.opts as { readonly repeat?: { readonly count?: number } };
+  if (repeat && repeat.count === undefined) throw invalidArgument("repeat", "was removed in BullMQ 6; use upsertJobScheduler()");
   const command = toAddCommand(queue.namespace, job, jobId);
   return options?.addToWaitingChildren === true ? { ...command, waitsForChildren: true } : command;
 }
