@@ -60,7 +60,12 @@ test(
   "under a leader that joined later, a node of the previous release joins, and one of 1.0.0-rc.4 does not",
   OPTIONS,
   async (context) => {
-    const writing = await WritingCluster.start(context, [PREVIOUS, CURRENT, CURRENT], { isIdle: true });
+    const writing = await WritingCluster.start(context, [PREVIOUS, PREVIOUS, PREVIOUS], { isIdle: true });
+    for (const node of writing.nodes.slice(1)) {
+      await node.close();
+      await node.start(variablesOf(CURRENT));
+      await lock(node);
+    }
     assert.deepEqual(await featureLevels(writing.nodes[1]), {
       cluster: PREVIOUS_LEVEL,
       newest: FEATURE_LEVEL,
