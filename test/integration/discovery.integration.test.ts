@@ -227,7 +227,7 @@ test("a replica without a join key is told that it may need one", async (context
   const { ports, logs, open } = await createDeployment(context);
   await open(0);
   const abort = new AbortController();
-  const opening = open(1, { peer: { listen: `127.0.0.1:${ports[1]}` }, signal: abort.signal });
+  const opening = open(1, { peer: { listen: `127.0.0.1:${ports[1]}`, insecure: true }, signal: abort.signal });
   await until(() => logs.some((line) => line.includes("This replica has no join key")));
   abort.abort();
   await assert.rejects(opening, { code: "ABORTED" });

@@ -58,7 +58,12 @@ test("an older discovery ledger is rejected untouched", async () => {
 test("an older peer can neither join nor connect", async (context) => {
   const bootstrap = await freeAddresses(["a"]);
   const address = bootstrap["a"]!;
-  const engine = await Engine.open({ dataDir: temporaryDirectory(), name: "a", peer: { listen: address }, bootstrap });
+  const engine = await Engine.open({
+    dataDir: temporaryDirectory(),
+    name: "a",
+    peer: { listen: address, insecure: true },
+    bootstrap,
+  });
   context.after(() => engine.close());
   await engine.waitReady();
   const older = await new TestMember(2, { minProtocol: 5, maxProtocol: 5 }).open();

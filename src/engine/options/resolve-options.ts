@@ -285,7 +285,7 @@ export function resolveOptions(
       releaseOnExit: options.releaseOnExit ?? true,
       log: options.log && toLogFunction(options.log),
       peerCertificate,
-      hasPeerTls: peer?.tls !== undefined && peerCertificate?.optional !== true,
+      hasPeerTls: peer?.tls !== undefined && peer.tls.isUserKey !== true && peerCertificate?.optional !== true,
       discoveryLocation: discovery?.storeSource && toDiscoveryLocation(discovery.storeSource),
       peerAdmission: getPeerAdmission(options.peer),
       audit: resolveAudit(options.audit),

@@ -48,7 +48,12 @@ test(
     const cluster = await LocalCluster.create(NAMES);
     t.after(() => cluster.destroy());
     const logged: string[] = [];
-    const engines = await Promise.all(NAMES.map((name) => cluster.open(name, { log: ({ message }) => logged.push(message) })));
+    const open = (name: string) =>
+      cluster.open(name, {
+        peer: { listen: cluster.bootstrap[name]!, insecure: true },
+        log: ({ message }) => logged.push(message),
+      });
+    const engines = await Promise.all(NAMES.map(open));
     await Promise.all(engines.map((engine) => engine.waitReady()));
     const { configuration } = cluster.internals("n3").raft!;
     const [n1, n2, n3] = NAMES.map((name) => configuration.members.find((member) => member.name === name)!);
