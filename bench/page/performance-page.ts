@@ -372,7 +372,7 @@ In the charts, a bar to the right means that d-engine is that many times as fast
 * **Embedded** callers run in the member's process. Those that use **\`connect()\`** reach a server over loopback, as the callers of Redis do.
 * With **\`appendfsync always\`**, Redis also syncs before it acknowledges. With **\`everysec\`**, a crash can lose its last second of writes.
 * A **pair** is a cluster of two.
-* All servers and clients share one small virtual machine, so three members compete for its cores.
+* All servers and clients share one small virtual machine, so three members compete for its cores. In comparisons, no connection is encrypted.
 * The products alternate in short runs, which can differ from their median by half. Tables have the medians, and charts the median ratio of adjacent runs,
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.
 
