@@ -83,6 +83,26 @@ test("a lone member whose backup is ahead of it repeats no token, and its backup
   assert.ok(source.revision > next.lock);
 });
 
+/** @guarantee copied-disks */
+test("a directory that was kept during a restore, and a copy of an earlier restore, continue above all restores", async () => {
+  const [kept, backup] = [temporaryDirectory(), newBackup()];
+  await run({ dataDir: kept, backup });
+  const restored = [temporaryDirectory(), temporaryDirectory()];
+  let last = 0;
+  for (const dataDir of restored) {
+    await Engine.restore({ from: backup, dataDir });
+    const { lock, isCopy } = await run({ dataDir, backup });
+    assert.deepEqual([lock > last, isCopy], [true, false]);
+    last = lock;
+  }
+  for (const dataDir of [kept, copyOf(restored[0]!)]) {
+    const { lock, isCopy } = await run({ dataDir, backup });
+    assert.deepEqual([lock > last, isCopy], [true, true]);
+    last = lock;
+    assert.equal((await run({ dataDir, backup })).isCopy, false);
+  }
+});
+
 /** @guarantee continuous-backup */
 test("an empty directory does not start beside a backup that has data", async () => {
   const backup = newBackup();

@@ -78,6 +78,13 @@ export async function claimRevision(
   throw new EngineError("REJECTED", `failed to reserve a starting revision: ${reason}`, { reason });
 }
 
+/** Returns the highest revision or sequence that a bucket's clusters have uploaded or claimed. */
+export function findHighestToken(objects: readonly ListedObject[]): number {
+  const uploads = readTimelines(objects).flatMap((timeline) => timeline.uploads);
+  const claimed = readClaims(objects).reduce((highest, claim) => Math.max(highest, claim.revision), 0);
+  return uploads.reduce((highest, { revision, sequence }) => Math.max(highest, revision, sequence), claimed);
+}
+
 function readClaims(
   objects: readonly ListedObject[],
 ): readonly { name: string; revision: number; cluster: string; member: string }[] {

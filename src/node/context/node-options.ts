@@ -111,12 +111,21 @@ export interface NodeOptions extends RetentionPolicy {
   readonly watchFragmentEvents?: number;
   /** The storage backend, or undefined to keep the directory's. "memory" is the built-in one with only snapshots. */
   readonly store: BackendSetting | "memory" | undefined;
-  /** The last entry in the cluster's backup, if that could be read before the start. */
-  readonly backedUpIndex?: number | undefined;
+  /** For a lone member, what its backup had just before the start, if that could be read. */
+  readonly backedUp?: BackupSummary | undefined;
   /** Why this node must not start a new, empty cluster. */
   readonly bootstrapError?: WireError | undefined;
   /** Search domains for peer hostnames that contain no dot. */
   readonly searchDomains: readonly string[];
+}
+
+export interface BackupSummary {
+  /** The last entry of this member's cluster. */
+  readonly lastIndex: number;
+  /** Whether another cluster has continued from there with higher revisions, as after a restore. */
+  readonly hasSuccessor: boolean;
+  /** The highest revision or sequence of any cluster. */
+  readonly highestToken: number;
 }
 
 /** Returns whether the member accepts no connections, and is therefore always a learner. */

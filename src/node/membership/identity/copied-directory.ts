@@ -8,6 +8,7 @@ import type { Environment } from "../../context/environment.ts";
 import type { Identity } from "../../context/node-context.ts";
 import type { NodeOptions } from "../../context/node-options.ts";
 import { readSurvivingMember } from "../../disaster-recovery.ts";
+import { RECOVERY_REVISION_BUMP } from "../../limits.ts";
 import { encodeIdentity } from "./identity.ts";
 import { lastConfiguration } from "./member-recovery.ts";
 import { restoredBackup, writeSnapshot } from "./restored-member.ts";
@@ -20,14 +21,15 @@ import { chooseRevisionBump } from "./start-revision.ts";
 export function chooseCopyRemedy(
   { recovered }: Storage,
   { identity, log }: { readonly identity: Identity; readonly log: RecoveredLog | undefined },
-  { discovered, backedUpIndex = 0 }: NodeOptions,
+  { discovered, backedUp }: NodeOptions,
 ): "none" | "skipRevisions" | "askPeers" {
   const configuration = log && lastConfiguration(log);
   if (configuration === undefined) return "none";
   const isCopy = recovered.isCopy === true;
   if (!isSoleVoter(configuration, identity.memberId))
     return isCopy && configuration.tiebreaker === undefined ? "askPeers" : "none";
-  return discovered === undefined && (isCopy || backedUpIndex > log!.lastIndex) ? "skipRevisions" : "none";
+  const isBehindBackup = backedUp !== undefined && (backedUp.lastIndex > log!.lastIndex || backedUp.hasSuccessor);
+  return discovered === undefined && (isCopy || isBehindBackup) ? "skipRevisions" : "none";
 }
 
 /**
@@ -37,15 +39,24 @@ export function chooseCopyRemedy(
 export async function skipRevisions(
   storage: Storage,
   { clock, random }: Environment,
-  { backedUpIndex = 0 }: NodeOptions,
+  { backedUp }: NodeOptions,
 ): Promise<FromNode> {
   const pause = (): Promise<void> => new Promise((resolve) => clock.defer(resolve));
   const member = { ...(await readSurvivingMember(storage, random, pause)), isReserved: true };
   const { kv, identity, configuration, last } = member;
   try {
-    const { bumpRevision, warnings } = chooseRevisionBump(kv, clock.wallNow());
+    const byClock = chooseRevisionBump(kv, clock.wallNow());
+    // Restores from the backup may be far ahead of the clock.
+    const byBackup = backedUp === undefined ? 0 : backedUp.highestToken + RECOVERY_REVISION_BUMP - kv.revision;
+    const bumpRevision = Math.max(byClock.bumpRevision, byBackup);
+    const warnings = backedUp === undefined ? byClock.warnings : [];
     const { index, clockMs } = restoredBackup(member, bumpRevision);
-    const meta = { lastIncludedIndex: Math.max(index, backedUpIndex + 1), lastIncludedTerm: last.term, clockMs, configuration };
+    const meta = {
+      lastIncludedIndex: Math.max(index, (backedUp?.lastIndex ?? 0) + 1),
+      lastIncludedTerm: last.term,
+      clockMs,
+      configuration,
+    };
     await writeSnapshot({ storage, backup: member, bumpRevision, pause }, meta);
     // By the new ID, clients notice that they may have lost writes and locks. Learners could no longer connect.
     if (configuration.members.length === 1)
@@ -54,7 +65,7 @@ export async function skipRevisions(
     /**
      * @message this data directory was copied or restored; skipping the revisions that it may have issued
      * A lone member cannot tell a move from a restore, so it continues as after a recovery. Fencing tokens keep rising, and the
-     * history and the caches start anew. If the copy is outdated, the backup may have later writes.
+     * history is compacted and the caches are emptied. If the copy is outdated, the backup may have later writes.
      */
     const message = "this data directory was copied or restored; skipping the revisions that it may have issued";
     const fields = { previousRevision: kv.revision, revision: kv.revision + bumpRevision };

@@ -95,9 +95,14 @@ export class CopiedMember implements PolledComponent {
      * The member does not vote until it has heard from a leader, or from all other voters. Start the members in `waitingFor`. If
      * one of them is gone for good, and the others have no quorum, run `d-engine recover` on the newest directory.
      */
-    const message =
-      "this data directory was copied or restored, and may lack writes; it does not vote until its peers have responded";
-    this.#context.log("warn", message, { waitingFor });
+    const message = "this data directory was copied or restored, and may lack writes; it does not vote until it hears from";
+    this.#context.post({
+      kind: "log",
+      level: "warn",
+      message: `${message} ${waitingFor}`,
+      fields: { waitingFor },
+      isUrgent: true,
+    });
   }
 
   #ask(peer: MemberId): void {
