@@ -70,10 +70,7 @@ export interface HistoryOptions {
   readonly minRevisions?: number | undefined;
   /** Retains at most this many revisions. Defaults to 1,000,000. */
   readonly maxRevisions?: number | undefined;
-  /**
-   * Retains at most this many logical bytes. Defaults to half of `limits.maxDataBytes`, or to about 16 MiB while the store has
-   * nothing but small state machines.
-   */
+  /** Retains at most this many logical bytes. Defaults to half of `limits.maxDataBytes`. */
   readonly maxBytes?: number | undefined;
 }
 

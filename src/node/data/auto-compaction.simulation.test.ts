@@ -33,27 +33,6 @@ function put(machine: KvMachine, clockMs: number, count = 1): void {
   apply(machine, clockMs, { record: batch.finish(), commands: count });
 }
 
-test("the history of state machines is dropped early, unless the store has or had other keys, or the limit was chosen", () => {
-  const historyMiB = (overrides: Partial<RetentionPolicy>, prepare?: (batch: CommandBatch) => void): number => {
-    const machine = create();
-    const compactor = new AutoCompactor(rules({ historyFollowsQuota: true, ...overrides }), machine);
-    const [key, value] = [Buffer.from("__d-engine/machines/counter/head"), new Uint8Array(100 << 10)];
-    for (let count = 0; count < 400; count++) {
-      const batch = new CommandBatch();
-      if (count === 0) prepare?.(batch);
-      batch.put(key, value);
-      apply(machine, count, { commands: batch.count, record: batch.finish() });
-      const compaction = compactor.nextBatch(machine, count);
-      if (compaction !== undefined) apply(machine, count, compaction);
-    }
-    return machine.historyBytes / 2 ** 20;
-  };
-  assert.ok(historyMiB({}) <= 16);
-  assert.ok(historyMiB({ historyFollowsQuota: false }) > 32);
-  assert.ok(historyMiB({}, (batch) => batch.put(KEY, KEY)) > 32);
-  assert.ok(historyMiB({}, (batch) => (batch.put(KEY, KEY), batch.deleteKey(KEY))) > 32);
-});
-
 test("history is compacted within a sixtieth of the retention period after it expires, and never before", () => {
   const machine = create();
   const compactor = new AutoCompactor(rules({}), machine);

@@ -9,14 +9,8 @@
  *
  * The revision and byte limits are part of the state, like the storage quota. The leader sets them through the log, and
  * they are enforced at every entry.
- *
- * A state machine's log leaves about 500 bytes of history for each entry, which only a lagging process reads. Compaction applies
- * to all keys, so that is dropped early only while the store, and its history, has nothing but state machines.
  */
 import { CommandBatch } from "../../core/kv/commands/command.ts";
-import { MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../core/feature-keys.ts";
-import { AFTER_ALL_KEYS, prefixSpan, type Span } from "../../core/key-spans.ts";
-import { spanToInterval } from "../../core/kv/auth/grants.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { HOUR_MS } from "../../host/time/time-units.ts";
 import type { RetentionPolicy } from "../context/retention-policy.ts";
@@ -28,15 +22,6 @@ import { HISTORY_SAMPLE_INTERVAL_MS_MIN } from "../limits.ts";
 const HISTORY_SAMPLES_PER_PERIOD = 60;
 /** Maximum number of revision samples kept: one retention period and a small margin. */
 const HISTORY_SAMPLES_MAX = HISTORY_SAMPLES_PER_PERIOD + 4;
-/** The history of a store that has only state machines is halved at this size, or at `factor` times that of its keys. */
-const MACHINE_HISTORY_BYTES = { min: 16 << 20, factor: 8 };
-/** A store that has other keys is examined again after this many revisions. */
-const MACHINE_HISTORY_CHECK_REVISIONS = 1_000;
-const MACHINE_KEYS = prefixSpan(RESERVED_SEGMENT + MACHINES_DIRECTORY);
-const OTHER_KEYS: readonly Span[] = [
-  ["", MACHINE_KEYS[0]],
-  [MACHINE_KEYS[1], AFTER_ALL_KEYS],
-];
 
 interface Sample {
   readonly clockMs: number;
@@ -50,7 +35,6 @@ export class AutoCompactor {
   readonly #sampleIntervalMs: number;
   /** The revision that was current at each clock reading. Both values increase from sample to sample. */
   #samples: Sample[] = [];
-  #otherKeysSeenAt = Number.NEGATIVE_INFINITY;
 
   constructor(policy: RetentionPolicy, machine: KvMachine, quota?: QuotaPolicy) {
     this.policy = policy;
@@ -80,7 +64,6 @@ export class AutoCompactor {
     if (this.#limitsDiffer(machine) || this.#quotaDiffers(machine)) return 0;
     const { readableFrom, revision } = machine;
     if (historyMs === Number.POSITIVE_INFINITY || revision - minHistoryRevisions <= readableFrom) return Number.POSITIVE_INFINITY;
-    if (this.#hasOnlyMachineHistoryToSpare(machine)) return 0;
     const lastSample = this.#samples.at(-1)!;
     // Revisions since the last sample must be sampled soon, even if no more writes arrive.
     const nextSampleAt = lastSample.revision < revision ? lastSample.clockMs + this.#sampleIntervalMs : Number.POSITIVE_INFINITY;
@@ -116,23 +99,10 @@ export class AutoCompactor {
     for (const sample of this.#samples) {
       if (sample.clockMs <= clockMs - historyMs) expiredRevision = sample.revision;
     }
-    if (this.#hasOnlyMachineHistoryToSpare(machine))
-      expiredRevision = Math.max(expiredRevision, Math.ceil((machine.readableFrom + machine.revision) / 2));
     const revision = Math.min(expiredRevision, machine.revision - minHistoryRevisions);
     if (revision > machine.readableFrom) batch.compact(revision);
     const commands = batch.count;
     return commands === 0 ? undefined : { record: batch.finish(), commands, bytes: 0 };
-  }
-
-  #hasOnlyMachineHistoryToSpare({ historyBytes, data, table, revision, readableFrom }: KvMachine): boolean {
-    if (this.policy.historyFollowsQuota !== true || this.policy.historyMs === Number.POSITIVE_INFINITY) return false;
-    if (historyBytes < Math.max(MACHINE_HISTORY_BYTES.min, MACHINE_HISTORY_BYTES.factor * data.liveBytes)) return false;
-    // Each compaction is an entry, so it must free more than the latest few revisions.
-    if (revision - readableFrom < 2 * this.policy.minHistoryRevisions) return false;
-    if (revision < this.#otherKeysSeenAt + MACHINE_HISTORY_CHECK_REVISIONS) return false;
-    const hasOthers = OTHER_KEYS.some((span) => table.cursor(spanToInterval(span), "ascending", readableFrom).next() !== 0);
-    if (hasOthers) this.#otherKeysSeenAt = revision;
-    return !hasOthers;
   }
 
   get #maxHistoryBytes(): number {
