@@ -35,7 +35,7 @@ import { divergedError } from "./call-errors.ts";
 import { FRAME_FORWARD } from "./frames/peer-frames.ts";
 import { GracefulShutdown } from "./graceful-shutdown.ts";
 import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./membership/identity/corrupt-member.ts";
-import { chooseCopyRemedy, skipRevisions } from "./membership/identity/copied-directory.ts";
+import { chooseCopyRemedy, skipRevisions } from "./copied-directory.ts";
 import { levelOfEntries } from "./membership/changes/feature-levels.ts";
 import { Membership } from "./membership/membership.ts";
 import { readClockMark, recoverMember, withAdvertised } from "./membership/identity/member-recovery.ts";

@@ -357,8 +357,8 @@ test("the member, endpoint and status commands show a single member as leader", 
     assert.equal((await runCli(args)).code, EXIT.usage, args.join(" "));
   await expectOutput(["move-leader", member.id as string], `leadership transferred to ${member.id}\n`);
   await expectOutput(["member", "repair", member.id as string], /^id +name .*\n[0-9a-f]{16} +default +voter /);
-  await expectOutput(["upgrade", "finish"], "cluster is at feature level 1\n");
-  assert.deepEqual(clusterStatus.featureLevels, { cluster: 1, newest: 1, heldBackBy: [] });
+  await expectOutput(["upgrade", "finish"], "cluster is at feature level 2\n");
+  assert.deepEqual(clusterStatus.featureLevels, { cluster: 2, newest: 2, heldBackBy: [] });
 });
 
 test("member list --watch reprints the list when a member changes", { timeout: 30_000 }, async () => {

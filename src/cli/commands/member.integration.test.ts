@@ -29,7 +29,7 @@ test("the CLI changes membership, reports the result and explains rejections", {
   const a = await open("a");
   context.after(() => a.close());
   await b.waitReady({ timeoutMs: 30_000 });
-  await expectOutput(["status"], /members +a, b \(learner\).*feature level 1.*writes are on one disk only/s);
+  await expectOutput(["status"], /members +a, b \(learner\).*feature level 2.*writes are on one disk only/s);
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200, "a learner that has caught up is ready");
   await expectOutput(["member", "remove", a.memberId], /is the only voter/, EXIT.rejected);
   await expectOutput(["member", "promote", "nobody"], /no member has the ID or name "nobody"; the members are a, b/, EXIT.usage);

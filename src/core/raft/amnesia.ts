@@ -31,15 +31,3 @@ export function hasRegainedPromises({ hasUnknownPromises, votePersisted, log, pr
   const persisted = { lastIndex: log.persistedIndex, lastTerm: log.termAt(log.persistedIndex) ?? 0 };
   return !hasUnknownPromises && votePersisted && isUpToDate(persisted, promisedLog);
 }
-
-/**
- * Records it if the leader has an entry of `term` at a committed index, and this member has another. That takes a majority that
- * has forgotten the entry, or a split brain. Terms never decrease along a log, so a discarded entry can be compared too.
- */
-export function detectContradiction(state: RaftState, index: number, term: number): boolean {
-  const { log, commitIndex } = state;
-  if (index > commitIndex) return false;
-  const isContradicted = term !== (log.termAt(index) ?? term) || term > (log.termAt(commitIndex) ?? term);
-  if (isContradicted) state.contradictedIndex = index;
-  return isContradicted;
-}

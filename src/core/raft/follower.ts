@@ -5,7 +5,7 @@
  * The caller has already verified that the message is from the current term's leader.
  * Acknowledgments created here are sent only after the entries have been persisted locally.
  */
-import { detectContradiction } from "./amnesia.ts";
+import { detectContradiction } from "./contradiction.ts";
 import type { Configuration } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import { configurationOf } from "./membership.ts";

@@ -20,7 +20,7 @@
  * completes within electionTimeoutMs, with undefined if no index was obtained by then. The caller
  * serves the read once the index has been applied.
  */
-import { detectContradiction } from "./amnesia.ts";
+import { detectContradiction } from "./contradiction.ts";
 import { leaseUntil, onRoundConfirmed } from "./leader-lease.ts";
 import type { MemberId } from "./configuration.ts";
 import { CAMPAIGN_STAGGER_HEARTBEATS } from "./election-timer.ts";

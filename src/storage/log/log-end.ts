@@ -4,8 +4,8 @@
  *
  *   f64 number | u32 CRC of the log's name and that number
  *
- * It is overwritten after each of the log's syncs, and never synced itself. After a kill, it is exact. After a power failure it is
- * older or invalid, so it remains a lower bound. The name keeps it from being compared with another log.
+ * It is overwritten after each of the log's syncs, and never synced itself. After a kill, it is exact. After a power failure,
+ * it is older or invalid, so it remains a lower bound. The name keeps it from being compared with another log.
  */
 import { crc32OfShort } from "../../core/checksum.ts";
 import { withOpenFile, type FileHandle, type FileSystem } from "../../host/files/file-system.ts";

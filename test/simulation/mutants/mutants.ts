@@ -376,7 +376,13 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "recovery ignores the shutdown record",
-    edits: [{ file: "storage/log/wal-recovery.ts", find: " && groupNumber >= recorded) return", replace: ") return" }],
+    edits: [
+      {
+        file: "storage/log/wal-recovery.ts",
+        find: " && groupNumber >= Math.max(closedAt, syncedAt)) return",
+        replace: ") return",
+      },
+    ],
     profile: CORRUPTIONS,
     maxSeeds: 60,
     likelySeed: 7,

@@ -1,6 +1,6 @@
 /**
- * Brings a member whose directory is a copy back into its cluster (core/raft/amnesia.ts). It cannot tell a restore from a move, so
- * it asks its peers for their terms and logs, and waits for one of these:
+ * Brings a member whose directory is a copy back into its cluster (core/raft/amnesia.ts). It cannot tell a restore from a move,
+ * so it asks its peers for their terms and logs, and waits for one of these:
  *
  *   * All other voters have responded. Whatever it has promised, it promised to one of them. This also works if they are all
  *     copies, as after a move to new disks.

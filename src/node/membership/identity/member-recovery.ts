@@ -219,7 +219,8 @@ function unfinishedRestoreError({ lostCluster }: RestoredBackup): EngineError {
 
 export function contradictionError(index: number): EngineError {
   const message =
-    `the leader has another entry at index ${index} than this member has committed, so other members were rolled back or copied. ` +
+    `the leader has another entry at index ${index} than this member has committed, ` +
+    "so other members were rolled back or copied. " +
     "This directory may have acknowledged writes that the cluster has lost, so keep a copy of it";
   return corruptDataError(message, "log", "the leader's entries", `another entry at index ${index}`);
 }

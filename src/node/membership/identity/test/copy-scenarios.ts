@@ -37,7 +37,11 @@ export class CopyScenario {
   }
 
   /** `isBlockLevel` keeps the identity of the files. */
-  restore({ disk }: FaultyNode, copy: FaultyFileSystem, { isBlockLevel = false } = {}): void {
+  restore(
+    { disk }: FaultyNode,
+    copy: FaultyFileSystem,
+    { isBlockLevel = false }: { readonly isBlockLevel?: boolean } = {},
+  ): void {
     disk.fileSystem.restore(copy);
     if (!isBlockLevel) disk.fileSystem.moveToNewDisk();
   }

@@ -1,18 +1,18 @@
 /** Decides what a member does about a directory that may have forgotten something, before it starts. */
-import { isSoleVoter } from "../../../core/raft/quorum.ts";
-import type { RecoveredLog } from "../../../core/raft/ready.ts";
-import { randomId } from "../../../host/random.ts";
-import type { FromNode } from "../../../protocol/messages.ts";
-import type { Storage } from "../../../storage/storage.ts";
-import type { Environment } from "../../context/environment.ts";
-import type { Identity } from "../../context/node-context.ts";
-import type { NodeOptions } from "../../context/node-options.ts";
-import { readSurvivingMember } from "../../disaster-recovery.ts";
-import { RECOVERY_REVISION_BUMP } from "../../limits.ts";
-import { encodeIdentity } from "./identity.ts";
-import { lastConfiguration } from "./member-recovery.ts";
-import { restoredBackup, writeSnapshot } from "./restored-member.ts";
-import { chooseRevisionBump } from "./start-revision.ts";
+import { isSoleVoter } from "../core/raft/quorum.ts";
+import type { RecoveredLog } from "../core/raft/ready.ts";
+import { randomId } from "../host/random.ts";
+import type { FromNode } from "../protocol/messages.ts";
+import type { Storage } from "../storage/storage.ts";
+import type { Environment } from "./context/environment.ts";
+import type { Identity } from "./context/node-context.ts";
+import type { NodeOptions } from "./context/node-options.ts";
+import { readSurvivingMember } from "./disaster-recovery.ts";
+import { RECOVERY_REVISION_BUMP } from "./limits.ts";
+import { encodeIdentity } from "./membership/identity/identity.ts";
+import { lastConfiguration } from "./membership/identity/member-recovery.ts";
+import { restoredBackup, writeSnapshot } from "./membership/identity/restored-member.ts";
+import { chooseRevisionBump } from "./membership/identity/start-revision.ts";
 
 /**
  * A sole voter has nobody to ask, so it skips every revision that it may have issued. Any other member asks its peers
