@@ -370,7 +370,11 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
   },
   {
     name: "recovery mistakes a corrupt last group for a torn write",
-    edits: [{ file: "storage/log/segment.ts", find: `if (state !== "written") return undefined;`, replace: "" }],
+    edits: [
+      { file: "storage/log/segment.ts", find: `if (state !== "written") return undefined;`, replace: "" },
+      // The record of the log's end would usually hide the mistake.
+      { file: "storage/log/wal-recovery.ts", find: "Math.max(closedAt, syncedAt)", replace: "closedAt" },
+    ],
     profile: CORRUPTIONS,
     maxSeeds: 20,
   },
