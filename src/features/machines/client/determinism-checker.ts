@@ -11,7 +11,8 @@ const FIRST_CALLS = 16;
 const SAMPLE_INTERVAL = 16_384;
 /** A first call counts once more for each so many objects that it reaches, so a long loop runs twice only once. Replicated. */
 const OBJECTS_PER_CALL = 256;
-const COMMENTS_AND_STRINGS = /\/\/.*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'/g;
+const COMMENTS_AND_STRINGS = /\/\/.*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\[\s\S]|[^`\\])*`/g;
+const PLACEHOLDERS = /(?<=\$\{)[^}]*/g;
 const FORBIDDEN_FUNCTIONS =
   /Math\.random|(?:Date|performance)\.now|crypto\.(?:random\w+|getRandomValues)|process\.hrtime(?:\.bigint)?|Temporal\.Now\.\w+/;
 const FORBIDDEN_CALL = new RegExp(String.raw`(?<![\w$])(?:${FORBIDDEN_FUNCTIONS.source})(?=\()|\bnew Date\b(?!\(\s*[^\s)])`);
@@ -20,7 +21,16 @@ const ADVICE =
 
 /** Returns the name of a function that the source calls, and that reads the clock or a random source. */
 export function findForbiddenCall(code: (...parameters: never) => unknown): string | undefined {
-  return FORBIDDEN_CALL.exec(code.toString().replaceAll(COMMENTS_AND_STRINGS, ""))?.[0];
+  return FORBIDDEN_CALL.exec(stripText(code.toString()))?.[0];
+}
+
+/** A string leaves its quotes, because it may be the argument of `new Date()`, and a template also the code in it. */
+function stripText(source: string): string {
+  return source.replaceAll(COMMENTS_AND_STRINGS, (text) => {
+    if (text.startsWith("/")) return "";
+    const placeholders = text.startsWith("`") ? text.match(PLACEHOLDERS) : null;
+    return `""${placeholders?.map(stripText).join(";") ?? ""}`;
+  });
 }
 
 export function nondeterminismError(machine: string, subject: string, forbiddenCall?: string): EngineError {
