@@ -130,24 +130,33 @@ export class MachineReplica {
 
   #applyChecked(logged: LoggedCommand, origin: CommandOrigin, index: number): MachineOutcome {
     const [name] = logged;
-    const { rollback } = this.#rules;
-    const rehearse = (): string | undefined => {
-      // The next snapshot reports a state that cannot be encoded.
-      const state = rollback ? this.#state : this.#isSmall ? bestEffort(() => this.#state.copy()) : undefined;
-      if (state === undefined) return undefined;
-      const run = this.#run(logged, origin, index, true, state);
-      run.journal?.rollBack();
-      if (!run.hasThrown) this.#checker.waitBetweenRuns(name);
-      return describeRun(run) + (rollback ? "" : String(bestEffort(() => runSteps(this.digestState(state)))));
-    };
-    const first = rehearse();
-    // With rollback, the second run is the real one.
-    const run = rollback ? this.#run(logged, origin, index, true) : undefined;
-    if (first === undefined || first === (run === undefined ? rehearse() : describeRun(run)))
-      return this.#finish(name, run ?? this.#run(logged, origin, index, true));
-    run?.journal!.rollBack();
+    const run = (rehearsed?: EncodableState): CommandRun => this.#run(logged, origin, index, true, rehearsed);
+    if (this.#rules.rollback) {
+      const first = run(this.#state);
+      // A second run would repeat the changes that cannot be rolled back.
+      if (!first.journal!.isComplete) return this.#finish(name, first);
+      const expected = this.#endRehearsal(name, first);
+      const second = run();
+      if (describeRun(second) === expected) return this.#finish(name, second);
+      second.journal!.rollBack();
+    } else {
+      const rehearse = (): string | undefined => {
+        // The next snapshot reports a state that cannot be encoded.
+        const state = this.#isSmall ? bestEffort(() => this.#state.copy()) : undefined;
+        return state && this.#endRehearsal(name, run(state)) + String(bestEffort(() => runSteps(this.digestState(state))));
+      };
+      const expected = rehearse();
+      if (expected === undefined || expected === rehearse()) return this.#finish(name, run());
+    }
     this.#checker.onFailed(name);
     return { isError: true, value: nondeterminismError(this.#code.name, `command ${name}`) };
+  }
+
+  /** Returns the description of the run. */
+  #endRehearsal(name: string, run: CommandRun): string {
+    run.journal?.rollBack();
+    if (!run.hasThrown) this.#checker.waitBetweenRuns(name);
+    return describeRun(run);
   }
 
   /** Throws what the encoding throws. */

@@ -48,6 +48,21 @@ for (const rollback of [true, false]) {
   });
 }
 
+test("a command whose changes cannot be rolled back is not run twice", async (t) => {
+  const search = defineMachine({
+    name: "search",
+    initial: { terms: new URLSearchParams() },
+    codec: {
+      encode: ({ terms }) => Buffer.from(String(terms)),
+      decode: (bytes) => ({ terms: new URLSearchParams(Buffer.from(bytes).toString()) }),
+    },
+    commands: { add: ({ terms }, term: string) => terms.append("q", term) },
+  });
+  const machine = await (await openLedgerCluster(t, { nodes: 1 })).engine("n1").machine(search);
+  await machine.execute("add", "raft");
+  assert.equal(await machine.query(({ terms }) => String(terms)), "q=raft");
+});
+
 test("a schema sees the caller's own input, and a repeated call returns what the first one did", async (t) => {
   class Amount {
     readonly #cents = 250;

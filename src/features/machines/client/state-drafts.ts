@@ -592,7 +592,8 @@ const SET_METHODS = defineDraftMethods<SetDraft>({
   ),
   [Symbol.iterator]: values,
   add(draft, member) {
-    draft.write(member, member);
+    // A set turns -0 into 0.
+    draft.write(member, member === 0 ? 0 : member);
     return this;
   },
 });

@@ -129,6 +129,36 @@ test("a value that a snapshot would lose is rejected, unless the machine has a c
   assert.throws(() => (record["__proto__"] = {}), /cannot set the property __proto__/);
 });
 
+test("the key __proto__ of a small object is rejected, instead of being lost or reaching Object.prototype", () => {
+  const state = track({ users: {}, counts: { ann: 1 } });
+  const journal = state.openJournal();
+  const { users, counts } = journal.wrap(state.root as Record<"users" | "counts", Record<string, unknown>>);
+  assert.throws(() => (users["__proto__"] ??= {}), /cannot set the property __proto__/);
+  counts["__proto__"] = {};
+  assert.throws(() => journal.prepare(), /cannot set the property __proto__/);
+});
+
+test("freezing a flat object counts as a write, so a query that does so is rejected", () => {
+  const state = track({ limit: 1 });
+  const journal = state.openJournal();
+  Object.freeze(journal.wrap(state.root));
+  assert.ok(journal.hasWrites);
+});
+
+test("a URL from the initial state can change unseen, so the snapshot after a command that has reached it is a base", () => {
+  const state = track({ home: new URL("https://example.com") });
+  const mark = state.changes!.mark();
+  const journal = state.openJournal();
+  journal.wrap(state.root as { home: URL }).home.pathname = "/new";
+  journal.prepare();
+  journal.commit();
+  assert.equal(state.changes!.hasChangesSince(mark), false);
+});
+
+test("a set's draft turns -0 into 0, as the set does", () => {
+  assert.deepEqual([...new StateJournal(true).wrap(new Set<number>()).add(-0)], [0]);
+});
+
 test("a date can be stored while fake timers have replaced Date with a subclass", (context) => {
   const original = Date;
   context.after(() => (globalThis.Date = original));

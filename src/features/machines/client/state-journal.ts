@@ -40,6 +40,8 @@ export class StateJournal implements DraftHost {
   isOpen = true;
   /** A measure of the time spent on stand-ins, in objects. */
   cost = 0;
+  /** False once the command has reached an object, such as a URL, whose changes the journal can neither see nor roll back. */
+  isComplete = true;
   /** Whether the state must stay within what the default encoding can store. */
   readonly isStrict: boolean;
   /** Set if the state is tracked. */
@@ -82,7 +84,7 @@ export class StateJournal implements DraftHost {
     this.#untracked = this.#originals = this.#leaves = this.#written = this.#fresh = this.#stored = undefined;
     this.hash = this.cost = this.#addedBytes = 0;
     this.#nextId = this.#log?.nextId ?? 0;
-    this.isOpen = true;
+    this.isOpen = this.isComplete = true;
   }
 
   wrap<T>(value: T, parentPath = 0, key?: unknown): T {
@@ -106,7 +108,9 @@ export class StateJournal implements DraftHost {
 
   #copyIfFlat(object: object): object | undefined {
     if (this.#log === undefined || Object.getPrototypeOf(object) !== Object.prototype) return undefined;
-    if (Tracked.sizeOf(object) > FLAT_KEYS_MAX) return undefined;
+    // An empty object may be a dictionary of objects. On a copy, the key "__proto__" would lead a command to Object.prototype.
+    const size = Tracked.sizeOf(object);
+    if (size === 0 || size > FLAT_KEYS_MAX) return undefined;
     const copy: Properties = {};
     for (const key in object) {
       const value = (object as Properties)[key];
@@ -122,6 +126,7 @@ export class StateJournal implements DraftHost {
     const path = this.#log === undefined ? hashPrimitive(parentPath, key) : Tracked.idOf(object);
     if (kind === "date" || kind === "bytes")
       (this.#leaves ??= []).push({ leaf: object, before: createShell(object, kind), path });
+    if (kind === "other") this.isComplete = false;
     if (kind === "bytes") this.cost += Math.floor((object as ArrayBuffer).byteLength / BYTES_PER_OBJECT);
     const standIn = createDraft(this, object, kind, path);
     const { length } = this.#firstDrafts;
@@ -159,7 +164,8 @@ export class StateJournal implements DraftHost {
   get hasWrites(): boolean {
     if (this.#written !== undefined || this.#leaves?.some(hasLeafChanged) === true) return true;
     const flat = this.#flat;
-    for (let at = 0; at < flat.length; at += 2) if (!isFlatEqual(flat[at]!, flat[at + 1]!)) return true;
+    for (let at = 0; at < flat.length; at += 2)
+      if (!isFlatEqual(flat[at]!, flat[at + 1]!) || !Object.isExtensible(flat[at + 1])) return true;
     return false;
   }
 
@@ -184,6 +190,8 @@ export class StateJournal implements DraftHost {
   }
 
   #diff(original: Properties, copy: Properties): void {
+    if (Object.getPrototypeOf(copy) !== Object.prototype)
+      throw new TypeError("cannot set the property __proto__ on this part of a machine's state");
     const before = Object.keys(original);
     const after = Object.keys(copy);
     const id = Tracked.idOf(original);
@@ -280,7 +288,9 @@ export class StateJournal implements DraftHost {
     }
     if (this.#leaves !== undefined) for (const { leaf, before } of this.#leaves) log?.onFilled(leaf, before);
     log?.onCommit(this.#nextId, this.#addedBytes);
-    return changes.length > 0 || (this.#leaves?.length ?? 0) > 0;
+    // A delta would lack the changes that the journal has not seen.
+    if (!this.isComplete) log?.forget();
+    return !this.isComplete || changes.length > 0 || (this.#leaves?.length ?? 0) > 0;
   }
 
   rollBack(): void {
@@ -308,5 +318,5 @@ function isFlatEqual(original: Properties, copy: Properties): boolean {
   const keys = Object.keys(copy);
   let at = 0;
   for (const key in original) if (key !== keys[at++] || !Object.is(original[key], copy[key])) return false;
-  return at === keys.length;
+  return at === keys.length && Object.getPrototypeOf(copy) === Object.prototype;
 }
