@@ -60,7 +60,11 @@ function summarize(objects: readonly ListedObject[], clusterId: string): BackupS
   // A cluster that was restored without a jump has lower revisions than its predecessor, but later uploads.
   const isLater = ({ timeMs, revision }: Upload): boolean => timeMs > latest!.timeMs && revision > highest!.revision;
   const hasSuccessor = own.length > 0 && uploadsOf(false).some(isLater);
-  return { lastIndex: highestBy(own, "last")?.last ?? 0, hasSuccessor, highestToken: findHighestToken(objects) };
+  const lastUploadAtMs = highestBy(
+    timelines.flatMap((timeline) => timeline.uploads),
+    "timeMs",
+  )?.timeMs;
+  return { lastUploadAtMs, lastIndex: highestBy(own, "last")?.last ?? 0, hasSuccessor, highestToken: findHighestToken(objects) };
 }
 
 function backupHasDataError(directory: string, url: string): EngineError {

@@ -1,4 +1,5 @@
 /** Decides what a member does about a directory that may have forgotten something, before it starts. */
+import type { Configuration, MemberId } from "../core/raft/configuration.ts";
 import { isSoleVoter } from "../core/raft/quorum.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
 import { randomId } from "../host/random.ts";
@@ -12,10 +13,10 @@ import { RECOVERY_REVISION_BUMP } from "./limits.ts";
 import { encodeIdentity } from "./membership/identity/identity.ts";
 import { lastConfiguration } from "./membership/identity/member-recovery.ts";
 import { restoredBackup, writeSnapshot } from "./membership/identity/restored-member.ts";
-import { chooseRevisionBump } from "./membership/identity/start-revision.ts";
+import { revisionAtTime, START_REVISIONS_PER_MS } from "./membership/identity/start-revision.ts";
 
 /**
- * A sole voter has nobody to ask, so it skips every revision that it may have issued. Any other member asks its peers
+ * A lone member has nobody to ask, so it skips every revision that it may have issued. Any other member asks its peers
  * (copied-member.ts). With discovery, the ledger knows whether a sole voter or a pair is outdated (twins.ts).
  */
 export function chooseCopyRemedy(
@@ -26,10 +27,18 @@ export function chooseCopyRemedy(
   const configuration = log && lastConfiguration(log);
   if (configuration === undefined) return "none";
   const isCopy = recovered.isCopy === true;
-  if (!isSoleVoter(configuration, identity.memberId))
-    return isCopy && configuration.tiebreaker === undefined ? "askPeers" : "none";
+  const isCheckedByLedger = configuration.tiebreaker !== undefined || isSoleVoter(configuration, identity.memberId);
+  if (discovered !== undefined && isCheckedByLedger) return "none";
+  if (!isAlone(configuration, identity.memberId)) return isCopy ? "askPeers" : "none";
   const isBehindBackup = backedUp !== undefined && (backedUp.lastIndex > log!.lastIndex || backedUp.hasSuccessor);
-  return discovered === undefined && (isCopy || isBehindBackup) ? "skipRevisions" : "none";
+  return isCopy || isBehindBackup ? "skipRevisions" : "none";
+}
+
+/** A member that was added and has never started cannot know more. */
+function isAlone(configuration: Configuration, self: MemberId): boolean {
+  return (
+    isSoleVoter(configuration, self) && configuration.members.every(({ id, incarnation }) => id === self || incarnation === "")
+  );
 }
 
 /**
@@ -45,11 +54,12 @@ export async function skipRevisions(
   const member = { ...(await readSurvivingMember(storage, random, pause)), isReserved: true };
   const { kv, identity, configuration, last } = member;
   try {
-    const byClock = chooseRevisionBump(kv, clock.wallNow());
-    // Restores from the backup may be far ahead of the clock.
-    const byBackup = backedUp === undefined ? 0 : backedUp.highestToken + RECOVERY_REVISION_BUMP - kv.revision;
-    const bumpRevision = Math.max(byClock.bumpRevision, byBackup);
-    const warnings = backedUp === undefined ? byClock.warnings : [];
+    const nowMs = clock.wallNow();
+    // Restores may have run ahead of the clock. The time since then still orders two starts from the same copy.
+    const highest = Math.max(kv.revision, kv.unversioned.sequence, backedUp?.highestToken ?? 0);
+    const elapsedMs = Math.max(0, Math.floor(nowMs - (backedUp?.lastUploadAtMs ?? member.lastEntryAt ?? nowMs)));
+    const aboveRestores = highest + RECOVERY_REVISION_BUMP + elapsedMs * START_REVISIONS_PER_MS;
+    const bumpRevision = Math.max(revisionAtTime(nowMs), aboveRestores) - kv.revision;
     const { index, clockMs } = restoredBackup(member, bumpRevision);
     const meta = {
       lastIncludedIndex: Math.max(index, (backedUp?.lastIndex ?? 0) + 1),
@@ -58,18 +68,18 @@ export async function skipRevisions(
       configuration,
     };
     await writeSnapshot({ storage, backup: member, bumpRevision, pause }, meta);
-    // By the new ID, clients notice that they may have lost writes and locks. Learners could no longer connect.
-    if (configuration.members.length === 1)
-      await storage.saveIdentity(encodeIdentity({ ...identity, clusterId: randomId(random) }));
+    // By the new ID, clients notice that they may have lost writes and locks.
+    await storage.saveIdentity(encodeIdentity({ ...identity, clusterId: randomId(random), formerClusterId: identity.clusterId }));
     await storage.recordOrigin?.();
     /**
      * @message this data directory was copied or restored; skipping the revisions that it may have issued
      * A lone member cannot tell a move from a restore, so it continues as after a recovery. Fencing tokens keep rising, and the
-     * history is compacted and the caches are emptied. If the copy is outdated, the backup may have later writes.
+     * history is compacted and the caches are emptied. If the copy is outdated, the backup may have later writes. A directory
+     * also counts as a copy if another cluster has continued its backup, so give a trial of a copy another location.
      */
     const message = "this data directory was copied or restored; skipping the revisions that it may have issued";
     const fields = { previousRevision: kv.revision, revision: kv.revision + bumpRevision };
-    return { kind: "log", level: "warn", message: [message, ...warnings].join("; "), fields, isUrgent: true };
+    return { kind: "log", level: "warn", message, fields, isUrgent: true };
   } finally {
     kv.dispose();
   }

@@ -564,8 +564,11 @@ export class Node {
     this.#components.housekeeping.onRaftMessage(message.kind);
     const accepted = this.#components.fullDisk.acceptedPart(message, raft);
     if (accepted !== undefined) raft.step(accepted);
-    if (raft.contradictedIndex > 0) return this.#membership.onContradicted(raft.contradictedIndex);
-    if (message.kind === "Heartbeat") this.#membership.copiedMember.onHeartbeat(from);
+    if (raft.contradictedIndex > 0) {
+      const problem = `the leader has another entry at index ${raft.contradictedIndex} than this member has committed`;
+      return this.#membership.onContradicted(`${problem}, so a member was rolled back or copied`);
+    }
+    if (message.kind === "Heartbeat") this.#membership.copiedMember.onHeartbeat(message, now);
     liveness.onRaftMessage(from, raft, now);
   }
 

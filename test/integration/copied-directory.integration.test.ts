@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { chmodSync, cpSync, readdirSync, renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { pathToFileURL } from "node:url";
+import { fileURLToPath, pathToFileURL } from "node:url";
 import { Engine, type EngineOptions, type LogRecord } from "d-engine";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 import { until } from "../../src/host/test/until.ts";
@@ -100,6 +100,20 @@ test("a directory that was kept during a restore, and a copy of an earlier resto
     assert.deepEqual([lock > last, isCopy], [true, true]);
     last = lock;
     assert.equal((await run({ dataDir, backup })).isCopy, false);
+  }
+});
+
+/** @guarantee copied-disks */
+test("a copy whose tokens are ahead of the clock issues higher ones each time that it is restored", async () => {
+  const [dataDir, backup] = [temporaryDirectory(), newBackup()];
+  await run({ dataDir: temporaryDirectory(), backup });
+  await Engine.restore({ from: backup, dataDir, bumpRevision: Date.now() * 1_000 + 1e12 });
+  let last = await run({ dataDir, backup });
+  for (let round = 0; round < 2; round++) {
+    // Each has the same backup, as if the previous one had uploaded nothing.
+    const next = await run({ dataDir: copyOf(dataDir), backup: { url: pathToFileURL(copyOf(fileURLToPath(backup.url))).href } });
+    assert.ok(next.lock > last.lock && next.job > last.job);
+    last = next;
   }
 });
 

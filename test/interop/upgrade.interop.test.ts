@@ -133,6 +133,25 @@ test("a finished upgrade rejects the previous release", OPTIONS, async (context)
   await writing.waitForLog(/has not joined its cluster yet .*requires d-engine \S+ or later/);
 });
 
+/** @guarantee copied-disks */
+test("a member that moves during an upgrade waits for a leader of the previous release", OPTIONS, async (context) => {
+  const writing = await WritingCluster.start(context, [PREVIOUS, PREVIOUS, PREVIOUS], { isIdle: true });
+  const [n1, n2, n3] = writing.nodes;
+  const directory = path.join(writing.cluster.directory, "n1");
+  await n1.close();
+  await n1.start(variablesOf(CURRENT));
+  const before = await lock(n1);
+  await n1.close();
+  await n3.close();
+  renameSync(directory, `${directory}-old`);
+  cpSync(`${directory}-old`, directory, { recursive: true, filter: (file) => !file.endsWith(".sock") });
+  await n1.start(variablesOf(CURRENT));
+  await writing.waitForLog(/copied or restored, and may lack writes.* n2, n3|copied or restored, and may lack writes.* n3, n2/);
+  await assert.rejects(n2.request({ kind: "put", timeoutMs: 500 }));
+  await n3.start(variablesOf(PREVIOUS));
+  assert.ok((await lock(n1)) > before);
+});
+
 if (!IS_SHORT)
   test("an upgrade finishes automatically once all members have run the newer version long enough", OPTIONS, async (context) => {
     const writing = await WritingCluster.start(context, [PREVIOUS, PREVIOUS, PREVIOUS], { finishUpgradeAfterMs: 1_000 });

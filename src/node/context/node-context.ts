@@ -86,8 +86,10 @@ export interface Identity {
    * names another member.
    */
   readonly superseded?: string | undefined;
-  /** A committed index at which a leader had another entry. The directory then counts as corrupt. */
-  readonly contradictedIndex?: number | undefined;
+  /** Why the log is known not to be its cluster's. The directory then counts as corrupt. */
+  readonly contradiction?: string | undefined;
+  /** The cluster ID that a lone member had before its directory was copied (copied-directory.ts). */
+  readonly formerClusterId?: string | undefined;
   /** This member has diverged from the majority, and serves nothing until it is repaired. */
   readonly isDiverged?: true | undefined;
   /**

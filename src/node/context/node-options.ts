@@ -126,6 +126,8 @@ export interface BackupSummary {
   readonly hasSuccessor: boolean;
   /** The highest revision or sequence of any cluster. */
   readonly highestToken: number;
+  /** The time of any cluster's latest upload. */
+  readonly lastUploadAtMs: number | undefined;
 }
 
 /** Returns whether the member accepts no connections, and is therefore always a learner. */

@@ -158,17 +158,12 @@ export const logPositionRequestFrame: JsonFrame<{ readonly bootId: number }> = j
   bootId: isCount,
 });
 
-/** `hasLease` is whether the sender holds the leader lease. */
-export const logPositionFrame: JsonFrame<PromiseBound & { readonly bootId: number; readonly hasLease: boolean }> = jsonFrame(
-  FRAME_LOG_POSITION,
-  {
-    bootId: isCount,
-    term: isCount,
-    lastIndex: isCount,
-    lastTerm: isCount,
-    hasLease: isOneOf([true, false]),
-  },
-);
+export const logPositionFrame: JsonFrame<PromiseBound & { readonly bootId: number }> = jsonFrame(FRAME_LOG_POSITION, {
+  bootId: isCount,
+  term: isCount,
+  lastIndex: isCount,
+  lastTerm: isCount,
+});
 
 /** `member` is the recipient on the way to the relay, and the sender once the frame is forwarded. */
 export interface RelayFrame {

@@ -9,7 +9,7 @@ import type { BackupReport } from "../../protocol/backup-messages.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
-import type { Lane, Transport, TransportEvents } from "../../transport/transport.ts";
+import type { Hello, Lane, Transport, TransportEvents } from "../../transport/transport.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { LedgerReport, Redundancy } from "../../protocol/ledger-messages.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
@@ -174,7 +174,7 @@ export class Membership {
     this.addresses = new ClientAddressAnnouncer(context);
     this.timeoutRecord = new ElectionTimeoutRecord(context, (identity) => this.#persist(identity));
     this.relay = new Relay(context);
-    this.copiedMember = new CopiedMember(context, { isCopy: options.isCopy, isOlder: (id) => this.#admission.isOlder(id) });
+    this.copiedMember = new CopiedMember(context, options);
     this.parts = [
       this.relay,
       this.copiedMember,
@@ -210,7 +210,7 @@ export class Membership {
         ledger.recheck();
       },
       [FRAME_SILENT_PEERS]: (from, bytes, raft, now) => this.reportedLiveness.onSilentPeers(from, bytes, raft, now),
-      [FRAME_LOG_POSITION_REQUEST]: (from, bytes, raft, now) => this.copiedMember.onRequest(from, bytes, raft, now),
+      [FRAME_LOG_POSITION_REQUEST]: (from, bytes, raft) => this.copiedMember.onRequest(from, bytes, raft),
       [FRAME_LOG_POSITION]: (from, bytes) => this.copiedMember.onResponse(from, bytes),
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
       [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
@@ -238,7 +238,7 @@ export class Membership {
     const { twins } = this.#policy;
     const guarded = this.#admission.versions.guard({
       onFrame: events.onFrame,
-      admit: (hello) => this.#admission.admit(hello),
+      admit: (hello) => this.#admit(hello),
       onUp: (peer, hello) => {
         this.peerProblems.onConnected(peer);
         this.liveness.onConnected(peer, clock.now());
@@ -361,9 +361,16 @@ export class Membership {
   }
 
   /** Persists that the log is not the cluster's, because after a restart this member might not notice. Stops the node. */
-  onContradicted(contradictedIndex: number): void {
-    this.#save({ ...this.#identity, contradictedIndex });
-    this.#context.fail(contradictionError(contradictedIndex));
+  onContradicted(contradiction: string): void {
+    this.#save({ ...this.#identity, contradiction });
+    this.#context.fail(contradictionError(contradiction));
+  }
+
+  /** A member of the former cluster shows that this copy is from before that cluster grew. */
+  #admit(hello: Hello): string | undefined {
+    const problem = `${hello.name} still runs the cluster from which this directory was copied before that had other members`;
+    if (hello.clusterId === this.#identity.formerClusterId) this.#context.defer(() => this.onContradicted(problem));
+    return this.#admission.admit(hello);
   }
 
   onLedgerReport(report: LedgerReport): void {

@@ -9,7 +9,7 @@
  */
 import { assert } from "../../../core/assert.ts";
 import { PEER_PROTOCOL } from "../../frames/peer-frames.ts";
-import { FEATURE_LEVEL, FEATURE_LEVEL_MIN } from "../../../core/feature-levels.ts";
+import { FEATURE_LEVEL } from "../../../core/feature-levels.ts";
 import type { MemberId } from "../../../core/raft/configuration.ts";
 import { tallyVotes } from "../../../core/raft/quorum.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
@@ -153,11 +153,6 @@ export class Admission implements PolledComponent {
     this.versions.onHello(hello);
     this.#hellos.set(hello.memberId, hello);
     this.limitLeaderLease();
-  }
-
-  /** Returns whether a peer has connected with a release that supports only the lowest feature level. */
-  isOlder(id: MemberId): boolean {
-    return this.#hellos.get(id)?.featureLevel === FEATURE_LEVEL_MIN;
   }
 
   /** Returns the peer address that a member itself advertised, or undefined if it has not been heard from. */

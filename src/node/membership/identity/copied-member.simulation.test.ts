@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { seeds } from "../../../../test/support/depth.ts";
+import type { FaultyNode } from "../../../testing/test/faulty-cluster.ts";
 import { CopyScenario, isReady, simulate } from "./test/copy-scenarios.ts";
 
 const WAITING = /copied or restored, and may lack writes/;
@@ -88,3 +89,45 @@ for (const ifWiped of ["fail", "replace"] as const)
       else assert.match(String(witness.openError), /the leader has another entry at index \d+.*ifWiped/);
     }
   });
+
+/** Returns a stopped cluster that has grown from one member to three. Its first member is restored from an earlier copy. */
+async function restoreBeforeGrowth({ hasLearner }: { readonly hasLearner: boolean }): Promise<CopyScenario> {
+  const scenario = new CopyScenario(1, 3, "fail", 2);
+  const { cluster, driver } = scenario;
+  const [first, second, third] = cluster.nodes as [FaultyNode, FaultyNode, FaultyNode];
+  await scenario.start(first);
+  if (hasLearner) await scenario.start(second);
+  const copy = first.disk.fileSystem.clone();
+  await scenario.start(...(hasLearner ? [third] : [second, third]));
+  await driver.sleep(15_000);
+  assert.equal(cluster.inspect(first)!.raft!.configuration.incoming.length, 3);
+  await driver.wait(first.engine!.put("key", "acknowledged"));
+  await driver.sleep(1_000);
+  scenario.crash(...cluster.nodes);
+  scenario.restore(first, copy);
+  return scenario;
+}
+
+/** @guarantee copied-disks */
+test("the copy of a sole voter waits for its learner, which has become a voter", async () => {
+  const scenario = await restoreBeforeGrowth({ hasLearner: true });
+  const { cluster, driver } = scenario;
+  const [first, ...others] = cluster.nodes;
+  cluster.start(first!);
+  await driver.sleep(10_000);
+  assert.ok(!isReady(first!));
+  await scenario.start(...others);
+  await scenario.until(() => isReady(first!));
+  for (const node of cluster.nodes) assert.equal(await scenario.read(node), "acknowledged");
+});
+
+/** @guarantee copied-disks */
+test("the copy of a lone member stops once the cluster that has grown from it connects", async () => {
+  const scenario = await restoreBeforeGrowth({ hasLearner: false });
+  const [first, ...others] = scenario.cluster.nodes;
+  await scenario.start(first!);
+  await scenario.start(...others);
+  await scenario.until(() => first!.engine!.state.kind === "failed");
+  await assert.rejects(scenario.read(first!), { message: /still runs the cluster from which this directory was copied/ });
+  assert.equal(await scenario.read(others[0]!), "acknowledged");
+});

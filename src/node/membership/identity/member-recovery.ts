@@ -53,7 +53,7 @@ export async function recoverMember(
   checkDiscovered(identity, log, options);
   if (identity.phase === "active") {
     if (log === undefined) throw incompleteDirectoryError("log", "the member was active, but its log is missing");
-    if (identity.contradictedIndex !== undefined) throw contradictionError(identity.contradictedIndex);
+    if (identity.contradiction !== undefined) throw contradictionError(identity.contradiction);
     // On a full disk, storage saves it once there is space. It reports other failures itself.
     if (isOlderIdentity(bytes!)) await storage.saveIdentity(encodeIdentity(identity)).catch(() => {});
     return { identity, log };
@@ -217,12 +217,9 @@ function unfinishedRestoreError({ lostCluster }: RestoredBackup): EngineError {
   return corruptDataError(`the data directory contains ${found}: ${advice}`, "log", RESTORED_LOG, found);
 }
 
-export function contradictionError(index: number): EngineError {
-  const message =
-    `the leader has another entry at index ${index} than this member has committed, ` +
-    "so other members were rolled back or copied. " +
-    "This directory may have acknowledged writes that the cluster has lost, so keep a copy of it";
-  return corruptDataError(message, "log", "the leader's entries", `another entry at index ${index}`);
+export function contradictionError(problem: string): EngineError {
+  const message = `${problem}. This directory may have acknowledged writes that the cluster lacks, so keep a copy of it`;
+  return corruptDataError(message, "log", "the cluster's entries", "other entries");
 }
 
 function incompleteDirectoryError(path: string, found: string): EngineError {

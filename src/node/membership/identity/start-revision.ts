@@ -16,7 +16,7 @@ import type { Identity, NodeContext } from "../../context/node-context.ts";
 import { RECOVERY_REVISION_BUMP } from "../../limits.ts";
 
 /** Above the highest sustained rate of writes. Start revisions stay below SEQUENCE_BUMPED_MAX until the year 2248. */
-const START_REVISIONS_PER_MS = 1_000;
+export const START_REVISIONS_PER_MS = 1_000;
 /** The start revision of September 2001. An earlier clock has not been set. */
 export const START_REVISION_MIN = 1e15;
 /** Allows for 15,000 log entries per second, and keeps the index within the 47 bits that a lease ID has for it. */

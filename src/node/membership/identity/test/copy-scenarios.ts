@@ -11,9 +11,9 @@ export class CopyScenario {
   readonly cluster: FaultyCluster;
   readonly driver: TimeDriver;
 
-  constructor(seed: number, nodes: number, ifWiped: "fail" | "replace" = "fail") {
+  constructor(seed: number, nodes: number, ifWiped: "fail" | "replace" = "fail", joiners = 0) {
     const log = (record: LogRecord): void => void this.logs.push(record);
-    this.cluster = new FaultyCluster({ seed, nodes, engine: { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped, log } });
+    this.cluster = new FaultyCluster({ seed, nodes, joiners, engine: { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped, log } });
     this.driver = new TimeDriver(this.cluster.scheduler, "virtual");
     for (const { disk } of this.cluster.nodes) disk.fileSystem.moveToNewDisk();
   }
